@@ -22,6 +22,7 @@ from trio_gossip.engine.mail.messages import PARCEL_UNIT
 from trio_gossip.errors import BroadcastRateError, LocalProtocolError
 from trio_gossip.events import Delivery, MessageReceived
 from trio_gossip.failures import DialFailure
+from trio_gossip.services import fetching
 from trio_gossip.testing import Simulation
 
 LONG = b"long" * 1000
@@ -96,10 +97,9 @@ def test_the_next_teller_is_asked_when_one_refuses_lies_or_is_silent():
     bench.receive("c", NEWS, NEWS)
     order = [asked(bench)[2]]
     bench.frames(bench.opened()[-1].exchange, ServiceAnswer(b"short"))
-    bench.wait(parcels.FETCH_SECONDS)
     order.append(asked(bench)[2])
     late = bench.opened()[-1].exchange
-    bench.wait(parcels.FETCH_SECONDS)
+    bench.wait(fetching.FETCH_SECONDS)
     order.append(asked(bench)[2])
     failed = bench.opened()[-1].exchange
     bench.do("exchange_failed", failed, DialFailure.REFUSED)
@@ -115,18 +115,29 @@ def test_the_next_teller_is_asked_when_one_refuses_lies_or_is_silent():
 def test_what_nobody_gives_is_given_up():
     bench = bench_of_three()
     bench.receive("b", NEWS)
-    bench.wait(parcels.GIVE_UP_SECONDS + 1.0)
+    bench.wait(fetching.GIVE_UP_SECONDS + 1.0)
     assert bench.count("parcel_lost") == 1
-    assert len(bench.opened()) == round(parcels.GIVE_UP_SECONDS / parcels.FETCH_SECONDS)
+    assert len(bench.opened()) == round(fetching.GIVE_UP_SECONDS / fetching.FETCH_SECONDS)
     bench.wait(5.0)
-    assert len(bench.opened()) == round(parcels.GIVE_UP_SECONDS / parcels.FETCH_SECONDS)
+    assert len(bench.opened()) == round(fetching.GIVE_UP_SECONDS / fetching.FETCH_SECONDS)
+
+
+def test_a_teller_that_failed_is_asked_again_after_a_second_and_a_new_one_at_once():
+    bench = bench_of_three()
+    bench.receive("b", NEWS)
+    give(bench, b"short")
+    assert len(bench.opened()) == 1
+    bench.wait(fetching.FETCH_SECONDS)
+    give(bench, b"short")
+    bench.receive("c", NEWS)
+    assert [each.address for each in bench.opened()] == list(map(address_of, "bbc"))
 
 
 def test_a_teller_that_is_gone_is_not_dialled():
     bench = bench_of_three()
     bench.receive("b", NEWS)
     bench.receive("a", Dead(1, "b", "b"))
-    bench.wait(parcels.FETCH_SECONDS)
+    bench.wait(fetching.FETCH_SECONDS)
     assert len(bench.opened()) == 1
     assert bench.count("parcel_refused") == 1
 
@@ -156,15 +167,15 @@ def test_nobody_is_asked_for_what_a_stranger_or_an_unknown_origin_announces():
 
 def test_no_more_are_fetched_at_once_than_there_is_room_for():
     bench = bench_of_three()
-    for number in range(parcels.WANTED_EACH_MAX + 5):
+    for number in range(fetching.WANTED_EACH_MAX + 5):
         bench.receive("b", Announce("a", 1, number + 1, 10))
-    assert len(bench.opened()) == parcels.WANTED_EACH_MAX
+    assert len(bench.opened()) == fetching.WANTED_EACH_MAX
     assert bench.count("parcel_not_fetched") == 5
     exchange = bench.opened()[0].exchange
     bench.do("exchange_opened", exchange)
     bench.frames(exchange, ServiceAnswer(b"0123456789"))
-    bench.receive("b", Announce("a", 1, parcels.WANTED_EACH_MAX + 3, 10))
-    assert len(bench.opened()) == parcels.WANTED_EACH_MAX + 1, "it was not taken for delivered"
+    bench.receive("b", Announce("a", 1, fetching.WANTED_EACH_MAX + 3, 10))
+    assert len(bench.opened()) == fetching.WANTED_EACH_MAX + 1, "it was not taken for delivered"
 
 
 def test_who_gives_nothing_leaves_places_and_requests_to_others():
@@ -172,15 +183,15 @@ def test_who_gives_nothing_leaves_places_and_requests_to_others():
     the requests of all its services."""
     bench = bench_of_three()
     bench.receive("b", *(Announce("b", 1, number + 1, 10) for number in range(64)))
-    bench.wait(5 * parcels.FETCH_SECONDS)
+    bench.wait(5 * fetching.FETCH_SECONDS)
     assert {each.address for each in bench.opened()} == {address_of("b")}
-    assert bench.engine._parts.requests.asked == parcels.WANTED_EACH_MAX
+    assert bench.engine._parts.requests.asked == fetching.WANTED_EACH_MAX
     bench.receive("b", NEWS)
     assert bench.count("parcel_not_fetched") == 1
     bench.receive("c", NEWS)
     bench.receive("b", NEWS)
     assert asked(bench)[2] == address_of("c")
-    bench.wait(parcels.FETCH_SECONDS)
+    bench.wait(fetching.FETCH_SECONDS)
     assert asked(bench)[2] == address_of("c"), "the other one has not answered yet"
     bench.frames(bench.opened()[-1].exchange, ServiceAnswer(LONG))
     assert [event.payload for event in bench.seen(MessageReceived)] == [LONG]
@@ -192,7 +203,7 @@ def test_the_origin_is_asked_for_the_first_one_of_a_life_when_nobody_gives_it(mo
     bench.receive("b", NEWS)
     bench.receive("b", attrs.evolve(NEWS, counter=8), attrs.evolve(NEWS, origin="c"))
     assert not bench.messages(ServiceNews), "it is under way"
-    bench.wait(parcels.FETCH_SECONDS)
+    bench.wait(fetching.FETCH_SECONDS)
     [(_, *asked_for)] = [struct.unpack(">BQQQ", m.payload) for m in bench.messages(ServiceNews)]
     assert asked_for == [1, 7, 1], "of two lives one is asked for: there is a rate"
     assert bench.messages(ServiceNews, to="a")
@@ -200,23 +211,23 @@ def test_the_origin_is_asked_for_the_first_one_of_a_life_when_nobody_gives_it(mo
 
 def test_all_tellers_together_have_so_many_places():
     bench = Bench()
-    names = [f"n{number}" for number in range(parcels.WANTED_MAX // parcels.WANTED_EACH_MAX + 1)]
+    names = [f"n{number}" for number in range(fetching.WANTED_MAX // fetching.WANTED_EACH_MAX + 1)]
     bench.know("a", *names)
     for first, name in enumerate(names):
-        counters = range(1 + 100 * first, 1 + 100 * first + parcels.WANTED_EACH_MAX)
+        counters = range(1 + 100 * first, 1 + 100 * first + fetching.WANTED_EACH_MAX)
         bench.receive(name, *(Announce("a", 1, counter, 10) for counter in counters))
-    assert len(bench.engine._parts.mail.parcels._wanted) == parcels.WANTED_MAX
-    assert bench.count("parcel_not_fetched") == parcels.WANTED_EACH_MAX
+    assert len(bench.engine._parts.mail.parcels._wanted) == fetching.WANTED_MAX
+    assert bench.count("parcel_not_fetched") == fetching.WANTED_EACH_MAX
 
 
 def test_as_many_tellers_are_remembered_as_there_may_be():
     bench = Bench()
-    names = [f"n{number}" for number in range(parcels.TELLERS_MAX + 4)]
+    names = [f"n{number}" for number in range(fetching.TELLERS_MAX + 4)]
     bench.know("a", *names)
     for name in names:
         bench.receive(name, NEWS)
     (wanted,) = bench.engine._parts.mail.parcels._wanted.values()
-    assert wanted.tellers == [*names[parcels.TELLERS_MAX - 1 :: -1]]
+    assert wanted.tellers + wanted.again == [*names[fetching.TELLERS_MAX - 1 :: -1]]
 
 
 def test_what_is_held_goes_after_its_time_or_when_there_is_too_much():
@@ -342,7 +353,7 @@ def test_an_answer_that_comes_after_another_is_not_delivered_again():
     bench = bench_of_three()
     bench.receive("b", NEWS)
     first = asked(bench)[0]
-    bench.wait(parcels.FETCH_SECONDS)
+    bench.wait(fetching.FETCH_SECONDS)
     give(bench)
     bench.frames(first, ServiceAnswer(LONG))
     assert len(bench.seen(MessageReceived)) == 1

@@ -9,8 +9,8 @@ from trio_gossip.engine.mail.in_order import InOrder
 from trio_gossip.engine.mail.messages import Mail
 from trio_gossip.engine.mail.missed import Missed
 from trio_gossip.engine.mail.numbers import Seen
-from trio_gossip.engine.mail.parcels import Parcels
 from trio_gossip.engine.turn.outbox import Outbox
+from trio_gossip.services.fetching import Fetcher
 
 
 @mutant("scalecube, GossipDelayTest: gossip that was delayed beyond the sweep was delivered twice")
@@ -82,8 +82,8 @@ def what_fits_no_packet_is_queued(patch):
 def one_teller_is_asked(patch):
     """A long broadcast is lost when the first member that was asked for it does not answer."""
 
-    def ask(original, self, mark):
-        original(self, mark)
-        self._wanted[mark].ask_at = math.inf
+    def ask(original, self, wanted, tellers):
+        original(self, wanted, tellers)
+        wanted.ask_at = math.inf
 
-    patch.wrap(Parcels, "_ask", ask)
+    patch.wrap(Fetcher, "_ask", ask)

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import Counter, OrderedDict
-from functools import partial
+from collections import OrderedDict
 from typing import TYPE_CHECKING, Final
 
 import attrs
@@ -13,6 +12,7 @@ from trio_gossip.codec.messages import Announce
 from trio_gossip.engine.turn.bucket import MOMENT
 from trio_gossip.errors import LocalProtocolError
 from trio_gossip.services.base import RequestRefusedError, Service
+from trio_gossip.services.fetching import WANTED_EACH_MAX, WANTED_MAX, Fetcher
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -32,32 +32,10 @@ announced any more; who has missed it is told so."""
 HOLD_SECONDS: Final = 30.0
 """Seconds for which a long broadcast is kept: much longer than gossip goes on announcing it."""
 
-WANTED_MAX: Final = 256
-"""Long broadcasts that are being fetched at once; another one waits for its next announcement."""
 
-WANTED_EACH_MAX: Final = 64
-"""Long broadcasts of which one member told first that are being fetched, and the requests to it
-that are under way. Who announces what it does not give takes no more than that from others, and
-from other services."""
-
-TELLERS_MAX: Final = 8
-"""Members remembered for each of these that said they have it; further ones are not asked."""
-
-FETCH_SECONDS: Final = 1.0
-"""Seconds after which the next member is asked for one, be it that the last one has not answered
-yet."""
-
-GIVE_UP_SECONDS: Final = 20.0
-"""Seconds after which one is not fetched any more, and so not delivered here."""
-
-
-@attrs.define(slots=True, weakref_slot=False)
-class _Wanted:
+@attrs.frozen(slots=True, weakref_slot=False)
+class _News:
     message: Announce
-    first: str
-    tellers: list[str]
-    ask_at: float
-    until: float
     is_first: bool
     """Nothing was heard of this life of its origin before."""
 
@@ -71,11 +49,10 @@ class _Held:
     announcement: bytes
 
 
-class Parcels(Service):
+class Parcels(Fetcher[_News, bytes], Service):
     """Fetches what is announced, once, and has it for others.
 
-    A payload crosses each member about once, where gossip would send it a dozen times. Only who
-    has it announces it: so whoever is asked can answer, and the members nearby are asked first.
+    A payload crosses each member about once, where gossip would send it a dozen times.
     What is given up is not announced any more, even if nobody has heard of it yet.
     """
 
@@ -88,14 +65,12 @@ class Parcels(Service):
         missed: Missed,
         deliver: Callable[[Announce, bytes], None],
     ) -> None:
+        super().__init__(at_once=WANTED_MAX, at_once_each=WANTED_EACH_MAX, asks_again=True)
         self._node = node
         self._numbers = numbers
         self._missed = missed
         self._deliver = deliver
         self._held: OrderedDict[bytes, _Held] = OrderedDict()
-        self._wanted: dict[bytes, _Wanted] = {}
-        self._under_way: Counter[str] = Counter()
-        """Requests by the member that was asked."""
         self.bytes = 0
         """Bytes that are held for others."""
 
@@ -130,8 +105,7 @@ class Parcels(Service):
         mark = _mark(message)
         wanted = self._wanted.get(mark)
         if wanted is not None:
-            if teller not in wanted.tellers and len(wanted.tellers) < TELLERS_MAX:
-                wanted.tellers.insert(0, teller)  # before those that were asked
+            self._add_teller(wanted, teller)
             return
         if not self._has_room(teller):
             node.counters.bump("parcel_not_fetched")
@@ -143,15 +117,12 @@ class Parcels(Service):
         ):
             node.counters.bump("broadcast_repeated")
             return
-        until = node.now + GIVE_UP_SECONDS
-        self._wanted[mark] = _Wanted(message, teller, [teller], node.now, until, is_first)
-        self._ask(mark)
-        self._set_deadline()
+        self._want(mark, _News(message, is_first), mark, teller)
 
     def awaited(self, origin: str, epoch: int, first: int) -> Iterator[int]:
         """Those of an origin that are being fetched, from the counter ``first`` on."""
         for wanted in self._wanted.values():
-            message = wanted.message
+            message = wanted.news.message
             if message.origin == origin and message.epoch == epoch and message.counter >= first:
                 yield message.counter
 
@@ -166,60 +137,26 @@ class Parcels(Service):
     def handle_timeout(self) -> None:
         """Ask the next teller, give up what nobody gives, forget what was held long enough."""
         now = self._node.now + MOMENT
-        for mark, wanted in list(self._wanted.items()):
-            if wanted.until <= now:
-                del self._wanted[mark]
-                self._node.counters.bump("parcel_lost")
-            elif wanted.ask_at <= now:
-                if wanted.is_first:
-                    self._missed.doubt(wanted.message)
-                self._ask(mark)
+        for wanted in self._wanted.values():
+            if wanted.news.is_first and wanted.ask_at <= now < wanted.until:
+                self._missed.doubt(wanted.news.message)
         while self._held and next(iter(self._held.values())).until <= now:
             self._forget_oldest()
-        self._set_deadline()
+        self._fetch_on()
 
     # -- inside -------------------------------------------------------------------------
 
-    def _has_room(self, teller: str) -> bool:
-        wanted = self._wanted.values()
-        of_it = sum(each.first == teller for each in wanted)
-        return len(wanted) < WANTED_MAX and of_it < WANTED_EACH_MAX
+    def _read_untrusted(self, news: _News, answer: bytes) -> bytes | None:
+        return answer if len(answer) == news.message.size else None
 
-    def _ask(self, mark: bytes) -> None:
-        """Ask a teller that was not asked yet, or else the one that was not for longest."""
-        wanted = self._wanted[mark]
-        wanted.ask_at = self._node.now + FETCH_SECONDS
-        free = [name for name in wanted.tellers if self._under_way[name] < WANTED_EACH_MAX]
-        if not free:
-            self._node.counters.bump("parcel_refused")
-            return
-        teller = free[0]
-        wanted.tellers.remove(teller)
-        wanted.tellers.append(teller)
-        try:
-            self._host.request(teller, mark, partial(self._answered, mark, teller))
-        except LocalProtocolError:  # it is gone, or too many requests are under way
-            self._node.counters.bump("parcel_refused")
-        else:
-            self._under_way[teller] += 1
-
-    def _answered(self, mark: bytes, teller: str, answer: bytes | Exception) -> None:
-        self._under_way[teller] -= 1
-        if not self._under_way[teller]:
-            del self._under_way[teller]
-        wanted = self._wanted.get(mark)
-        if wanted is None:
-            return  # another one was faster, or it was given up
-        message = wanted.message
-        if isinstance(answer, Exception) or len(answer) != message.size:
-            self._node.counters.bump("parcel_refused")
-            return  # the deadline asks the next one
-        del self._wanted[mark]
-        held = self._hold(message, answer, mark)
+    def _take(self, news: _News, goods: bytes, teller: str) -> None:
+        held = self._hold(news.message, goods, _mark(news.message))
         if self._node.table.active > 2:  # else nobody is there but us and who told us
             self._announce(held, teller)
-        self._deliver(message, answer)
-        self._set_deadline()
+        self._deliver(news.message, goods)
+
+    def _count(self, *, is_lost: bool) -> None:
+        self._host.bump("parcel_lost" if is_lost else "parcel_refused")
 
     def _announce(self, held: _Held, source: str | None) -> None:
         self._node.queue.user.put(held.key, held.announcement, source=source)
@@ -244,10 +181,8 @@ class Parcels(Service):
             self._node.counters.bump("parcel_untold")
 
     def _set_deadline(self) -> None:
-        times = [min(wanted.ask_at, wanted.until) for wanted in self._wanted.values()]
-        if self._held:
-            times.append(next(iter(self._held.values())).until)
-        self._host.set_deadline(min(times, default=math.inf))
+        oldest = next(iter(self._held.values()), None)
+        self._host.set_deadline(min(self._fetch_at, math.inf if oldest is None else oldest.until))
 
 
 def _mark(message: Announce) -> bytes:
