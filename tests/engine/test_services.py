@@ -62,7 +62,7 @@ class Echo(Service):
     def counted(self, name, is_active):
         self.counts.append((name, is_active))
 
-    def met(self, member, mode):
+    def met(self, member, state):
         self.friends.append(member)
 
     def abandon(self, token):
