@@ -120,7 +120,9 @@ def test_who_has_left_and_comes_back_is_above_its_goodbye():
 
 def test_a_join_during_a_leave_ends_the_leave():
     bench = leaving("a", "b")
+    assert bench.engine.is_leaving
     bench.do("join", address_of("a"), token=2)
+    assert not bench.engine.is_leaving
     assert bench.results[1].result == 0
     assert bench.engine.local.state is MemberState.ALIVE
     bench.clear()

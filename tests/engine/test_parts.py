@@ -218,6 +218,7 @@ def test_a_stall_re_arms_the_deadlines_and_lowers_our_health():
     assert statistics.stalls == 1
     assert statistics.stalled_seconds > 58.0
     assert statistics.lateness_max > 58.0
+    assert bench.engine.time == pytest.approx(bench.now - statistics.stalled_seconds)
     bench.wait(24.5)
     assert not [e for e in bench.seen(MemberFailed) if e.member.name == "b"]
 

@@ -19,12 +19,10 @@ from trio_gossip.testing.checkers.inside import (
     accusations_to_tell,
     attempts_of,
     cases_of,
-    engine_time,
     graded_of,
     held_bytes_of,
     held_letters_of,
     held_records_of,
-    is_leaving,
     is_open_stream,
     is_rechecked,
     names_ever,
@@ -122,7 +120,7 @@ class MemoryBounds(_Bound, AfterFaults):
         rows, questions, streams = statistics.members, statistics.questions, statistics.exchanges
         commands = len(node.outbox.commands)
         most = 2 + rows * (3 + RELAYS_EACH_MAX) + commands
-        if is_leaving(process):
+        if process.engine.is_leaving:
             most += rows * (2 + int(config.leave_timeout / config.gossip_interval))
         self.at_most(process, "questions", questions, most)
         most = SINGLE_TIMERS + 3 * rows + 2 * questions + 3 * streams + commands
@@ -178,7 +176,7 @@ class TimersKept(_Bound):
                     wanted.append(("suspicion", member.name))
             elif not member.is_active and member.name != process.name:
                 wanted.append(("reap", member.name))
-        if not is_leaving(process):
+        if not process.engine.is_leaving:
             wanted += [("probe_tick", 0), ("push_pull", 0)]
         wanted += [("attempt", sequence) for sequence in attempts_of(process)]
         wanted += [
@@ -221,7 +219,7 @@ class CommandsComplete(_Bound):
         opened = self._open.setdefault(process, {})
         idle = self._idle.setdefault(process, {})
         kept = node_of(process).outbox.commands
-        now = engine_time(process)
+        now = process.engine.time
         for token, stream in kept.items():
             opened.setdefault(token, now)
             if stream is not None and not is_open_stream(process, stream):
@@ -246,7 +244,7 @@ class CommandsComplete(_Bound):
             return LIFETIME_FACTOR * config.stream_timeout + COMMAND_SLACK
         if token in process.key_tokens:
             return 2 * LIFETIME_FACTOR * config.stream_timeout + COMMAND_SLACK
-        if is_leaving(process):
+        if process.engine.is_leaving:
             return config.leave_timeout + COMMAND_SLACK
         return config.probe_timeout + COMMAND_SLACK
 
@@ -281,7 +279,7 @@ class Progress(Checker):
         before, self._overdue = self._overdue, set()
         for process in self.simulation.processes.values():
             deadline = process.virtual(process.engine.next_deadline)
-            if math.isnan(deadline) or (deadline == math.inf and not is_leaving(process)):
+            if math.isnan(deadline) or (deadline == math.inf and not process.engine.is_leaving):
                 self.wrong(f"{process.name} never wants to be woken again")
             elif process.can_run and deadline < now:
                 # Once may be in the middle of what waited for it; the next tick is a second later.

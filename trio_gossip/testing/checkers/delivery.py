@@ -17,7 +17,6 @@ from trio_gossip.testing.checkers.inside import (
     active_of,
     all_lives,
     evidence_of,
-    is_leaving,
     node_of,
 )
 
@@ -181,7 +180,7 @@ class BroadcastToAll(Checker):
         return (
             self.simulation.now - process.started_at > PRESENT_SECONDS
             and process.can_run
-            and not is_leaving(process)
+            and not process.engine.is_leaving
             and self._sees_all(process)
             and evidence_of(process, message.origin) >= message.epoch
             and not self.simulation.excuses.covers(process.name)
@@ -208,11 +207,11 @@ class BroadcastToAll(Checker):
         covers = self.simulation.excuses.covers
         for awaited in list(self._awaited):
             source = awaited.source
-            if not source.running or is_leaving(source) or self._is_cut_off(source):
+            if not source.running or source.engine.is_leaving or self._is_cut_off(source):
                 self._awaited.remove(awaited)  # it may have told nobody, or hardly anybody
                 continue
             for process in list(awaited.by):
-                gone = not process.running or is_leaving(process)
+                gone = not process.running or process.engine.is_leaving
                 if gone or covers(process.name) or covers(source.name):
                     del awaited.by[process]
                     awaited.expected -= 1

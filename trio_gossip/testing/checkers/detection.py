@@ -27,9 +27,7 @@ from trio_gossip.testing.checkers.inside import (
     active_of,
     asks_whether_it_is_back,
     counts,
-    engine_time,
     holds_lifeline,
-    is_leaving,
     weighs,
 )
 
@@ -162,13 +160,13 @@ class DetectionBound(Checker):
             late = [each for each in waiting.items() if self._is_late(*each)]
             for observer, (_, began) in late:
                 del waiting[observer]
-                if not is_leaving(observer):
+                if not observer.engine.is_leaving:
                     row = observer.engine.member(name)
                     self.wrong(f"{observer.name} holds {row} since t={began:.3f}, which is gone")
 
     def _is_late(self, observer: Process, begun: tuple[float, float]) -> bool:
         bound = detection_probes(observer.config, self._pace.peak(observer))
-        return is_leaving(observer) or self._pace.intervals(observer) - begun[0] > bound
+        return observer.engine.is_leaving or self._pace.intervals(observer) - begun[0] > bound
 
 
 SHARE: Final = 0.9
@@ -275,7 +273,7 @@ class GoneIsKnown(Checker):
             and other.config.ring_interval is not None
             and simulation.now - other.started_at > NEWCOMER_SECONDS
         ]
-        if how != "crash" or len(watchers) < 2 or self.strangers_spoke or is_leaving(process):
+        if how != "crash" or len(watchers) < 2 or self.strangers_spoke or process.engine.is_leaving:
             return
         if simulation.now - process.started_at <= NEWCOMER_SECONDS:
             return
@@ -306,7 +304,7 @@ class GoneIsKnown(Checker):
             blows = simulation.befallen.since(gone.at)
             others = any(blow.name != gone.process.name for blow in blows)
             # Who says goodbye meanwhile, and comes back, was away.
-            gone.watchers = [other for other in gone.watchers if not is_leaving(other)]
+            gone.watchers = [other for other in gone.watchers if not other.engine.is_leaving]
             if others or self.strangers_spoke or not gone.watchers:
                 self._gone.remove(gone)
             elif simulation.now - gone.at > gone.seconds:
@@ -354,7 +352,7 @@ class BuriedComesBack(Checker):
             self._since.clear()
             return
         for subject in running:
-            if not weighs(subject) or is_leaving(subject) or _is_alone(simulation, subject):
+            if not weighs(subject) or subject.engine.is_leaving or _is_alone(simulation, subject):
                 self._since.pop(subject, None)
                 continue
             buriers = [other for other in running if _buries(other, subject)]
@@ -452,7 +450,7 @@ class ProbeRate(Checker):
         for process in self.simulation.processes.values():
             if weighs(process):
                 continue
-            if is_leaving(process):
+            if process.engine.is_leaving:
                 self._windows.pop(process, None)  # it may come back, and begin anew
                 continue
             window = self._windows.get(process)
@@ -460,14 +458,14 @@ class ProbeRate(Checker):
                 self._begin(process)
                 continue
             window.alone |= active_of(process) < 2
-            intervals = (engine_time(process) - window.began) / process.config.probe_interval
+            intervals = (process.engine.time - window.began) / process.config.probe_interval
             if intervals >= WINDOW:
                 self._judge(process, window, intervals)
                 self._begin(process)
 
     def _begin(self, process: Process) -> None:
         self._windows[process] = _Window(
-            engine_time(process),
+            process.engine.time,
             self._pace.intervals(process),
             process.tokens,
             alone=active_of(process) < 2,

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from trio_gossip.testing.checkers.inside import active_of, engine_time, node_of, weighs
+from trio_gossip.testing.checkers.inside import active_of, node_of, weighs
 
 if TYPE_CHECKING:
     from trio_gossip.config import Config
@@ -206,7 +206,8 @@ class Pace:
     def _of(self, process: Process) -> _Pace:
         pace = self._paces.get(process)
         if pace is None:
-            pace = self._paces[process] = _Pace(engine_time(process), 0)
+            began = max(process.engine.time, process.started_at)  # it has no time before it starts
+            pace = self._paces[process] = _Pace(began, 0)
         return pace
 
     def intervals(self, process: Process) -> float:

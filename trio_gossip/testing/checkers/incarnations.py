@@ -16,9 +16,7 @@ from trio_gossip.members import (
 )
 from trio_gossip.testing.checkers.base import Checker, News, Row
 from trio_gossip.testing.checkers.inside import (
-    engine_time,
     evidence_of,
-    is_leaving,
     node_of,
     weighs,
 )
@@ -206,7 +204,7 @@ class NoResurrection(Checker):
         if after is None:
             if before is not None:
                 known = max(before.incarnation, self._heard.pop(key, 0))
-                self._buried[key] = (known, engine_time(process))
+                self._buried[key] = (known, process.engine.time)
             return
         if not after.is_active or (before is not None and before.is_active):
             return
@@ -214,7 +212,7 @@ class NoResurrection(Checker):
             held = max(before.incarnation, self._heard.pop(key, 0))
         else:
             held, buried_at = self._buried.pop(key, (0, 0.0))
-            if not held or engine_time(process) - buried_at > process.config.tombstone_time:
+            if not held or process.engine.time - buried_at > process.config.tombstone_time:
                 return
         if after.incarnation <= held:
             self.wrong(f"{process.name}: {after} returned against evidence of {held}")
@@ -277,7 +275,7 @@ class NoOwnDeath(Checker):
         if after is None:
             self.wrong(f"{name} removed itself from its table")
         elif after.state is MemberState.ALIVE or (
-            after.state is MemberState.LEFT and is_leaving(process)
+            after.state is MemberState.LEFT and process.engine.is_leaving
         ):
             self.ok()
         else:
@@ -304,7 +302,7 @@ class Refutation(Checker):
                 and message.incarnation < INCARNATION_MAX
             ):
                 highest = max(highest, message.incarnation)
-        if highest and not is_leaving(process):
+        if highest and not process.engine.is_leaving:
             self._accused = (process, highest, _withheld(process))
 
     def taken(self, process: Process) -> None:

@@ -130,7 +130,7 @@ def counts_at_home(process: Process, other: Process) -> bool:
 
 def repairs(process: Process) -> bool:
     """True when a process compares what it knows with its peers."""
-    return process.can_run and process.config.summaries and not is_leaving(process)
+    return process.can_run and process.config.summaries and not process.engine.is_leaving
 
 
 def weighs(process: Process) -> bool:
@@ -189,20 +189,6 @@ def asks_whether_it_is_back(process: Process, address: Address, tries: int) -> b
     """
     asked = process.engine._parts.returns._asked
     return any(each.address == address and each.tries <= tries for each in asked.values())
-
-
-def engine_time(process: Process) -> float:
-    """Engine time of the last turn: seconds of its clock, less those for which it stood still.
-
-    What a process owes within a time is measured in these: nothing can be asked of one that
-    is paused.
-    """
-    return max(node_of(process).now, process.started_at)  # an engine has no time before it starts
-
-
-def is_leaving(process: Process) -> bool:
-    """True from the command to leave until a new join."""
-    return node_of(process).leaving
 
 
 def active_of(process: Process) -> int:

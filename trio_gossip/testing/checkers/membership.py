@@ -26,9 +26,7 @@ from trio_gossip.testing.checkers.base import Checker, Looking, News, Row
 from trio_gossip.testing.checkers.incarnations import HeldAgainst, content_of
 from trio_gossip.testing.checkers.inside import (
     PING,
-    engine_time,
     first_code,
-    is_leaving,
     looked_at,
     messages_of,
     node_of,
@@ -122,7 +120,7 @@ class ReapTime(Checker):
             if since is None:
                 self.wrong(f"{process.name} removed {name}, which was neither failed nor left")
                 return
-            waited = engine_time(process) - since
+            waited = process.engine.time - since
             if waited < process.config.reap_time - 1e-3:
                 self.wrong(f"{process.name} reaped {name} after {waited:.3f} s")
             else:
@@ -130,13 +128,13 @@ class ReapTime(Checker):
         elif after.is_active or name == process.name:
             gone.pop(name, None)
         elif before is None or before.state is not after.state:
-            gone[name] = engine_time(process)
+            gone[name] = process.engine.time
 
     def tick(self) -> None:
         for process in self.simulation.processes.values():
             gone, config = self._gone.get(process, {}), process.config
             most = config.reap_time + config.stall_threshold + 1.0 + 2 * process.turn_seconds
-            now = engine_time(process)
+            now = process.engine.time
             late = [name for name, since in gone.items() if now - since > most]
             for name in late:
                 del gone[name]
@@ -331,7 +329,7 @@ class JoinOutcome(Checker):
             self.ok()
         elif not isinstance(complete.result, int) or complete.result < 1:
             self.wrong(f"{process.name} joined, and was told of {complete.result!r} members")
-        elif seed is None or self.strangers_spoke or not seed.running or is_leaving(seed):
+        elif seed is None or self.strangers_spoke or not seed.running or seed.engine.is_leaving:
             return
         elif seed.config.versions != process.config.versions:
             self.wrong(f"{process.name} joined {seed.name}, which speaks another version")

@@ -33,7 +33,6 @@ from trio_gossip.testing.checkers.expected import (
 from trio_gossip.testing.checkers.inside import (
     active_of,
     carries_news,
-    engine_time,
     is_well_formed,
     messages_of,
     node_of,
@@ -198,7 +197,7 @@ class SendsPerRumour(Checker):
         # In the middle of a turn: the engine sets its limit when the change is complete.
         teller = self._tellers[process]
         teller.peak = max(teller.peak, active_of(process))
-        now = engine_time(process)
+        now = process.engine.time
         if after is None:
             teller.removed[name] = now
         elif now - teller.removed.pop(name, now) >= process.config.tombstone_time:
