@@ -23,7 +23,7 @@ from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec.cbor import load_arrays_untrusted, load_short_array
 from trio_gossip.codec.frames import FRAME_BYTES_MAX
 from trio_gossip.codec.messages import Ack, Nack, Ping, UserMessage
-from trio_gossip.codec.probes import read_probe
+from trio_gossip.codec.probes import read_probe, write_ack, write_ping
 from trio_gossip.codec.trial import Trial, trial_untrusted
 from trio_gossip.codec.wire import PACKET_BYTES_MAX
 
@@ -301,7 +301,18 @@ AT_REST = [
 
 @pytest.mark.parametrize("message", AT_REST, ids=lambda message: type(message).__name__)
 def test_a_ping_and_an_ack_at_rest_take_the_shortest_way(message):
-    assert read_probe(codec.encode(message), 0) == message
+    write = write_ping if type(message) is Ping else write_ack
+    assert read_probe(write(message), 0) == message
+
+
+@pytest.mark.parametrize("number", [0, 2**16 - 1, 2**16, 2**32 - 1])
+@pytest.mark.parametrize("name", ["a", "b" * 24, "ü" * 127])
+def test_the_shortest_way_writes_what_cbor2_writes(number, name):
+    ping = Ping(number, name, "me", None, bytes(range(8)))
+    assert codec.encode(ping) == dumps([0, number, name, "me", None, ping.summary])
+    for payload, summary in ((b"", b"\x00"), (b"", b"\x01"), (name.encode(), b"\x00")):
+        ack = Ack(number, payload, summary)
+        assert codec.encode(ack) == dumps([2, number, payload, summary])
 
 
 @pytest.mark.parametrize("message", AT_REST, ids=lambda message: type(message).__name__)
