@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import random
+from contextlib import nullcontext
 from typing import Final, TypedDict
 
 import attrs
@@ -37,7 +38,8 @@ class Signal:
         for signal in signals:
             signal._waiting[event] = None
         try:
-            with trio.move_on_at(until):
+            # Most waits have no time limit, and a cancel scope costs more than the wait.
+            with nullcontext() if until == math.inf else trio.move_on_at(until):
                 await event.wait()
         finally:
             for signal in signals:

@@ -18,6 +18,8 @@ from trio_gossip_transports.links import Signal
 from trio_gossip_transports.streams import MemoryStream, stream_pair
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from trio_gossip_transports.fabric import Endpoint, Fabric
     from trio_gossip_transports.links import Path
 
@@ -90,10 +92,9 @@ class MemoryTransport(Transport[MemoryStatistics]):
     def receive_packets_nowait(self) -> list[Packet]:
         """Return up to 32 datagrams that are due."""
         self._check_open()
-        now = trio.current_time()
         inbox = self._endpoint.inbox
         packets: list[Packet] = []
-        while inbox and inbox[0][0] <= now and len(packets) < BATCH_PACKETS_MAX:
+        while inbox and inbox[0][0] <= trio.current_time() and len(packets) < BATCH_PACKETS_MAX:
             packets.append(heappop(inbox)[2])
             self._fabric.count("delivered", self._endpoint)
         return packets
@@ -107,10 +108,9 @@ class MemoryTransport(Transport[MemoryStatistics]):
 
     def _has_new_refusals(self) -> bool:
         """Take those that have arrived out of the heap, so that each wakes the receiver once."""
-        now = trio.current_time()
         refusals, refused = self._endpoint.refusals, self._endpoint.refused
         before = len(refused)
-        while refusals and refusals[0][0] <= now:
+        while refusals and refusals[0][0] <= trio.current_time():
             refused.append(heappop(refusals)[2])
         return len(refused) > before
 
@@ -173,6 +173,11 @@ class MemoryTransport(Transport[MemoryStatistics]):
     def statistics(self) -> MemoryStatistics:
         """Counters of this endpoint since it was opened; also after it was closed."""
         return MemoryStatistics(**self._endpoint.counts, queued=len(self._endpoint.inbox))
+
+    def counted(self, names: Iterable[str]) -> list[int]:
+        """Some counters of :meth:`statistics`, but for ``queued``, at less cost than all."""
+        counts = self._endpoint.counts
+        return [counts.get(name, 0) for name in names]
 
     async def aclose(self) -> None:
         """Free the address, break the open streams, wake whoever waits. Idempotent."""

@@ -265,8 +265,8 @@ class BroadcastQueue:
 
     def next_due(self, after: float = -math.inf) -> float:
         """The earliest :meth:`Lane.next_due` of the lanes."""
-        pace = self.pace
-        return min(lane.next_due(pace, after) for lane in self._lanes)
+        dues = [lane.next_due(self.pace, after) for lane in self._lanes if lane.size]
+        return min(dues, default=math.inf)
 
     def fill(
         self, room: Room, now: float, peer: str | None = None, pace: Pace | None = None

@@ -116,8 +116,14 @@ class GatedStream(HalfCloseableStream):
 HELD_PACKETS_MAX: Final = 4096
 """Packets that a paused member may have sent, to leave when it goes on; later ones are dropped."""
 
-_LOSSES: Final = ("lost", "cut", "refused")
-_ODDITIES: Final = (("duplicated", "sent twice"), ("reordered", "held back"))
+_FATES: Final = {
+    "lost": ("lose", "lost"),
+    "cut": ("lose", "cut"),
+    "refused": ("lose", "refused"),
+    "duplicated": ("note", "sent twice"),
+    "reordered": ("note", "held back"),
+}
+"""Counters of the transport, and the record that is made when a packet raises one."""
 
 
 class Wire(Transport["MemoryStatistics"]):
@@ -184,16 +190,13 @@ class Wire(Transport["MemoryStatistics"]):
             self._note("lose", address, "too many held")
 
     def _send(self, data: bytes, address: Address, peer_name: str | None) -> None:
-        before = self._inner.statistics()
+        before = self._inner.counted(_FATES)
         self._note("send", address, data)
         self._inner.send_packet(data, address, peer_name)
-        after = self._inner.statistics()
-        for fate in _LOSSES:
-            if getattr(after, fate) != getattr(before, fate):
-                self._note("lose", address, fate)
-        for fate, text in _ODDITIES:
-            if getattr(after, fate) != getattr(before, fate):
-                self._note("note", address, text)
+        after = self._inner.counted(_FATES)
+        for (kind, text), old, new in zip(_FATES.values(), before, after, strict=True):
+            if new != old:
+                self._note(kind, address, text)
 
     async def receive_packets(self) -> list[Packet]:
         """Wait for packets, and for the gate."""
