@@ -43,6 +43,14 @@ def test_one_slow_answer_in_thirty_does_not_slow_down_strangers():
     assert found.timeout("unknown", 0) == pytest.approx(0.1)
 
 
+@pytest.mark.parametrize(("former", "latest"), [(0.1, 0.05), (0.05, 0.1)])
+def test_the_timeout_for_strangers_follows_the_last_answers_alone(former, latest):
+    found = times()
+    for seconds in [former] * 1300 + [latest] * 64:
+        found.note("a", seconds)
+    assert found.timeout("unknown", 0) == pytest.approx(4 * latest)
+
+
 def test_bad_health_stretches_a_timeout_up_to_four_times_the_longest():
     found = times()
     found.note("a", 0.02)

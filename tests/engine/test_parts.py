@@ -135,6 +135,7 @@ def test_timers_agree_with_a_simple_model(steps):
         else:
             timers.set(("k", key), at)
             model[key] = (at, order)
+        assert timers.earliest == min((at for at, _ in model.values()), default=math.inf)
     wanted = [("k", key) for key, _ in sorted(model.items(), key=lambda item: item[1])]
     assert drain(timers, 10.0) == wanted
 
@@ -233,7 +234,7 @@ def test_after_any_stall_a_deadline_is_not_served_before_its_time():
     for _ in range(300):
         bench.now = bench.engine.next_deadline + 1.0 + rng.random()
         bench.do("handle_timeout")
-        due, _, _ = node.timers.earliest()
+        due = node.timers.earliest
         bench.now = bench.engine.next_deadline
         bench.do("handle_timeout")
         assert node.now >= due

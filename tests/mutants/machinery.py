@@ -32,8 +32,8 @@ def the_latest_timer_pushes_out_others(patch):
 
     def set_and_lose(original, self, key, at):
         original(self, key, at)
-        if self._sequence % 500 == 0:
-            self._live.pop(max(self._live, key=self._live.__getitem__))
+        if self.mark % 500 == 0:
+            self.cancel(max(self._live, key=self.deadline))
 
     patch.wrap(Timers, "set", set_and_lose)
 

@@ -73,15 +73,8 @@ class Trace:
             return
         # Whole nanoseconds: the last bit of a float may depend on the platform's libm.
         lines = [
-            b"%d %b %b %b %d %b"
-            % (
-                round(time * 1e9),
-                kind.encode(),
-                node.encode(),
-                other.encode(),
-                len(data),
-                data if isinstance(data, bytes) else data.encode(),
-            )
+            f"{round(time * 1e9)} {kind} {node} {other} {len(data)} ".encode()
+            + (data if isinstance(data, bytes) else data.encode())
             for time, kind, node, other, data in batch
         ]
         self._hash.update(b"\n".join(lines) + b"\n")

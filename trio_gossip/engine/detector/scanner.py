@@ -71,15 +71,15 @@ class Scanner(Detector):
         self._refusals = TokenBucket(REFUSALS_PER_SECOND, REFUSALS_PER_SECOND)
         self._busy: dict[str, Attempt] = {}
         self._loops: dict[int, Attempt] = {}
-        self._due = {SCAN: 0.0}
         self._rounds = node.rng.randrange(RING_EVERY)
-        if node.config.ring_interval is not None:
-            self._due = {RING: 0.0, SCAN: 0.0}
+        intervals = {RING: node.config.ring_interval, SCAN: node.config.scan_interval}
+        self._intervals = {loop: each for loop, each in intervals.items() if each is not None}
+        self._due = dict.fromkeys(self._intervals, 0.0)
 
     def start(self) -> None:
         phase = self._node.rng.random()
-        for loop in self._due:
-            self._due[loop] = self._node.now + phase * self._interval(loop)
+        for loop, interval in self._intervals.items():
+            self._due[loop] = self._node.now + phase * interval
         self._node.timers.set(("probe_tick", 0), min(self._due.values()))
 
     def stop(self) -> None:
@@ -89,12 +89,6 @@ class Scanner(Detector):
         self._busy.clear()
         self._loops.clear()
         self._attempts.clear()
-
-    def _interval(self, loop: int) -> float:
-        config = self._node.config
-        interval = config.scan_interval if loop is SCAN else config.ring_interval
-        assert interval is not None, "a loop that is switched off has a time"
-        return interval
 
     def tick(self) -> None:
         """Timer: begin the rounds that are due. Loops of one interval fire together, so that a
@@ -107,7 +101,7 @@ class Scanner(Detector):
         rests = is_calm and self._lifelines.are_watched
         for loop, due in self._due.items():
             if due <= node.now:
-                self._due[loop] = node.now + self._interval(loop) * (REST_FACTOR if rests else 1)
+                self._due[loop] = node.now + self._intervals[loop] * (REST_FACTOR if rests else 1)
                 if loop is SCAN and node.config.ring_interval == node.config.scan_interval:
                     self._due[SCAN] = self._due[RING]
                 if loop is SCAN or not rests:
@@ -129,7 +123,7 @@ class Scanner(Detector):
         if entry is not None:
             self._begin(entry, loop)
         elif self._busy:  # the ring is asking the only one that there is: take turns
-            self._due[loop] = node.now + self._interval(loop) / 2
+            self._due[loop] = node.now + self._intervals[loop] / 2
 
     def _wanted(self, entry: Entry) -> bool:
         """Everybody who takes part, but for those that are being asked."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, insort
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
@@ -32,12 +33,14 @@ class RoundTrips:
     The smoothing is that of TCP (Jacobson 1988; RFC 6298).
     """
 
-    __slots__ = ("_ceil", "_floor", "_peers", "_window")
+    __slots__ = ("_ceil", "_floor", "_peers", "_sorted", "_window")
 
     def __init__(self, config: Config) -> None:
         self._floor = config.rto_floor
         self._ceil = config.rto_ceil
-        self._window: deque[float] = deque(maxlen=WINDOW)
+        self._window: deque[float] = deque()
+        self._sorted: list[float] = []
+        """The same times, the shortest first."""
         self._peers: dict[str, tuple[float, float]] = {}
 
     def note(self, name: str, seconds: float, *, is_late: bool = False) -> None:
@@ -51,6 +54,9 @@ class RoundTrips:
         seconds = min(seconds, self._ceil)
         if not is_late:
             self._window.append(seconds)
+            insort(self._sorted, seconds)
+            if len(self._window) > WINDOW:
+                del self._sorted[bisect_left(self._sorted, self._window.popleft())]
         known = self._peers.pop(name, None)
         if known is None:
             smooth, spread = seconds, seconds / 2
@@ -83,9 +89,8 @@ class RoundTrips:
         if known is not None:
             smooth, spread = known
             usual = max(smooth, (smooth + 4 * spread) / 2)
-        elif self._window:
-            times = sorted(self._window)
-            usual = times[int(0.95 * (len(times) - 1))]
+        elif self._sorted:
+            usual = self._sorted[int(0.95 * (len(self._sorted) - 1))]
         else:
             usual = self._ceil / FACTOR
         base = min(max(FACTOR * usual, self._floor), self._ceil)
