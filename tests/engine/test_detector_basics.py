@@ -5,9 +5,10 @@ from itertools import pairwise
 import pytest
 
 from tests.engine.bench import Bench
-from tests.engine.detecting import CALM, doubt, last_ping, look, watching
+from tests.engine.detecting import CALM, asking, doubt, last_ping, look, watching
 from trio_gossip.codec.messages import Ack, Broadcast, Dead, Ping, Suspect
 from trio_gossip.config import Config
+from trio_gossip.engine.detector.attempts import Attempt
 from trio_gossip.engine.queue.pace import pace_for
 from trio_gossip.engine.turn.health import LOSSY, WEIGHT, Guard, Losses
 from trio_gossip.engine.turn.rtt import RoundTrips
@@ -179,7 +180,7 @@ def test_a_loop_whose_last_attempt_goes_on_is_left_out_and_counted():
     bench.know("a", "b", "c", "d", "e", "f")
     bench.wait(10.0)
     assert bench.count("probe_skipped") >= 5
-    assert len(bench.engine._parts.detector._attempts) == 1
+    assert len(asking(bench, Attempt)) == 1
 
 
 def test_after_a_stall_each_loop_asks_once_and_does_not_catch_up():

@@ -24,6 +24,8 @@ from tests.engine.detecting import (
 from trio_gossip.addresses import Address
 from trio_gossip.codec.messages import ACCUSERS_MAX, Ack, Dead, IndirectPing, Nack, Ping, Suspect
 from trio_gossip.detector_config import FAST
+from trio_gossip.engine.detector.attempts import Attempt
+from trio_gossip.engine.detector.interview import Interview
 from trio_gossip.engine.detector.relay import RELAY_SECONDS_MIN, RELAYS_EACH_MAX
 from trio_gossip.events import MemberFailed
 from trio_gossip.failures import DialFailure
@@ -279,7 +281,7 @@ def play(bench, kind, who, what):
     engine = bench.engine
     if kind == "receive" and isinstance(what, tuple):
         answer, number = what
-        asked = sorted(engine._node.questions._open)
+        asked = sorted(engine._parts.askings._numbers)
         sequence = asked[number % len(asked)] if asked else number
         message = Ack(sequence) if answer == "ack" else Nack(sequence, number)
         bench.receive(str(who), message)
@@ -313,17 +315,21 @@ def check(bench):
     judge = parts.claims.judge
     for name in parts.claims.suspicions:
         assert bench.state(name) is MemberState.SUSPECT
-        assert ("suspicion", name) in live or name in judge._recheck._running
+        assert ("suspicion", name) in live or judge._interviews[name].recheck
     members = [row.member for row in engine._node.table]
     suspects = {each.name for each in members if each.state is MemberState.SUSPECT}
     assert suspects == set(parts.claims.suspicions)
     for kind, name in live:
-        if kind in ("suspicion", "reprobe"):
+        if kind == "suspicion":
             assert name in parts.claims.suspicions
-    attempts = parts.detector._attempts
-    assert {key[1] for key in live if key[0] == "attempt"} == set(attempts._open)
-    running = [*parts.detector._busy.values(), *judge._recheck._running.values()]
-    assert {id(each) for each in running} == {id(each) for each in attempts._open.values()}
+    assert set(judge._interviews) == suspects
+    waiting = parts.askings.waiting
+    assert {key[1] for key in live if key[0] == "asking"} == set(waiting)
+    rechecks = {each.recheck for each in judge._interviews.values()} - {None}
+    attempts = {each for each in waiting.values() if isinstance(each, Attempt)}
+    assert attempts == {*parts.detector._busy.values(), *rechecks}
+    interviews = {each for each in waiting.values() if isinstance(each, Interview)}
+    assert interviews <= set(judge._interviews.values())
     assert judge._private == sum(each.private for each in parts.claims.suspicions.values())
 
 

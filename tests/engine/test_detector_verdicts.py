@@ -27,6 +27,7 @@ from tests.engine.detecting import (
     watching,
 )
 from trio_gossip.codec.messages import Alive, Dead, Ping, StreamAck, Suspect
+from trio_gossip.engine.detector.suspicion import Stage
 from trio_gossip.events import ContactLost, ContactRegained, MemberFailed, MemberRecovered, Reason
 from trio_gossip.failures import DialFailure
 from trio_gossip.members import MemberState
@@ -163,10 +164,10 @@ def test_a_process_that_turns_out_to_be_stalled_gets_more_time_from_the_beginnin
 def test_it_gets_that_time_even_when_the_final_ping_is_under_way():
     bench = accusing()
     started = suspicion_of(bench, "x").started
-    while suspicion_of(bench, "x").final is None:
+    while suspicion_of(bench, "x").stage is Stage.PUBLIC:
         bench.wait(0.05)
     bench.receive("b", accuse("x", "b", evidence=STALLED))
-    assert suspicion_of(bench, "x").final is None
+    assert suspicion_of(bench, "x").stage is Stage.PUBLIC
     fails_after(bench)
     assert bench.now == pytest.approx(started + 10.0, abs=0.001)
 
@@ -230,14 +231,14 @@ def test_an_accuser_learns_by_stream_that_a_silent_process_is_stalled(heeded):
     stream_connects(bench, "x")
     bench.wait(2.0)
     assert suspicion_of(bench, "x").evidence is (STALLED if heeded else SILENT)
-    assert suspicion_of(bench, "x").stream is None or len(streams_to(bench, "x")) > 1
+    assert len(streams_to(bench, "x")) > 1, "and tries again"
 
 
 def test_an_answer_by_stream_is_a_sign_of_life():
     bench = accusing()
     bench.wait(3.6)
     exchange = stream_connects(bench, "x")
-    while suspicion_of(bench, "x").final is None:
+    while suspicion_of(bench, "x").stage is Stage.PUBLIC:
         bench.wait(0.02)
     (question,) = bench.frames_sent(exchange)
     bench.frames(exchange, StreamAck(question.sequence))
@@ -270,7 +271,7 @@ def test_an_answer_to_the_final_ping_puts_the_verdict_off_by_a_whole_time():
 
 def test_a_refutation_between_the_final_ping_and_the_verdict_is_in_time():
     bench = accusing()
-    while suspicion_of(bench, "x").final is None:
+    while suspicion_of(bench, "x").stage is Stage.PUBLIC:
         bench.wait(0.05)
     bench.receive("x", alive("x", 2))
     (event,) = bench.seen(MemberRecovered)
@@ -286,7 +287,7 @@ def test_a_refutation_between_the_final_ping_and_the_verdict_is_in_time():
 def test_after_a_stall_of_ours_nobody_is_declared_failed_for_a_while():
     for stall, hold in ((0.25, 0.3), (0.7, 0.7), (5.0, 1.0)):
         bench = accusing()
-        while suspicion_of(bench, "x").final is None:
+        while suspicion_of(bench, "x").stage is Stage.PUBLIC:
             bench.wait(0.05)
         bench.now = bench.engine.next_deadline + stall
         bench.do("handle_timeout")

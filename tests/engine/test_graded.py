@@ -15,6 +15,7 @@ from trio_gossip.engine.detector.suspicion import (
     CONFIRMATIONS,
     SPARE_ACCUSERS,
     GradedSuspicion,
+    Stage,
     class_of,
 )
 from trio_gossip.failures import Evidence
@@ -220,11 +221,11 @@ def test_with_the_longest_names_it_still_fits_the_smallest_packet():
 
 def test_the_steps_tell_what_led_here_and_nothing_that_did_not_happen():
     made = suspicion(SILENT, started=10.0, received=12.0)
-    made.private = True
+    made.stage = Stage.PRIVATE
     assert made.grounds(13.0).steps == (("suspected", 3.0),)
     made.probed = 9.0
     assert made.grounds(13.0).steps == (("probed", 4.0), ("suspected", 3.0))
-    made.private = False
+    made.stage = Stage.LAST_QUESTION
     made.final = 12.5
     steps = made.grounds(13.0).steps
     assert steps == (("probed", 4.0), ("suspected", 3.0), ("told", 1.0), ("final_ping", 0.5))

@@ -74,6 +74,9 @@ def test_a_lost_member_hears_what_is_held_against_it_and_tables_are_exchanged_wh
 def test_a_lost_member_is_found_wherever_its_answer_comes_from():
     bench = buried("a", sought=True)
     bench.wait(60.0)
+    bench.clear()
+    while not asked(bench):
+        bench.wait(0.5)
     already = len(bench.opened())
     ack(bench, source="elsewhere")
     assert [each.address for each in bench.opened()[already:]] == [address_of("a")]

@@ -147,7 +147,7 @@ def test_an_abandoned_ping_completes_for_nobody():
 
 
 def test_the_number_of_open_questions_is_bounded(monkeypatch):
-    monkeypatch.setattr("trio_gossip.engine.turn.questions.QUESTIONS_MAX", 3)
+    monkeypatch.setattr("trio_gossip.engine.asking.QUESTIONS_MAX", 3)
     bench = Bench(**UNPROBED)
     bench.know("a", "b")
     for token in range(1, 5):
@@ -163,7 +163,7 @@ def test_the_number_of_open_questions_is_bounded(monkeypatch):
 
 
 def test_a_probe_is_left_out_when_too_many_questions_are_open(monkeypatch):
-    monkeypatch.setattr("trio_gossip.engine.turn.questions.QUESTIONS_MAX", 0)
+    monkeypatch.setattr("trio_gossip.engine.asking.QUESTIONS_MAX", 0)
     bench = Bench()
     bench.know("a")
     bench.clear()
@@ -174,16 +174,17 @@ def test_a_probe_is_left_out_when_too_many_questions_are_open(monkeypatch):
 
 def test_sequence_numbers_in_use_are_not_used_twice(monkeypatch):
     bench = Bench()
-    questions = bench.engine._node.questions
+    bench.know("a")
     numbers = iter([7, 7, 8])
 
     class Dice:
         def getrandbits(self, _):
             return next(numbers)
 
-    monkeypatch.setattr(questions, "_rng", Dice(), raising=False)
-    assert questions.ask(lambda *_: None) == 7
-    assert questions.ask(lambda *_: None) == 8
+    monkeypatch.setattr(bench.engine._node, "rng", Dice())
+    bench.do("ping", "a", token=1)
+    bench.do("ping", "a", token=2)
+    assert [ping.sequence for ping in bench.messages(Ping)] == [7, 8]
 
 
 def test_metadata_is_announced_with_the_next_incarnation():

@@ -7,8 +7,8 @@ from tests.engine.burying import QUIET, UNSOUGHT, ack, asked, buried, told
 from tests.engine.exchanging import record
 from trio_gossip.addresses import Address
 from trio_gossip.codec.messages import Dead, Ping
-from trio_gossip.engine.claims import asking
-from trio_gossip.engine.claims.asking import AWAY_SECONDS, BATCH, TRIES
+from trio_gossip.engine.claims import returns
+from trio_gossip.engine.claims.returns import AWAY_SECONDS, BATCH, TRIES
 from trio_gossip.events import MemberJoined, Reason
 from trio_gossip.members import MemberState
 
@@ -185,7 +185,7 @@ def test_one_more_need_not_wait_for_those_that_are_asked_again():
 
 
 def test_no_more_are_asked_than_there_is_room_for(monkeypatch):
-    monkeypatch.setattr(asking, "ASKED_MAX", 3)
+    monkeypatch.setattr(returns, "ASKED_MAX", 3)
     names = [f"x{number}" for number in range(5)]
     bench = buried(*names)
     told(bench, *(record(name, 1 + number % 2) for number, name in enumerate(names)))
@@ -196,7 +196,7 @@ def test_no_more_are_asked_than_there_is_room_for(monkeypatch):
 
 def test_without_room_for_questions_it_is_tried_again(monkeypatch):
     bench = buried()
-    monkeypatch.setattr("trio_gossip.engine.turn.questions.QUESTIONS_MAX", 0)
+    monkeypatch.setattr("trio_gossip.engine.asking.QUESTIONS_MAX", 0)
     told(bench, record("a"))
     assert not asked(bench)
     monkeypatch.undo()
@@ -214,7 +214,7 @@ def test_who_leaves_asks_nobody_any_more():
 
 
 def test_the_returned_that_are_remembered_are_bounded(monkeypatch):
-    monkeypatch.setattr(asking, "BACK_MAX", 1)
+    monkeypatch.setattr(returns, "BACK_MAX", 1)
     bench = buried("a", "c")
     bench.receive("a", alive("a", 2))
     bench.receive("c", alive("c", 2))

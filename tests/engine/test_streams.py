@@ -431,7 +431,7 @@ def pinging():
     member = bench.member("a")
     streams = bench.engine._parts.streams
     bench.wait(0.0)
-    exchange = streams.ping(member, 0.2, lambda: answers.append("a"))
+    exchange = streams.ping(member, 0.2, lambda found: found is None and answers.append("a"))
     bench.take(bench.engine._node.outbox.take())
     return bench, exchange, answers
 

@@ -8,8 +8,8 @@ from tests.engine.clusters import STRANGER, cluster, forge
 from tests.engine.exchanging import record, table
 from trio_gossip.addresses import Address
 from trio_gossip.codec.messages import Ack, Alive, Conflict, Dead, Ping, StreamAck
-from trio_gossip.engine.claims.asking import PENDING_MAX
-from trio_gossip.engine.turn.questions import QUESTIONS_MAX, RESERVED
+from trio_gossip.engine.asking import QUESTIONS_MAX, RESERVED
+from trio_gossip.engine.claims.takeover import PENDING_MAX
 from trio_gossip.events import MemberJoined, MemberUpdated, NameConflict, Reason
 from trio_gossip.members import INCARNATION_JUMP_MAX, MemberState
 
@@ -345,7 +345,7 @@ def test_a_paused_member_that_was_replaced_is_at_one_place_for_all(seed):
 
 def test_whoever_asks_thousands_leaves_room_for_probes(monkeypatch):
     """4,096 invented names stopped all probing for a minute."""
-    monkeypatch.setattr("trio_gossip.engine.turn.questions.QUESTIONS_MAX", RESERVED)
+    monkeypatch.setattr("trio_gossip.engine.asking.QUESTIONS_MAX", RESERVED)
     assert QUESTIONS_MAX > 2 * RESERVED
     bench = Bench(**(QUIET | {"scan_interval": 1.0}))
     bench.know("a", "b")

@@ -4,9 +4,10 @@ import attrs
 
 from tests.mutants.catalogue import mutant
 from trio_gossip.codec.messages import Dead
-from trio_gossip.engine.claims.asking import Returns, Takeover
 from trio_gossip.engine.claims.refutation import Refutation
+from trio_gossip.engine.claims.returns import Returns
 from trio_gossip.engine.claims.rules import Claims
+from trio_gossip.engine.claims.takeover import Takeover
 from trio_gossip.engine.core import Engine
 from trio_gossip.engine.membership.table import Membership
 from trio_gossip.engine.membership.verdicts import VERDICTS, Verdict

@@ -84,7 +84,7 @@ def nothing_is_private(patch):
         name = attempt.target.name
         suspicion = self._claims.suspicions.get(name)
         if suspicion is not None and suspicion.private:
-            self._publish(name, suspicion)
+            self.publish(name, suspicion)
 
     patch.wrap(Inquiry, "accuse", accuse)
 
@@ -126,9 +126,10 @@ def a_broken_lifeline_is_a_verdict(patch):
 
     def begin(original, self, name):
         original(self, name)
-        look = self._open.get(name)
+        look = self._looks.get(name)
         if look is not None:
-            self._convict(look)
+            look.findings[self._node.name] = Evidence.REFUSED
+            look._finish(is_gone=True)
 
     patch.wrap(QuickLook, "begin", begin)
 

@@ -1,7 +1,7 @@
 """Bugs in finding again who was lost, and in what is done about the buried that live."""
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.engine.claims.asking import Returns
+from trio_gossip.engine.claims.returns import Returns
 from trio_gossip.engine.repair.exchange import Sync
 from trio_gossip.engine.repair.rejoin import Rejoin
 from trio_gossip.engine.streams.exchanges import Streams

@@ -2,7 +2,7 @@
 
 from tests.mutants.catalogue import mutant
 from trio_gossip.codec.messages import Alive
-from trio_gossip.engine.claims.leaving import Leaving
+from trio_gossip.engine.claims.leaving import Goodbye, Leaving
 from trio_gossip.engine.node import Node
 from trio_gossip.engine.presence import Presence
 from trio_gossip.members import Member
@@ -46,11 +46,11 @@ def a_goodbye_waits_its_turn(patch):
         for entry in waiting:
             queue.membership.put(entry.key, entry.data)
 
-    def tell(original, self):
+    def step(original, self):
         self._node.timers.set(("leave_timeout", 0), self._node.now + 0.01)
 
     patch.wrap(Leaving, "start", start)
-    patch.wrap(Leaving, "tell", tell)
+    patch.wrap(Goodbye, "step", step)
 
 
 @mutant("slip: the join is thought to be enough, and the newcomer's own news is dropped")
@@ -69,7 +69,6 @@ def the_linger_is_forgotten(patch):
 
     def start(original, self, token):
         original(self, token)
-        if not self._done:
-            self._finish()
+        self.finish()
 
     patch.wrap(Leaving, "start", start)

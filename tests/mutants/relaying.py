@@ -2,11 +2,10 @@
 
 from tests.mutants.catalogue import mutant
 from trio_gossip.codec.messages import Ack
+from trio_gossip.engine.asking import Askings
 from trio_gossip.engine.detector import relay
-from trio_gossip.engine.detector.memberlist import Probe
 from trio_gossip.engine.detector.relay import Relay
 from trio_gossip.engine.node import Node
-from trio_gossip.engine.turn.questions import Questions
 from trio_gossip.members import MemberState
 
 
@@ -39,26 +38,26 @@ def the_nack_comes_too_late(patch):
 def anybody_may_nack(patch):
     """A nack counts without a look at who sent it, and as often as it comes."""
 
-    def nacked(original, self, sequence):
-        for asked, answered in self.helpers.items():
-            if not answered:
-                self.helpers[asked] = True
-                return True
-        return False
+    def on_nack(original, self, nack):
+        asking = self._numbers.get(nack.sequence)
+        for sequence, helper in asking.helpers.items() if asking else ():
+            if helper.name not in asking.nacks:
+                nack.sequence = sequence
+        original(self, nack)
 
-    patch.wrap(Probe, "nacked", nacked)
+    patch.wrap(Askings, "on_nack", on_nack)
 
 
 @mutant("icgood/swim-protocol: any ack, also a late or repeated one, ended the present probe")
 def a_late_ack_counts_for_the_next_probe(patch):
     """An ack whose question is over answers whichever question is open."""
 
-    def on_ack(original, self, message):
-        if message.sequence not in self._open and self._open:
-            message = Ack(next(iter(self._open)))
-        original(self, message)
+    def on_ack(original, self, ack, source):
+        if ack.sequence not in self._numbers and self._numbers:
+            ack = Ack(next(iter(self._numbers)))
+        return original(self, ack, source)
 
-    patch.wrap(Questions, "on_ack", on_ack)
+    patch.wrap(Askings, "on_ack", on_ack)
 
 
 @mutant(

@@ -9,9 +9,9 @@ import pytest
 
 from tests.mutants import CATALOGUE, POINTS, THEMES, Mutant, Patch, PatchError
 from trio_gossip.codec import frames, wire
-from trio_gossip.engine.claims.asking import Takeover
 from trio_gossip.engine.claims.rows import Rows
 from trio_gossip.engine.claims.rules import Claims
+from trio_gossip.engine.claims.takeover import Takeover
 from trio_gossip.engine.detector.memberlist import Suspicion
 from trio_gossip.engine.membership.table import Membership
 from trio_gossip.engine.turn.health import Awareness

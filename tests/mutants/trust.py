@@ -54,8 +54,8 @@ def the_veto_is_asked_at_the_join_only(patch):
         def admits(self, claim, entry, names=()):
             return True
 
-    def init(original, self, node, rows, admission, refutation, streams):
-        original(self, node, rows, Open(), refutation, streams)
+    def init(original, self, askings, rows, admission, refutation):
+        original(self, askings, rows, Open(), refutation)
 
     patch.wrap(Claims, "__init__", init)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.test_checkers_proofs import after, breaking, notices, patch
+from trio_gossip.engine.asking import Askings
 from trio_gossip.engine.claims import rows
 from trio_gossip.engine.claims.rows import Rows
 from trio_gossip.engine.core import Engine
@@ -13,7 +14,6 @@ from trio_gossip.engine.node import Node
 from trio_gossip.engine.outputs import Complete
 from trio_gossip.engine.queue.lanes import Lane
 from trio_gossip.engine.turn.outbox import Outbox
-from trio_gossip.engine.turn.questions import Questions
 from trio_gossip.engine.turn.timers import Timers
 from trio_gossip.events import MemberFailed
 from trio_gossip.members import MemberState
@@ -90,9 +90,9 @@ def old_news_stay(monkeypatch):
 def questions_stay(monkeypatch):
     def leak(self, *arguments):
         for _ in range(8):
-            self._open[self._rng.getrandbits(32)] = next(iter(self._open.values()))
+            self._numbers[self.node.rng.getrandbits(32)] = next(iter(self._numbers.values()))
 
-    patch(monkeypatch, Questions, "ask", after(leak))
+    patch(monkeypatch, Askings, "draw", after(leak))
     return "form work ends"
 
 

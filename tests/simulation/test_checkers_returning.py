@@ -6,7 +6,7 @@ import pytest
 
 from trio_gossip.addresses import Address
 from trio_gossip.codec.messages import Alive
-from trio_gossip.engine.claims import asking as returns
+from trio_gossip.engine.claims import returns
 from trio_gossip.engine.claims.origin import Origin
 from trio_gossip.events import Reason
 from trio_gossip.members import VERSIONS_DEFAULT

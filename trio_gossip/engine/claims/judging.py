@@ -34,13 +34,16 @@ class Case(ABC):
 
     Attributes:
         incarnation: the incarnation that is suspected.
-        private: whether nobody else was told yet.
     """
 
     __slots__ = ()
 
     incarnation: int
-    private: bool = False
+
+    @property
+    def private(self) -> bool:
+        """Whether nobody else was told yet."""
+        return False
 
     @abstractmethod
     def told(self, name: str, now: float) -> Suspect:
@@ -101,6 +104,6 @@ class Detector(ABC):
     def stop(self) -> None:
         """Stop; what is under way comes to nothing."""
 
-    def refused(self, address: Address) -> None:
+    def port_closed(self, address: Address) -> None:
         """The network says that nobody listens at the address of a member (ICMP)."""
         del address

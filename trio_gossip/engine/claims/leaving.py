@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip.codec.messages import Ack, Dead, Leave
+from trio_gossip.engine.asking import Asking
 from trio_gossip.engine.claims.origin import Origin
 from trio_gossip.engine.membership.records import with_state
 from trio_gossip.events import Reason
 from trio_gossip.members import MemberState
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from trio_gossip.addresses import Address
+    from trio_gossip.engine.asking import Askings, Way
     from trio_gossip.engine.claims.rules import Claims
-    from trio_gossip.engine.node import Node
     from trio_gossip.engine.outputs import Token
     from trio_gossip.members import Member
 
@@ -22,37 +24,67 @@ TOLD_MAX: Final = 32
 """Members told directly that this one leaves; in larger clusters gossip tells the others."""
 
 
+class Goodbye(Asking):
+    """Tells one member, again and again until it has heard. ``changed`` hears of the attributes.
+
+    Attributes:
+        is_heard: whether it has acknowledged.
+        is_gone: whether its host says that it is not there; it is told on, but not waited for.
+    """
+
+    def __init__(self, askings: Askings, member: Member, changed: Callable[[], None]) -> None:
+        super().__init__(askings, member.name, member.address)
+        self._changed = changed
+        self.is_heard = self.is_gone = False
+
+    def step(self) -> None:
+        node, sequence = self._node, self.number()
+        if sequence is not None:
+            message = Leave(sequence, node.me.member.incarnation, node.name)
+            node.outbox.packet(self.address, self.name, message)
+        self.wait(node.now + node.config.gossip_interval)
+
+    def answered(self, way: Way) -> None:
+        self.end()
+        self.is_heard = True
+        self._changed()
+
+    def port_closed(self) -> None:
+        self.is_gone = True
+        self._changed()
+
+
 class Leaving:
     """Runs one goodbye. memberlist queues it behind other news, never gossips to who has left,
     and counts it as told when it was *sent* often enough.
     """
 
-    def __init__(self, node: Node, claims: Claims) -> None:
-        self._node = node
+    def __init__(self, askings: Askings, claims: Claims) -> None:
+        self._node = askings.node
+        self._askings = askings
         self._claims = claims
         self._tokens: list[Token] = []
-        self._acked: dict[str, None] = {}
-        self._gone: set[str] = set()
-        self._questions: list[int] = []
-        self._told: list[Member] = []
-        self._done = True
+        """The commands that wait; none when no leave is under way."""
+        self._goodbyes: list[Goodbye] = []
+
+    @property
+    def _heard(self) -> int:
+        return sum(goodbye.is_heard for goodbye in self._goodbyes)
 
     def start(self, token: Token) -> None:
         """Leave, or wait for the leave that is under way."""
         node = self._node
         if node.leaving:
-            if self._done:
-                node.outbox.complete(token, len(self._acked))
-            else:
+            if self._tokens:
                 self._tokens.append(token)
+            else:
+                node.outbox.complete(token, self._heard)
             return
         node.leaving = True
         self._tokens = [token]
-        self._acked = {}
-        self._gone = set()
         # The others would take the goodbye of a twin for that of the member that has the name.
-        self._told = [] if node.is_twin else [entry.member for entry in node.peers(TOLD_MAX)]
-        self._done = False
+        peers = [] if node.is_twin else node.peers(TOLD_MAX)
+        self._goodbyes = [Goodbye(self._askings, each.member, self._changed) for each in peers]
         mine = node.me.member
         node.table.replace(
             node.me, with_state(mine, MemberState.LEFT, mine.incarnation), now=node.now
@@ -64,74 +96,35 @@ class Leaving:
             node.queue.urgent.put(mine.name, node.codec.encode(goodbye))
             node.wake_gossip()
         node.timers.set(("leave_timeout", 0), node.now + node.config.leave_timeout)
-        self.tell()
-        if not min(node.config.leave_acks, len(self._told)):
-            self._finish()
+        for each in self._goodbyes:
+            each.step()
+        if not min(node.config.leave_acks, len(peers)):
+            self.finish()
 
-    def tell(self) -> None:
-        """Timer: tell those again who have not acknowledged, until the leave is over."""
+    def _changed(self) -> None:
+        """Linger as soon as enough members have heard it."""
         node = self._node
-        mine = node.me.member
-        for member in self._told:
-            if member.name in self._acked:
-                continue
-            sequence = node.questions.ask(partial(self._heard, member.name))
-            if sequence is not None:
-                self._questions.append(sequence)
-                message = Leave(sequence, mine.incarnation, mine.name)
-                node.outbox.packet(member.address, member.name, message)
-        node.timers.set(("leave_tell", 0), node.now + node.config.gossip_interval)
-
-    def _heard(self, name: str, sequence: int) -> None:
-        """A member has heard it."""
-        del sequence
-        self._acked[name] = None
-        self._linger_if_heard()
-
-    def refused(self, address: Address) -> None:
-        """An ICMP answer: who is not there is told on, but not waited for."""
-        if not self._done:
-            self._gone |= {member.name for member in self._told if member.address == address}
-            self._linger_if_heard()
-
-    def _linger_if_heard(self) -> None:
-        node = self._node
-        there = len(self._told) - len(self._gone.difference(self._acked))
-        if len(self._acked) < min(node.config.leave_acks, there):
+        there = sum(each.is_heard or not each.is_gone for each in self._goodbyes)
+        if self._heard < min(node.config.leave_acks, there):
             return
         if ("leave_linger", 0) not in node.timers:
             node.timers.set(("leave_linger", 0), node.now + node.config.leave_linger)
 
-    def timeout(self) -> None:
-        """Timer: it has taken as long as it may."""
-        self._finish()
-
-    def _finish(self) -> None:
+    def finish(self) -> None:
+        """End the leave that is under way: nobody can be in the middle of probing us any more, it
+        has taken as long as it may, or this member joins again.
+        """
         node = self._node
-        self._done = True
-        for kind in ("leave_tell", "leave_linger", "leave_timeout"):
-            node.timers.cancel((kind, 0))
-        self._forget_questions()
+        node.timers.cancel(("leave_linger", 0))
+        node.timers.cancel(("leave_timeout", 0))
+        for goodbye in self._goodbyes:
+            goodbye.end()
         node.queue.urgent.clear()
         tokens, self._tokens = self._tokens, []
         for token in tokens:
-            node.outbox.complete(token, len(self._acked))
+            node.outbox.complete(token, self._heard)
 
-    def lingered(self) -> None:
-        """Timer: nobody can be in the middle of probing us any more."""
-        self._finish()
-
-    def _forget_questions(self) -> None:
-        for sequence in self._questions:
-            self._node.questions.forget(sequence)
-        self._questions.clear()
-
-    def cancel(self) -> None:
-        """A new join: what was left is over."""
-        if not self._done:
-            self._finish()
-
-    def told(self, message: Leave, source: Address) -> None:
+    def on_leave(self, message: Leave, source: Address) -> None:
         """Another member tells us that it leaves."""
         goodbye = Dead(message.incarnation, message.name, message.name)
         self._claims.accusation(goodbye, Origin(Reason.GOODBYE, source))

@@ -9,8 +9,8 @@ import attrs
 from trio_gossip.codec.messages import Dead, Suspect
 from trio_gossip.engine.claims.judging import Judge
 from trio_gossip.engine.claims.origin import OWN
-from trio_gossip.engine.detector.interview import Interview, Recheck
-from trio_gossip.engine.detector.suspicion import CONFIRMATIONS, GradedSuspicion
+from trio_gossip.engine.detector.interview import Interview
+from trio_gossip.engine.detector.suspicion import CONFIRMATIONS, GradedSuspicion, Stage
 from trio_gossip.engine.membership.records import STATE_BY_NUMBER, with_state
 from trio_gossip.engine.node import TOLD_AT_ONCE
 from trio_gossip.events import Reason
@@ -21,14 +21,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from trio_gossip.codec.messages import Record
+    from trio_gossip.engine.asking import Askings
     from trio_gossip.engine.claims.judging import Case
     from trio_gossip.engine.claims.origin import Origin
     from trio_gossip.engine.claims.rules import Claims
-    from trio_gossip.engine.detector.attempts import Attempt, Attempts
+    from trio_gossip.engine.detector.attempts import Attempt
     from trio_gossip.engine.detector.relay import Relay
     from trio_gossip.engine.membership.table import Entry
-    from trio_gossip.engine.node import Node
-    from trio_gossip.engine.streams.exchanges import Streams
     from trio_gossip.members import Member
 
 PRIVATE_MAX: Final = 256
@@ -44,29 +43,17 @@ class Inquiry(Judge):
     """
 
     def __init__(
-        self,
-        node: Node,
-        claims: Claims,
-        attempts: Attempts,
-        streams: Streams,
-        *,
-        relay: Relay,
-        look: Callable[[Entry, int], None],
+        self, askings: Askings, claims: Claims, relay: Relay, look: Callable[[Entry, int], None]
     ) -> None:
-        self._node = node
+        self._node = askings.node
+        self._askings = askings
         self._claims = claims
         self._relay = relay
         self._look = look
         """Begins an attempt to reach a member that others doubt."""
         self._private = 0
-        self._recheck = Recheck(node, claims, attempts, self._find, self._publish)
-        self.interview = Interview(
-            node,
-            streams,
-            self._find,
-            answered=lambda name: claims.acquit(name, Reason.ANSWERED),
-            found=self._testify,
-        )
+        self._interviews: dict[str, Interview] = {}
+        """Of each suspect."""
 
     @property
     def suspects(self) -> int:
@@ -115,12 +102,12 @@ class Inquiry(Judge):
         elif self._private >= PRIVATE_MAX:
             node.counters.bump("private_full")
         else:
-            fresh.private = True
+            fresh.stage = Stage.PRIVATE
             self._private += 1
             self._claims.hold(fresh, entry)
             soon = node.now + node.config.quiet / 2
             node.timers.set(("suspicion", name), max(soon, fresh.started + node.config.quiet))
-            node.timers.set(("reprobe", name), node.now + node.config.reprobe / 2)
+            self._interview(entry, fresh).wait(node.now + node.config.reprobe / 2)
 
     def date_back(self, name: str, seconds: float) -> None:
         """Nothing has been heard of a suspect for so long, as our host knows."""
@@ -172,19 +159,23 @@ class Inquiry(Judge):
             suspicion.testify(name, evidence)
         return suspicion
 
-    def _publish(self, name: str, suspicion: GradedSuspicion) -> None:
+    def _interview(self, entry: Entry, suspicion: GradedSuspicion) -> Interview:
+        interview = Interview(self._askings, self._claims, self, entry, suspicion)
+        self._interviews[entry.member.name] = interview
+        return interview
+
+    def publish(self, name: str, suspicion: GradedSuspicion) -> None:
         """Tell the cluster, with the age of the suspicion: the quiet time was not lost."""
         node = self._node
-        self._private -= suspicion.private
-        suspicion.private = False
+        self._private -= 1
+        suspicion.stage = Stage.PUBLIC
         suspicion.received = node.now
         # Longer than the quiet time and a few rounds it can only have lived by a fault: whoever
         # believed such an age would declare at once.
         suspicion.started = max(suspicion.started, node.now - self._age_max())
-        suspicion.reprobes = 0
         node.tell(suspicion.told(name, node.now))
         self._arm(name, suspicion, suspicion.deadline(node.config, node.awareness.score))
-        self.interview.tick(name)
+        self._interviews[name].go_public()
 
     def _age_max(self) -> float:
         config = self._node.config
@@ -238,8 +229,9 @@ class Inquiry(Judge):
         if node.name not in found:
             suspicion.patience = node.rng.uniform(0.6, 1.2) * node.config.min_public
         self._arm(claim.name, suspicion, suspicion.deadline(node.config, node.awareness.score))
+        interview = self._interview(entry, suspicion)
         if node.name in found:
-            node.timers.set(("reprobe", claim.name), node.now)
+            interview.wait(node.now)
         return suspicion
 
     def _age(self, claim: Suspect) -> float:
@@ -253,21 +245,21 @@ class Inquiry(Judge):
         suspicion = self._find(name)
         suspicion.tried = tried or suspicion.tried
         if suspicion.private:
-            self._recheck.cancel(name)
             for accuser, evidence in _found(claim).items():
                 suspicion.testify(accuser, evidence)
-            self._publish(name, suspicion)
+            self.publish(name, suspicion)
         else:
-            self._testify(name, suspicion, _found(claim))
+            self.testify(name, suspicion, _found(claim))
 
-    def _testify(self, name: str, suspicion: GradedSuspicion, found: dict[str, Evidence]) -> None:
+    def testify(self, name: str, suspicion: GradedSuspicion, found: dict[str, Evidence]) -> None:
+        """Note what accusers found of a public suspect, and tell others what is new of it."""
         node = self._node
         before = suspicion.evidence
         accuser = node.name in suspicion.found
         news = [suspicion.testify(who, evidence) for who, evidence in found.items()]
         if node.name in suspicion.found and not accuser:
             suspicion.patience = 0.0
-            node.timers.set(("reprobe", name), node.now)
+            self._interviews[name].wait(node.now)
         if any(news):
             node.tell(suspicion.told(name, node.now))
             node.counters.bump("suspicion_confirmed")
@@ -302,34 +294,36 @@ class Inquiry(Judge):
         node = self._node
         suspicion.due = due
         at = due - node.round_trips.timeout(name, node.awareness.score)
-        if suspicion.final is None or at > node.now:
-            suspicion.final = None
+        if suspicion.stage is Stage.PUBLIC or at > node.now:
+            suspicion.stage = Stage.PUBLIC
             node.timers.set(("suspicion", name), max(node.now, at))
 
     def expired(self, name: str) -> None:
-        """Timer: the quiet time, the time before the final ping or the time of it is over."""
+        """Timer: the time of a stage is over."""
         node = self._node
         suspicion = self._find(name)
-        if suspicion.private:
-            self._recheck.begin(name, suspicion)
-            return
-        not_before = node.guard.hold
-        if node.guard.isolated:
-            # It may be over at any moment, so that this is looked at again and again.
-            recheck = min(node.guard.trusted_at, node.now + node.config.reprobe)
-            not_before = max(not_before, recheck)
-        if node.now < not_before:
-            suspicion.final = None
+        if suspicion.stage is Stage.PRIVATE:
+            self._interviews[name].ask_others()
+        elif node.now < (not_before := self._trusted_at()):
+            suspicion.stage = Stage.PUBLIC
             node.timers.set(("suspicion", name), not_before)
-        elif suspicion.final is None:
+        elif suspicion.stage is Stage.PUBLIC:
             self._ask_finally(name, suspicion)
-        elif suspicion.heard >= suspicion.final:
+        elif self._interviews[name].heard >= suspicion.final:
             node.counters.bump("suspicion_extended")
             suspicion.started = node.now
-            suspicion.final = None
+            suspicion.stage = Stage.PUBLIC
             self._arm(name, suspicion, suspicion.deadline(node.config, node.awareness.score))
         else:
             self._declare(name, suspicion)
+
+    def _trusted_at(self) -> float:
+        """From when this node may judge others: not just after a stall, nor while it is cut off."""
+        node = self._node
+        if not node.guard.isolated:
+            return node.guard.hold
+        # It may be over at any moment, so that this is looked at again and again.
+        return max(node.guard.hold, min(node.guard.trusted_at, node.now + node.config.reprobe))
 
     def _ask_finally(self, name: str, suspicion: GradedSuspicion) -> None:
         node = self._node
@@ -339,9 +333,9 @@ class Inquiry(Judge):
         if due - rto > node.now + 0.001 and due > suspicion.due:
             self._arm(name, suspicion, due)
             return
-        suspicion.final = node.now
+        suspicion.stage, suspicion.final = Stage.LAST_QUESTION, node.now
         node.timers.set(("suspicion", name), max(suspicion.due, node.now + rto))
-        self.interview.ask(name, suspicion)
+        self._interviews[name].ask()
 
     def _declare(self, name: str, suspicion: GradedSuspicion) -> None:
         node = self._node
@@ -351,11 +345,9 @@ class Inquiry(Judge):
         self._claims.fail(verdict, Reason.SUSPICION_EXPIRED)
 
     def dropped(self, name: str, suspicion: Case) -> None:
-        assert isinstance(suspicion, GradedSuspicion), "a suspicion by other rules"
         self._private -= suspicion.private
-        self._recheck.cancel(name)
         self._node.timers.cancel(("suspicion", name))
-        self.interview.end(name, suspicion)
+        self._interviews.pop(name).end()
 
     def _find(self, name: str) -> GradedSuspicion:
         suspicion = self._claims.suspicions[name]

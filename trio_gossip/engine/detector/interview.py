@@ -4,22 +4,20 @@ others are asked if only we fail to reach it.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+import math
+from typing import TYPE_CHECKING, Final, Protocol
 
-from trio_gossip.codec.messages import Ping, Suspect
+from trio_gossip.codec.messages import Suspect
+from trio_gossip.engine.asking import Asking, Way
 from trio_gossip.engine.detector.attempts import Attempt, Outcome
 from trio_gossip.events import Reason
 from trio_gossip.failures import Evidence
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
+    from trio_gossip.engine.asking import Askings
     from trio_gossip.engine.claims.rules import Claims
-    from trio_gossip.engine.detector.attempts import Attempts
     from trio_gossip.engine.detector.suspicion import GradedSuspicion
-    from trio_gossip.engine.node import Node
-    from trio_gossip.engine.streams.exchanges import Streams
-    from trio_gossip.members import Member
+    from trio_gossip.engine.membership.table import Entry
 
 HASTY: Final = 2
 """Pings of a private suspect that follow each other in half of the time: most outages are short."""
@@ -31,176 +29,134 @@ not find its queues full."""
 SLOWER: Final = 4
 """By how much slower."""
 
-
-class Interview:
-    """Asks suspects. The answer to any of the pings since the suspicion began is a sign of life:
-    nobody who has not seen a ping can make it up.
-    """
-
-    def __init__(
-        self,
-        node: Node,
-        streams: Streams,
-        find: Callable[[str], GradedSuspicion],
-        *,
-        answered: Callable[[str], None],
-        found: Callable[[str, GradedSuspicion, dict[str, Evidence]], None],
-    ) -> None:
-        self._node = node
-        self._streams = streams
-        self._find = find
-        self._answered = answered
-        """Told when a private suspect answers."""
-        self._found = found
-        """Told what a stream to a public suspect came to."""
-        self._asked: dict[int, str] = {}
-
-    def tick(self, name: str) -> None:
-        """Timer of an accuser: ask again, with the accusation once that is public."""
-        node = self._node
-        suspicion = self._find(name)
-        pause = node.config.reprobe
-        if suspicion.private:
-            pause /= 2 if suspicion.reprobes < HASTY else 1
-        elif suspicion.reprobes >= PATIENT:
-            pause *= SLOWER
-        self.ask(name, suspicion)
-        if not suspicion.private and suspicion.reprobes % 2 == 1:
-            self._check_stream(name, suspicion)
-        suspicion.reprobes += 1
-        node.timers.set(("reprobe", name), node.now + pause)
-
-    def ask(self, name: str, suspicion: GradedSuspicion) -> None:
-        """Ping a suspect once."""
-        node = self._node
-        member = self._member(name)
-        if suspicion.sequence is None:
-            suspicion.sequence = node.questions.ask(self._acked)
-            if suspicion.sequence is None:
-                return
-            self._asked[suspicion.sequence] = name
-        ping = Ping(suspicion.sequence, name, node.name)
-        if suspicion.private:
-            node.outbox.packet(member.address, name, ping)
-        else:
-            accusation = Suspect(suspicion.incarnation, name, node.name)
-            node.outbox.packet(member.address, name, ping, accusation, piggyback=False)
-
-    def end(self, name: str, suspicion: GradedSuspicion) -> None:
-        """The suspicion is over."""
-        node = self._node
-        node.timers.cancel(("reprobe", name))
-        if suspicion.sequence is not None:
-            node.questions.forget(suspicion.sequence)
-            del self._asked[suspicion.sequence]
-        self._streams.cancel(suspicion.stream)
-
-    def _acked(self, sequence: int) -> None:
-        """The suspect lives: what nobody else heard of is over, and the rest is not over before
-        its refutation, but cannot end in a verdict now.
-        """
-        name = self._asked.pop(sequence)
-        suspicion = self._find(name)
-        suspicion.sequence = None
-        suspicion.heard = self._node.now
-        self._node.guard.heard()
-        if suspicion.private:
-            self._answered(name)
-
-    def _check_stream(self, name: str, suspicion: GradedSuspicion) -> None:
-        """Has a stalled process gone meanwhile, or a silent one come to accept?"""
-        node = self._node
-        member = self._member(name)
-        if suspicion.stream is not None or not self._streams.may_ping(member):
-            return
-
-        def answered() -> None:
-            suspicion.stream = None
-            suspicion.heard = node.now
-
-        def failed(evidence: Evidence) -> None:
-            suspicion.stream = None
-            if node.config.kernel_evidence:
-                self._found(name, suspicion, {node.name: evidence})
-
-        patience = 2 * node.round_trips.timeout(name, node.awareness.score)
-        suspicion.stream = self._streams.ping(member, patience, answered, failed)
-
-    def _member(self, name: str) -> Member:
-        entry = self._node.table.get(name)
-        assert entry is not None, "a suspicion outlived its row"
-        return entry.member
-
-
 RECHECKS: Final = 3
 """Times that helpers are asked about a private suspect before it is let go as ``unconfirmed``."""
 
 
-class Recheck:
-    """Asks other helpers than before about a suspect that nobody was told of."""
+class Listener(Protocol):
+    """Hears what an interview finds."""
+
+    def publish(self, name: str, suspicion: GradedSuspicion) -> None:
+        """A private suspicion is confirmed."""
+        ...
+
+    def testify(self, name: str, suspicion: GradedSuspicion, found: dict[str, Evidence]) -> None:
+        """A stream to a public suspect came to this."""
+        ...
+
+
+class Interview(Asking):
+    """Asks one suspect for as long as it is one. The answer to any of the pings is a sign of life:
+    nobody who has not seen a ping can make it up.
+
+    Attributes:
+        heard: when the suspect last answered this node.
+        recheck: the attempt in which helpers are asked about a private suspect.
+    """
 
     def __init__(
         self,
-        node: Node,
+        askings: Askings,
         claims: Claims,
-        attempts: Attempts,
-        find: Callable[[str], GradedSuspicion],
-        publish: Callable[[str, GradedSuspicion], None],
+        listener: Listener,
+        entry: Entry,
+        suspicion: GradedSuspicion,
     ) -> None:
-        self._node = node
-        self._publish = publish
-        """Tells the cluster of a suspicion that is confirmed."""
+        super().__init__(askings, entry.member.name, entry.member.address)
         self._claims = claims
-        self._attempts = attempts
-        self._find = find
-        self._running: dict[str, Attempt] = {}
+        self._listener = listener
+        self._entry = entry
+        self._suspicion = suspicion
+        self._pings = self._rechecks = 0
+        self.heard = -math.inf
+        self.recheck: Attempt | None = None
 
-    def begin(self, name: str, suspicion: GradedSuspicion) -> None:
-        """Ask now; what comes of it is told, or the suspicion ends."""
-        entry = self._node.table.get(name)
-        assert entry is not None, "a suspicion outlived its row"
-        attempt = self._attempts.begin(
-            entry.member,
-            suspicion.incarnation,
-            self._ended,
-            wide=True,
-            besides=suspicion.found,
-        )
-        if attempt is None:
-            self._unconfirmed(name, suspicion)
+    def go_public(self) -> None:
+        """The cluster was told: helpers are not asked any more, and the pace begins anew."""
+        self._end_recheck()
+        self._pings = 0
+        self.step()
+
+    def step(self) -> None:
+        """An accuser asks again. A stream shows whether a stalled process has gone meanwhile, or a
+        silent one has come to accept.
+        """
+        node, is_private = self._node, self._suspicion.private
+        pause = node.config.reprobe
+        if is_private:
+            pause /= 2 if self._pings < HASTY else 1
+        elif self._pings >= PATIENT:
+            pause *= SLOWER
+        self.ask()
+        if not is_private and self._pings % 2 == 1:
+            rto = node.round_trips.timeout(self.name, node.awareness.score)
+            self.dial(self._entry.member, 2 * rto)
+        self._pings += 1
+        self.wait(node.now + pause)
+
+    def ask(self) -> None:
+        """Ping the suspect once, with the accusation if that is public."""
+        if self._suspicion.private:
+            self.ping(piggyback=True)
         else:
-            self._running[name] = attempt
+            self.ping(Suspect(self._suspicion.incarnation, self.name, self._node.name))
 
-    def cancel(self, name: str) -> None:
-        """The suspicion is over, or public already."""
-        attempt = self._running.pop(name, None)
-        if attempt is not None:
-            self._attempts.cancel(attempt)
+    def answered(self, way: Way) -> None:
+        """The suspect lives: what nobody else heard of is over. The rest is not over before its
+        refutation, but cannot end in a verdict now.
+        """
+        self.heard = self._node.now
+        if way is Way.DIRECT:
+            self._node.guard.heard()
+        if self._suspicion.private:
+            self._claims.acquit(self.name, Reason.ANSWERED)
 
-    def _ended(self, attempt: Attempt) -> None:
-        name = attempt.target.name
-        del self._running[name]
-        suspicion = self._find(name)
-        if attempt.outcome is Outcome.ANSWERED:
-            self._claims.acquit(name, Reason.ANSWERED)
+    def stream_failed(self, found: Evidence) -> None:
+        if self._node.config.kernel_evidence:
+            self._listener.testify(self.name, self._suspicion, {self._node.name: found})
+
+    def end(self) -> None:
+        self._end_recheck()
+        super().end()
+
+    # -- is it only we who fail to reach it? --------------------------------------------
+
+    def ask_others(self) -> None:
+        """Ask other helpers than before; what comes of it is told, or the suspicion ends."""
+        suspicion, member = self._suspicion, self._entry.member
+        attempt = Attempt(self._askings, self._claims, member, suspicion.incarnation, self._checked)
+        if attempt.begin(wide=True, besides=suspicion.found):
+            self.recheck = attempt
+        else:
+            self._unconfirmed()
+
+    def _end_recheck(self) -> None:
+        if self.recheck is not None:
+            self.recheck.end()
+            self.recheck = None
+
+    def _checked(self, attempt: Attempt, outcome: Outcome) -> None:
+        self.recheck = None
+        suspicion, guard = self._suspicion, self._node.guard
+        if outcome is Outcome.ANSWERED:
+            self._claims.acquit(self.name, Reason.ANSWERED)
             return
-        for accuser, evidence in attempt.findings.items():
-            suspicion.testify(accuser, evidence)
-        # Found although we are cut off: nobody has confirmed anything for too long. A refusal that
-        # we alone have seen is no reason to wait less for that.
-        guard = self._node.guard
-        alone = not attempt.has_helpers or (guard.isolated and self._node.now >= guard.trusted_at)
-        found = attempt.outcome is Outcome.FOUND
-        if found and (alone or attempt.is_confirmed or suspicion.evidence is Evidence.REFUSED):
-            self._publish(name, suspicion)
-        else:
-            self._unconfirmed(name, suspicion)
+        if outcome is Outcome.FOUND:
+            for accuser, evidence in attempt.findings.items():
+                suspicion.testify(accuser, evidence)
+            # Found although we are cut off: nobody has confirmed anything for too long. A closed
+            # port that we alone have seen is no reason to wait less for that.
+            alone = not attempt.helpers or (guard.isolated and self._node.now >= guard.trusted_at)
+            if alone or attempt.nacks or suspicion.evidence is Evidence.REFUSED:
+                self._listener.publish(self.name, suspicion)
+                return
+        self._unconfirmed()
 
-    def _unconfirmed(self, name: str, suspicion: GradedSuspicion) -> None:
+    def _unconfirmed(self) -> None:
         """Nobody else failed to reach it: perhaps it is us. Try again a little later, or let go."""
         node = self._node
-        suspicion.rechecks += 1
-        if suspicion.rechecks < RECHECKS:
-            node.timers.set(("suspicion", name), node.now + 2 * node.config.reprobe)
+        self._rechecks += 1
+        if self._rechecks < RECHECKS:
+            node.timers.set(("suspicion", self.name), node.now + 2 * node.config.reprobe)
         else:
-            self._claims.acquit(name, Reason.UNCONFIRMED)
+            self._claims.acquit(self.name, Reason.UNCONFIRMED)

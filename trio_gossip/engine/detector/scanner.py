@@ -13,13 +13,11 @@ from trio_gossip.members import MemberState
 
 if TYPE_CHECKING:
     from trio_gossip.addresses import Address
+    from trio_gossip.engine.asking import Askings
     from trio_gossip.engine.claims.rules import Claims
-    from trio_gossip.engine.detector.attempts import Attempts
     from trio_gossip.engine.detector.lifelines import Lifelines
     from trio_gossip.engine.detector.relay import Relay
     from trio_gossip.engine.membership.table import Entry
-    from trio_gossip.engine.node import Node
-    from trio_gossip.engine.streams.exchanges import Streams
 
 LOOKS_MAX: Final = 32
 """Attempts under way beyond which a doubt alone begins no further one. The member is told what is
@@ -54,19 +52,12 @@ class Scanner(Detector):
     """
 
     def __init__(
-        self,
-        node: Node,
-        streams: Streams,
-        claims: Claims,
-        attempts: Attempts,
-        *,
-        relay: Relay,
-        lifelines: Lifelines,
+        self, askings: Askings, claims: Claims, relay: Relay, lifelines: Lifelines
     ) -> None:
-        self._node = node
+        node = self._node = askings.node
+        self._askings = askings
         self._claims = claims
-        self._attempts = attempts
-        self.inquiry = Inquiry(node, claims, attempts, streams, relay=relay, look=self.look)
+        self.inquiry = Inquiry(askings, claims, relay, self.look)
         self._lifelines = lifelines
         self._refusals = TokenBucket(REFUSALS_PER_SECOND, REFUSALS_PER_SECOND)
         self._busy: dict[str, Attempt] = {}
@@ -86,9 +77,10 @@ class Scanner(Detector):
         self._node.timers.cancel(("probe_tick", 0))
         self._lifelines.stop()
         self.inquiry.stop()
+        for attempt in self._busy.values():
+            attempt.end()
         self._busy.clear()
         self._loops.clear()
-        self._attempts.clear()
 
     def tick(self) -> None:
         """Timer: begin the rounds that are due. Loops of one interval fire together, so that a
@@ -121,7 +113,10 @@ class Scanner(Detector):
         if entry is None and loop is SCAN:
             entry = node.table.next_in_walk(self._wanted, node.rng)
         if entry is not None:
-            self._begin(entry, loop)
+            if node.awareness.score:
+                node.counters.bump("probe_degraded")
+            if (attempt := self._begin(entry, entry.member.incarnation)) is not None:
+                self._loops[loop] = attempt
         elif self._busy:  # the ring is asking the only one that there is: take turns
             self._due[loop] = node.now + self._intervals[loop] / 2
 
@@ -139,14 +134,14 @@ class Scanner(Detector):
         """A suspect has its accusers; the ring goes on to the next one behind it."""
         return entry.member.state is MemberState.ALIVE and self._wanted(entry)
 
-    def _begin(self, entry: Entry, loop: int) -> None:
-        node = self._node
-        member = entry.member
-        if node.awareness.score:
-            node.counters.bump("probe_degraded")
-        attempt = self._attempts.begin(member, member.incarnation, self._ended)
-        if attempt is not None:
-            self._busy[member.name] = self._loops[loop] = attempt
+    def _begin(
+        self, entry: Entry, accused: int, *, wide: bool = False, accuses: bool = False
+    ) -> Attempt | None:
+        attempt = Attempt(self._askings, self._claims, entry.member, accused, self._ended)
+        if not attempt.begin(wide=wide, accuses=accuses):
+            return None
+        self._busy[attempt.name] = attempt
+        return attempt
 
     # -- doubts -------------------------------------------------------------------------
 
@@ -161,7 +156,7 @@ class Scanner(Detector):
         if node.leaving:
             return
         busy = name in self._busy or self._claims.is_private(name)
-        if not busy and len(self._attempts) >= LOOKS_MAX:
+        if not busy and len(self._busy) >= LOOKS_MAX:
             node.counters.bump("looks_full")
             busy = True
         if busy:
@@ -169,10 +164,8 @@ class Scanner(Detector):
                 question = Suspect(accused, name, node.name)
                 node.outbox.packet(member.address, name, question, piggyback=False)
             return
-        attempt = self._attempts.begin(member, accused, self._ended, wide=wide, tells=not wide)
-        if attempt is not None:
+        if self._begin(entry, accused, wide=wide, accuses=not wide) is not None:
             node.counters.bump("looks")
-            self._busy[name] = attempt
 
     def doubt(self, name: str) -> None:
         """A lifeline has broken, and a quick look was not clear: try all ways, with patience."""
@@ -189,21 +182,17 @@ class Scanner(Detector):
             return
         attempt = self._busy.get(name)
         if attempt is not None:
-            self._attempts.hurry(attempt)
+            attempt.hurry()
         elif entry.member.state is MemberState.SUSPECT:
             self.inquiry.date_back(name, unheard)
         else:
-            attempt = self._attempts.begin(
-                entry.member, entry.member.incarnation, self._ended, wide=True
-            )
-            if attempt is not None:
-                self._busy[name] = attempt
+            attempt = self._begin(entry, entry.member.incarnation, wide=True)
         if attempt is not None:
             attempt.unheard = unheard
             attempt.broke = broke
             attempt.closed = self._lifelines.has_ended(name)
 
-    def refused(self, address: Address) -> None:
+    def port_closed(self, address: Address) -> None:
         """An ICMP answer: only a reason to look sooner, since anybody can forge one. Where there
         are lifelines, the neighbours of that member know more, and have a moment to say so.
         """
@@ -212,15 +201,14 @@ class Scanner(Detector):
         entry = None if name is None else node.table.get(name)
         if name is None or entry is None or entry is node.me or node.leaving:
             return
-        if name in self._busy:
-            self._attempts.hurry(self._busy[name])
-        elif (
-            entry.member.state is not MemberState.ALIVE
+        if (
+            name in self._busy
+            or entry.member.state is not MemberState.ALIVE
             or ("refused", name) in node.timers
             or not self._refusals.take(node.now)
         ):
             return
-        elif len(self._lifelines):
+        if len(self._lifelines):
             node.timers.set(("refused", name), node.now + REFUSED_SECONDS)
         else:
             self.look_after_refusal(name)
@@ -237,13 +225,13 @@ class Scanner(Detector):
 
     # -- results ------------------------------------------------------------------------
 
-    def _ended(self, attempt: Attempt) -> None:
+    def _ended(self, attempt: Attempt, outcome: Outcome) -> None:
         name = attempt.target.name
         del self._busy[name]
         for loop, running in list(self._loops.items()):
             if running is attempt:
                 del self._loops[loop]
-        if attempt.outcome is Outcome.FOUND and attempt.broke and attempt.is_clear:
+        if outcome is Outcome.FOUND and attempt.broke and attempt.is_clear:
             self.inquiry.convict(attempt.target, attempt.findings, attempt.began)
-        elif attempt.outcome is Outcome.FOUND:
+        elif outcome is Outcome.FOUND:
             self.inquiry.accuse(attempt)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 import attrs
@@ -42,9 +43,20 @@ def class_of(found: dict[str, Evidence], wanted: int) -> Evidence:
     return Evidence.SILENT
 
 
+class Stage(Enum):
+    """How far a suspicion has come, and so what the end of its time leads to."""
+
+    PRIVATE = auto()
+    """Nobody else was told. Next, other helpers are asked."""
+    PUBLIC = auto()
+    """All were told. Next comes the final ping."""
+    LAST_QUESTION = auto()
+    """The final ping is out. Without an answer the verdict comes next."""
+
+
 @attrs.define(slots=True, weakref_slot=False, eq=False)
 class GradedSuspicion(Case):
-    """One suspicion of one incarnation.
+    """One suspicion of one incarnation. Only the inquiry changes its times and its stage.
 
     Attributes:
         incarnation: the incarnation that is suspected.
@@ -54,10 +66,9 @@ class GradedSuspicion(Case):
         found: what each accuser found, first accuser first.
         patience: seconds that are added for who is no accuser: accusers declare, others only
             step in where those have vanished.
-        private: whether nobody else was told yet.
+        stage: how far it has come.
         probed: when this node first asked in vain; ``inf`` where it never did.
-        final: when the final ping went out; None before.
-        heard: when the suspect last answered this node.
+        final: when the final ping went out; it counts in the last stage alone.
         due: the deadline, as it was last computed.
         tried: the ways in which this node itself tried to reach the suspect.
     """
@@ -68,16 +79,16 @@ class GradedSuspicion(Case):
     wanted: int
     found: dict[str, Evidence]
     patience: float = 0.0
-    private: bool = False
+    stage: Stage = Stage.PUBLIC
     probed: float = math.inf
-    final: float | None = None
-    heard: float = -math.inf
+    final: float = math.inf
     due: float = math.inf
     tried: tuple[str, ...] = ()
-    rechecks: int = 0
-    reprobes: int = 0
-    sequence: int | None = None
-    stream: int | None = None
+
+    @property
+    def private(self) -> bool:
+        """Whether nobody else was told yet."""
+        return self.stage is Stage.PRIVATE
 
     @property
     def evidence(self) -> Evidence:
@@ -158,7 +169,7 @@ class GradedSuspicion(Case):
             ("probed", self.probed),
             ("suspected", self.started),
             ("told", math.inf if self.private else self.received),
-            ("final_ping", math.inf if self.final is None else self.final),
+            ("final_ping", self.final if self.stage is Stage.LAST_QUESTION else math.inf),
         ]
         return Grounds(
             tuple(self.found),

@@ -17,9 +17,8 @@ from trio_gossip.members import MemberState
 from trio_gossip.testing.checkers.base import AfterFaults, Checker, Looking
 from trio_gossip.testing.checkers.inside import (
     accusations_to_tell,
-    attempts_of,
+    askings_with_timers,
     cases_of,
-    graded_of,
     held_bytes_of,
     held_letters_of,
     held_records_of,
@@ -35,7 +34,7 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.process import Process
 
 SINGLE_TIMERS: Final = 16
-"""Timers of which there is one at most: ticks, the stages of a probe and of a leave..."""
+"""Timers of which there is one at most: ticks, the stages of a leave..."""
 
 OPEN_AT_REST: Final = 4
 """Questions and streams that an idle process may have open: its probe and a push/pull each way."""
@@ -178,12 +177,7 @@ class TimersKept(_Bound):
                 wanted.append(("reap", member.name))
         if not process.engine.is_leaving:
             wanted += [("probe_tick", 0), ("push_pull", 0)]
-        wanted += [("attempt", sequence) for sequence in attempts_of(process)]
-        wanted += [
-            ("reprobe", name)
-            for name, case in graded_of(process).items()
-            if process.name in case.found
-        ]
+        wanted += [("asking", each.id) for each in askings_with_timers(process)]
         missing = [f"{kind} {which}" for kind, which in wanted if (kind, which) not in node.timers]
         if missing:
             self.wrong(f"{process.name} has no timer for {', '.join(missing)}")

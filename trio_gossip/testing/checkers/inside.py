@@ -25,14 +25,13 @@ from trio_gossip.codec.messages import (
 from trio_gossip.codec.wires import reader_of
 from trio_gossip.engine.detector.inquiry import Inquiry
 from trio_gossip.engine.detector.memberlist import Suspicion
-from trio_gossip.engine.detector.quick_look import QuickLook
+from trio_gossip.engine.detector.quick_look import Look
 from trio_gossip.engine.detector.scanner import Scanner
-from trio_gossip.engine.detector.suspicion import GradedSuspicion
 
 if TYPE_CHECKING:
     from trio_gossip.addresses import Address
+    from trio_gossip.engine.asking import Asking
     from trio_gossip.engine.claims.judging import Case
-    from trio_gossip.engine.detector.attempts import Attempt
     from trio_gossip.engine.node import Node
     from trio_gossip.testing.simulation.process import Process
     from trio_gossip.testing.simulation.simulation import Simulation
@@ -149,32 +148,29 @@ def suspicions_of(process: Process) -> dict[str, Suspicion]:
     return {name: case for name, case in kept.items() if isinstance(case, Suspicion)}
 
 
-def graded_of(process: Process) -> dict[str, GradedSuspicion]:
-    """The suspicions that an engine keeps by evidence, by suspect."""
-    kept = cases_of(process)
-    return {name: case for name, case in kept.items() if isinstance(case, GradedSuspicion)}
-
-
 def is_rechecked(process: Process, name: str) -> bool:
     """True while helpers are asked about a suspect that nobody was told of."""
     judge = process.engine._parts.claims.judge
-    return isinstance(judge, Inquiry) and name in judge._recheck._running
+    return isinstance(judge, Inquiry) and judge._interviews[name].recheck is not None
 
 
-def attempts_of(process: Process) -> dict[int, Attempt]:
-    """What a process does to reach members now, by sequence number."""
+def askings_with_timers(process: Process) -> list[Asking]:
+    """What must not end by an answer alone: attempts, and the interviews of those it accuses."""
     scanner = process.engine._parts.detector
     if not isinstance(scanner, Scanner):
-        return {}
-    return scanner._attempts._open
+        return []
+    interviews = scanner.inquiry._interviews.values()
+    return [
+        *scanner._busy.values(),
+        *(each.recheck for each in interviews if each.recheck is not None),
+        *(each for each in interviews if process.name in each._suspicion.found),
+    ]
 
 
 def looked_at(process: Process) -> dict[int, str]:
     """Whose lifelines have broken, so that a process takes a quick look, by sequence number."""
-    for part in process.engine._parts.heed_refusals:
-        if isinstance(part, QuickLook):
-            return part._names
-    return {}
+    numbers = process.engine._parts.askings._numbers
+    return {number: each.name for number, each in numbers.items() if isinstance(each, Look)}
 
 
 def holds_lifeline(process: Process, name: str) -> bool:
