@@ -194,17 +194,17 @@ def test_hearing_everything_again_changes_nothing(wanted, testimony):
 
 def test_what_is_told_has_the_first_accuser_first_and_the_age_in_milliseconds():
     made = suspicion(STALLED, SILENT, REFUSED, started=10.0)
-    told = made.told("x", 11.2345)
+    told = made.accusation("x", 11.2345)
     assert (told.name, told.accuser, told.evidence, told.age) == ("x", "n0", STALLED, 1234)
     assert dict(told.others) == {"n1": SILENT, "n2": REFUSED}
-    assert made.told("x", 9.0).age == 0, "a clock that was moved"
-    assert made.told("x", 1e9).age == AGE_MS_MAX
+    assert made.accusation("x", 9.0).age == 0, "a clock that was moved"
+    assert made.accusation("x", 1e9).age == AGE_MS_MAX
 
 
 @given(wanted, testimonies, st.floats(0, 1e6))
 def test_what_is_told_comes_back_whole(wanted, testimony, age):
     made = merged(testimony, wanted)
-    told = made.told("x", age)
+    told = made.accusation("x", age)
     assert CODEC.unpack_untrusted(CODEC.pack([CODEC.encode(told)])) == [told]
     assert {told.accuser: told.evidence, **dict(told.others)} == made.found
 
@@ -214,7 +214,7 @@ def test_with_the_longest_names_it_still_fits_the_smallest_packet():
     made = GradedSuspicion(INCARNATION_MAX, 0.0, 0.0, 2, {"a" * 255: SILENT})
     for letter in "bcdefgh":
         made.testify(letter * 255, SILENT if letter < "d" else REFUSED)
-    told = made.told("x" * 255, 1e9)
+    told = made.accusation("x" * 255, 1e9)
     assert len(CODEC.pack([CODEC.encode(told)])) <= PACKET_BYTES_MIN
     assert told.others == (("d" * 255, REFUSED),), "what says most goes first"
 

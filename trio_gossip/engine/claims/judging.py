@@ -46,7 +46,7 @@ class Case(ABC):
         return False
 
     @abstractmethod
-    def told(self, name: str, now: float) -> Suspect:
+    def accusation(self, name: str, now: float) -> Suspect:
         """The accusation as others are to hear it."""
 
     @abstractmethod
@@ -62,7 +62,7 @@ class Judge(ABC):
         """An accusation without those accusers who cannot be believed; None if nobody is left."""
 
     @abstractmethod
-    def open(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> Case:
+    def begin(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> Case:
         """Begin a suspicion and set its timer."""
 
     @abstractmethod

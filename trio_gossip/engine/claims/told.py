@@ -65,7 +65,7 @@ class RowClaims:
             if suspicion.private:
                 return claim_of(member)  # in its own words, at the incarnation that it said
             # Otherwise never as alive: of a higher incarnation we may not have its words.
-            return suspicion.told(name, node.now)
+            return suspicion.accusation(name, node.now)
         recent = node.now - entry.changed_at <= DEATH_SECONDS
         return self._gone(name, member.incarnation, member.state, recent=recent)
 

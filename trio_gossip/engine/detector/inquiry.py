@@ -96,9 +96,9 @@ class Inquiry(Judge):
             or not node.config.quiet
             or attempt.accused > entry.member.incarnation
         ):
-            self._claims.accusation(fresh.told(name, node.now), OWN, fresh.tried)
-            told = self._find(name)
-            told.probed = min(told.probed, attempt.began)
+            self._claims.accusation(fresh.accusation(name, node.now), OWN, fresh.tried)
+            public = self._find(name)
+            public.probed = min(public.probed, attempt.began)
         elif self._private >= PRIVATE_MAX:
             node.counters.bump("private_full")
         else:
@@ -133,7 +133,7 @@ class Inquiry(Judge):
             return
         member = entry.member
         suspicion = self._suspicion(entry, member.incarnation, findings, node.now - began)
-        accusation = suspicion.told(member.name, node.now)
+        accusation = suspicion.accusation(member.name, node.now)
         self._claims.accusation(accusation, OWN, ("direct", "relayed", "stream"))
         suspicion = self._find(member.name)
         suspicion.probed = min(suspicion.probed, began)
@@ -173,7 +173,7 @@ class Inquiry(Judge):
         # Longer than the quiet time and a few rounds it can only have lived by a fault: whoever
         # believed such an age would declare at once.
         suspicion.started = max(suspicion.started, node.now - self._age_max())
-        node.tell(suspicion.told(name, node.now))
+        node.tell(suspicion.accusation(name, node.now))
         self._arm(name, suspicion, suspicion.deadline(node.config, node.awareness.score))
         self._interviews[name].go_public()
 
@@ -221,7 +221,7 @@ class Inquiry(Judge):
         (first, evidence), *others = found.items()
         return attrs.evolve(claim, accuser=first, evidence=evidence, others=tuple(others))
 
-    def open(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> GradedSuspicion:
+    def begin(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> GradedSuspicion:
         node = self._node
         found = _found(claim)
         suspicion = self._suspicion(entry, claim.incarnation, found, self._age(claim))
@@ -261,7 +261,7 @@ class Inquiry(Judge):
             suspicion.patience = 0.0
             self._interviews[name].wait(node.now)
         if any(news):
-            node.tell(suspicion.told(name, node.now))
+            node.tell(suspicion.accusation(name, node.now))
             node.counters.bump("suspicion_confirmed")
         due = suspicion.deadline(node.config, node.awareness.score)
         if suspicion.evidence is before:

@@ -23,12 +23,12 @@ LOOKS_MAX: Final = 32
 """Attempts under way beyond which a doubt alone begins no further one. The member is told what is
 held against it, and the scan comes by anyway."""
 
-REFUSALS_PER_SECOND: Final = 20.0
+CLOSED_PORTS_PER_SECOND: Final = 20.0
 """ICMP answers a second that may begin an attempt; more members than these do not die at once."""
 
-REFUSED_SECONDS: Final = 0.2
-"""Seconds for which the neighbours of a member have time to find out why its host refuses
-packets."""
+CLOSED_SECONDS: Final = 0.2
+"""Seconds for which the neighbours of a member have time to find out why its port is
+closed."""
 
 UNHEARD_SECONDS: Final = 1.75
 """Seconds for which our host has asked another one in vain when it gives up a lifeline: two
@@ -59,7 +59,7 @@ class Scanner(Detector):
         self._claims = claims
         self.inquiry = Inquiry(askings, claims, relay, self.look)
         self._lifelines = lifelines
-        self._refusals = TokenBucket(REFUSALS_PER_SECOND, REFUSALS_PER_SECOND)
+        self._closed_ports = TokenBucket(CLOSED_PORTS_PER_SECOND, CLOSED_PORTS_PER_SECOND)
         self._busy: dict[str, Attempt] = {}
         self._loops: dict[int, Attempt] = {}
         self._rounds = node.rng.randrange(RING_EVERY)
@@ -204,22 +204,22 @@ class Scanner(Detector):
         if (
             name in self._busy
             or entry.member.state is not MemberState.ALIVE
-            or ("refused", name) in node.timers
-            or not self._refusals.take(node.now)
+            or ("port_closed", name) in node.timers
+            or not self._closed_ports.take(node.now)
         ):
             return
         if len(self._lifelines):
-            node.timers.set(("refused", name), node.now + REFUSED_SECONDS)
+            node.timers.set(("port_closed", name), node.now + CLOSED_SECONDS)
         else:
-            self.look_after_refusal(name)
+            self.look_at_closed_port(name)
 
-    def look_after_refusal(self, name: str) -> None:
+    def look_at_closed_port(self, name: str) -> None:
         """Timer: nobody has said meanwhile that the member is gone, nor that it is back."""
         entry = self._node.table.get(name)
         if (
             entry is not None
             and entry.member.state is MemberState.ALIVE
-            and entry.changed_at <= self._node.now - REFUSED_SECONDS
+            and entry.changed_at <= self._node.now - CLOSED_SECONDS
         ):
             self.look(entry, entry.member.incarnation, wide=True)
 

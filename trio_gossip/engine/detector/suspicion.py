@@ -149,7 +149,7 @@ class GradedSuspicion(Case):
         start = self.started + self.duration(config, health)
         return max(start, self.received + config.min_public) + self.patience
 
-    def told(self, name: str, now: float) -> Suspect:
+    def accusation(self, name: str, now: float) -> Suspect:
         """The accusation as others are to hear it."""
         (accuser, evidence), *others = self.found.items()
         age = min(max(int(1000 * (now - self.started)), 0), AGE_MS_MAX)

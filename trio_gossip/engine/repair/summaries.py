@@ -54,10 +54,10 @@ TRIES: Final = 3
 """How often one difference to one peer is mended at once: packets are lost. When it is still there,
 the peer refuses what it is told, or we do."""
 
-REFUSED_SECONDS: Final = 30.0
+LET_BE_SECONDS: Final = 30.0
 """Seconds for which a difference that stays is let be; twice as long after each further try."""
 
-REFUSED_SECONDS_MAX: Final = 600.0
+LET_BE_SECONDS_MAX: Final = 600.0
 """Longest time for which a difference that stays is let be; then it is tried once more."""
 
 INTRODUCTIONS: Final = 3.0
@@ -103,9 +103,9 @@ class Repair:
         if not difference:
             return EQUAL, ()
         for plane in self._planes:
-            told = self._explain(plane, ping.source, difference)
-            if told:
-                return EXPLAINED, told
+            explanation = self._explain(plane, ping.source, difference)
+            if explanation:
+                return EXPLAINED, explanation
         sums = {plane.code: plane.digest for plane in self._planes}
         changed_at = max(plane.changed_at for plane in self._planes)
         age = max(0, int(1000 * (node.now - changed_at))).bit_length()
@@ -124,8 +124,8 @@ class Repair:
         """Whether the last peers that we asked knew what we know."""
         return self._agreements >= AGREEMENTS and self.compares()
 
-    def acked(self, ack: Ack, source: Address, *, was_told: bool) -> None:
-        """The ack to a ping of ours has come; ``was_told`` if the ping had our summary."""
+    def acked(self, ack: Ack, source: Address, *, had_summary: bool) -> None:
+        """The ack to a ping of ours has come; ``had_summary`` if the ping had our summary."""
         node = self._node
         if ack.summary:
             self._compared_at = node.now
@@ -137,7 +137,7 @@ class Repair:
         if name is None or not node.is_peer(name, source):
             return
         if ack.summary == b"":
-            if was_told:
+            if had_summary:
                 self._unknown_to(name, source)
             return
         self._agreements = 0
@@ -150,9 +150,9 @@ class Repair:
             difference = (plane.digest - theirs) & SUM_MASK
             if difference:
                 differing = True
-                told = self._explain(plane, name, difference)
-                if told:
-                    node.outbox.packets(source, name, told)
+                explanation = self._explain(plane, name, difference)
+                if explanation:
+                    node.outbox.packets(source, name, explanation)
                 else:
                     self._unexplained(plane, name, difference, age)
         if not differing:
@@ -171,13 +171,13 @@ class Repair:
 
     def _explain(self, plane: Plane, peer: str, difference: int) -> Sequence[Message]:
         """What the peer lacks; nothing when that is not known, or told it too often."""
-        told = plane.explain(difference)
-        if not told or not self._may_try(peer, difference):
+        explanation = plane.explain(difference)
+        if not explanation or not self._may_try(peer, difference):
             return ()
         counters = self._node.counters
         counters.bump("repair_explained")
-        counters.bump("repair_told", len(told))
-        return told
+        counters.bump("repair_told", len(explanation))
+        return explanation
 
     def _unexplained(self, plane: Plane, peer: str, difference: int, age: int) -> None:
         node = self._node
@@ -214,8 +214,8 @@ class Repair:
         if allowed:
             tries += 1
             if tries >= TRIES:
-                longer = REFUSED_SECONDS * 2.0 ** min(tries - TRIES, 32)
-                not_before = node.now + min(longer, REFUSED_SECONDS_MAX)
+                longer = LET_BE_SECONDS * 2.0 ** min(tries - TRIES, 32)
+                not_before = node.now + min(longer, LET_BE_SECONDS_MAX)
         else:
             node.counters.bump("repair_held")
         self._tries.note(key, (tries, not_before), DIFFERENCES_MAX)
