@@ -7,6 +7,9 @@ away and does not know of its end. In both cases the member itself is asked, at 
 speaks. It answers the accusation with its own claim, at first hand; or it acknowledges the ping,
 and then the hearsay is believed. So nothing is gossiped about the dead half of a cluster, and
 nobody is admitted on the word of a sleeper.
+
+The search for lost members (``repair/rejoin``) could ask these too. But it exchanges tables with
+each member that answers: 30 members would heal as fast, with fifteen times as many exchanges.
 """
 
 from __future__ import annotations
