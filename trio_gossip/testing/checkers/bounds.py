@@ -199,6 +199,11 @@ class CommandsComplete(_Bound):
         self._idle: dict[Process, dict[int, float]] = {}
         self._ended: dict[Process, set[int]] = {}
 
+    def turned(self, process: Process, outputs: list[Output]) -> None:
+        if process.engine.is_leaving:  # a leave may begin and end between two looks
+            for token in node_of(process).outbox.commands:
+                self._open.setdefault(process, {}).setdefault(token, process.engine.time)
+
     def completed(self, process: Process, complete: Complete) -> None:
         ended = self._ended.setdefault(process, set())
         if complete.token in ended:
