@@ -25,12 +25,14 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=None, help="of each round of messages")
     parser.add_argument("--idle-seconds", type=float, default=None, help="of rest (default 25)")
     parser.add_argument("--nodes", type=int, default=None, help="members that join (default 30)")
+    parser.add_argument("--fleet", type=int, default=None, help="members of it (default 300)")
     options = parser.parse_args()
     quick = options.quick
     options.rounds = options.rounds or (2 if quick else 4)
     options.seconds = options.seconds or (0.7 if quick else 2.0)
     options.idle_seconds = options.idle_seconds or (4.0 if quick else 25.0)
     options.nodes = options.nodes or (10 if quick else 30)
+    options.fleet = options.fleet or (20 if quick else 300)
     parameters = {name: value for name, value in vars(options).items() if value is not None}
     harness.describe_run("Processes on loopback sockets", parameters)
     for name, part in PARTS:
@@ -220,10 +222,10 @@ def joining(options: argparse.Namespace) -> None:
     rounds = max(options.rounds - 1, 1)
     with Children() as children:
         one = [children.worker("all")]
-        together = [_join(children, one, n) for _ in range(rounds + 1)]
+        together = [_join(children, one, n)[0] for _ in range(rounds + 1)]
     with Children() as children:
         many = [children.worker(f"node-{at}") for at in range(n)]
-        apart = [_join(children, many, n) for _ in range(rounds)]
+        apart = [_join(children, many, n)[0] for _ in range(rounds)]
     go = "0.6-1.0 (30 in one process)"
     print_measures(
         f"Joining: {n} members join one of them at once, until all see all",
@@ -234,8 +236,27 @@ def joining(options: argparse.Namespace) -> None:
     )
 
 
-def _join(children: Children, workers: list[Child], n: int) -> float:
-    """Seconds from the first word to join until the last member sees all."""
+def fleet(options: argparse.Namespace) -> None:
+    """The same for a whole fleet, in two processes."""
+    n = options.fleet
+    rounds = []
+    for _ in range(options.rounds):
+        with Children() as children:
+            rounds.append(_join(children, [children.worker("one"), children.worker("two")], n))
+    seconds, failed, cpu = zip(*rounds, strict=True)
+    print_measures(
+        f"A fleet: {n} members in two processes join one of them at once",
+        [
+            Measure("until all see all", "s", seconds, 20.0),
+            Measure("calls of join that failed", "", failed, 0.0, by_mean=True),
+            Measure("CPU of a member", "ms", [1000 * each / n for each in cpu]),
+        ],
+    )
+
+
+def _join(children: Children, workers: list[Child], n: int) -> tuple[float, int, float]:
+    """Seconds from the first word to join until the last member sees all, calls that failed, and
+    seconds of CPU."""
     print_note(f"{n} members join in {len(workers)} process(es)")
     share = n // len(workers)
     addresses: dict[str, str] = {}
@@ -243,11 +264,15 @@ def _join(children: Children, workers: list[Child], n: int) -> float:
         names = [f"member-{at * share + number:09}" for number in range(share)]
         addresses |= children.ask(worker, "open", names=names)["addresses"]
     seed = addresses["member-000000000"]
-    started = time.monotonic()
+    started, cpu = time.monotonic(), sum(worker.cpu_seconds() for worker in workers)
     answers = children.ask_all(workers, "join", seed=seed, expect=n)
+    cpu = sum(worker.cpu_seconds() for worker in workers) - cpu
+    failed = [error for line in answers for error in line["failed"]]
+    if failed:
+        print_note(failed[0])
     children.ask_all(workers, "close")
     last: float = max(max(line["times"].values()) for line in answers)
-    return last - started
+    return last - started, len(failed), cpu
 
 
 # -- memory -----------------------------------------------------------------------------
@@ -287,7 +312,13 @@ def memory(options: argparse.Namespace) -> None:
     )
 
 
-PARTS = (("messages", messages), ("idle", idle), ("join", joining), ("memory", memory))
+PARTS = (
+    ("messages", messages),
+    ("idle", idle),
+    ("join", joining),
+    ("fleet", fleet),
+    ("memory", memory),
+)
 
 if __name__ == "__main__":
     main()

@@ -16,7 +16,7 @@ from typing import Any
 import harness  # noqa: F401  # makes the project importable
 import trio
 
-from trio_gossip import Cluster, Config, MessageReceived, serve_cluster
+from trio_gossip import Cluster, Config, JoinError, MessageReceived, serve_cluster
 from trio_gossip_transports import open_socket_transport
 
 CHECKPOINT_EVERY = 32
@@ -62,12 +62,20 @@ class Worker:
     async def join(self, seed: str, expect: int) -> dict[str, Any]:
         """Join all members of this process at once; ends when each of them sees ``expect``."""
         times: dict[str, float] = {}
+        failed: list[str] = []
+
+        async def join(cluster: Cluster) -> None:
+            try:
+                await cluster.join([seed])
+            except JoinError as error:  # the seed is remembered, and tried again
+                failed.append(str(error))
+
         async with trio.open_nursery() as nursery:
             for name, cluster in self._clusters.items():
                 nursery.start_soon(self._watch, name, cluster, expect, times)
                 if str(cluster.local.address) != seed:
-                    nursery.start_soon(cluster.join, [seed])
-        return {"times": times}
+                    nursery.start_soon(join, cluster)
+        return {"times": times, "failed": failed}
 
     @staticmethod
     async def _watch(name: str, cluster: Cluster, expect: int, times: dict[str, float]) -> None:

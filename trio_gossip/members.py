@@ -49,7 +49,11 @@ class MemberState(StrEnum):
     @property
     def is_active(self) -> bool:
         """Alive or suspect: the members that probes, gossip and formulas count."""
-        return self is MemberState.ALIVE or self is MemberState.SUSPECT
+        return self in _ACTIVE
+
+
+_ACTIVE: Final = (MemberState.ALIVE, MemberState.SUSPECT)
+"""To look up a member of an enum takes longer than the comparison, which is made for each row."""
 
 
 @attrs.frozen(slots=True, weakref_slot=False)
@@ -111,7 +115,7 @@ class Member:
     @property
     def is_active(self) -> bool:
         """True while the member is alive or suspect."""
-        return self.state is MemberState.ALIVE or self.state is MemberState.SUSPECT
+        return self.state in _ACTIVE
 
     @property
     def tags(self) -> dict[str, str]:

@@ -30,6 +30,16 @@ async def test_each_seed_has_its_result_in_the_order_given(world):
     assert names_of(a) == ["a", "b", "c"]
 
 
+async def test_more_members_than_a_seed_has_room_for_join_at_once(world):
+    seed = await world.start("a", sync_concurrent_max=1)
+    others = [await world.start(name) for name in "bcdefg"]
+    async with trio.open_nursery() as nursery:
+        for each in others:
+            nursery.start_soon(each.join, [seed_of("a")])
+    assert seed.statistics().engine.counters["exchange_refused_busy"]
+    await world.wait_agreed([seed, *others])
+
+
 async def test_a_seed_given_twice_has_two_results(world):
     await world.start("b")
     a = await world.start("a")

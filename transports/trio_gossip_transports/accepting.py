@@ -25,6 +25,10 @@ _ACCEPT_DELAY_MIN: Final = 0.005
 _ACCEPT_DELAY_MAX: Final = 1.0
 """Longest wait after "too many open files"; accepting is tried again for ever."""
 
+IN_A_ROW: Final = 12
+"""Connections that are taken from the queue before other tasks have a turn. With one in each turn,
+a busy process would keep a fleet that joins it waiting until the joins time out."""
+
 _QUIET_SECONDS: Final = 60.0
 """Between two log lines about that."""
 
@@ -45,6 +49,7 @@ class Accepter:
         self._tcp = tcp
         self._closed = closed
         self._quiet_until = -math.inf
+        self._in_a_row = 0
         self._busy = OneAtATime("another task is already accepting streams")
 
     async def accept(self) -> tuple[trio.SocketStream, Address]:
@@ -60,11 +65,15 @@ class Accepter:
             while True:
                 # No await after accept(): a connection that the kernel gave away must reach
                 # the caller even if the caller is being cancelled.
-                await trio.lowlevel.wait_readable(self._tcp)
+                if self._in_a_row % IN_A_ROW:
+                    await trio.lowlevel.checkpoint_if_cancelled()
+                else:
+                    await trio.lowlevel.wait_readable(self._tcp)
                 self._check_open()
                 try:
                     connection, raw = self._tcp.accept()
                 except OSError as error:
+                    self._in_a_row = 0
                     if error.errno not in TRANSIENT:
                         raise
                     if not isinstance(error, BlockingIOError):
@@ -79,6 +88,7 @@ class Accepter:
                             self._check_open()
                         delay = min(2 * delay, _ACCEPT_DELAY_MAX)
                 else:
+                    self._in_a_row += 1
                     if not raw:  # macOS, when the peer was gone before its turn
                         connection.close()
                         self.errors["ECONNABORTED"] += 1

@@ -1,0 +1,34 @@
+"""Connections that wait in the kernel's queue."""
+
+import socket
+
+import pytest
+import trio
+
+from trio_gossip_transports import open_socket_transport
+from trio_gossip_transports.accepting import IN_A_ROW
+
+
+@pytest.mark.sockets
+async def test_many_are_taken_in_one_turn_and_then_other_tasks_have_theirs():
+    taken, seen = [], []
+
+    async def look():
+        while True:
+            seen.append(len(taken))
+            await trio.lowlevel.checkpoint()
+
+    async with await open_socket_transport("127.0.0.1", 0) as transport:
+        place = ("127.0.0.1", transport.local_address.port)
+        waiting = [socket.create_connection(place) for _ in range(3 * IN_A_ROW)]
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(look)
+            for _ in waiting:
+                taken.append((await transport.accept_stream())[0])
+            nursery.cancel_scope.cancel()
+        for stream, connection in zip(taken, waiting, strict=True):
+            await stream.aclose()
+            connection.close()
+    between = set(seen) - {0, len(waiting)}
+    assert between
+    assert between <= {IN_A_ROW, 2 * IN_A_ROW}
