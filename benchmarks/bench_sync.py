@@ -24,7 +24,7 @@ from trio_gossip.engine import Engine, OpenExchange, SendFrame, SendPacket
 from trio_gossip.members import Member, MemberState
 from trio_gossip.services.state.comparing import Comparison, answer_untrusted
 from trio_gossip.services.state.keys import Keys
-from trio_gossip.services.state.records import HybridClock, Plane, Record
+from trio_gossip.services.state.records import HybridClock, Record, Scope
 from trio_gossip.testing import Observer, Simulation
 from trio_gossip.testing.checkers.inside import node_of
 from trio_gossip.testing.simulation.sharing import SharedTable, TableBase
@@ -239,7 +239,7 @@ def sync_state(count: int, writers: int, differences: int, seed: int) -> int:
     rng = random.Random(seed)
     now_ms = 1_700_000_000_000
     sides = [
-        Keys(Plane.SHARED, name, now_ms << 20, rng=rng, clock=HybridClock(60_000)) for name in "ab"
+        Keys(Scope.SHARED, name, now_ms << 20, rng=rng, clock=HybridClock(60_000)) for name in "ab"
     ]
     missing = set(rng.sample(range(count), differences))
     for number in range(count):

@@ -45,7 +45,7 @@ nitpick_ignore_regex = [
     ("py:.*", r"(Any|Callable|Sequence|Mapping|Iterable|Iterator|AsyncIterator|Self|Literal)"),
     ("py:.*", r"(TracebackType|BaseException|Traversable|Optional|Union|deque|PathLike|_Result)"),
     # What signatures, checkers and tables show and is not part of the public API.
-    ("py:.*", r"(Changes|Message|IndirectPing|Kind|Plane|State|.*FaultChanges|.*Told_co)"),
+    ("py:.*", r"(Changes|Message|IndirectPing|Kind|Plane|Scope|State|.*FaultChanges|.*Told_co)"),
     ("py:.*", r"(Tag|Args|(.*\.)?(Answering|Result|_AskingAll))"),
 ]
 # Two attributes that one line of a docstring describes, which napoleon takes for one name.

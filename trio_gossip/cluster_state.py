@@ -10,7 +10,7 @@ import attrs
 
 from trio_gossip.errors import LocalProtocolError
 from trio_gossip.members import Member
-from trio_gossip.services.state.records import Plane
+from trio_gossip.services.state.records import Scope
 from trio_gossip.services.state.service import STATE_SERVICE, StateWrite
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ class _View:
     at the others a few milliseconds later.
     """
 
-    _plane: Plane
+    _scope: Scope
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
@@ -91,8 +91,8 @@ class _View:
         _check_text("prefix", prefix)
         driver = self._driver
         driver.own_thread.check()
-        records = driver.state.replica(self._plane).items(prefix)
-        return driver.state_changes.add(self._plane, prefix, records)
+        records = driver.state.replica(self._scope).items(prefix)
+        return driver.state_changes.add(self._scope, prefix, records)
 
     @property
     def _writes_of(self) -> str:
@@ -101,14 +101,14 @@ class _View:
 
     def _record(self, key: str, owner: str) -> Record | None:
         _check_text("key", key)
-        return self._driver.state.replica(self._plane).get((owner, key))
+        return self._driver.state.replica(self._scope).get((owner, key))
 
     def _write(self, key: str, value: bytes | None) -> None:
         _check_text("key", key)
         driver = self._driver
         if driver.stopped:
             raise LocalProtocolError("the cluster has stopped")
-        write = StateWrite(self._plane, key, value)
+        write = StateWrite(self._scope, key, value)
         driver.tell(driver.engine.call_service, STATE_SERVICE, write)
 
 
@@ -119,7 +119,7 @@ class ClusterState(_View):
     restarts it begins without any.
     """
 
-    _plane = Plane.STATE
+    _scope = Scope.STATE
 
     def get(self, key: str, member: Member | str | None = None) -> bytes | None:
         """The value of a key of a member, by default of this one; None if there is none."""
@@ -148,7 +148,7 @@ class ClusterState(_View):
         """All keys that begin with ``prefix``, of one member or of all, sorted by key and owner."""
         _check_text("prefix", prefix)
         owner = None if member is None else self._owner(member)
-        return _items(self._driver.state.replica(self._plane).items(prefix, owner))
+        return _items(self._driver.state.replica(self._scope).items(prefix, owner))
 
     @property
     def _writes_of(self) -> str:
@@ -171,7 +171,7 @@ class ClusterShared(_View):
     notice each other: one of the values wins everywhere.
     """
 
-    _plane = Plane.SHARED
+    _scope = Scope.SHARED
 
     def get(self, key: str) -> bytes | None:
         """The value of a key; None if there is none."""
@@ -199,7 +199,7 @@ class ClusterShared(_View):
     def items(self, prefix: str = "") -> list[StateItem]:
         """All keys that begin with ``prefix``, sorted; ``owner`` is who wrote the value."""
         _check_text("prefix", prefix)
-        return _items(self._driver.state.replica(self._plane).items(prefix))
+        return _items(self._driver.state.replica(self._scope).items(prefix))
 
 
 def _items(records: list[Record]) -> list[StateItem]:

@@ -11,7 +11,7 @@ import attrs
 
 from trio_gossip.errors import LocalProtocolError
 from trio_gossip.reading import Reading
-from trio_gossip.services.state.records import Plane
+from trio_gossip.services.state.records import Scope
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -48,8 +48,8 @@ class StateChanges(Reading[StateChange]):
     reader that sleeps costs at most one entry for each key that it has seen or that there is.
     """
 
-    def __init__(self, registry: StateChangesRegistry, plane: Plane, prefix: str) -> None:
-        self.plane = plane
+    def __init__(self, registry: StateChangesRegistry, scope: Scope, prefix: str) -> None:
+        self.plane = scope
         self.prefix = prefix
         self._pending: OrderedDict[Slot, StateChange] = OrderedDict()
         self._told: dict[Slot, None] = {}
@@ -82,7 +82,7 @@ class StateChangesRegistry:
     def __len__(self) -> int:
         return len(self._open)
 
-    def add(self, plane: Plane, prefix: str, records: Iterable[Record]) -> StateChanges:
+    def add(self, scope: Scope, prefix: str, records: Iterable[Record]) -> StateChanges:
         """Begin an iteration, with what there is.
 
         Raises:
@@ -92,9 +92,9 @@ class StateChangesRegistry:
             raise LocalProtocolError(
                 f"more than {CHANGES_SUBSCRIPTIONS_MAX} iterations over changes are open"
             )
-        changes = StateChanges(self, plane, prefix)
+        changes = StateChanges(self, scope, prefix)
         for record in records:
-            owner = record.writer if plane is Plane.STATE else ""
+            owner = record.writer if scope is Scope.STATE else ""
             changes.publish(
                 (owner, record.key), StateChange(record.writer, record.key, record.value)
             )
@@ -109,7 +109,7 @@ class StateChangesRegistry:
         self._open.pop(changes, None)
 
     def publish(
-        self, plane: Plane, slot: Slot, before: Record | None, after: Record | None
+        self, scope: Scope, slot: Slot, before: Record | None, after: Record | None
     ) -> None:
         """Tell every iteration that wants it; never blocks."""
         if not self._open or (before and after and before.value == after.value):
@@ -118,7 +118,7 @@ class StateChangesRegistry:
         assert shown is not None, "nothing was shown before and nothing is now"
         change = StateChange(shown.writer, slot[1], None if after is None else after.value)
         for changes in self._open:
-            if changes.plane is plane and slot[1].startswith(changes.prefix):
+            if changes.plane is scope and slot[1].startswith(changes.prefix):
                 changes.publish(slot, change)
 
     def end(self) -> None:

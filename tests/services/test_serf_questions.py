@@ -10,7 +10,7 @@ from trio_gossip.addresses import Address
 from trio_gossip.codec.base import DecodeError
 from trio_gossip.services.serf import filters
 from trio_gossip.services.serf.events import Announce
-from trio_gossip.services.serf.questions import DETOURS_MAX, OPEN_MAX, Ask, Reply
+from trio_gossip.services.serf.questions import DETOURS_MAX, QUERIES_MAX, Ask, Reply
 from trio_gossip.services.serf.service import Serf
 
 OF_AN_AGENT = bytes.fromhex(
@@ -185,11 +185,11 @@ def test_a_question_with_more_names_than_fit_goes_out_in_parts(world, serf, host
 def test_there_is_a_bound_for_open_questions_and_for_their_size(world, serf):
     with pytest.raises(LocalProtocolError, match="1024 bytes"):
         world.ask(NAMES[1], payload=bytes(1000))
-    for number in range(OPEN_MAX):
+    for number in range(QUERIES_MAX):
         serf.call(Ask("a", b"", (NAMES[1],), 1.0, print), number)
     with pytest.raises(LocalProtocolError, match="are open already"):
         world.ask(NAMES[1])
-    for number in range(OPEN_MAX):
+    for number in range(QUERIES_MAX):
         serf.abandon(number)
     world.ask(NAMES[1])
 

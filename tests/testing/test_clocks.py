@@ -2,7 +2,7 @@
 
 import pytest
 
-from trio_gossip.services.state.records import Plane
+from trio_gossip.services.state.records import Scope
 from trio_gossip.testing import Simulation
 
 DAY = 86400.0
@@ -57,7 +57,7 @@ def test_a_simulated_clock_can_be_put_right():
     world.run(5.0)
     world.write("wrong", "key", b"value", shared=True)
     world.run(30.0)
-    shown = world.processes["right"].state.replica(Plane.SHARED)
+    shown = world.processes["right"].state.replica(Scope.SHARED)
     assert shown.get(("", "key")) is None
     world.set_clock("wrong", 0.0)
     world.run(5.0)

@@ -161,23 +161,23 @@ class Missed(Service):
         if not self._kept:
             return
         last = next(reversed(self._kept))
-        told: list[Broadcast | Announce] = []
+        found: list[Broadcast | Announce] = []
         gone = 0
         for at in _bits(mask):
             message = self._find(epoch, first + at)
             if message is not None:
-                told.append(message)
+                found.append(message)
             elif first + at < last:
                 gone |= 1 << at
         if gone and node.spend_answer():
             self._host.send(source, _FORM.pack(_GONE, epoch, first, gone))
-        while told and node.spend_answer():
+        while found and node.spend_answer():
             if not self._may_retell(source):
-                node.counters.bump("broadcast_not_retold", len(told))
+                node.counters.bump("broadcast_not_retold", len(found))
                 return
-            count = node.outbox.first_packet(entry.member.address, source, told)
+            count = node.outbox.first_packet(entry.member.address, source, found)
             node.counters.bump("broadcast_retold", count)
-            del told[:count]
+            del found[:count]
 
     def _may_retell(self, source: str) -> bool:
         share = self._shares.get(source)

@@ -148,7 +148,7 @@ class Keys(Service):
     def _begin(self, command: KeyCommand, token: int) -> None:
         key_id, secret = self._named(command)
         if self._change is not None:
-            self._refuse_second(command, key_id, token)
+            self._reject_second(command, key_id, token)
             return
 
         def ended(report: KeyReport, error: KeyChangeError | None) -> None:
@@ -186,7 +186,7 @@ class Keys(Service):
         except ValueError as error:
             raise LocalProtocolError(str(error)) from None
 
-    def _refuse_second(self, command: KeyCommand, key_id: bytes, token: int) -> None:
+    def _reject_second(self, command: KeyCommand, key_id: bytes, token: int) -> None:
         name = self._host.name
         answer = KeyAnswer(ok=False, error=f"{name} is changing the keys already")
         report = KeyReport(command.operation.name.lower(), key_id.hex(), {name: answer})

@@ -42,12 +42,12 @@ def fits(filters: Iterable[bytes], name: str, tags: Mapping[str, str]) -> bool:
     return all(_fits(each, name, tags) for each in filters)
 
 
-def _fits(told: bytes, name: str, tags: Mapping[str, str]) -> bool:
-    if told[:1] == bytes((BY_NAME,)):
-        return name.encode() in _names(told[1:])
-    if told[:1] != bytes((BY_TAG,)):
+def _fits(data: bytes, name: str, tags: Mapping[str, str]) -> bool:
+    if data[:1] == bytes((BY_NAME,)):
+        return name.encode() in _names(data[1:])
+    if data[:1] != bytes((BY_TAG,)):
         raise DecodeError("filter")
-    found = read_map(told[1:])
+    found = read_map(data[1:])
     value = tags.get(fields.text(found, b"Tag"), "")
     pattern = fields.text(found, b"Expr", TEXT_BYTES_MAX)
     if _steps(pattern, len(value)) > STEPS_MAX:
@@ -58,10 +58,10 @@ def _fits(told: bytes, name: str, tags: Mapping[str, str]) -> bool:
         raise DecodeError("filter") from None
 
 
-def _names(told: bytes) -> Iterator[object]:
+def _names(data: bytes) -> Iterator[object]:
     """The names in an array."""
     reader = unpacker(MESSAGE_BYTES_MAX)
-    reader.feed(told)
+    reader.feed(data)
     try:
         for _ in range(reader.read_array_header()):
             yield reader.unpack()

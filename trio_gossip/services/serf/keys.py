@@ -170,16 +170,16 @@ class SerfKeys(Service):
             if found.get(b"Result") is not True:
                 text = fields.data(found, b"Message").decode(errors="replace")
                 return KeyAnswer(ok=False, error=ascii(text)[1:-1][:200] or "not possible")
-            told = [found.get(b"PrimaryKey"), *cast("list[object]", found.get(b"Keys") or [])]
+            keys = [found.get(b"PrimaryKey"), *cast("list[object]", found.get(b"Keys") or [])]
             return KeyAnswer(
-                ok=True, keys=tuple(dict.fromkeys(map(self._id_of, filter(None, told))))
+                ok=True, keys=tuple(dict.fromkeys(map(self._id_of, filter(None, keys))))
             )
         except (ValueError, TypeError):
             return KeyAnswer(ok=False, error="its answer makes no sense")
 
-    def _id_of(self, told: object) -> str:
+    def _id_of(self, encoded: object) -> str:
         assert self._store is not None, "who has no keys asks for none"
-        return self._store.identify(base64.b64decode(cast("bytes", told), validate=True)).hex()
+        return self._store.identify(base64.b64decode(cast("bytes", encoded), validate=True)).hex()
 
     def _checked(
         self, token: int, operation: KeyOperation, secret: bytes, key_id: bytes, answers: Answers

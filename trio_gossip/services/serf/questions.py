@@ -38,8 +38,8 @@ if TYPE_CHECKING:
 INTERNAL: Final = "_serf_"
 """Questions whose names begin so are answered by Serf itself."""
 
-OPEN_MAX: Final = 1024
-"""Questions of this member that may be open. One more raises ``LocalProtocolError``."""
+QUERIES_MAX: Final = 1024
+"""Questions of this member that wait for answers. One more raises ``LocalProtocolError``."""
 
 DETOURS_MAX: Final = 5
 """By so many other members an answer goes as well at most, whatever the question asks for."""
@@ -112,7 +112,7 @@ class Questions:
         self._clock = clock
         self._heard = Heard(clock)
         self._application = asked
-        self._open: dict[tuple[int, int], _Asked] = {}
+        self._pending: dict[tuple[int, int], _Asked] = {}
         self.internal: dict[str, Callable[[Query], bytes | None]] = {"conflict": self._conflict}
         """What Serf answers itself, by the rest of the name."""
 
@@ -132,13 +132,13 @@ class Questions:
         members = set(command.members)
         asked = _Asked(command, done, token, host.now + command.seconds, members, members.copy())
         queries = self._queries(command, command.members)
-        if len(self._open) + len(queries) > OPEN_MAX:
-            raise LocalProtocolError(f"{OPEN_MAX} questions are open already")
+        if len(self._pending) + len(queries) > QUERIES_MAX:
+            raise LocalProtocolError(f"{QUERIES_MAX} questions are open already")
         for make in queries:
             query = make(self._clock.tick())
             number = query.time, query.number
             self._heard.is_new(*number, 0)
-            self._open[number] = asked
+            self._pending[number] = asked
             asked.numbers.append(number)
             host.tell(("query", *number), write_query(query), is_ours=True)
             if filters.fits(query.filters, host.name, {}):
@@ -174,17 +174,17 @@ class Questions:
 
     def abandon(self, token: int) -> None:
         """Nobody waits for the answers any more."""
-        for asked in dict.fromkeys(self._open.values()):
+        for asked in dict.fromkeys(self._pending.values()):
             if asked.token == token:
                 self._forget(asked)
 
     def _forget(self, asked: _Asked) -> None:
         for number in asked.numbers:
-            del self._open[number]
+            del self._pending[number]
 
     def responded(self, response: Response) -> None:
         """An answer came, or a receipt. What comes by several ways counts once."""
-        asked = self._open.get((response.time, response.number))
+        asked = self._pending.get((response.time, response.number))
         member = response.member
         if asked is None or member not in (asked.unheard if response.is_receipt else asked.waiting):
             self._host.bump("serf_answer_unexpected")
@@ -204,12 +204,12 @@ class Questions:
     @property
     def next_deadline(self) -> float:
         """When the time of the next question is over."""
-        return min((asked.until for asked in self._open.values()), default=math.inf)
+        return min((asked.until for asked in self._pending.values()), default=math.inf)
 
     def expire(self) -> None:
         """End the questions whose time is over."""
         now = self._host.now + MOMENT
-        for asked in dict.fromkeys(self._open.values()):  # in order, so that a run can be repeated
+        for asked in dict.fromkeys(self._pending.values()):  # in order: a run can be repeated
             if asked.until <= now:
                 self._end(asked)
 

@@ -7,7 +7,7 @@ from typing import Final
 from trio_gossip.recent import Recent
 
 ANSWERS_BURST: Final = 4096.0
-"""Units of work for one peer without a pause: enough for all that two planes hold."""
+"""Units of work for one peer without a pause: enough for all that two scopes hold."""
 
 ANSWERS_RATE: Final = 256.0
 """Units of work for one peer each second after that."""

@@ -21,7 +21,7 @@ from trio_gossip.codec.messages import (
     Unknown,
 )
 from trio_gossip.engine import Complete, OpenExchange
-from trio_gossip.services.state.records import Plane
+from trio_gossip.services.state.records import Scope
 from trio_gossip.testing.checkers.base import Checker, News, Row
 from trio_gossip.testing.checkers.convergence import Settling
 from trio_gossip.testing.checkers.expected import (
@@ -286,7 +286,7 @@ REST_SECONDS: Final = 15.0
 """How long all tables must have been equal before silence is demanded: an exchange with an older
 snapshot may still be under way for ``stream_timeout``."""
 
-STREAMS_EACH: Final = 1 + len(Plane)
+STREAMS_EACH: Final = 1 + len(Scope)
 """Of an exchange: one of tables, and then one of each plane of state."""
 
 
@@ -365,9 +365,9 @@ class Quiescence(Settling):
             return
         now = self.simulation.now
         digests = [
-            process.state.planes[plane].digest
+            process.state.planes[scope].digest
             for process in self.simulation.processes.values()
-            for plane in Plane
+            for scope in Scope
         ]
         if digests != self._digests:
             self._digests = digests
@@ -424,8 +424,8 @@ class Quiescence(Settling):
         if any(len(node_of(process).queue) for process in processes) or not self.agree():
             return False
         if any(
-            len({process.state.planes[plane].digest for process in processes}) > 1
-            for plane in Plane
+            len({process.state.planes[scope].digest for process in processes}) > 1
+            for scope in Scope
         ):
             return False
         gone: dict[str, tuple[MemberState, int]] = {}

@@ -20,7 +20,7 @@ from trio_gossip.failures import DialFailure
 from trio_gossip.members import Member, MemberState
 from trio_gossip.services.keys.service import KEYS_SERVICE
 from trio_gossip.services.serf.service import Serf
-from trio_gossip.services.state.records import Plane
+from trio_gossip.services.state.records import Scope
 from trio_gossip.services.state.service import STATE_SERVICE, State, StateWrite
 from trio_gossip.testing.simulation.arguments import (
     CALLS,
@@ -453,7 +453,7 @@ class Simulation:
             LocalProtocolError: the key or value is too long, there is no room, or it has left.
         """
         process = self._running(name)
-        write = StateWrite(Plane.SHARED if shared else Plane.STATE, key, value)
+        write = StateWrite(Scope.SHARED if shared else Scope.STATE, key, value)
         before = process.wrote.copy()
         if not shared:
             process.wrote[key] = value
