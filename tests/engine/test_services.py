@@ -6,7 +6,7 @@ import random
 import pytest
 
 from tests.engine.bench import CODEC, Bench, address_of, alive
-from tests.engine.exchanging import refusal_of
+from tests.engine.exchanging import join, record, refusal_of, table
 from trio_gossip.addresses import Address
 from trio_gossip.codec.frames import REFUSAL_TEXT_MAX, SERVICE_BYTES_MAX
 from trio_gossip.codec.messages import (
@@ -62,8 +62,8 @@ class Echo(Service):
     def counted(self, name, is_active):
         self.counts.append((name, is_active))
 
-    def met(self, member, state):
-        self.friends.append(member)
+    def met(self, member, mode):
+        self.friends.append((member, mode))
 
     def abandon(self, token):
         self.abandoned.append(token)
@@ -231,6 +231,12 @@ def test_requests_under_way_are_bounded_and_each_end_makes_room():
 def bench_token(bench, token):
     bench.call(lambda host, _: host.request("a", b"", lambda _: None), token)
     return bench.opened()[-1].exchange
+
+
+def test_a_service_hears_whom_a_join_met_and_in_which_mode():
+    bench = ServiceBench()
+    bench.frames(join(bench, "a"), *table(record("a"), source="a"))
+    assert bench.echo.friends == [("a", "push-pull")]
 
 
 # -- commands ---------------------------------------------------------------------------
