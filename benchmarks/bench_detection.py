@@ -188,7 +188,7 @@ def clusters(
 
 
 def sides(text: str, folder: Path) -> Iterator[Side]:
-    """Who is measured. memberlist is left out with a line when it cannot be built."""
+    """What is measured. memberlist is left out with a line when it cannot be built."""
     names = [name.strip() for name in text.split(",")]
     for profile in split_profiles(",".join(name for name in names if name != GO)):
         yield ours(profile)

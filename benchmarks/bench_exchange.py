@@ -133,7 +133,7 @@ def theory(mode: str, n: int, rounds: int) -> list[float]:
 
 
 def mean_residues(found: list[Spread]) -> list[float]:
-    """The mean over runs after each round; who has finished stays at zero."""
+    """The mean over runs after each round; a run that has finished stays at zero."""
     rounds = max(len(each.residues) for each in found)
     return [
         statistics.fmean(each.residues[at] if at < len(each.residues) else 0.0 for each in found)

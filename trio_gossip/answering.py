@@ -35,7 +35,7 @@ UNREAD_MAX: Final = 256
 """Answers that wait for the asker to read them before no more of its questions are read."""
 
 ERROR_CHARACTERS: Final = 200
-"""Characters of what a function raised that travel to who asked. The log has all of it."""
+"""Characters of what a function raised that travel to the caller. The log has all of it."""
 
 
 @attrs.frozen
@@ -286,7 +286,7 @@ class Functions:
         self.give_places()
 
     def give_places(self) -> None:
-        """Tell who waits for a place that there is one."""
+        """Tell the tasks that wait for a place that there is one."""
         for name, function in self.by_name.items():
             while function.free and (waiting := self.waiting.get(name)):
                 (talk, number), size = next(iter(waiting.items()))

@@ -63,7 +63,7 @@ class ClusterKeys:
     async def install(self, key: KeyLike) -> KeyReport:
         """Give a new key to every member; it opens from then on.
 
-        The key travels sealed with the present ones: who has those can read it.
+        The key travels encrypted with the present ones: anybody with those can read it.
 
         Raises:
             KeyChangeError: refused, as a member does not answer, has no room or sends or takes
@@ -95,8 +95,9 @@ class ClusterKeys:
 
         Args:
             key: the key, or its id: four bytes, or eight hexadecimal digits.
-            leaked: others have got the key. No grace, also if it was removed with one before: it
-                is good for nothing from then on, and who was away needs the new keys by hand.
+            leaked: others have got the key. No grace, also if it was removed with one before: it is
+                good for nothing from then on, and a member that was away needs the new keys by
+                hand.
 
         Raises:
             KeyChangeError: refused, as a member seals with it or does not answer; or not done

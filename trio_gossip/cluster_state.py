@@ -24,7 +24,7 @@ class StateItem:
     """A key and its value.
 
     Attributes:
-        owner: the member whose key it is; of a shared key who wrote it.
+        owner: the member whose key it is; for a shared key, its writer.
         key: its name.
         value: the present value.
     """
@@ -167,7 +167,7 @@ class ClusterShared(_View):
     """Keys of the cluster: every member writes them, and the last writer wins, by a hybrid logical
     clock and then by name. See :attr:`Cluster.shared`.
 
-    They stay when who wrote them is gone. Two members that write one key at the same time do not
+    They stay when their writer is gone. Two members that write one key at the same time do not
     notice each other: one of the values wins everywhere.
     """
 
@@ -197,7 +197,7 @@ class ClusterShared(_View):
         return None if value is None else _read_json(value)
 
     def items(self, prefix: str = "") -> list[StateItem]:
-        """All keys that begin with ``prefix``, sorted; ``owner`` is who wrote the value."""
+        """All keys that begin with ``prefix``, sorted; ``owner`` is the value's writer."""
         _check_text("prefix", prefix)
         return _items(self._driver.state.replica(self._scope).items(prefix))
 

@@ -125,7 +125,8 @@ class MemberReaped(_MemberChange):
 
 @attrs.frozen
 class NameConflict:
-    """Two live processes claim one name. Both see this event, and so does who found out.
+    """Two live processes claim one name. Both see this event, and so does the member that found
+    out.
 
     Attributes:
         existing: the member that holds the name in this process's table.
@@ -145,7 +146,7 @@ class ContactLost:
     """Nobody answers this process, neither members nor helpers: it takes itself for cut off.
 
     It goes on asking, and accuses nobody before others meanwhile. To it, members stay what they
-    were: who counts a majority must not count while :attr:`.Cluster.is_isolated`.
+    were: do not count a majority while :attr:`.Cluster.is_isolated`.
     """
 
 

@@ -22,7 +22,7 @@ class Socket(Protocol):
 
 
 loading: Final = threading.RLock()
-"""Held by who loads modules later than at the beginning of the program; ``fork()`` waits for it."""
+"""Held while modules are imported after the start of the program; ``fork()`` waits for it."""
 
 _sockets: WeakSet[Socket] = WeakSet()
 

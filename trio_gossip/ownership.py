@@ -88,7 +88,7 @@ class Job:
 
 
 class Ownership:
-    """Who owns which key by the present table, and what runs here because of it."""
+    """The owner of each key by the present table, and what runs here because of it."""
 
     def __init__(self, engine: Engine, remark: Callable[[Remark], None]) -> None:
         self._engine = engine

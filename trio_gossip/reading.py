@@ -1,4 +1,4 @@
-"""What iterations for the application have in common: who reads, waits; and they end."""
+"""What iterations for the application have in common: the reader waits; and they end."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ class Reading(ABC, Generic[Item]):
 
     Args:
         waiting: where :meth:`_take` takes from; it is empty when there is nothing to read.
-        removed: called with it when it is closed, also more than once. Who keeps it for that must
-            not keep the iteration alive: one that nobody can read any more is to end.
+        removed: called with it when it is closed, also more than once. Code that keeps it for that
+            must not keep the iteration alive: one that nobody can read any more is to end.
     """
 
     def __init__(self, waiting: _Waiting, removed: Callable[[Any], None]) -> None:

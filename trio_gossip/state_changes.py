@@ -28,8 +28,8 @@ class StateChange:
     """A key has another value than before. Writing the same one again changes nothing.
 
     Attributes:
-        owner: the member whose key it is; of a shared key who wrote the value, or had written the
-            one that is gone: who deleted it is not always known.
+        owner: the member whose key it is; for a shared key, the writer of the value, or of the
+            deleted value: the member that deleted it is not always known.
         key: its name.
         value: the present value; None if there is none any more.
     """
@@ -58,7 +58,7 @@ class StateChanges(Reading[StateChange]):
     def publish(self, slot: Slot, change: StateChange) -> None:
         """Note a change."""
         if change.value is None and slot not in self._told:
-            self._pending.pop(slot, None)  # who reads never knew of it
+            self._pending.pop(slot, None)  # the reader never knew of it
             return
         self._pending[slot] = change
         self._wake()

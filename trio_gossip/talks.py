@@ -160,7 +160,7 @@ class Talk(ABC):
                 self._moved.unpark_all()
         except trio.TooSlowError:
             self.nursery.cancel_scope.cancel()
-        except BROKEN:  # who reads will hear of it as well, and must not wait for room any more
+        except BROKEN:  # the reader will hear of it too, and must not wait for room any more
             self._unread_max = math.inf
             self._moved.unpark_all()
 

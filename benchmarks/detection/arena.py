@@ -93,7 +93,7 @@ class Arena:
         self.log: list[Said] = []
         self.excuses: list[Excuse] = []
         self.views: dict[str, dict[str, str]] = {}
-        """By observer whom it counts, with the metadata of that life."""
+        """By observer, the members that it counts, with the metadata of that life."""
         self.answers: dict[str, Line] = {}
         self._hosts = dict(zip(self.names, hosts, strict=True)) if hosts else {}
         self._prefix = tuple(prefix)
@@ -195,7 +195,7 @@ class Arena:
             self.pump(STEP_SECONDS)
 
     def _odd(self) -> str:
-        """Whose view is another one than who is up, and how, for an error."""
+        """For an error: which views differ from the members that are up, and how."""
         up = set(self.agents)
         found = ""
         for name, view in self.views.items():

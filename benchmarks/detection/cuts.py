@@ -150,7 +150,7 @@ class Cuts:
         self._recover()
 
     def _recover(self) -> dict[Arena, float]:
-        """Wait until all see all; who cannot by itself is started again. Seconds by cluster."""
+        """Wait until all see all; a member that stays out is restarted. Seconds by cluster."""
         began = time.monotonic()
         seconds: dict[Arena, float] = {}
         while len(seconds) < len(self._arenas) and time.monotonic() < began + BACK_LIMIT:

@@ -11,7 +11,7 @@ from detection.arena import FAILED, SUSPECTED, Arena, pump_all, wait_all
 
 GONE_SECONDS = 60.0
 BACK_SECONDS = 60.0
-"""Longer than the interval of push/pull: who was missed by gossip hears of it then."""
+"""Longer than the interval of push/pull: a member that gossip missed hears of it then."""
 
 IN_FLIGHT_SECONDS = 2.0
 """A probe of the former life may still be under way when the next one is there."""

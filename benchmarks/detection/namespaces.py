@@ -80,7 +80,7 @@ class Network:
 
     def _remove(self) -> None:
         while self._made:
-            # Whoever still runs inside keeps it until it ends; its name is gone at once.
+            # A process that still runs inside keeps it until it ends; its name is gone at once.
             subprocess.run(["ip", "netns", "del", self._made.pop()], check=False)
 
     # -- faults -------------------------------------------------------------------------

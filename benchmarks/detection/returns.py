@@ -1,4 +1,4 @@
-"""Who is killed and started again at once, or under another port: when all see the new life."""
+"""A member is killed and restarted at once, or on another port: when all see the new life."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who is measured: this library with one profile, or hashicorp/memberlist in Go."""
+"""What is measured: this library with one profile, or hashicorp/memberlist in Go."""
 
 from __future__ import annotations
 

@@ -63,7 +63,8 @@ async def main() -> None:
         cluster = await nursery.start(serve_cluster, config, transport)
         with cluster.events() as seen:
             say(event="started", member=asked.name, address=str(transport.local_address))
-            # Who comes back at its port is pinged at once, and may know others before this line.
+            # A member that comes back at its port is pinged at once, and may know others before
+            # this line.
             for member in seen.members:
                 if member.name != asked.name:
                     say(event="member_joined", member=member.name, meta=member.meta.decode())

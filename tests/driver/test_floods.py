@@ -19,7 +19,7 @@ from trio_gossip.driver import DRAIN_SECONDS
 from trio_gossip.members import VERSIONS_DEFAULT
 
 MEMBERS = "abcd"
-"""Who may accuse nobody of them; strangers make up other names."""
+"""None of these may accuse another; strangers make up other names."""
 
 JUNK = Packet(b"\xff", Address("10.0.9.9", 7946))
 

@@ -310,7 +310,7 @@ async def test_a_receiver_that_never_reads_fails_the_send_and_nothing_else(world
         assert len(b.members()) == len(a.members()) == 3
         assert a.explain("b").count("suspected") == 0
         events.close()
-        # Who gave up must not have its message delivered long after.
+        # A caller that gave up must not have its message delivered long after.
         with b.events() as later:
             await a.send_reliable("b", b"goes through")
             assert (await next_of(later, MessageReceived)).payload == b"goes through"

@@ -151,7 +151,7 @@ async def test_a_twin_is_a_conflict_on_both_sides(world):
     assert (at_b.existing.address, at_b.other) == (b.local.address, twin.local.address)
     assert (at_twin.existing.address, at_twin.other) == (twin.local.address, b.local.address)
     assert {each.holder for each in (at_a, at_b, at_twin)} == {b.local.address}
-    # Who was there first stays.
+    # The member that was there first stays.
     assert a.member("b").address == address_of("b")
 
 

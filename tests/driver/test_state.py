@@ -215,7 +215,7 @@ async def test_loops_over_changes_that_were_left_are_not_counted_for_ever(gossip
 
 
 async def test_writing_the_same_value_again_changes_nothing(gossip_network):
-    """Who wrote back what was right already, for each change, never came to an end."""
+    """A watcher that wrote the same value back on each change looped for ever."""
     async with gossip_network.clusters("a") as (a,):
         a.shared.set("key", b"value")
         with trio.move_on_after(1.0), a.shared.changes() as changes:

@@ -13,7 +13,7 @@ QUIET = {
 }
 
 UNSOUGHT = {"rejoin_memory": 1e-3}
-"""Who fails is not looked for."""
+"""A failed member is not looked for."""
 
 
 def buried(*names, left=False, sought=False, **changes):

@@ -1,4 +1,4 @@
-"""Who is let in: the admission hook and what it learns, limits, networks, versions."""
+"""Which members are let in: the admission hook and what it learns, limits, networks, versions."""
 
 import pytest
 

@@ -256,7 +256,7 @@ def lies_about_one(world, rng):
 
 
 def outage(world, rng):
-    """Whoever was lied about, or has believed it, is gone for a while; or somebody comes."""
+    """A member that was lied about, or believed the lie, is gone for a while; or one joins."""
     what = rng.choice(("nothing", "pause", "restart", "newcomer", "others restart"))
     seconds = rng.choice((0.5, 5.0, 40.0, 130.0))
     if what == "pause":

@@ -129,7 +129,7 @@ def test_no_more_is_watched_than_there_may_be(monkeypatch):
 
 
 def test_a_question_beyond_the_rate_waits_and_is_no_vain_try(monkeypatch):
-    """Who came back to many senders gave up half of what it lacked without ever asking for it."""
+    """A member that came back to many senders gave up half of what it lacked without asking."""
     monkeypatch.setattr(missed, "ASK_RATE", 3.0)
     bench = bench_of_three()
     say(bench, *range(1, 61, 2))
@@ -162,7 +162,7 @@ def test_who_has_missed_a_broadcast_gets_it_from_its_sender():
 
 
 def test_a_long_broadcast_that_is_held_no_more_is_not_announced_again():
-    """Who was told of many such ones asked for them in vain, and had no room for new ones."""
+    """A member that heard of many such asked for them in vain, and had no room for new ones."""
     bench = bench_of_three()
     bench.do("broadcast", bytes(5000))
     bench.wait(parcels.HOLD_SECONDS - 1.0)
@@ -397,7 +397,7 @@ def test_what_came_before_the_word_that_it_is_gone_is_not_lost():
 
 
 def test_what_nobody_asks_for_is_waited_for_no_longer_than_it_may_be_late(monkeypatch):
-    """Who came back had all that it had asked for at once, and delivered it 5 s later."""
+    """A returning member got all that it asked for at once, and delivered it 5 s later."""
     bench = ordered()
     say(bench, 1)
     bench.receive("b", Announce("a", 1, 2, len(LONG)))

@@ -140,7 +140,7 @@ def circle(bench, *members):
 
 
 def following(engine, wanted, count=32):
-    """Who comes after this engine's member, looked for anew."""
+    """The successor of this engine's member, looked for anew."""
     node = engine._node
     return Successors(node.table, node.name)(node.now, wanted, count)
 
@@ -262,7 +262,7 @@ def test_later_copies_in_a_small_cluster_do_not_wait_for_the_end_of_a_flood():
 
 
 class Told(Observer):
-    """Who was given each broadcast."""
+    """The members that were given each broadcast."""
 
     def __init__(self):
         self.count = {}

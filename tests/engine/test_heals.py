@@ -1,4 +1,4 @@
-"""Whoever is lost is looked for until it is found."""
+"""A lost member is looked for until it is found."""
 
 from __future__ import annotations
 

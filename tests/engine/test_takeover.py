@@ -330,7 +330,7 @@ def test_a_name_that_has_moved_for_good_is_not_taken_back_unasked():
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_paused_member_that_was_replaced_is_at_one_place_for_all(seed):
-    """Who had asked the old address stayed with the new one, and all others went back."""
+    """Members that had asked the old address stayed with the new one, and all others went back."""
     world = cluster("v", "x", "y", "z", "u", seed=seed)
     world.pause("v")
     world.run(1.0)

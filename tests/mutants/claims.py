@@ -113,7 +113,7 @@ def an_older_life_is_not_outbid(patch):
     point=3,
 )
 def a_stale_alive_is_not_answered(patch):
-    """Who comes back with a low incarnation is not told what is held against it, and stays out."""
+    """A member that returns with a low incarnation is not told of the accusation, and stays out."""
     patch.returns(Returns, "held_against")
 
 

@@ -102,7 +102,7 @@ def testimony_is_told_for_ever(patch):
 
 @mutant("detector study, rule S0: a deaf member that all hold dead goes on accusing")
 def the_dead_accuse(patch):
-    """Whoever accuses is believed, whatever is held of it."""
+    """Every accuser is believed, whatever is held of it."""
     patch.wrap(Inquiry, "admitted", lambda original, self, claim, origin: claim)
 
 

@@ -60,7 +60,7 @@ def a_suspect_is_not_heard(patch):
 
 @mutant("slip: the verdict is not queued as news")
 def verdicts_stay_private(patch):
-    """Who declares a member failed, or hears its goodbye, tells nobody."""
+    """A member that declares another failed, or hears its goodbye, tells nobody."""
 
     def tell(original, self, claim):
         if type(claim) is not Dead:

@@ -57,7 +57,7 @@ def the_buried_are_not_asked(patch):
 
 @mutant("atomix 962 and the notes of quickwit/chitchat: a push/pull brought removed members back")
 def hearsay_of_the_reaped_is_believed(patch):
-    """Who was away for long brings back members that all others have reaped."""
+    """A member that was away for long brings back members that all others have reaped."""
     patch.returns(Returns, "must_verify", False)
 
 

@@ -41,7 +41,7 @@ def broadcasts_are_not_passed_on(patch):
 
 @mutant("slip: the setting is looked at where messages are given up, not where they come")
 def what_overtakes_is_not_held_back(patch):
-    """Who wants broadcasts in order gets them as they come."""
+    """A member that wants broadcasts in order gets them as they come."""
 
     def deliver(original, self, message, payload):
         self._notify(message.origin, payload)
@@ -51,7 +51,7 @@ def what_overtakes_is_not_held_back(patch):
 
 @mutant("memberlist leaves it to chance whether a broadcast reaches everybody")
 def what_was_missed_is_not_asked_for(patch):
-    """Who knows by their numbers that it lacks a broadcast lets it be."""
+    """A member that knows by their numbers that it lacks a broadcast lets it be."""
     patch.returns(Missed, "_ask")
 
 

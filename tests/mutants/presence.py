@@ -10,7 +10,7 @@ from trio_gossip.members import Member
 
 @mutant("slip: what was learned is entered and not queued as news")
 def newcomers_are_not_passed_on(patch):
-    """Who learns of a newcomer, or of new metadata, tells nobody."""
+    """A member that learns of a newcomer, or of new metadata, tells nobody."""
 
     def tell(original, self, claim):
         if type(claim) is not Alive or claim.name == self.name:

@@ -163,7 +163,7 @@ async def test_the_example_in_memory_tells_how_a_member_died(autojump_clock):
     example = load("examples", "first_cluster")
     story = await example.main()
     assert [line.split()[4] for line in story] == ["joined", "suspected", "failed"]
-    # Who is first to notice is a matter of chance; the lines in the page are such lines.
+    # Which member notices first is a matter of chance; the lines in the page are such lines.
     shape = re.compile(
         r" *\d+\.\d s ago: c (joined|suspected|failed)"
         rf" \(({'|'.join(reason.value.replace('_', ' ') for reason in trio_gossip.Reason)});"

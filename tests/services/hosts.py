@@ -110,7 +110,7 @@ class Host:
 class Hosts:
     """Members that all know each other, and what is under way between them.
 
-    Who is taken out of ``services`` is no member any more. The dead are, but do not answer.
+    A host taken out of ``services`` is no member any more. The dead are, but do not answer.
     """
 
     def __init__(self):

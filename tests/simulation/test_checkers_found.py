@@ -68,8 +68,8 @@ def test_engine_time_never_runs_backwards():
 
 
 def test_a_restart_with_a_lost_incarnation_does_not_silence_the_broadcasts_of_a_member():
-    """Broadcasts carry the incarnation with which their origin began. Whoever remembered a former
-    life with a higher one dropped all of the new life as repeated.
+    """Broadcasts carry the incarnation with which their origin began. A member that remembered a
+    former life with a higher one dropped all of the new life as repeated.
     """
     simulation = Simulation(1)
     for name in "abcd":

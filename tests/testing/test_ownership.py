@@ -131,7 +131,7 @@ async def test_only_the_majority_goes_on_if_that_is_wanted(
 
 
 async def test_a_suspect_is_no_part_of_a_majority(gossip_network, five, nursery):
-    """Who is cut off with others must not wait until it has declared the rest failed."""
+    """A member cut off with others must not wait until it has declared the rest failed."""
     *_, last = order = names_of(five[0].owners("job", 5))
     work = await play(nursery, five, majority_of=9)
     with gossip_network.isolate(last):

@@ -91,8 +91,8 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         sealing: ``"native"``: sessions, keys of each sender, replay windows. ``"memberlist"``: its
             encryption version 1, for clusters that speak its wire. That has no protection against
             replays, no end marks on streams, and a limit of 2**32 messages of the whole cluster for
-            each key. Nothing is answered to who has another key or label but on streams. What is
-            plain bears the label too.
+            each key. A peer with another key or label is answered on streams only. Unencrypted
+            traffic bears the label too.
         accept_plain: take what is not sealed as well: while encryption is rolled in.
         send_plain: send without sealing: the first step of rolling in.
 
@@ -253,7 +253,8 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             return await self._open_sealed(address, peer_name, connected)
         except NewKeyringError as error:
             # What was given to a ring that has changed since is no news: it may come from before a
-            # rotation, or from who has the key that was just removed, and held the answer back.
+            # rotation, or from a peer that has the key that was just removed, and held the answer
+            # back.
             if self._keyring.snapshot is ring:
                 self._take_over(error, address)
         try:

@@ -107,7 +107,7 @@ class Fabric:
     """All that ever had an open address."""
     endpoints: dict[Address, Endpoint] = attrs.Factory(dict[Address, Endpoint])
     added: dict[str, list[str]] = attrs.Factory(dict[str, list[str]])
-    """Further addresses of hosts, and who has each."""
+    """Further addresses of hosts, and the owner of each."""
     sequence: count[int] = attrs.Factory(count)
     counts: Counter[str] = attrs.Factory(Counter[str])
 
@@ -180,7 +180,7 @@ class Fabric:
         # What reopened the sender's address has asked nothing, so that nothing is answered to it.
         if told is not None and self.endpoints.get(sender.address) is sender:
             heappush(sender.refusals, (told, next(self.sequence), target))
-            sender.changed.notify()  # who sleeps until the next datagram is due wakes before
+            sender.changed.notify()  # wakes a receiver that sleeps until the next datagram
 
     def remove(self, endpoint: Endpoint) -> None:
         """Free an address. What is under way to it finds nobody; what waited there is lost."""

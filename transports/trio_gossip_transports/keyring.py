@@ -22,8 +22,9 @@ KEYS_MAX: Final = 8
 """Keys on a ring. More are refused: rotate, and remove the old ones."""
 
 RETIRED_MAX: Final = 8
-"""Removed keys that are remembered for their grace. Beyond it the oldest is forgotten, and who
-still has it is refused."""
+"""Removed keys that are remembered for their grace. Beyond it the oldest is forgotten, and a peer
+that still uses it is refused.
+"""
 
 FORMER_MAX: Final = 64
 """Ids of former primary keys that are remembered, as no member is taken back to them; beyond it the
@@ -59,7 +60,7 @@ class KeyringSnapshot:
         keys: the primary key first; each opens, the first one seals.
         retired: removed keys within their grace: good for nothing but to be brought up.
         former: ids of keys that were the primary here and are not any more, or were removed
-            without grace; the last one at the end. Whoever calls one of them the newer key is
+            without grace; the last one at the end. A peer that calls one of them the newer key is
             itself behind, and must not take us back to it.
     """
 
@@ -100,7 +101,7 @@ class Keyring:
     Args:
         keys: bytes, base64 texts or :class:`Key`; the primary first. Repeated ones count once.
         grace: seconds for which a removed key still authenticates a member that was away
-            during a rotation, so that it can be brought up; 0.0 for never. Whoever holds a
+            during a rotation, so that it can be brought up; 0.0 for never. Anybody with a
             removed key within its grace can get the new ones: after a leak remove with
             ``grace=0.0``.
         path: a key file to write after each change; see :meth:`load`.
@@ -204,8 +205,8 @@ class Keyring:
         self._change(KeyringSnapshot(keys, tuple(retired[-RETIRED_MAX:]), former))
 
     def forget(self, key_id: bytes) -> None:
-        """End the grace of a removed key. Also one that was never here is not taken then from who
-        is behind; nothing happens to one that is installed.
+        """End the grace of a removed key. From then on it is not accepted from a peer that is
+        behind, even if it was never here. An installed key is not affected.
         """
         ring = self._snapshot
         if ring.find(key_id) is None:

@@ -36,8 +36,8 @@ _BACKLOG: Final = 256
 class MemoryTransport(Transport[MemoryStatistics]):
     """One endpoint of a :class:`MemoryNetwork`; made by :meth:`MemoryNetwork.transport`.
 
-    It has no task of its own. Datagrams lie in a heap by the time of their arrival, and whoever
-    receives sleeps until the first one is due.
+    It has no task of its own. Datagrams lie in a heap by the time of their arrival, and the
+    receiver sleeps until the first one is due.
     """
 
     def __init__(self, fabric: Fabric, endpoint: Endpoint) -> None:

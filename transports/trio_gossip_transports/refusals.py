@@ -43,7 +43,7 @@ _BY_ICMP: Final = (2, 3)
 """Origins: a router or a host said so (IPv4, IPv6), and not this kernel."""
 
 _ANCILLARY_BYTES: Final = 256
-"""The error, the address of who sent it, and room for what else a system may add."""
+"""The error, its sender's address, and room for what else a system may add."""
 
 
 class ErrorQueue:
@@ -87,7 +87,9 @@ class ErrorQueue:
         return ERRORS_PER_READ
 
     def take(self) -> list[Refused]:
-        """Return and forget who refused since the last call, in the order of their answers."""
+        """Return and forget the addresses that refused since the last call, in the order of their
+        answers.
+        """
         pending, self._pending = self._pending, {}
         return [Refused(address) for address in pending]
 

@@ -285,7 +285,7 @@ class TLSTransport(Transport[TLSStatistics]):
 
     def _accept_failed(self, source: Address, error: HandshakeError) -> None:
         _count(self._accept_faults, error)
-        if error.fault is not TLSFault.BROKEN:  # that is who gave up, as probes do: no fault here
+        if error.fault is not TLSFault.BROKEN:  # the peer gave up, as probes do: no fault here
             self._tell(str(source), error)
 
     def _tell(self, peer: str, error: HandshakeError) -> None:

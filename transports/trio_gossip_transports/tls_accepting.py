@@ -144,7 +144,8 @@ class TLSAccepter:
             try:
                 inner, source = await self._inner.accept_stream()
             except Exception as error:
-                # Out of a system task it would end the whole program; this is for who accepts.
+                # Out of a system task it would end the whole program; this is for the task that
+                # accepts.
                 self._fault = error
                 self._has_ready.set()
                 return

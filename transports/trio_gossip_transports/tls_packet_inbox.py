@@ -85,6 +85,6 @@ class Inbox:
         self._has_packets.set()
 
     def close(self) -> None:
-        """Wake who waits; nothing is received any more."""
+        """Wake the waiting tasks; nothing is received any more."""
         self._is_closed = True
         self._has_packets.set()

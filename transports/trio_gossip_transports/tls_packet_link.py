@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 QUEUE_PACKETS_MAX: Final = 256
 """Packets that wait for one peer. One more drops the oldest: of two that say how things are, the
-newer one is right, and who sent the older one has given up first."""
+newer one is right, and the sender of the older one has given up first."""
 
 QUEUE_BYTES_MAX: Final = 256 * 1024
 """The same in bytes."""

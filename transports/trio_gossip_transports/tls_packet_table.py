@@ -70,7 +70,7 @@ class LinkTable:
         self._accepted[link] = None
 
     def place(self, link: PacketLink, address: Address) -> None:
-        """An accepted link leads to ``address``. Whoever reaches us from there is there again: no
+        """An accepted link leads to ``address``. A peer that reaches us from there is back: no
         link to it rests any more.
         """
         for each in [each for each in self._at.get(address, {}) if each.rest_until is not None]:

@@ -54,7 +54,7 @@ GRACE_SECONDS: Final = 30.0
 """What the side that accepted gives on top of the two above, so that the two do not meet."""
 
 _HELLO: Final = b"\x01"
-"""How the first frame of who opened a connection begins; its port in two bytes follows."""
+"""How the first frame from the dialling side begins; its port in two bytes follows."""
 
 _log = logging.getLogger(__name__)
 
@@ -111,8 +111,8 @@ class PacketPool:
     """Connections to peers by their addresses, each with a task and a queue of its own.
 
     A connection is used in both directions: what a peer opened takes our packets to it as well, if
-    its certificate names who is meant. The tasks outlive every call, so they run in a system task
-    of trio, which ends with :meth:`aclose`.
+    its certificate names the intended member. The tasks outlive every call, so they run in a system
+    task of trio, which ends with :meth:`aclose`.
 
     Args:
         dial: opens a secure connection for packets to an address and a name, if that is known.
@@ -195,7 +195,7 @@ class PacketPool:
         )
 
     async def aclose(self) -> None:
-        """Close every connection; wakes who waits for packets."""
+        """Close every connection; wakes the tasks that wait for packets."""
         self.inbox.close()
         self._scope.cancel()
         with trio.CancelScope(shield=True):  # all is cancelled or forced, so this takes no time
@@ -259,7 +259,7 @@ class PacketPool:
                 link.names = stream.peer_names
                 link.put_first(self._hello)
                 end = await self._carry(link, stream, FrameReader(), [], 0.0)
-                # Who lets us in and ends it at once would cost a handshake for each packet.
+                # A peer that lets us in and ends it at once would cost a handshake for each packet.
                 is_short = trio.current_time() < began + REST_SECONDS_MAX
                 if end in ("broken", "stalled") or (end == "ended" and is_short):
                     self._rest(link)

@@ -27,7 +27,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 LOOK_AGAIN: Final = 1.0
-"""Seconds after which who waits for the program looks whether that has ended meanwhile."""
+"""Seconds after which a caller that waits for the program checks whether it has ended meanwhile."""
 
 
 class Program(ABC):
@@ -186,7 +186,7 @@ class _Task:
         self._task: asyncio.Task[Any] | None = None
 
     async def run(self) -> Any:
-        """Run it to its end; cancelled with who waits."""
+        """Run it to its end; cancelled when the caller is."""
         self._loop.call_soon_threadsafe(self._begin)
         try:
             await self._ended.wait()

@@ -69,7 +69,7 @@ class ClusterThread:
             raise RuntimeError("gevent or eventlet has replaced threads: a member needs a real one")
         self.ready: Future[Cluster[Any]] = Future()
         self.ended: Future[None] = Future()
-        for each in (self.ready, self.ended):  # who does not wait any more cannot cancel it
+        for each in (self.ready, self.ended):  # a caller that stops waiting cannot cancel it
             each.set_running_or_notify_cancel()
         self.is_ending = False
         self._opener = opener

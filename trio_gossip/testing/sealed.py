@@ -87,7 +87,7 @@ class NativeSealing:
         self._saved[name] = Keyring(secrets).list()
 
     def hand_out(self, secrets: Sequence[bytes]) -> None:
-        """Let whoever was never there before begin with these keys from now on.
+        """Let members that were never there before begin with these keys from now on.
 
         Raises:
             KeyringError: they are none.
@@ -131,7 +131,7 @@ class NativeSeal:
         return tuple(key.secret for key in self.ring.list())
 
     def brings_up(self, key_id: str) -> bool:
-        """True when whoever dials with this key is heard."""
+        """True when a peer that dials with this key is heard."""
         found = bytes.fromhex(key_id)
         return key_id in self.key_ids or self.ring.find_retired(found) is not None
 

@@ -49,7 +49,7 @@ def _keep_churning(world: World, sick: list[str], comings: Counter[str]) -> None
     def step() -> None:
         if guests and world.rng.random() < 0.5:
             name = guests.pop(0)
-            # It leaves of itself: whoever declares it failed is wrong.
+            # It leaves of itself: to declare it failed is wrong.
             simulation.leave(name)
             comings["goodbyes"] += 1
         else:

@@ -76,7 +76,7 @@ def row(case: Case, label: str, profile: str, tally: Tally) -> tuple[str, ...]:
 
 
 def spread(samples: Sequence[float]) -> str:
-    """``mean/p50/p99``; who never heard of it is told apart."""
+    """``mean/p50/p99``; members that never heard of it are counted apart."""
     if not samples:
         return ""
     seen = [sample for sample in samples if math.isfinite(sample)]

@@ -36,7 +36,7 @@ class Verdict:
 
 
 class Watch(Observer):
-    """Notes verdicts. Who is sick when is said by the case that makes them so."""
+    """Notes verdicts. The case says which members are sick, and when."""
 
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
@@ -79,7 +79,7 @@ class World:
         self.simulation.observe(self.watch)
         self.simulation.start_converged(self.names, **self.changes)
         self.sick: set[str] = set()
-        """Who was ever stopped, slow or cut off: no verdict on these is a false one."""
+        """Members that were ever stopped, slow or cut off: no verdict on these is a false one."""
         self.simulation.run(WARM_UP_SECONDS + self.rng.random())
         self.begin()
 

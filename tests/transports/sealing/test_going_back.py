@@ -134,7 +134,7 @@ def test_a_stream_of_before_let_a_thief_go_on_after_its_key_was_removed_as_leake
 
 
 async def test_keys_that_were_held_back_until_the_ring_had_changed_were_taken_over(autojump_clock):
-    """Whoever has the old key, and answered a dial of before its removal only after it, gave the
+    """A holder of the old key that delayed its answer to a dial until the key was removed gave the
     member any keys it liked.
     """
     network, ring = MemoryNetwork(), Keyring([K1])

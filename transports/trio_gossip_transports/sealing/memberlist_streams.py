@@ -9,7 +9,7 @@ A frame is whole or it is nothing, but nothing holds the frames of a stream toge
 * There is no end mark. A stream that is closed between two frames has ended, also when it was not
   the peer who closed it. What is sent must itself tell where it ends, as the frames of this library
   and the messages of memberlist do.
-* Frames have no numbers and no direction. Whoever sits between can leave some out, swap them,
+* Frames have no numbers and no direction. An attacker on the path can leave some out, swap them,
   replay them, or send an end its own ones back.
 * A frame cannot be judged before all of it is there. So a stranger can have this end keep
   ``FRAME_BYTES_MAX`` bytes for each stream: kept as they come, not when they are announced.
@@ -66,8 +66,8 @@ class PlainStreamError(SealedStreamError):
 class MemberlistStreamSealer:
     """One end of a stream: bytes from the network in, content out, and the reverse.
 
-    Send :attr:`outgoing` first and whenever it is not empty. There is no handshake: who has other
-    keys or another label shows with the first frame.
+    Send :attr:`outgoing` first and whenever it is not empty. There is no handshake: a wrong key or
+    label shows with the first frame.
 
     Args:
         keyring: the keys at each moment; one of them opens, the primary seals.

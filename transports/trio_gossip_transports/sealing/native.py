@@ -64,7 +64,7 @@ _RESETS_PER_SECOND: Final = 200.0
 """Resets that are sent, and as many that are looked at (``reset_over_rate``,
 ``handshake_over_rate``)."""
 _NOTICES_PER_SECOND: Final = 5.0
-"""Notices to who has another key; further ones are not sent."""
+"""Notices to peers with another key; further ones are not sent."""
 
 _NO_NONCE: Final = bytes(6)
 
@@ -308,8 +308,8 @@ class NativeSealer:
     def _reset(self, body: bytes, now: float) -> Opened:
         """Somebody does not know a token that we use: perhaps its receiver has restarted.
 
-        Perhaps not: whoever replays our packets to a third member makes that one say so. So the
-        session stays until the receiver itself answers another hello with another token.
+        Perhaps not: an attacker who replays our packets to a third member makes that one say so. So
+        the session stays until the receiver itself answers another hello with another token.
         """
         addresses = self._receivers.addresses_of(body[:TOKEN_BYTES])
         if not addresses:

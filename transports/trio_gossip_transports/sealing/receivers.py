@@ -1,4 +1,4 @@
-"""Whom we may send to: tokens that receivers gave us, and packets that wait for one."""
+"""The peers we may send to: tokens that receivers gave us, and packets that wait for one."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Waiting:
 
 
 class Receivers:
-    """Tokens by address, the one used last at the end; and who is being asked for one."""
+    """Tokens by address, the one used last at the end; and the peers being asked for one."""
 
     def __init__(self, counts: Counter[str], entropy: Callable[[int], bytes]) -> None:
         self._counts = counts

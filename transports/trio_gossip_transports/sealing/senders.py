@@ -1,4 +1,4 @@
-"""Who may send to us: the sessions that this node has admitted, bounded."""
+"""The peers that may send to us: the sessions that this node has admitted, bounded."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class Sender:
 class Senders:
     """Two tables, each with the one heard of last at its end.
 
-    A hello alone proves little: it can be a recording, and whoever has recorded many of them
+    A hello alone proves little: it can be a recording, and an attacker with many recordings
     could fill any table. So a sender that has not sent a packet under its own token is a newcomer,
     and newcomers push out newcomers only.
     """

@@ -195,7 +195,7 @@ class StreamSealer:
         return bytes(content)
 
     def _check_key(self) -> None:
-        """Who has a leaked key may have opened streams before it was removed."""
+        """The holder of a leaked key may have opened streams before it was removed."""
         ring, key_id = self._keyring, self._key.id
         is_gone = ring.snapshot.find(key_id) is None and ring.find_retired(key_id) is None
         if self._accepted and is_gone:
@@ -239,11 +239,12 @@ class StreamSealer:
         self._is_outdated = key not in (None, primary) and self._keyring.grace > 0.0
         self._derive(random + self._random)
         assert self._ours is not None
-        # The id of a key is no secret: who comes with a removed one has to prove first that it
-        # has it, or a stranger could fetch our keys now and read them when that one leaks.
+        # The id of a key is no secret: a peer that comes with a removed one has to prove first that
+        # it has it, or a stranger could fetch our keys now and read them when that one leaks.
         kind, told = (_PROVE, b"") if self._is_retired else (_DATA, b"")
         if self._is_outdated:
-            # Who was away when ours was installed cannot open what we seal, and may not know.
+            # A peer that was away when ours was installed cannot open what we seal, and may not
+            # know.
             kind, told = _NEWER, primary.id
         self.outgoing = bytes((ACCEPTOR,)) + key_id + self._random + self._ours.seal(kind, told)
 
@@ -319,7 +320,7 @@ class StreamSealer:
         return b""
 
     def _hand_over(self, why: str) -> None:
-        """Nothing but our keys for who has been away, sealed with the one that it has."""
+        """Nothing but our keys for a peer that was away, sealed with the one that it has."""
         assert self._ours is not None
         keys = b"".join(bytes((len(key.secret),)) + key.secret for key in self._keyring.list())
         self.outgoing += self._ours.seal(_KEYRING, keys) + self.end()

@@ -1,4 +1,4 @@
-"""Who may be in the table: rules that hold for every news of every member, on every path.
+"""Which members may be in the table: rules that hold for every news of every member, on every path.
 
 memberlist asks its merge delegate at a join only, so that a rejected peer gets in with the next
 anti-entropy exchange. Here each alive claim passes this door, wherever it came from.

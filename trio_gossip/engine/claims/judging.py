@@ -84,7 +84,7 @@ class Judge(ABC):
         """
 
     def to_be_told(self, claim: Suspect) -> tuple[str, ...]:
-        """Who should hear our refutation of an accusation directly."""
+        """The members that should hear our refutation of an accusation directly."""
         del claim
         return ()
 

@@ -55,8 +55,8 @@ class Goodbye(Asking):
 
 
 class Leaving:
-    """Runs one goodbye. memberlist queues it behind other news, never gossips to who has left,
-    and counts it as told when it was *sent* often enough.
+    """Runs one goodbye. memberlist queues it behind other news, never gossips to members that have
+    left, and counts it as told when it was *sent* often enough.
     """
 
     def __init__(self, askings: Askings, claims: Claims) -> None:

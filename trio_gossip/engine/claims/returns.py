@@ -1,12 +1,12 @@
 """Members that are said to be back are asked themselves.
 
-Others hold alive whom this node has buried. Two ways lead here. A peer's table says alive what we
-hold dead at that incarnation: a partition has healed, or the peer is behind. And hearsay says
-alive, above its tombstone, a member that we have reaped: perhaps it is back, perhaps the teller was
-away and does not know of its end. In both cases the member itself is asked, at a low rate, until it
-speaks. It answers the accusation with its own claim, at first hand; or it acknowledges the ping,
-and then the hearsay is believed. So nothing is gossiped about the dead half of a cluster, and
-nobody is admitted on the word of a sleeper.
+Others hold a member alive that this node has declared failed. Two ways lead here. A peer's table
+says alive what we hold dead at that incarnation: a partition has healed, or the peer is behind. And
+hearsay says alive, above its tombstone, a member that we have reaped: perhaps it is back, perhaps
+the teller was away and does not know of its end. In both cases the member itself is asked, at a low
+rate, until it speaks. It answers the accusation with its own claim, at first hand; or it
+acknowledges the ping, and then the hearsay is believed. So nothing is gossiped about the dead half
+of a cluster, and nobody is admitted on the word of a sleeper.
 
 The search for lost members (``repair/rejoin``) could ask these too. But it exchanges tables with
 each member that answers: 30 members would heal as fast, with fifteen times as many exchanges.
@@ -47,8 +47,9 @@ AGAIN: Final = 0.5
 """Seconds between two of them."""
 
 BY_STREAM: Final = 2
-"""With which of them a stream is opened as well to who was here for a moment only: perhaps no
-datagrams pass."""
+"""With which of them a stream is opened as well to a member that was here for a moment only:
+perhaps no datagrams pass.
+"""
 
 PACE: Final = 0.05
 """Seconds between two batches."""
@@ -61,8 +62,9 @@ BACK_MAX: Final = 4096
 tells of strangers is believed at once."""
 
 BRIEF_SECONDS: Final = 60.0
-"""Who fails so soon after it has appeared may be able to call others while nobody can call it. That
-process has to answer before it counts as alive once more."""
+"""A member that fails so soon after it has appeared may be able to call others while nobody can
+call it. That process has to answer before it counts as alive once more.
+"""
 
 AWAY_SECONDS: Final = 30.0
 """Seconds for which a member that is back may tell old tales: its rumours and its table are from
@@ -143,7 +145,7 @@ class Returns:
 
     def must_verify(self, claim: Alive, stone: Tombstone | None, origin: Origin) -> bool:
         """True for hearsay of a newcomer that may be long gone: an exchange brought it, and we
-        have reaped the name; or who tells of it was away itself.
+        have reaped the name; or the teller was away itself.
         """
         if stone is not None and self.has_to_answer(claim, stone.state, origin):
             return True

@@ -40,7 +40,7 @@ PINGS: Final = 3
 
 TAKE_BACK_SECONDS: Final = 10.0
 """Seconds for which a member may go back to where it was, if it moved without a question of ours.
-Whoever was only said to be dead or elsewhere speaks up long before."""
+A member that was only said to be dead or elsewhere speaks up long before."""
 
 MOVES_MAX: Final = 4096
 """Members that moved without a question of ours and are remembered. The oldest is forgotten: if it

@@ -1,1 +1,1 @@
-"""Who is silent, and what becomes of them."""
+"""Finding silent members, and what becomes of them."""

@@ -66,7 +66,7 @@ class Inquiry(Judge):
         return member
 
     def stop(self) -> None:
-        """This member leaves: whom it suspects in private it lets go."""
+        """This member leaves: it drops its private suspicions."""
         for name in [name for name in self._claims.suspicions if self._claims.is_private(name)]:
             self._claims.acquit(name, Reason.UNCONFIRMED)
 
@@ -148,7 +148,7 @@ class Inquiry(Judge):
         self, entry: Entry, incarnation: int, found: dict[str, Evidence], age: float = 0.0
     ) -> GradedSuspicion:
         node = self._node
-        # Who took over its address is no witness, and is never asked to be one.
+        # A member that took over its address is no witness, and is never asked to be one.
         others = node.table.active - 2 - node.table.aliases(entry.member)
         wanted = max(0, min(CONFIRMATIONS, others))
         first = next(iter(found))
@@ -170,8 +170,8 @@ class Inquiry(Judge):
         self._private -= 1
         suspicion.stage = Stage.PUBLIC
         suspicion.received = node.now
-        # Longer than the quiet time and a few rounds it can only have lived by a fault: whoever
-        # believed such an age would declare at once.
+        # Longer than the quiet time and a few rounds it can only have lived by a fault: a member
+        # that believed such an age would declare at once.
         suspicion.started = max(suspicion.started, node.now - self._age_max())
         node.tell(suspicion.accusation(name, node.now))
         self._arm(name, suspicion, suspicion.deadline(node.config, node.awareness.score))
@@ -269,7 +269,7 @@ class Inquiry(Judge):
         self._arm(name, suspicion, due)
 
     def listed(self, record: Record, entry: Entry | None, origin: Origin) -> bool:
-        """Whoever lives answers, and whoever does not is found out by this: no table makes this
+        """A live member answers, and a dead one is found out by this: no table makes this
         node an accuser of somebody it has not asked.
         """
         del origin

@@ -148,7 +148,7 @@ class Scanner(Detector):
     def look(self, entry: Entry, accused: int, *, wide: bool = False) -> None:
         """There is a doubt about a member: see for ourselves, now.
 
-        Whoever lives hears of what is held against it, and answers with a higher incarnation.
+        A live member hears of what is held against it, and answers with a higher incarnation.
         """
         node = self._node
         member = entry.member

@@ -64,8 +64,8 @@ class GradedSuspicion(Case):
         received: when the cluster could first hear of it, as far as this node knows.
         wanted: confirmations after which nothing more is gained (K).
         found: what each accuser found, first accuser first.
-        patience: seconds that are added for who is no accuser: accusers declare, others only
-            step in where those have vanished.
+        patience: seconds that are added at a member that is no accuser: accusers declare, others
+            only step in where those have vanished.
         stage: how far it has come.
         probed: when this node first asked in vain; ``inf`` where it never did.
         final: when the final ping went out; it counts in the last stage alone.
@@ -97,7 +97,7 @@ class GradedSuspicion(Case):
 
     @property
     def accusers(self) -> list[str]:
-        """Who accused, first accuser first."""
+        """The accusers, first one first."""
         return list(self.found)
 
     @property
@@ -130,7 +130,7 @@ class GradedSuspicion(Case):
 
         Args:
             config: the floors.
-            health: our own health score; who is slow gives others more time.
+            health: our own health score; a slow member gives others more time.
         """
         evidence = self.evidence
         floor = (config.floor_silent, config.floor_stalled, config.floor_refused)[evidence]

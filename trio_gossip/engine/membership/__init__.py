@@ -1,4 +1,4 @@
-"""Who is in the cluster as far as this member knows: the table, its sums, its circle."""
+"""The cluster as far as this member knows it: the table, its sums, its circle."""
 
 from trio_gossip.engine.membership.table import Entry, Membership, Tombstone
 

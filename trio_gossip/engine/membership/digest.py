@@ -58,7 +58,7 @@ def term_of(member: Member | None) -> int:
     """What a member contributes to the digest: a hash of its name and incarnation while it is alive
     or suspect, which counts as alive since suspicion is a matter of each member's own clock.
 
-    Nothing when it is failed or left: who missed its end has one term too many, and that
+    Nothing when it is failed or left: a member that missed its end has one term too many, and that
     tombstones are reaped at different times makes no difference. A change of metadata or address
     needs no term, as it raises the incarnation.
     """
@@ -122,7 +122,7 @@ class Unsummed(Tally):
     __slots__ = ()
 
     def change(self, old: Member | None, new: Member | None, *, now: float) -> None:
-        """Only tell who begins to count, and who ends."""
+        """Only tell which members begin to count, and which cease to."""
         del now
         was_active = old is not None and old.is_active
         if (member := new or old) is not None and was_active != (new is not None and new.is_active):

@@ -1,9 +1,9 @@
 """The members that come after this one on a circle: it probes the next one, and gossips to all.
 
-Who picks members at random misses some. With 30 members that tell a message to eight random others
-each, one message in a hundred does not reach everybody, though no packet is lost. When each
-member tells it to the one after it on a circle on which all agree, nobody is left out: whoever
-lacks it has a predecessor that knows it and will tell it.
+Picking members at random misses some. With 30 members that tell a message to eight random others
+each, one message in a hundred does not reach everybody, though no packet is lost. When each member
+tells it to the one after it on a circle on which all agree, nobody is left out: a member that lacks
+it has a predecessor that knows it and will tell it.
 """
 
 from __future__ import annotations

@@ -118,7 +118,7 @@ class Membership:
         return address in self._addresses
 
     def name_at(self, address: Address) -> str | None:
-        """Who lives at this address: of several names that claim it the newest that is alive, or
+        """The member at this address: of several names that claim it the newest that is alive, or
         suspect, or else the newest.
 
         A process that restarts under another name is right at once, and an invented member

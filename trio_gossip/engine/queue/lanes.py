@@ -35,7 +35,7 @@ class _Entry:
 
     def is_known_to(self, peer: str, pace: Pace) -> bool:
         """True for a member that said it of itself, or told us. Of three members these may be all
-        others: then it goes to who told us, or it would never be told to anybody.
+        others: then it goes to the one that told us, or it would never be told to anybody.
         """
         if self.source == peer and (pace.spares_source or self.subject is None):
             return True

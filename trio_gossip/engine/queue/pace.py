@@ -62,7 +62,8 @@ class Pace:
         gaps: least seconds between two others; the last gap repeats.
         interval: least seconds between rounds of gossip.
         packets: most packets in a round, each to another member.
-        spares_source: whether who told us something need not hear it from us, as there are others.
+        spares_source: whether the source of some news need not hear it from us, as there are
+            others.
         levels: of what is no longer hot, only what was sent so often is due; None for all.
     """
 

@@ -1,9 +1,9 @@
 """Anti-entropy at a cost in proportion to the difference: sums on pings, records on acks.
 
 Each ping says in eight bytes all that its sender knows. When the answerer knows the same, one byte
-ends the matter. Else both look the difference up among their last changes, and who has the
-news tells it: the answerer in the packet of its ack, the asker in one more. A difference that no
-log explains is left to gossip for a second, since news under way looks just like it, and is then
+ends the matter. Else both look the difference up among their last changes, and the side that has
+the news tells it: the answerer in the packet of its ack, the asker in one more. A difference that
+no log explains is left to gossip for a second, since news under way looks just like it, and is then
 given to its plane to find out.
 """
 

@@ -6,8 +6,9 @@ import math
 from typing import Final
 
 MOMENT: Final = 1e-6
-"""Seconds that are not worth waiting for: a time so near may round to the present one, and who
-waits for it would come back at once for ever."""
+"""Seconds that are not worth waiting for: a time so near may round to the present one, and a caller
+that waits for it would come back at once for ever.
+"""
 
 
 class TokenBucket:

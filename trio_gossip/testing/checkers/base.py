@@ -35,7 +35,7 @@ class Violation:
 
     Attributes:
         time: virtual seconds.
-        checker: the name of who saw it.
+        checker: the name of the checker that saw it.
         text: what was seen.
     """
 

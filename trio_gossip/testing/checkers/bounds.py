@@ -146,7 +146,7 @@ class TimersKept(_Bound):
     turn in which it is dialled; and a member that has not left goes on probing and exchanging
     tables. A suspicion is kept for exactly the suspects. No tolerance.
 
-    With the detector that weighs evidence each attempt has its next step, and who accuses goes on
+    With the detector that weighs evidence each attempt has its next step, and an accuser goes on
     asking. A suspicion needs no timer of its own while helpers are asked about it.
     """
 

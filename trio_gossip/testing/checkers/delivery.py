@@ -132,10 +132,10 @@ class BroadcastToAll(Checker):
     others too.
 
     Expected is a delivery to each process that has run for ten seconds, runs on for as long without
-    leaving (who has left may run on) and holds the origin at its present life; while the origin
-    runs on, and no link that leads from it is cut (of five members with one dead, that takes half
-    of its four transmissions); while both count as many members as run, and few more; and only if
-    neither is excused meanwhile.
+    leaving (a process that has left may run on) and holds the origin at its present life; while the
+    origin runs on, and no link that leads from it is cut (of five members with one dead, that takes
+    half of its four transmissions); while both count as many members as run, and few more; and only
+    if neither is excused meanwhile.
 
     Not judged in runs in which a broadcast was dropped by a full queue or did not fit a packet, nor
     with the local preset, whose two transmissions are made for a network that loses nothing.
@@ -287,7 +287,7 @@ class AnnouncedToAll(BroadcastToAll):
 
     kind: ClassVar[type[Broadcast | Announce]] = Announce
     seconds: ClassVar[float] = 30.0
-    """For a long broadcast to reach everybody: whoever heard of one asks for it during twenty."""
+    """For a long broadcast to reach everybody: a member that heard of one asks for 20 s."""
     few: ClassVar[int] = 6
 
     def _is_cut_off(self, process: Process) -> bool:

@@ -46,8 +46,8 @@ def _is_alone(simulation: Simulation, process: Process) -> bool:
 class _Wronged(HeldAgainst):
     """Told of each verdict on a member that runs, and of no former life of it.
 
-    But not where packets are told on too seldom to be heard (``retransmit_mult``), nor by or of who
-    counts less than half of those that run: its join failed.
+    But not where packets are told on too seldom to be heard (``retransmit_mult``), nor by or of a
+    member that counts less than half of those that run: its join failed.
     """
 
     def event(self, process: Process, event: Event) -> None:
@@ -75,14 +75,14 @@ class _Wronged(HeldAgainst):
 class NoFalseFailure(_Wronged):
     """A member that runs is not declared failed (Lifeguard section III).
 
-    Mild faults are no excuse: packet loss up to a tenth, duplication, reordering, short pauses.
-    Not judged when the member, the observer or one of the accusers is excused (who is cut off
-    or was paused for long accuses others wrongly), nor when the accusation is of a former
-    life or of an incarnation that two lives had. Nor with the local preset, whose two
-    transmissions are made for a network that loses nothing: a refutation may miss somebody. Nor
-    when the observer or the member counts less than half of those that run: its join failed. Such
-    an observer has nobody to ask for help. Such a member has nobody to tell that it lives, and
-    may answer strangers with no more bytes than they sent, less than a refutation takes.
+    Mild faults are no excuse: packet loss up to a tenth, duplication, reordering, short pauses. Not
+    judged when the member, the observer or one of the accusers is excused (a member that is cut off
+    or was paused for long accuses others wrongly), nor when the accusation is of a former life or
+    of an incarnation that two lives had. Nor with the local preset, whose two transmissions are
+    made for a network that loses nothing: a refutation may miss somebody. Nor when the observer or
+    the member counts less than half of those that run: its join failed. Such an observer has nobody
+    to ask for help. Such a member has nobody to tell that it lives, and may answer strangers with
+    no more bytes than they sent, less than a refutation takes.
 
     Nor when it was taken for a refusal of the member's kernel, and the network has refused streams
     in the name of others: with that, a member of which nothing is heard for half a second is gone.
@@ -91,7 +91,9 @@ class NoFalseFailure(_Wronged):
     def begin(self) -> None:
         super().begin()
         self._refused: dict[tuple[str, int], None] = {}
-        """Who was taken for refused by false refusals: others are only told that it is dead."""
+        """Members that were taken for refused by false refusals: others are only told that it is
+        dead.
+        """
 
     def right(self) -> None:
         self.ok()
@@ -190,8 +192,8 @@ class OutagesForgiven(_Wronged):
 
     Without streams or their evidence a process that stands still is like a silent one. Several
     outages of one member are one if it had less than ``BREATH`` seconds between them. Not judged
-    where packets are told on too seldom to be heard (``retransmit_mult``), by or of who counts less
-    than half of the members, once strangers have spoken, nor of former lives.
+    where packets are told on too seldom to be heard (``retransmit_mult``), by or of a member that
+    counts less than half of the members, once strangers have spoken, nor of former lives.
     """
 
     def finish(self) -> None:
@@ -256,8 +258,8 @@ class GoneIsKnown(Checker):
     after the same with ``floor_silent``, which goes for a killed process as well where streams or
     their evidence are not used (``docs/detector``).
 
-    Judged where a ring is kept, and three members or more were there for some seconds; of who ran
-    all that time. Seconds are virtual, since nothing stands still.
+    Judged where a ring is kept, and three members or more were there for some seconds; of members
+    that ran all that time. Seconds are virtual, since nothing stands still.
     """
 
     def begin(self) -> None:
@@ -303,7 +305,7 @@ class GoneIsKnown(Checker):
         for gone in list(self._gone):
             blows = simulation.befallen.since(gone.at)
             others = any(blow.name != gone.process.name for blow in blows)
-            # Who says goodbye meanwhile, and comes back, was away.
+            # A member that says goodbye meanwhile, and comes back, was away.
             gone.watchers = [other for other in gone.watchers if not other.engine.is_leaving]
             if others or self.strangers_spoke or not gone.watchers:
                 self._gone.remove(gone)

@@ -106,7 +106,7 @@ def push_pull_seconds(config: Config, n: int) -> float:
 
 
 def repair_seconds(config: Config, n: int) -> float:
-    """When who missed the news of a living member has heard of it by periodic exchanges.
+    """Seconds until periodic exchanges bring missed news of a living member.
 
     Where it asks itself, at its second exchange, as the first peer may have missed them too. Where
     members only push, it waits for others: every fourth of theirs brings a whole table to a random
@@ -119,7 +119,7 @@ def repair_seconds(config: Config, n: int) -> float:
 def settle_seconds(config: Config, n: int) -> float:
     """When all agree after the faults have ended, if no part of the cluster is lost to the others.
 
-    Two things go on at once. Whoever is gone is found out by each alone, at the latest. And who
+    Two things go on at once. At the latest, each member finds out alone who is gone. And one that
     missed the news of a living member exchanges tables with a random peer, which may have missed
     them too: two exchanges. Both end in a refutation or a death that has to spread.
     """
@@ -140,7 +140,7 @@ def heal_seconds(config: Config) -> float:
 def known_seconds(config: Config, *, host: bool, held: bool) -> float:
     """When all know that one member is gone, of a cluster to which nothing else happens.
 
-    Where a lifeline to it was held, its host says so at once, and who hears it tells all: a few
+    Where a lifeline to it was held, its host says so at once, and the holder tells all: a few
     round trips. Otherwise the one before it asks it within an interval; if packets are lost, the
     next time. Then helpers are asked, the floor passes, and the news spreads.
     """
@@ -175,8 +175,8 @@ class Pace:
     """Counts for each process the probe intervals that it really had.
 
     Engine time, so that a paused process owes nothing; divided by the health score plus one, as a
-    process that hears badly takes so much longer for a probe (Lifeguard). Who has left probes
-    nobody until it comes back. Brought up to date by :meth:`step`, once a second.
+    process that hears badly takes so much longer for a probe (Lifeguard). A member that has left
+    probes nobody until it comes back. Brought up to date by :meth:`step`, once a second.
 
     With the detector that weighs evidence these are intervals of its scan, less those that were
     left out because a former attempt went on.

@@ -166,10 +166,10 @@ class ClaimOrder(Checker):
 
 
 class NoResurrection(Checker):
-    """Who failed or left does not return without an incarnation above all that is known against
-    it: its row, accusations that came later, and its tombstone (memberlist forgets the
-    second, al8n/memberlist pull request 197). Accusations are taken from packets,
-    those of streams are not seen; a tombstone counts for ``tombstone_time``.
+    """A member that failed or left does not return without an incarnation above all that is known
+    against it: its row, accusations that came later, and its tombstone (memberlist forgets the
+    second, al8n/memberlist pull request 197). Accusations are taken from packets, those of streams
+    are not seen; a tombstone counts for ``tombstone_time``.
     """
 
     def begin(self) -> None:
@@ -266,7 +266,7 @@ class OneContent(HeldAgainst):
 
 class NoOwnDeath(Checker):
     """No process holds itself suspect or failed, nor forgets itself; and it has left only if it
-    was told to (SWIM section 4.2: who is accused refutes). No tolerance.
+    was told to (SWIM section 4.2: the accused refutes). No tolerance.
     """
 
     def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
@@ -283,8 +283,8 @@ class NoOwnDeath(Checker):
 
 
 class Refutation(Checker):
-    """Who hears an accusation of itself at its own incarnation or above has a higher one when the
-    turn ends (SWIM section 4.2). Not demanded of a member that leaves, for an incarnation
+    """A member that hears an accusation of itself at its own incarnation or above has a higher one
+    when the turn ends (SWIM section 4.2). Not demanded of a member that leaves, for an incarnation
     that cannot be, or when the turn had made all the answers that it may make.
     """
 

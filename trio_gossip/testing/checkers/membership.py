@@ -142,7 +142,7 @@ class ReapTime(Checker):
 
 
 class EventsMatchTable(Looking):
-    """Who replays the events of a process has its table: the same members in the same states, with
+    """Replaying the events of a process gives its table: the same members in the same states, with
     the same address, metadata and versions. Incarnations may be behind, as a refutation that
     changes nothing else is no event, and no update either. Compared every four seconds and at
     the end.
@@ -201,9 +201,9 @@ UNHEARD_FEW: Final = 3
 
 
 class GoodbyeBelieved(Checker):
-    """Who hears a goodbye of a member that it knows, at its incarnation or above, holds it as left,
-    or at a higher incarnation, when the turn is over: the member's own word counts more than
-    what others say (memberlist). Not demanded for an incarnation that cannot be.
+    """A process that hears a goodbye of a member that it knows, at its incarnation or above, holds
+    it as left, or at a higher incarnation, when the turn is over: the member's own word counts more
+    than what others say (memberlist). Not demanded for an incarnation that cannot be.
     """
 
     def begin(self) -> None:
@@ -309,7 +309,7 @@ class JoinOutcome(Checker):
 
     def begin(self) -> None:
         self._asked: dict[tuple[Process, int], Process | None] = {}
-        """Who lived where a process asked to join, by the token of that command."""
+        """The member that lived where a process asked to join, by the token of that command."""
 
     def turned(self, process: Process, outputs: list[Output]) -> None:
         for output in outputs:

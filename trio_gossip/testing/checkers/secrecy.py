@@ -140,12 +140,12 @@ class AcceptedOnce(Checker):
 
 class KeysChanged(Checker):
     """What the report of a change of keys says of a member is true of its ring when the report is
-    there; and whoever is said to have made the change has the new key after ``install``, seals
-    with it after ``use``, and has the old one no more after ``remove``. Of a refused change the
-    report says what was there before, so nothing has changed.
+    there; and a member that is said to have made the change has the new key after ``install``,
+    seals with it after ``use``, and has the old one no more after ``remove``. Of a refused change
+    the report says what was there before, so nothing has changed.
 
-    Whoever has restarted since the change began is not judged: its former life may have answered,
-    with the keys of another file, and the report waits half a minute for the last of all.
+    A member that has restarted since the change began is not judged: its former life may have
+    answered, with the keys of another file, and the report waits half a minute for the last of all.
 
     Nor are answers compared with rings when another operator was at work in that time: each member
     is free for the next change as soon as it has made this one, or was told that it is refused,

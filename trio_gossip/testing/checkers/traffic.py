@@ -87,7 +87,7 @@ class WellFormed(Checker):
 
 
 class Amplification(Checker):
-    """Whoever is no member gets no more bytes from a process than it sent to it: nobody can turn
+    """A stranger gets no more bytes from a process than it sent to it: nobody can turn
     a member against a third party with a forged source (QUIC's RFC 9000 allows three times
     as much before it knows an address).
 
@@ -99,7 +99,7 @@ class Amplification(Checker):
         self._places: set[Address] = set()
         self._credit: dict[tuple[Process, Address], int] = {}
         self._answer: tuple[Process, Address] | None = None
-        """Who answers which unknown address in the present turn."""
+        """Which process answers which unknown address in the present turn."""
         self._left = 0
 
     def started(self, process: Process) -> None:
@@ -144,8 +144,8 @@ Rumour: TypeAlias = "tuple[object, ...]"
 
 
 def is_retold(messages: Sequence[Message], *, answering: bool) -> bool:
-    """True for broadcasts that are sent again to who has missed them: no gossip, but an answer that
-    begins with one.
+    """True for broadcasts that are sent again to a member that missed them: no gossip, but an
+    answer that begins with one.
     """
     return answering and bool(messages) and isinstance(messages[0], Broadcast | Announce)
 
@@ -172,7 +172,7 @@ class _Teller:
     lossy: bool = False
     """It was found to lose packets, once."""
     verdicts: set[tuple[Address, Rumour]] = attrs.Factory(set[tuple["Address", "Rumour"]])
-    """Whom it has told itself that others have ended."""
+    """The members that it has told directly that others have ended."""
 
 
 class SendsPerRumour(Checker):
@@ -341,7 +341,7 @@ class Quiescence(Settling):
                     self._said[process] = key
                     self.disturbed()  # the application said something
                     return
-            # Who looks for a dead member tells it why it has to speak up.
+            # A member that looks for a dead one tells it why it has to speak up.
             there = [each.address for each in self.simulation.processes.values()]
             is_search = type(message) is Dead and address not in there
             if self._resting is not None and isinstance(message, TOLD) and not is_search:

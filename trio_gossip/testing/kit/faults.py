@@ -326,7 +326,7 @@ class FaultyNetwork:
             datagrams: let these through.
             streams: let these through.
             source: whose calls.
-            target: who is called.
+            target: the member that is dialled.
         """
         passing = {"datagrams": datagrams, "streams": streams}
         dropped = {what: False for what, passes in passing.items() if not passes}

@@ -80,7 +80,7 @@ _GONE: Final = (State.FAILED, State.LEFT)
 _RIGHT_OF_RUNNING: Final = tuple(state is State.ALIVE for state in State)
 _RIGHT_OF_ENDED: Final = tuple(state not in (State.ALIVE, State.SUSPECT) for state in State)
 _GONE_OF_RUNNING: Final = tuple(state in _GONE for state in State)
-# Who never heard of it, or has reaped it, has nothing more to learn of its end.
+# A member that never heard of it, or has reaped it, has nothing more to learn of its end.
 _GONE_OF_ENDED: Final = tuple(state in _GONE or state is State.UNKNOWN for state in State)
 
 
@@ -91,7 +91,7 @@ class Rumour:
     Times are virtual seconds, None for what did not happen.
 
     Attributes:
-        subject: whom it is about.
+        subject: the member that it is about.
         began: the first accusation, or the end of the process if that came first.
         ended_at: when the process of the subject really ended; None when it did not.
         suspected_at: the first suspicion, and ``suspected_by``, who had it.
@@ -99,7 +99,8 @@ class Rumour:
         left_at: when the first one saw it as left.
         known_at: every other running member holds it for failed or left.
         refuted_at: everybody holds it for alive again, and its process ran all the time.
-        restarted_at: its process began again; who did not know of its end need not any more.
+        restarted_at: its process began again; a member that did not know of its end need not any
+            more.
         suspecting: most members that suspected it at one time.
         curve: after each change ``(time, suspecting, knowing, others)``: members that suspect
             it, that hold it for gone, and all others that run.
@@ -281,7 +282,7 @@ class Spread:
         return last if told else None
 
     def _look_again(self, time: float) -> None:
-        """Who runs has changed, and with it the members that a rumour has to reach."""
+        """The running members have changed, and with them those that a rumour has to reach."""
         for at, rumour in list(self._open.items()):
             self._count(time, at, rumour)
             self._look(at, rumour)

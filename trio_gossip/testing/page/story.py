@@ -141,7 +141,7 @@ CALM_SECONDS: Final = 1.0
 """Agreement that lasts shorter than this is no milestone: while members join, it comes and goes."""
 
 _ACTS: Final = frozenset(("send", "deliver", "dial", "stream", "event", "end"))
-"""Kinds of records in which a node does something: who does began before, if nobody said so."""
+"""Kinds of records in which a node does something: such a node began before, if nobody said so."""
 
 
 class Life(NamedTuple):
@@ -337,7 +337,7 @@ def _lives(story: Story) -> Iterator[Milestone]:
 
 
 def _fault_text(names: str, text: str) -> str:
-    """A step of a scenario in the words of the scenario; anything else after who it befell."""
+    """A step of a scenario in the words of the scenario; anything else after the member's name."""
     step = _STEP.fullmatch(text)
     if step is None:
         return f"{names}: {text}" if names else text

@@ -60,8 +60,9 @@ SETTLED_SECONDS: Final = 6.0
 """After which a restarted member is known to all again, mostly."""
 
 UNHEARD_SECONDS: Final = 5.0
-"""For which who does not hear a goodbye is deaf: until nobody tells of it any more, and not so long
-that others give it up."""
+"""Seconds for which a member that is to miss a goodbye is deaf: until nobody tells of it any more,
+and not so long that others give it up.
+"""
 
 _SPREAD: Final = 10.0
 _PROFILES: Final = ("lan",) * 7 + ("local",) * 2 + ("wan",)
@@ -195,8 +196,8 @@ def _config(rng: random.Random, profile: str) -> dict[str, Any]:
 
 
 def _exchange(seed: int, config: dict[str, Any]) -> dict[str, Any]:
-    """Sometimes another mode of exchanges. Where all only push, they do it often: who missed
-    something has to wait until a whole table comes by.
+    """Sometimes another mode of exchanges. Where all only push, they do it often: a member that
+    missed something has to wait until a whole table comes by.
     """
     modes = ("push-pull", "push", "pull")
     mode = _chance("exchange", seed).choices(modes, (6.0, 1.0, 1.0))[0]

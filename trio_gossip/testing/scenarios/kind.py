@@ -20,7 +20,7 @@ Act = TypeVar("Act", bound="Callable[..., Undo | None]")
 
 
 class Excused(Enum):
-    """Whom a detector may declare failed wrongly because of a step."""
+    """The members that a detector may declare failed wrongly because of a step."""
 
     NOBODY = "nobody"
     """A mild step: the detector has to be right."""
@@ -83,7 +83,8 @@ class Kind:
         amounts: what random steps draw from; by default all that is allowed.
         durations: the same for seconds.
         seconds: the durations that are allowed; by default up to an hour if there are any.
-        excused: whom the detector may declare failed wrongly until a while after the end.
+        excused: the members that the detector may declare failed wrongly until a while after the
+            end.
         gentle_most: steps of this kind in a random scenario without grave faults.
         counts: the amount is a number of things: whole, and fewer are simpler.
         weight: how often it is drawn, beside the others.

@@ -108,7 +108,7 @@ class Playing:
 
     Args:
         scenario: its steps are played by :meth:`play` alone.
-        checkers: who looks at every step.
+        checkers: they look at every step.
         trace: takes all that happens; by default it is only digested.
         hostile: whether steps that need recorded packets may come.
     """
@@ -251,7 +251,7 @@ class Playing:
         return True
 
     def _views(self) -> str:
-        """Who is missing, or too many, in whose view."""
+        """Which members each view lacks, or has too many."""
         processes = self.simulation.processes
         running = set(processes)
         views: list[str] = []
@@ -294,7 +294,7 @@ def play(
 
     Args:
         scenario: what happens.
-        checkers: who looks at every step.
+        checkers: they look at every step.
         trace: takes all that happens, to be read; by default it is only digested.
     """
     return Playing(scenario, checkers, trace).play()

@@ -96,7 +96,7 @@ class Befallen:
 
 
 def _severed(pairs: list[tuple[str, str]], names: list[str]) -> dict[str, str]:
-    """Who is cut off from all others, and who has lost some links only."""
+    """The members cut off from all others, and those that lost some links only."""
     cut = set(pairs)
     touched = sorted({name for pair in pairs for name in pair})
     for name in touched:

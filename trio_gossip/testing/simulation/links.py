@@ -321,8 +321,9 @@ REFUSALS_BURST: Final = 6
 """Refusals of packets that a host sends to another at once; one a second after that, as Linux."""
 
 BACKLOG_MAX: Final = 256
-"""Streams that the host of a process takes while that cannot accept them. Beyond it there is no
-answer to who dials; it asks again after 1 s, 3 s, 7 s and so on."""
+"""Streams that the host of a process takes while that cannot accept them. Beyond it a dial gets no
+answer, and is repeated after 1 s, 3 s, 7 s and so on.
+"""
 
 
 class Evidence:

@@ -1,4 +1,4 @@
-"""Who looks at every step of a simulation, from outside of the engines, and at every row."""
+"""Observers look at every step of a simulation, from outside of the engines, and at every row."""
 
 from __future__ import annotations
 

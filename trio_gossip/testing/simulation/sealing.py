@@ -86,7 +86,7 @@ class NodeSeal(Protocol):
         ...
 
     def brings_up(self, key_id: str) -> bool:
-        """True when whoever dials with this key is heard: on the ring, or within its grace."""
+        """True when a peer that dials with this key is heard: on the ring, or within its grace."""
         ...
 
     def identify(self, secret: bytes) -> bytes:
@@ -136,7 +136,7 @@ class Sealing(Protocol):
         ...
 
     def hand_out(self, secrets: Sequence[bytes]) -> None:
-        """Let whoever was never there before begin with these keys from now on.
+        """Let members that were never there before begin with these keys from now on.
 
         Raises:
             ValueError: they are none.

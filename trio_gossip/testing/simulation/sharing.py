@@ -137,7 +137,7 @@ class SharedTable(Membership):
         return super().knows_address(address)
 
     def name_at(self, address: Address) -> str | None:
-        """Who lives at this address."""
+        """The member at this address."""
         shared = self._base.names.get(address)
         return super().name_at(address) if shared is None or address in self._moved else shared
 
@@ -290,7 +290,7 @@ class _Frame(bytes):
 
 
 class ByReferenceCodec(NativeCodec):
-    """The native wire, but nothing is parsed: who receives gets the sender's objects.
+    """The native wire, but nothing is parsed: the receiver gets the sender's objects.
 
     For runs of thousands of nodes. What was damaged on its way is parsed as ever. Two things
     are not as in a real run: streams carry one byte for each frame, and can break only between

@@ -237,7 +237,9 @@ class Simulation:
         return WALL_CLOCK + int(self.now + self.wall_offset)
 
     def _life(self) -> int:
-        """Of who starts now: each has another one, also of two that begin in the same moment."""
+        """Of a process that starts now: each has another one, also of two that begin in the same
+        moment.
+        """
         return int(1e6 * (WALL_CLOCK + self.now)) + len(self.graves)
 
     def _create(

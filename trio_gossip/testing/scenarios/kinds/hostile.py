@@ -322,7 +322,7 @@ def _slander(stage: Stage, _step: Step, hearer: str, subject: str, accuser: str)
     if held is None or held.state is not MemberState.ALIVE:
         raise SkipStep(f"{hearer} does not hold {subject} for alive")
     if len(stage.present(subject).active_names()) < 2:
-        # Its joins have failed so far. Whoever accuses it is a stranger to it, and a stranger gets
+        # Its joins have failed so far. Every accuser is a stranger to it, and a stranger gets
         # no more bytes than it sent: a refutation is too long.
         raise SkipStep(f"{subject} knows nobody whom it could answer")
     claim = Suspect(held.incarnation, subject, accuser)

@@ -94,8 +94,8 @@ def _work(stage: Stage, name: str, secret: bytes, pause: float) -> Iterator[floa
 
 def _operator(stage: Stage, name: str, known: set[str]) -> Process | None:
     """The member that was named, or another one with keys of this cluster. A change has to reach
-    all that must have it. Who is not counted is not asked: others that count it could not open what
-    it seals from then on, and would declare it failed.
+    all that must have it. A member that is not counted is not asked: others that count it could not
+    open what it seals from then on, and would declare it failed.
     """
     covers = stage.simulation.excuses.covers
     for each in filter(stage.is_present, (name, *stage.staying())):
@@ -108,7 +108,7 @@ def _operator(stage: Stage, name: str, known: set[str]) -> Process | None:
 
 
 def hand_over_files(stage: Stage) -> None:
-    """Do what is left for a person to do: restart who is locked out with the others' key file.
+    """Do what is left for a person to do: restart locked-out members with the others' key file.
 
     Removed keys are in no key file. So nobody can bring up a member that was away during a rotation
     when all who knew its key have restarted since.
@@ -149,7 +149,7 @@ def _both(first: Undo, second: Undo) -> Undo:
     gentle_most=4,
 )
 def _rotate(stage: Stage, step: Step, name: str) -> Undo:
-    """Skipped while another rotation goes on, and while members have different keys: who rotated on
+    """Skipped while another rotation goes on, and while members have different keys: rotating on
     both sides of a partition would split the cluster.
     """
     seal = _seal_of(stage.present(name))

@@ -139,7 +139,7 @@ def _lossy_link(stage: Stage, step: Step, source: str, target: str) -> Undo:
 
 
 def _all_but(stage: Stage, names: Collection[str]) -> list[str]:
-    """All others who may be hit: members of the scenario, and who came in a storm."""
+    """All others who may be hit: members of the scenario, and those that came in a storm."""
     return sorted({*stage.names, *stage.simulation.processes}.difference(names))
 
 

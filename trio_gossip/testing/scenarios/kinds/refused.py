@@ -87,7 +87,7 @@ COUNTED: Final = Theme(
     weight=0.4,
 )
 """What must be refused and counted: each says so, and a checker holds it to that. So it comes only
-to who can run, and will count it."""
+to a member that can run, and will count it."""
 
 SCHEMES: Final = Theme(names=(1, 1), needs=Stage.present, gentle_most=1)
 """What strangers do with a plan: once, and to a member that is present."""
@@ -103,7 +103,7 @@ def _open_stream(
 
     Args:
         stage: the cluster.
-        victim: who accepts it.
+        victim: the member that accepts it.
         frames: or bytes that are none.
         breaks: whether the stream breaks after them.
     """
