@@ -25,8 +25,9 @@ ANSWERS_DEFAULT: Final = 1000
 """Questions of one name that are answered at once, unless ``answers`` is given another number."""
 
 TALKS_MAX: Final = 100
-"""Members that may ask this one at a time. For one more a quiet one has to go, which may come back;
-where there is none it is refused as busy."""
+"""Members that may ask this one at a time. One more displaces an idle one, which may come back; if
+none is idle, it is refused as busy.
+"""
 
 WAITING_MAX: Final = 4096
 """Questions of one member that wait for a place. One more is refused as busy."""
@@ -251,7 +252,7 @@ class _Answers(Talk):
 
     def _failed(self, name: str, error: Exception) -> bytes:
         """Tell a person, now and then, and return what the asker is told."""
-        text = f"what answers {name!r} raised an error for {self.source}; others are only counted"
+        text = f"the handler of {name!r} raised an error for {self.source}; others are only counted"
         self._host.remark(Remark(f"raised {name}", text), error)
         short = format_exception_only(error)[-1].strip()[:ERROR_CHARACTERS]
         return short.encode(errors="backslashreplace")

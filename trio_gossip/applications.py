@@ -28,7 +28,7 @@ class OwnThread:
 def check_function(function: object) -> None:
     """Raise TypeError for what cannot be called."""
     if not callable(function):
-        raise TypeError(f"an async function is wanted, not {type(function).__name__}")
+        raise TypeError(f"expected an async function, not {type(function).__name__}")
 
 
 async def call_async(

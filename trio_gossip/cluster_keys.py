@@ -41,10 +41,11 @@ class ClusterKeys:
 
     Any member may do it; one at a time. A rotation is ``install`` of the new key, then ``use``
     of it, then ``remove`` of the old one. While one step is under way, packets and streams under
-    the old keys go on being taken.
+    the old keys are still accepted.
 
     A cancelled call changes nothing while members are only asked whether they can; what is being
-    done already is done to the end in the background. After either, :meth:`list` tells.
+    done already is done to the end in the background. After either, call :meth:`list` to see where
+    things stand.
     """
 
     def __init__(self, driver: Driver) -> None:
@@ -61,13 +62,13 @@ class ClusterKeys:
         return await self._run(KeyCommand(KeyOperation.LIST))
 
     async def install(self, key: KeyLike) -> KeyReport:
-        """Give a new key to every member; it opens from then on.
+        """Give a new key to every member; they decrypt with it from then on.
 
         The key travels encrypted with the present ones: anybody with those can read it.
 
         Raises:
-            KeyChangeError: refused, as a member does not answer, has no room or sends or takes
-                what is not sealed; or not done everywhere. Its report has each member's answer.
+            KeyChangeError: refused, as a member does not answer, has no room or sends or accepts
+                unencrypted traffic; or not done everywhere. Its report has each member's answer.
             LocalProtocolError: it is no key, this member's transport has no keyring, or it has
                 left.
         """
@@ -75,7 +76,7 @@ class ClusterKeys:
         return await self._run(KeyCommand(KeyOperation.INSTALL, _secret_of(key)))
 
     async def use(self, key: KeyLike) -> KeyReport:
-        """Have every member seal with a key that all of them have.
+        """Have every member encrypt with a key that all of them have.
 
         Args:
             key: the key, or its id: four bytes, or eight hexadecimal digits.
@@ -90,8 +91,8 @@ class ClusterKeys:
     async def remove(self, key: KeyLike, *, leaked: bool = False) -> KeyReport:
         """Take a key away from every member.
 
-        A member that is away meanwhile is brought up by means of the removed key when it comes
-        back within the keyring's grace.
+        A member that is away meanwhile fetches the new keys with the removed one if it comes back
+        within the keyring's grace.
 
         Args:
             key: the key, or its id: four bytes, or eight hexadecimal digits.
@@ -100,7 +101,7 @@ class ClusterKeys:
                 hand.
 
         Raises:
-            KeyChangeError: refused, as a member seals with it or does not answer; or not done
+            KeyChangeError: refused, as a member encrypts with it or does not answer; or not done
                 everywhere.
             LocalProtocolError: as for :meth:`install`.
         """

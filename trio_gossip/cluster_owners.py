@@ -68,8 +68,8 @@ class Owning:
         short: it goes on beside the new owner, and this waits for its end.
 
         When the function returns, the job is done here, and this returns the same. Nobody else
-        hears of that: a job without an end has a loop of its own, and one that is to be done once
-        writes down that it was, where all can read it. An error of the function comes out.
+        hears of that: give an endless job a loop of its own, and have a one-time job record that it
+        is done where all can read it. An exception of the function propagates.
 
         Gossip is no lock: for a moment a key may have two owners, or none. See :ref:`owners`.
 
@@ -79,8 +79,8 @@ class Owning:
             args: what to give it.
             tag: as for :meth:`owners`.
             majority_of: how many members the whole cluster is meant to have, and never more. Then
-                nothing runs where half of them or fewer are alive: of a cluster that falls apart,
-                one side at most goes on.
+                nothing runs where half of them or fewer are alive: in a partition, one side at most
+                goes on.
 
         Raises:
             LocalProtocolError: the cluster has stopped.

@@ -26,11 +26,10 @@ class ClusterStatistics(Generic[Told_co]):
         messages_unread: messages of other members that came while nobody was subscribed.
         streams: open streams, without lifelines.
         streams_rejected: streams of peers closed because too many were open.
-        refusals_dropped: words of the network that nobody listens somewhere, which were not looked
-            at because too many came.
-        loop_lag: how late this process is.
+        refusals_dropped: ICMP port unreachable answers that were ignored because too many came.
+        loop_lag: the lag of this process's event loop.
         state_delays: how old writes of state were when gossip brought them, by both hosts' clocks.
-        keys: of this member; 0 where nothing is sealed.
+        keys: how many this member has; 0 without encryption.
     """
 
     engine: EngineStatistics

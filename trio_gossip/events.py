@@ -32,7 +32,7 @@ class Reason(StrEnum):
     SUSPICION_EXPIRED = "suspicion_expired"
     """It did not refute in time."""
     ENDED = "ended"
-    """Its host told this process and another one that it is gone, and it answered no ping."""
+    """This process and another one found its port closed, and it answered no ping."""
     REPORTED = "reported"
     """Another member declared it failed."""
     REFUTED = "refuted"
@@ -143,10 +143,10 @@ class NameConflict:
 
 @attrs.frozen
 class ContactLost:
-    """Nobody answers this process, neither members nor helpers: it takes itself for cut off.
+    """Nobody answers this process, neither members nor helpers: it considers itself isolated.
 
-    It goes on asking, and accuses nobody before others meanwhile. To it, members stay what they
-    were: do not count a majority while :attr:`.Cluster.is_isolated`.
+    It goes on probing, and keeps its suspicions to itself meanwhile. Its view of the members is
+    frozen: do not count a majority while :attr:`.Cluster.is_isolated`.
     """
 
 

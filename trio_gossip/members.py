@@ -22,13 +22,15 @@ EXCHANGE_MODES: Final = ("push-pull", "push", "pull")
 """What an exchange of tables moves; the wire has the place in this list."""
 
 INCARNATION_MAX: Final = 2**62
-"""No claim above this is believed: its packet is dropped. Our own never rises above it; counting
-once a second from 1970 reaches it never."""
+"""No claim above this is believed: its packet is dropped. Our own never rises above it; a count of
+seconds since 1970 never reaches it.
+"""
 
 INCARNATION_JUMP_MAX: Final = 2**40
 """No claim raises the incarnation that is known of a member, or 0, by more: what it says above
-counts as that much. So a lie takes nobody where the member cannot follow, nor to the last number
-there is. We ask the member itself by stream, where its own word counts whole."""
+counts as that much. So a forged claim can always be refuted, and cannot use up the numbers. We ask
+the member itself by stream, where its own word counts whole.
+"""
 
 LIFE_MAX: Final = 2**52 - 1
 """Largest identifier of a life: microseconds since 1970, for the next eighty years. A larger one
@@ -96,7 +98,8 @@ class Member:
         name: unique in the cluster.
         address: where its transport listens.
         state: see :class:`MemberState`.
-        incarnation: grows whenever the member speaks up for itself; only it may raise it.
+        incarnation: grows whenever the member refutes an accusation or announces a change; only it
+            may raise it.
         meta: at most 512 bytes chosen by the member.
         versions: six bytes, see :class:`Versions`.
         life: tells this process from others that had the name before: the same for as long as it
@@ -130,10 +133,10 @@ class Candidate(Member):
     Attributes:
         authenticated_names: the names for which the transport vouches, if the member says this of
             itself on a stream on which it does: :class:`.TLSTransport` gives those of the
-            certificate, and ``name`` is one of them. Empty for everything else: what others tell
-            of a member, what comes in packets, and all that comes without certificates. Most
-            members hear of most others first from somebody else, so to refuse what comes
-            without names is to keep honest members out.
+            certificate, and ``name`` is one of them. Empty for everything else: what others tell of
+            a member, what comes in packets, and all that comes without certificates. Most members
+            hear of most others first from somebody else, so do not refuse a candidate for having no
+            names: that keeps honest members out.
     """
 
     authenticated_names: tuple[str, ...] = ()

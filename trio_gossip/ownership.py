@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 Tag: TypeAlias = Mapping[str, str] | str | None
 
 RANKINGS_MAX: Final = 64
-"""Tags for which it is remembered who has them. Of one more, the one that was read longest ago is
+"""Tags whose members are cached. With one more, the one that was read longest ago is
 forgotten, and is read again when it is asked for."""
 
 _LANE: Final = 64

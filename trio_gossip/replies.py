@@ -16,7 +16,7 @@ class Replies(Reading[tuple[str, bytes]]):
     """An async iterator of names and answers; see :meth:`.Cluster.ask_all`.
 
     Attributes:
-        missing: the members that have not answered, and why; None while it may still do so.
+        missing: the members that have not answered, and why; None while one may still do so.
     """
 
     def __init__(self, names: Iterable[str]) -> None:

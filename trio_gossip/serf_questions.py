@@ -215,7 +215,7 @@ class SerfQuestions(Questions):
             bump("asked_withdrawn" if scope.cancelled_caught else "asked_answered")
         except Exception as error:
             bump("asked_raised")
-            text = f"what answers {query.name!r} raised an error for {query.source}"
+            text = f"the handler of {query.name!r} raised an error for {query.source}"
             self._driver.remark(Remark(f"raised {query.name}", text), error)
         finally:
             function.free += 1

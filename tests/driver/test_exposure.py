@@ -99,7 +99,7 @@ async def test_a_plain_member_that_dials_one_that_seals_says_so_too(caplog):
         assert "it has keys, and this member has none" in str(caught.value)
         assert a.statistics().engine.counters["frame_sealed"] == 1
         assert b.statistics().transport.streams
-        assert "b:7946 seals what it sends" in caplog.text
+        assert "b:7946 encrypts its traffic" in caplog.text
 
 
 async def test_sealed_packets_are_counted_and_their_sender_is_told_of(caplog):
@@ -113,7 +113,7 @@ async def test_sealed_packets_are_counted_and_their_sender_is_told_of(caplog):
             sealed.send_packet(b"hello", Address("a", 7946))
             await trio.sleep(2)
         assert a.statistics().engine.counters["packet_sealed"] >= 1
-        told = [each for each in caplog.records if "b:7946 seals" in each.getMessage()]
+        told = [each for each in caplog.records if "b:7946 encrypts" in each.getMessage()]
         assert len(told) == 1
 
 

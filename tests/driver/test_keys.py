@@ -180,7 +180,7 @@ async def test_no_key_is_installed_while_a_member_speaks_in_the_clear(sealed, sw
     setattr(sealed.transports["b"], switch, True)
     sealed.transports["a"].accept_plain = switch == "send_plain"
     for cluster in (a, b):
-        with pytest.raises(KeyChangeError, match="it still sends or takes what is not sealed"):
+        with pytest.raises(KeyChangeError, match="it still sends or accepts unencrypted data"):
             await soon(cluster.keys.install, NEW)
     assert sealed.rings_are(OLD)
     assert (await soon(a.keys.list)).failed == ()

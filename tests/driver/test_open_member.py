@@ -34,7 +34,7 @@ async def test_it_goes_on_alone_while_no_seed_answers(caplog):
         seed = f"127.0.0.1:{closed.getsockname()[1]}"
         async with open_member("a", HERE, join=[seed]) as a:
             assert [member.name for member in a.members()] == ["a"]
-    assert "they are tried again and again" in caplog.text
+    assert "they are retried in the background" in caplog.text
 
 
 async def test_a_name_that_is_taken_is_an_error():

@@ -40,8 +40,8 @@ def at_once(question):
         (lambda a: start_member(), "missing .* 'name'"),
         (lambda a: start_member("b", HERE, config={}, port=1), "unexpected keyword .* 'port'"),
         (lambda a: start_member("b", HERE, config=3), "must be a Config, not int"),
-        (lambda a: asyncio.run(anext(a.events())), "wants a plain 'for'"),
-        (lambda a: asyncio.run(a.ask_all("", "x").__aenter__()), "wants a plain 'with'"),
+        (lambda a: asyncio.run(anext(a.events())), "needs a plain 'for'"),
+        (lambda a: asyncio.run(a.ask_all("", "x").__aenter__()), "needs a plain 'with'"),
     ],
 )
 def test_threads_are_told_what_is_wrong(a, call, text):
@@ -77,7 +77,7 @@ def test_programs_on_asyncio_are_told_what_is_wrong():
                 next(b.events())
             with pytest.raises(TypeError, match="needs 'async with'"), b.ask_all("", "x"):
                 raise AssertionError("it began")
-            with pytest.raises(TypeError, match="an async function is wanted, not NoneType"):
+            with pytest.raises(TypeError, match="expected an async function, not NoneType"):
                 b.answers("x")(None)
             with pytest.raises(TypeError, match=r"at_once must be an async function: .* bytes"):
                 await b.run_while_owner("x", at_once, None)

@@ -244,7 +244,7 @@ async def test_bad_arguments_are_told_at_once(five):
             a.owners(*arguments, **options)
     with pytest.raises(LocalProtocolError, match="count=0 must be at least 1"):
         a.owners("job", 0)
-    with pytest.raises(TypeError, match="an async function is wanted"):
+    with pytest.raises(TypeError, match="expected an async function"):
         await a.run_while_owner("job", None)
     with pytest.raises(LocalProtocolError, match="majority_of=0 must be at least 1"):
         await a.run_while_owner("job", trio.sleep_forever, majority_of=0)

@@ -37,7 +37,7 @@ LABEL_BYTES_MAX: Final = 255
 """Longest label, as in memberlist. A longer one raises :exc:`ValueError`."""
 
 DRAIN_BATCHES_MAX: Final = 8
-"""Batches without a single good packet that one look takes, so that a flood cannot hold it up."""
+"""Batches without a valid packet after which one read gives up, so that a flood cannot stall it."""
 
 PACKET_LIMIT_MIN: Final = 64
 """What the transport below must take in a packet at least: the handshake needs 51 bytes. Less
@@ -62,7 +62,7 @@ class EncryptedStatistics:
     Attributes:
         packets: what became of datagrams, by reason: ``replayed``, ``forged``, ``unsealed``,
             ``unknown_key``, ``unknown_token`` and more; good ones are not counted here.
-        streams: streams that came to nothing, by what was wrong with the peer.
+        streams: streams that failed, by what was wrong with the peer.
         inner: statistics of the transport below.
     """
 
@@ -77,15 +77,15 @@ class EncryptedStatistics:
 
 
 class EncryptedTransport(Transport[EncryptedStatistics]):
-    """Seals all that leaves and opens all that comes, with the keys of a keyring.
+    """Encrypts and authenticates all packets and streams with the keys of a keyring.
 
     Both the name of the format and the label must be the same in the whole cluster. It owns the
     transport below: closing this one closes that one.
 
     Args:
         inner: any transport.
-        keyring: may be changed at any time; what follows uses the new keys. None seals nothing and
-            only puts the label before all, which takes ``sealing="memberlist"``.
+        keyring: may be changed at any time; what follows uses the new keys. None encrypts nothing
+            and only prefixes the label, which needs ``sealing="memberlist"``.
         label: separates clusters that share a key. At most 255 bytes; bound into every packet and
             stream. Never sent by ``"native"``; in the clear before each packet in the other format.
         sealing: ``"native"``: sessions, keys of each sender, replay windows. ``"memberlist"``: its
@@ -93,8 +93,8 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             replays, no end marks on streams, and a limit of 2**32 messages of the whole cluster for
             each key. A peer with another key or label is answered on streams only. Unencrypted
             traffic bears the label too.
-        accept_plain: take what is not sealed as well: while encryption is rolled in.
-        send_plain: send without sealing: the first step of rolling in.
+        accept_plain: also accept unencrypted traffic; use it while you roll out encryption.
+        send_plain: send unencrypted; the first step of such a rollout.
 
     Raises:
         ValueError: the label is too long, there is no such format, or the transport below has no
@@ -134,7 +134,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         # Before what is plain, too: memberlist looks at the label whether it seals or not.
         self._plain_header = b"" if self._is_native else label_header(label)
         if inner.packet_limit < max(PACKET_LIMIT_MIN, self._sealer.overhead + 1):
-            raise ValueError(f"packets of {inner.packet_limit} bytes have no room for sealing")
+            raise ValueError(f"packets of {inner.packet_limit} bytes have no room for encryption")
         self._stream_counts: dict[str, int] = {}
         self._logged: dict[str, float] = {}
         self._is_closed = False
@@ -150,7 +150,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         return self._inner.advertise_address
 
     def address_for(self, peers: Sequence[Address], *, keep: bool) -> Address:
-        """As of the transport inside."""
+        """That of the transport below."""
         return self._inner.address_for(peers, keep=keep)
 
     @property
@@ -166,18 +166,18 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
     def _key_fault(self) -> str:
         """Keys must not travel in the clear, nor may just anybody send some."""
         if self.send_plain or self.accept_plain:
-            return "it still sends or takes what is not sealed"
+            return "it still sends or accepts unencrypted data"
         return ""
 
     @property
     def is_protected(self) -> bool:
-        """Whether nothing plain is sent or taken now, or the transport below protects it."""
+        """Whether all traffic must be encrypted now, or the transport below protects it."""
         return not (self.accept_plain or self.send_plain) or self._inner.is_protected
 
     # -- datagrams ----------------------------------------------------------------------
 
     def send_packet(self, data: bytes, address: Address, peer_name: str | None = None) -> None:
-        """Seal and send one datagram; at first contact it waits for a round trip."""
+        """Encrypt and send one datagram; at first contact it waits for a round trip."""
         if len(data) > self.packet_limit:
             raise ValueError(f"a packet of {len(data)} bytes; the limit is {self.packet_limit}")
         if self._is_closed:  # the transport below would not hear of a packet that has to wait
@@ -189,7 +189,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             self._inner.send_packet(sealed, to, peer_name)
 
     async def receive_packets(self) -> list[Packet]:
-        """Wait until a datagram came that is sealed as it should be."""
+        """Wait for a datagram that is correctly encrypted."""
         while True:
             received = await self._inner.receive_packets()
             if not received:
@@ -237,7 +237,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         """Open a stream and shake hands; see :meth:`Transport.open_stream`.
 
         Raises:
-            DialError: the peer has other keys or another label, or does not seal.
+            DialError: the peer has other keys or another label, or does not encrypt.
             OSError: the transport below could not open it.
         """
         return await self.dial(address, peer_name, nothing)

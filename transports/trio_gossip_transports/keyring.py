@@ -27,14 +27,15 @@ that still uses it is refused.
 """
 
 FORMER_MAX: Final = 64
-"""Ids of former primary keys that are remembered, as no member is taken back to them; beyond it the
-oldest is forgotten."""
+"""Ids of former primary keys that are remembered, so that no peer can roll this member back to
+them; beyond it the oldest is forgotten.
+"""
 
 GRACE_SECONDS: Final = 86_400.0
-"""How long a member that was away may show a removed key to be brought up: a day."""
+"""How long a member that was away may use a removed key to fetch the current ones: a day."""
 
 FELLOWS_SECONDS: Final = 600.0
-"""How long a member that was brought up still does so for others with its former key; not longer
+"""How long a member that fetched new keys hands them on to others with its former key; not longer
 than the grace. Later they have to dial a member that was there."""
 
 _log = logging.getLogger(__name__)
@@ -57,8 +58,8 @@ class KeyringSnapshot:
     """All keys at one moment. Never changed, so that every thread and task may read it.
 
     Attributes:
-        keys: the primary key first; each opens, the first one seals.
-        retired: removed keys within their grace: good for nothing but to be brought up.
+        keys: the primary key first; each decrypts, the first one encrypts.
+        retired: removed keys within their grace: a peer can use one only to fetch the current keys.
         former: ids of keys that were the primary here and are not any more, or were removed
             without grace; the last one at the end. A peer that calls one of them the newer key is
             itself behind, and must not take us back to it.
@@ -96,19 +97,19 @@ def _since_boot() -> float:
 
 
 class Keyring:
-    """Up to eight keys. The first one is the primary: it seals; all open.
+    """Up to eight keys. The first one is the primary: it encrypts; all of them decrypt.
 
     Args:
         keys: bytes, base64 texts or :class:`Key`; the primary first. Repeated ones count once.
         grace: seconds for which a removed key still authenticates a member that was away
-            during a rotation, so that it can be brought up; 0.0 for never. Anybody with a
+            during a rotation, so that it can fetch the current keys; 0.0 for never. Anybody with a
             removed key within its grace can get the new ones: after a leak remove with
             ``grace=0.0``.
         path: a key file to write after each change; see :meth:`load`.
         clock: monotonic seconds, also of a host that slept.
 
     Raises:
-        KeyringError: no key, too many, or one that is none.
+        KeyringError: no key, too many, or an invalid one.
     """
 
     def __init__(
@@ -150,10 +151,10 @@ class Keyring:
         return self._snapshot.keys
 
     def install(self, key: Key | bytes | str) -> None:
-        """Add a key that opens from now on; nothing happens if it is there already.
+        """Add a key for decrypting; nothing happens if it is there already.
 
         Raises:
-            KeyringError: there are eight keys already, or it is none.
+            KeyringError: there are eight keys already, or the key is invalid.
         """
         new = _key_of(key)
         ring = self._snapshot
@@ -168,7 +169,7 @@ class Keyring:
         self._change(KeyringSnapshot((*ring.keys, new), retired, former))
 
     def use(self, key: Key | bytes | str) -> None:
-        """Make an installed key the primary: it seals from now on.
+        """Make an installed key the primary: it encrypts from now on.
 
         Raises:
             KeyringError: it is not installed.
@@ -180,7 +181,7 @@ class Keyring:
         self._change(attrs.evolve(ring, keys=(primary, *others), former=former))
 
     def remove(self, key: Key | bytes | str, *, grace: float | None = None) -> None:
-        """Take a key away: it opens nothing from now on.
+        """Take a key away: it decrypts nothing from now on.
 
         Args:
             key: the key.
@@ -217,11 +218,12 @@ class Keyring:
     def replace(self, keys: Iterable[Key]) -> None:
         """Take over the keys of a member that has been there while this one was away.
 
-        Others may have been away together with it. For :data:`FELLOWS_SECONDS` they are brought up
-        by this one in turn, if they come with the key that it had: or it would have left them.
+        Others may have been away together with it. For :data:`FELLOWS_SECONDS` this one gives them
+        the new keys in turn, if they come with its former key: otherwise they would lose contact
+        with it.
 
         Raises:
-            KeyringError: none, or too many.
+            KeyringError: no keys, or too many.
         """
         ring, now = Keyring(keys)._snapshot, self._clock()
         before = self._snapshot.primary
@@ -321,10 +323,10 @@ class Keyring:
         self._snapshot = attrs.evolve(self._snapshot, retired=kept, former=former)
 
     def save(self, path: str | PathLike[str]) -> None:
-        """Write a key file that only this user can read, all of it or nothing.
+        """Write a key file that only this user can read, atomically.
 
-        Removed keys within their grace are in it, marked as such: or a member that was away would
-        be locked out by a restart of those that know its key. So are the ids of former keys.
+        Removed keys within their grace are in it, marked as such: otherwise a member that was away
+        would be locked out by a restart of those that know its key. So are the ids of former keys.
 
         Raises:
             OSError: it cannot be written; a former file is as it was.

@@ -31,7 +31,7 @@ class Key:
     _prk: bytes
     _secret: bytes
     id: bytes
-    """Four bytes that name the key in the clear, computed from it one way."""
+    """Four bytes that name the key in the clear, a one-way hash of it."""
 
     def __init__(self, secret: bytes) -> None:
         _check(secret)
@@ -107,7 +107,7 @@ class Key:
         return self
 
     def __reduce__(self) -> tuple[object, ...]:
-        raise TypeError("a key is not pickled: it would lie about in files and messages")
+        raise TypeError("a key cannot be pickled: it would leak into files and messages")
 
 
 def _check(secret: object) -> None:

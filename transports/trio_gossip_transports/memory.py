@@ -100,7 +100,7 @@ class MemoryTransport(Transport[MemoryStatistics]):
         return packets
 
     def refusals_nowait(self) -> list[Refused]:
-        """Return the addresses, at most 1,024, whose answer "nobody listens" has come back."""
+        """Return the addresses, at most 1,024, that answered "port unreachable"."""
         self._check_open()
         self._has_new_refusals()
         refused, self._endpoint.refused = self._endpoint.refused, []

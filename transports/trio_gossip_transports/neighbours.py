@@ -44,7 +44,7 @@ async def listen(host: str, ports: Sequence[int]) -> SocketTransport:
         except OSError as error:
             if error.errno != errno.EADDRINUSE:
                 raise
-            logger.info("%s: it will be another port", error)
+            logger.info("%s: trying another port", error)
     return await open_socket_transport(host, ports[-1])
 
 

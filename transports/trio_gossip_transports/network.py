@@ -28,11 +28,11 @@ Host: TypeAlias = str | Address | Transport
 
 
 class MemoryNetwork:
-    """Connects transports of one process. Perfect but for half a millisecond, unless told.
+    """Connects transports of one process. By default no faults, and 0.5 ms of latency.
 
     All time is trio's clock, so that with :class:`trio.testing.MockClock` a slow network costs no
-    time. All chance comes from ``seed``, apart for each direction between two hosts. What was sent
-    before a fault call, and is under way, keeps the fate that it had.
+    time. All randomness comes from ``seed``, separately for each direction between two hosts. What
+    was sent before a fault call, and is under way, keeps the fate that it had.
     """
 
     def __init__(
@@ -74,7 +74,7 @@ class MemoryNetwork:
 
     @property
     def seed(self) -> int:
-        """What to pass to see the same faults again."""
+        """Pass it to a new network to see the same faults again."""
         return self._fabric.seed
 
     def transport(self, host: str, port: int = PORT_DEFAULT) -> MemoryTransport:

@@ -52,8 +52,8 @@ class SocketStatistics:
             send buffer was full; ``"EAFNOSUPPORT"``: an IPv6 address and an IPv4 socket;
             ``"EADDRNOTAVAIL"``: the address was no IP literal or had no valid port).
         receive_errors: transient errors absorbed while reading datagrams, by name.
-        refusals: answers that nobody listens where a datagram went (ICMP port unreachable); always
-            0 where the system does not tell.
+        refusals: ICMP port unreachable answers to our datagrams; always 0 where the system does not
+            tell.
         refusals_dropped: those of them that found no room, or did not say whom they are about.
         accept_errors: transient errors absorbed while accepting streams, by name.
         receive_buffer: bytes that the kernel reports for ``SO_RCVBUF``. Linux doubles what was
@@ -78,7 +78,7 @@ def need_trio() -> None:
     """Refuse other event loops.
 
     Raises:
-        RuntimeError: it is not trio that runs this.
+        RuntimeError: it was called outside of ``trio.run``.
     """
     if not trio.lowlevel.in_trio_run():
         raise RuntimeError("a transport needs trio.run; open_member makes one under asyncio too")
@@ -269,8 +269,8 @@ class SocketTransport(Transport[SocketStatistics]):
         return packets
 
     def refusals_nowait(self) -> list[Refused]:
-        """Addresses, at most 1,024 and each once, of which their host said that nobody listens
-        there. Only Linux tells; elsewhere it is always empty.
+        """Addresses, at most 1,024 and each once, that answered with ICMP port unreachable. Only
+        Linux reports it; elsewhere it is always empty.
         """
         self._check_open()
         return self._errors.take()
@@ -300,7 +300,7 @@ class SocketTransport(Transport[SocketStatistics]):
         return stream
 
     async def accept_stream(self) -> tuple[trio.SocketStream, Address]:
-        """Wait for a TCP connection. Out of files or memory: waits 5 ms, doubling to 1 s."""
+        """Wait for a TCP connection. Out of files or memory, it backs off from 5 ms to 1 s."""
         self._check_open()
         return await self._accepter.accept()
 

@@ -21,8 +21,7 @@ if TYPE_CHECKING:
 
 
 UNANSWERED_SECONDS: Final = 2.0
-"""Seconds for which a host asks another one in vain before it gives up an idle stream that it
-watches."""
+"""Seconds of unanswered keepalive probes after which a watched idle stream breaks."""
 
 
 @attrs.define(eq=False)

@@ -41,7 +41,7 @@ class TLSStatistics:
     Attributes:
         streams_opened: dials whose handshake went well.
         streams_accepted: streams of peers that were handed out.
-        dial_faults: handshakes of ours that came to nothing, by :class:`TLSFault`.
+        dial_faults: handshakes of ours that failed, by :class:`TLSFault`.
         accept_faults: the same for those of peers.
         handshakes: handshakes of peers that are under way now.
         ready: streams that nobody has accepted yet.
@@ -49,7 +49,7 @@ class TLSStatistics:
         packets: what became of packets that travel in streams; None where they are datagrams.
         inner: statistics of the transport below.
         certificate_ends: in Unix seconds; ``member`` is our own certificate, ``authority`` the
-            first to end of those that vouch for it. Only :func:`.tls_contexts` notes them.
+            first to expire in its chain. Only :func:`.tls_contexts` notes them.
     """
 
     streams_opened: int
@@ -65,12 +65,12 @@ class TLSStatistics:
 
 
 class TLSTransport(Transport[TLSStatistics]):
-    """Streams under TLS 1.3 on which both sides show a certificate; datagrams as they are.
+    """Streams under mutual TLS 1.3; datagrams stay unencrypted.
 
-    Have packets travel in streams, or wrap it in an
-    :class:`~trio_gossip_transports.EncryptedTransport`, or wrap one in it, so that they are
-    protected as well. It owns the transport below: closing this one closes that
-    one. A dial has no timeout of its own; a peer that dials has 5 seconds for its handshake.
+    To protect packets as well, set ``packets="streams"``, or wrap it in an
+    :class:`~trio_gossip_transports.EncryptedTransport`, or wrap one in it. It owns the transport
+    below: closing this one closes that one. A dial has no timeout of its own; a peer that dials has
+    5 seconds for its handshake.
 
     Args:
         inner: any transport.
@@ -83,9 +83,9 @@ class TLSTransport(Transport[TLSStatistics]):
             received. The same in the whole cluster. The ALPN protocols of the contexts are set.
 
     Raises:
-        ValueError: a context would let in more than it should, or there is no such way for
-            packets; the text says how.
-        RuntimeError: trio does not run: streams are accepted in the background.
+        ValueError: a context would let in more than it should, or ``packets`` has an unknown value;
+            the text says how.
+        RuntimeError: it was made outside of ``trio.run``, which it needs to accept streams.
     """
 
     def __init__(
@@ -136,8 +136,8 @@ class TLSTransport(Transport[TLSStatistics]):
             self._pool.renew()
 
     def certificate_warnings(self) -> list[str]:
-        """A sentence for each certificate of ours that has ended or ends within two weeks, as it
-        is in the log too.
+        """A sentence for each certificate of ours that has expired or expires within two weeks, as
+        it is in the log too.
         """
         return self._expiry.warnings()
 
@@ -159,7 +159,7 @@ class TLSTransport(Transport[TLSStatistics]):
         return self._inner.advertise_address
 
     def address_for(self, peers: Sequence[Address], *, keep: bool) -> Address:
-        """As of the transport inside."""
+        """That of the transport below."""
         return self._inner.address_for(peers, keep=keep)
 
     @property
@@ -216,7 +216,7 @@ class TLSTransport(Transport[TLSStatistics]):
             peer_name: what its certificate must name; None where that is not known.
 
         Raises:
-            DialError: the peer is not somebody to talk to; the text says who and why.
+            DialError: the TLS handshake failed; the text says who and why.
             OSError: the transport below could not open it.
         """
         return await self.dial(address, peer_name, nothing)

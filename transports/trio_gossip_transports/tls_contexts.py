@@ -24,12 +24,12 @@ def tls_contexts(
     key: str | PathLike[str],
     ca: str | PathLike[str],
 ) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """Make the contexts of a member from its files: TLS 1.3, both sides show a certificate.
+    """Make the contexts of a member from its files: mutual TLS 1.3.
 
     Only the given CA is trusted, none of the operating system.
 
     Args:
-        certificate: PEM file with the certificate of this member and those between it and the CA.
+        certificate: PEM file with the certificate of this member and its intermediates.
         key: PEM file with its private key, without a password.
         ca: PEM file with the certificate of the CA, or of several during a change of CA.
 

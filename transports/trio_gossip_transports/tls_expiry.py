@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from cryptography.x509 import Certificate
 
 TOLD_SECONDS: Final = (14 * 86_400.0, 86_400.0, 0.0)
-"""How long before its end a certificate is told in the log: once at each of these."""
+"""How long before a certificate expires a warning is logged: once at each of these."""
 
 _CURES: Final = {
     "member": "renew it, then run trio-gossip reload or call TLSTransport.reload",

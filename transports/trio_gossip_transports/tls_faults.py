@@ -10,7 +10,7 @@ from trio_gossip.failures import DialFailure
 
 
 class TLSFault(StrEnum):
-    """Why a handshake came to nothing. The value names the counter."""
+    """Why a handshake failed. The value names the counter."""
 
     PLAIN = "plain"
     VERSION = "version"

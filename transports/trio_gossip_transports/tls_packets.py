@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from trio_gossip_transports.tls_stream import TLSStream
 
 REFUSALS_MAX: Final = 1024
-"""Addresses remembered that answered "nobody listens here"; the oldest go."""
+"""Addresses remembered that refused a connection; the oldest go."""
 
 DIAL_SECONDS: Final = 5.0
 """How long connection and handshake may take; packets that wait longer are of no use."""
@@ -40,7 +40,7 @@ REST_SECONDS: Final = 0.25
 """After a failed dial none is made to that peer for so long; doubled each time."""
 
 REST_SECONDS_MAX: Final = 5.0
-"""Where the doubling ends: a dead peer costs a dial in five seconds, if anybody sends to it.
+"""Longest backoff between dials: a dead peer costs a dial in five seconds, if anybody sends to it.
 Packets to it are dropped meanwhile."""
 
 IDLE_SECONDS: Final = 60.0

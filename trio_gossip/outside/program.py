@@ -38,7 +38,7 @@ class Program(ABC):
     def check(self, statement: str, *, is_async: bool) -> None:
         """Raise TypeError where a statement would wait in the wrong way, and so for ever."""
         if is_async and not self.is_async:
-            raise TypeError(f"a member for threads wants a plain '{statement}'")
+            raise TypeError(f"a member for threads needs a plain '{statement}'")
         if self.is_async and not is_async:
             raise TypeError(f"under asyncio this needs 'async {statement}'")
 

@@ -22,7 +22,7 @@ _GENERATOR: Final = "_r"
 
 
 class SchedulingWarning(UserWarning):
-    """This trio lacks the hook: tasks that are ready together run in an order of chance."""
+    """This trio lacks the hook: tasks that are ready together run in random order."""
 
 
 def make_scheduling_repeatable(seed: int) -> bool:
@@ -52,7 +52,7 @@ def repeatable_scheduling(seed: int) -> Generator[bool, None, None]:
     if module is None:
         text = (
             "this trio has no hook for repeatable scheduling: networks and members still follow"
-            " their seed, but tasks that are ready together run in an order of chance"
+            " their seed, but tasks that are ready together run in random order"
         )
         warnings.warn(text, SchedulingWarning, stacklevel=3)
         yield False

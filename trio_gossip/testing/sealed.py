@@ -38,7 +38,8 @@ def key_of(seed: int, number: int = 0) -> Key:
 
 
 class NativeSealing:
-    """Seals a simulated cluster with the native format, as ``EncryptedTransport`` does real ones.
+    """Encrypts a simulated cluster with the native format, as ``EncryptedTransport`` does real
+    ones.
 
     Every life of a member takes another boot id, and finds the keys that its former life had at
     its end, as in a file that is saved at each change. Removed keys are not in that file.
@@ -46,7 +47,7 @@ class NativeSealing:
     Args:
         keys: of every member that was never there before, the primary first.
         label: of the cluster.
-        grace: seconds for which a removed key still brings a member up.
+        grace: seconds for which a removed key still lets a member fetch the current keys.
 
     Raises:
         KeyringError: of the keys.

@@ -230,6 +230,6 @@ async def test_transports_give_out_the_ring_of_who_seals():
 @pytest.mark.parametrize("switch", ["send_plain", "accept_plain"])
 def test_keys_are_not_changed_from_afar_while_something_travels_in_the_clear(switch):
     transport = sealing(MemoryNetwork(), "a", **{switch: True})
-    assert transport.keyring.fault() == "it still sends or takes what is not sealed"
+    assert transport.keyring.fault() == "it still sends or accepts unencrypted data"
     setattr(transport, switch, False)
     assert transport.keyring.fault() == ""

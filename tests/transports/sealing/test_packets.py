@@ -227,7 +227,7 @@ def test_no_secret_is_in_any_repr_and_nothing_is_pickled():
     for hidden in (key.text, key.text[:10], secret.hex(), repr(secret)[2:20], key._prk.hex()):
         assert hidden not in text
     for each in (key, ring, ring.snapshot):
-        with pytest.raises(TypeError, match="not pickled") as caught:
+        with pytest.raises(TypeError, match="cannot be pickled") as caught:
             pickle.dumps(each)
         assert key.text not in str(caught.value)
 

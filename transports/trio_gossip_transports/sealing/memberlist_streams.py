@@ -39,7 +39,7 @@ FRAME: Final = 0x0A
 """First byte of every frame: memberlist's type for sealed messages."""
 
 FRAME_BYTES_MAX: Final = 4 * 1024 * 1024
-"""Most content in a frame; more is sent as several. What is announced longer breaks the stream
+"""Most content in a frame; more is sent as several. A frame that announces more breaks the stream
 before it is read. memberlist stops at 20 MiB; this is enough for a table of about 30,000 of its
 members."""
 

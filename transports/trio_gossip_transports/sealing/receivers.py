@@ -22,7 +22,7 @@ RECEIVERS_MAX: Final = 16_384
 
 ADDRESSES_OF_TOKEN_MAX: Final = 8
 """Addresses at which one receiver is known: a host may have several. Beyond it the oldest one is
-forgotten (``receivers_forgotten``), and said hello to again."""
+forgotten (``receivers_forgotten``), and needs a new handshake."""
 
 WAITING_ADDRESSES_MAX: Final = 1024
 """Addresses that have not answered a hello yet. Beyond it the oldest is given up with its packets
@@ -36,7 +36,7 @@ WAITING_SECONDS: Final = 2.0
 """A packet that waited longer for the answer is dropped: what it says is old by then."""
 
 HELLO_RETRY_SECONDS: Final = 0.25
-"""An address is said hello to once in so long, however much is sent to it (``hello_sent``)."""
+"""An address gets one hello in this time, however much is sent to it (``hello_sent``)."""
 
 
 @attrs.define(eq=False)

@@ -32,7 +32,7 @@ REFUSAL_BYTES: Final = 6
 """Type, reason, key id 4."""
 
 RECORD_BYTES_MAX: Final = 65_536
-"""Most content in a record; more is sent as several. What is announced longer breaks the stream
+"""Most content in a record; more is sent as several. A record that announces more breaks the stream
 before it is read."""
 
 _TAG_BYTES: Final = 16

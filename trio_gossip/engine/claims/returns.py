@@ -67,7 +67,7 @@ call it. That process has to answer before it counts as alive once more.
 """
 
 AWAY_SECONDS: Final = 30.0
-"""Seconds for which a member that is back may tell old tales: its rumours and its table are from
+"""Seconds for which a member that is back may spread stale news: its rumours and its table are from
 before."""
 
 

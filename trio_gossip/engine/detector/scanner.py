@@ -31,8 +31,9 @@ CLOSED_SECONDS: Final = 0.2
 closed."""
 
 UNHEARD_SECONDS: Final = 1.75
-"""Seconds for which our host has asked another one in vain when it gives up a lifeline: two
-seconds, less some doubt, as the first question may have been the only one that was lost."""
+"""Seconds of silence that a failed TCP keepalive on a lifeline stands for: two seconds, less some
+doubt, as the first probe may have been the only one that was lost.
+"""
 
 REST_FACTOR: Final = 1.5
 """By how much longer the intervals are while the hosts look after all who are next."""

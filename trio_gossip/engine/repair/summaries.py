@@ -55,10 +55,10 @@ TRIES: Final = 3
 the peer refuses what it is told, or we do."""
 
 LET_BE_SECONDS: Final = 30.0
-"""Seconds for which a difference that stays is let be; twice as long after each further try."""
+"""Seconds for which a difference that stays is ignored; twice as long after each further try."""
 
 LET_BE_SECONDS_MAX: Final = 600.0
-"""Longest time for which a difference that stays is let be; then it is tried once more."""
+"""Longest time for which a difference that stays is ignored; then it is tried once more."""
 
 INTRODUCTIONS: Final = 3.0
 """So often at once a member says who it is to those that answer as if they did not know it."""

@@ -224,7 +224,7 @@ class Playing:
         self.simulation.note(f"end of {name}")
 
     def settle(self) -> None:
-        """Undo all faults, let the members find their peace, and look for the last time."""
+        """Undo all faults, let the cluster settle, and look for the last time."""
         simulation = self.simulation
         while self._ends:
             self._end_one()

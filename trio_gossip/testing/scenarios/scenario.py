@@ -75,7 +75,7 @@ class Scenario:
     """Everything that decides a run, beside the version of this library.
 
     Attributes:
-        seed: of all chance; from 0 to 2^64 - 1.
+        seed: of all randomness; from 0 to 2^64 - 1.
         nodes: members at the start: ``n00``, ``n01``...
         seconds: for how long steps may happen, after the cluster has formed.
         calm: seconds without any fault after that; by default :meth:`calm_needed`.
@@ -83,7 +83,7 @@ class Scenario:
         config: changes of the profile; numbers, truth values, ``exchange``, ``detector`` and
             ``wire`` only.
         links: what all links do until the calm.
-        sealed: True for a cluster whose packets and streams are sealed.
+        sealed: True for a cluster whose packets and streams are encrypted.
         steps: in the order of their times.
         about: for people: what it shows, or what went wrong.
 

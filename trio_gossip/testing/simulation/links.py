@@ -329,8 +329,8 @@ answer, and is repeated after 1 s, 3 s, 7 s and so on.
 class Evidence:
     """Which host refuses what, and to whom.
 
-    A process that was killed is refused for by its host: each dial, and now and then a packet. A
-    host that is gone says nothing, and what it says does not cross a cut.
+    The host of a killed process refuses each dial, and now and then a packet. A host that is gone
+    says nothing, and what it says does not cross a cut.
 
     Args:
         links: between the hosts.

@@ -149,7 +149,7 @@ class Process:
     packets_sent: int = 0
     bytes_sent: int = 0
     seal: NodeSeal | None = None
-    """What seals all that leaves; None in a plain cluster."""
+    """What encrypts all that leaves; None in an unencrypted cluster."""
     handshakes_sent: int = 0
     """Datagrams of the sealed format that hold no packet of the engine."""
 

@@ -58,20 +58,20 @@ _PRIVATE: Final = int(IPv4Address("10.0.0.0"))
 
 
 class Simulation:
-    """Engines only: bytes travel over simulated links, time is virtual, and all chance comes from
-    the seed. A run is a function of this library's version, the seed and the calls made on it:
+    """Engines only: bytes travel over simulated links, time is virtual, and all randomness comes
+    from the seed. A run is a function of this library's version, the seed and the calls made on it:
     the same on every platform, under every PYTHONHASHSEED.
 
     Names of members stand for their hosts: ``"a"`` listens on ``h-a:7946`` unless it is told
     otherwise. Members that ended are in :attr:`graves`.
 
     Args:
-        seed: of all chance, of links and engines.
+        seed: of all randomness, of links and engines.
         trace: what happens is recorded there; by default only digested.
         codec: the wire between engines; shared by all of them. Those with another ``wire`` in their
             settings have one of their own.
-        sealing: seals all packets and streams, as ``trio_gossip.testing.sealed.NativeSealing``
-            does; nothing is sealed by default.
+        sealing: encrypts all packets and streams, as ``trio_gossip.testing.sealed.NativeSealing``
+            does; nothing is encrypted by default.
         faults: of all links, as keywords of :class:`LinkFaults`.
 
     Raises:
