@@ -26,8 +26,7 @@ ANSWERS_DEFAULT: Final = 1000
 
 TALKS_MAX: Final = 100
 """Members that may ask this one at a time. One more displaces an idle one, which may come back; if
-none is idle, it is refused as busy.
-"""
+none is idle, it is refused as busy."""
 
 WAITING_MAX: Final = 4096
 """Questions of one member that wait for a place. One more is refused as busy."""

@@ -24,10 +24,10 @@ T = TypeVar("T")
 class Inbox(Generic[T]):
     """Puts packets that begin with a ping or an answer before the others.
 
-    A rumour costs a member up to half a millisecond, and a storm brings thousands at once. Whoever
-    asks meanwhile if we are alive must not wait for all of them, or gossip makes false suspicions.
-    Each kind stays in the order of its arrival. Datagrams may be reordered anyway, so that nothing
-    can depend on more than that.
+    A rumour costs a member up to half a millisecond, and a storm brings thousands at once. A peer
+    that asks meanwhile if we are alive must not wait for all of them, or gossip makes false
+    suspicions. Each kind stays in the order of its arrival. Datagrams may be reordered anyway, so
+    that nothing can depend on more than that.
 
     The items are the owner's: packets, or whatever stands for them.
     """

@@ -23,14 +23,12 @@ EXCHANGE_MODES: Final = ("push-pull", "push", "pull")
 
 INCARNATION_MAX: Final = 2**62
 """No claim above this is believed: its packet is dropped. Our own never rises above it; a count of
-seconds since 1970 never reaches it.
-"""
+seconds since 1970 never reaches it."""
 
 INCARNATION_JUMP_MAX: Final = 2**40
 """No claim raises the incarnation that is known of a member, or 0, by more: what it says above
 counts as that much. So a forged claim can always be refuted, and cannot use up the numbers. We ask
-the member itself by stream, where its own word counts whole.
-"""
+the member itself by stream, where its own word counts whole."""
 
 LIFE_MAX: Final = 2**52 - 1
 """Largest identifier of a life: microseconds since 1970, for the next eighty years. A larger one

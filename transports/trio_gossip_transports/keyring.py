@@ -23,13 +23,11 @@ KEYS_MAX: Final = 8
 
 RETIRED_MAX: Final = 8
 """Removed keys that are remembered for their grace. Beyond it the oldest is forgotten, and a peer
-that still uses it is refused.
-"""
+that still uses it is refused."""
 
 FORMER_MAX: Final = 64
 """Ids of former primary keys that are remembered, so that no peer can roll this member back to
-them; beyond it the oldest is forgotten.
-"""
+them; beyond it the oldest is forgotten."""
 
 GRACE_SECONDS: Final = 86_400.0
 """How long a member that was away may use a removed key to fetch the current ones: a day."""

@@ -22,8 +22,7 @@ logger = logging.getLogger(__name__)
 
 NEXT_PORTS: Final = range(17946, 17962)
 """Ports for further processes of one host, in this order; when all are taken, any other. Programs
-that chose a port are not expected there, so those that are to stay apart are left alone.
-"""
+that chose a port are not expected there, so those that are to stay apart are left alone."""
 
 NEIGHBOUR_SECONDS: Final = 2.0
 """Seconds for which a start waits for other processes of this host. Later they are tried again."""

@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 _NATIVE_PACKETS: Final = range(0xE1, 0xE6)
-"""First bytes of sealed packets in the native format, the notice that a peer encrypts among them.
-"""
+"""First bytes of sealed packets in the native format, the notice that a peer encrypts among
+them."""
 
 _NATIVE_PACKET_BYTES_MIN: Final = 6
 """Length of the shortest of them, the notice."""

@@ -48,8 +48,7 @@ AGAIN: Final = 0.5
 
 BY_STREAM: Final = 2
 """With which of them a stream is opened as well to a member that was here for a moment only:
-perhaps no datagrams pass.
-"""
+perhaps no datagrams pass."""
 
 PACE: Final = 0.05
 """Seconds between two batches."""
@@ -63,8 +62,7 @@ tells of strangers is believed at once."""
 
 BRIEF_SECONDS: Final = 60.0
 """A member that fails so soon after it has appeared may be able to call others while nobody can
-call it. That process has to answer before it counts as alive once more.
-"""
+call it. That process has to answer before it counts as alive once more."""
 
 AWAY_SECONDS: Final = 30.0
 """Seconds for which a member that is back may spread stale news: its rumours and its table are from

@@ -64,7 +64,7 @@ class Takeover:
 
     Args:
         askings: leads the answers here.
-        admission: who may be in the table.
+        admission: the rules for being in the table.
         refutation: tells of conflicts.
         accept: believes a claim.
         ask: exchanges tables with an address.

@@ -32,8 +32,7 @@ closed."""
 
 UNHEARD_SECONDS: Final = 1.75
 """Seconds of silence that a failed TCP keepalive on a lifeline stands for: two seconds, less some
-doubt, as the first probe may have been the only one that was lost.
-"""
+doubt, as the first probe may have been the only one that was lost."""
 
 REST_FACTOR: Final = 1.5
 """By how much longer the intervals are while the hosts look after all who are next."""

@@ -24,8 +24,8 @@ HOLD_BACK_SECONDS: Final = 5.0
 and are not delivered when they come after all."""
 
 HELD_BACK_MAX: Final = 1024
-"""Broadcasts of all senders that are held back for the sake of their order; with one more, the
-sender whose one has waited for longest is waited for no more."""
+"""Broadcasts of all senders that are held back for the sake of their order; with one more, the gap
+before the one that has waited longest is given up."""
 
 HELD_BACK_BYTES_MAX: Final = 4 * 1024 * 1024
 """Bytes of broadcasts that are held back; with more, the same happens."""

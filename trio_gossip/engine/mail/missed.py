@@ -1,4 +1,4 @@
-"""Broadcasts that this member has missed: noticed by their numbers, and asked of who sent them."""
+"""Broadcasts that this member has missed: noticed by their numbers, fetched from the sender."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ MISSED_SERVICE: Final = 10
 """The code under which members ask each other for them."""
 
 KEPT_MAX: Final = 1024
-"""Own broadcasts that are kept for who has missed one. Beyond it the oldest is forgotten, and who
-asks for it is told so."""
+"""Own broadcasts that are kept for members that missed one. Beyond it the oldest is forgotten, and
+a member that asks for it is told so."""
 
 TRIES: Final = 6
 """How often in a row broadcasts are asked for in vain: where a quarter of all packets is lost, one
@@ -39,8 +39,8 @@ BITS: Final = 64
 """Broadcasts that one question can name."""
 
 ASKED_MAX: Final = 256
-"""Of more broadcasts that one has overtaken, only so many last ones are asked for: who was away for
-long is not sent what it has missed."""
+"""Of more broadcasts that one has overtaken, only so many last ones are asked for: a member that
+was away for long is not sent what it has missed."""
 
 GAPS_MAX: Final = 1024
 """Ranges of missing broadcasts that are watched at once; those of one more are not asked for."""
@@ -50,7 +50,8 @@ ASK_RATE: Final = 100.0
 asks one after the other."""
 
 RETOLD_RATE: Final = 100.0
-"""Packets of broadcasts that are sent again in a second; who gets no answer asks again."""
+"""Packets of broadcasts that are sent again in a second; a member that gets no answer asks
+again."""
 
 RETOLD_BURST: Final = 200
 """How many of these packets may follow each other at once."""
@@ -79,15 +80,16 @@ class Missed(Service):
     """Asks the origin for broadcasts that later ones have overtaken and that do not come.
 
     Gossip reaches everybody nearly always: with the packets full, one delivery in ten thousand is
-    missing. Counters are without gaps, so who has missed one knows it when it hears the next, and
-    its origin has it. The last broadcast of a member has no next one; but it is alone then, and
-    goes to the certain members of the gossiper as well.
+    missing. Counters are without gaps, so a member that has missed one knows it when it hears the
+    next, and its origin has it. The last broadcast of a member has no next one; but it is alone
+    then, and goes to the certain members of the gossiper as well.
 
     Args:
         node: what the engine shares.
         numbers: of our own broadcasts.
         given_up: told of an origin of which broadcasts are no longer awaited.
-        is_held: whether a long broadcast is still here, so that who is told of it can fetch it.
+        is_held: whether a long broadcast is still here, so that a member that is told of it can
+            fetch it.
     """
 
     code = MISSED_SERVICE
@@ -151,7 +153,7 @@ class Missed(Service):
 
     def _asked(self, source: str, epoch: int, first: int, mask: int) -> None:
         """Each packet that goes back is a reaction of its own to the one that came, of which there
-        are few: a forged question brings little, and who lacks more asks again.
+        are few: a forged question brings little, and a member that lacks more asks again.
         """
         node = self._node
         entry = node.table.get(source)
@@ -191,7 +193,7 @@ class Missed(Service):
         self._shares.pop(name, None)
 
     def _find(self, epoch: int, counter: int) -> Broadcast | Announce | None:
-        """A broadcast of our own that who lacks it can have."""
+        """A broadcast of our own that can be sent again."""
         message = self._kept.get(counter)
         if message is None or message.epoch != epoch:
             return None

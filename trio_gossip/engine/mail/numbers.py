@@ -23,9 +23,9 @@ LIFE_STEP: Final = 1000
 class Numbers:
     """Counts the broadcasts of this member, under another epoch when that is needed.
 
-    Whoever has heard a higher number than we gave takes all that we send for old. It may be of a
-    former life of ours, of a twin or of a forger; in each case a new incarnation outbids it, and
-    the numbers under that one are ours alone.
+    A member that has heard a higher number than we gave takes all that we send for old. It may be
+    of a former life of ours, of a twin or of a forger; in each case a new incarnation outbids it,
+    and the numbers under that one are ours alone.
 
     Attributes:
         last: the counter of the last broadcast.
@@ -41,8 +41,8 @@ class Numbers:
         """Others know a broadcast of this number in our name: nearly always an echo."""
         node = self._node
         if (epoch, counter) <= (node.epoch, self.last) or epoch > node.me.proven:
-            # The second is believed by nobody, or by who holds a higher incarnation against us:
-            # to refute that changes the epoch as well.
+            # The second is believed by nobody, or by a member that holds a higher incarnation
+            # against us: to refute that changes the epoch as well.
             return
         is_gone = node.leaving or node.me.member.state is MemberState.LEFT
         # Not in a hurry: two twins would outbid each other as fast as the network is.

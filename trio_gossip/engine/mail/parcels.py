@@ -1,4 +1,4 @@
-"""Long broadcasts: gossip announces them, and members fetch them by stream from who has them."""
+"""Long broadcasts: gossip announces them, and members fetch them by stream from a holder."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ PARCELS_SERVICE: Final = 9
 
 HELD_BYTES_MAX: Final = 4 * 1024 * 1024
 """Bytes of long broadcasts that are kept for others. Beyond it the oldest is given up and not
-announced any more; who has missed it is told so."""
+announced any more; a member that missed it is told so."""
 
 HOLD_SECONDS: Final = 30.0
 """Seconds for which a long broadcast is kept: much longer than gossip goes on announcing it."""
@@ -151,7 +151,7 @@ class Parcels(Fetcher[_News, bytes], Service):
 
     def _take(self, news: _News, goods: bytes, teller: str) -> None:
         held = self._hold(news.message, goods, _mark(news.message))
-        if self._node.table.active > 2:  # else nobody is there but us and who told us
+        if self._node.table.active > 2:  # else nobody is there but us and the sender
             self._announce(held, teller)
         self._deliver(news.message, goods)
 

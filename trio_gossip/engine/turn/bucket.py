@@ -7,8 +7,7 @@ from typing import Final
 
 MOMENT: Final = 1e-6
 """Seconds that are not worth waiting for: a time so near may round to the present one, and a caller
-that waits for it would come back at once for ever.
-"""
+that waits for it would come back at once for ever."""
 
 
 class TokenBucket:

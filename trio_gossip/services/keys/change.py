@@ -36,7 +36,8 @@ class KeyRound:
     Args:
         host: the way to the other members.
         request: what is asked.
-        names: whom; this member itself goes first, so that what is wrong here goes nowhere.
+        names: the members to ask; this member itself goes first, so that what is wrong here goes
+            nowhere.
         locally: answers for this member itself.
         done: called once, maybe before :meth:`start` returns.
     """
@@ -88,7 +89,7 @@ class KeyRound:
             except DecodeError as error:
                 self._answers[name] = KeyAnswer(ok=False, error=f"makes no sense: {error.reason}")
         else:
-            # Who it was is said by who reports it.
+            # The member that reports it says who it was.
             self._answers[name] = KeyAnswer(ok=False, error=str(answer).removeprefix(f"{name} "))
         self.start()
 
@@ -196,7 +197,7 @@ class KeyChange:
         self._checking = None
         known = self._answers | answers
         active = self._active()
-        # Who is gone in the meantime has no say, and is brought up should it come back.
+        # A member that is gone in the meantime has no say, and is brought up should it come back.
         self._answers = {name: known[name] for name in active if name in known}
         leased = [name for name, answer in self._answers.items() if answer.ok]
         newcomers = [name for name in active if name not in known]

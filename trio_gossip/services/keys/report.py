@@ -29,7 +29,7 @@ class KeyAnswer:
 
     @property
     def primary(self) -> str:
-        """The id of the key that it seals with; empty when it did not answer."""
+        """The id of the key that it encrypts with; empty when it did not answer."""
         return self.keys[0] if self.keys else ""
 
 
@@ -85,7 +85,7 @@ def _incomplete(report: KeyReport) -> str:
     everybody, failed = len(report.answers), len(report.failed)
     return (
         f"{_what(report)} done at {everybody - failed} of {everybody} members,"
-        f" but not at all: {_reasons(report)}; repeat it to complete it"
+        f" but not everywhere: {_reasons(report)}; repeat it to complete it"
     )
 
 

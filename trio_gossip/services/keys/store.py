@@ -9,7 +9,7 @@ KEY_ID_BYTES: Final = 4
 
 
 class KeyStore(Protocol):
-    """The keys of one member. A transport that seals gives one out as its ``keyring``.
+    """The keys of one member. A transport that encrypts gives one out as its ``keyring``.
 
     Calls come from within the run loop, so they never wait for the network. Texts of errors
     never hold a secret. ValueError means "not allowed", and the keys are as they were.
@@ -28,7 +28,7 @@ class KeyStore(Protocol):
         ...
 
     def fault(self) -> str:
-        """Why keys may not be changed from afar at present, in one line; empty when they may."""
+        """Why keys may not be changed remotely at present, in one line; empty when they may."""
         ...
 
     def check_install(self, key_id: bytes) -> None:
@@ -40,7 +40,7 @@ class KeyStore(Protocol):
         ...
 
     def install(self, secret: bytes) -> None:
-        """Add a key that opens from now on; nothing happens if it is there already.
+        """Add a key for decrypting; nothing happens if it is there already.
 
         Raises:
             ValueError: it is no key, or there is no room.
@@ -48,7 +48,7 @@ class KeyStore(Protocol):
         ...
 
     def use(self, key_id: bytes) -> None:
-        """Make a key the primary: it seals from now on.
+        """Make a key the primary: it encrypts from now on.
 
         Raises:
             ValueError: it is not there.

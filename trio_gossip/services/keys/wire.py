@@ -55,7 +55,7 @@ class KeyRequest:
 
     Attributes:
         operation, phase: what is wanted.
-        change: number of the change, by chance; a lease belongs to it and to who asks.
+        change: number of the change, by chance; a lease belongs to it and to the asker.
         key_id: the key in question; empty for a list.
         secret: the key itself, where it is installed and nowhere else.
         leaked: the key is to be removed without grace.

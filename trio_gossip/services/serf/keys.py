@@ -130,7 +130,7 @@ class SerfKeys(Service):
             return
         if self._changing is not None:
             raise LocalProtocolError("this member is changing the keys already")
-        assert self._store is not None, "who has a secret has a store"
+        assert self._store is not None, "a member with a secret has a store"
         key_id = self._store.identify(secret)
         self._ask(KeyOperation.LIST, b"", partial(self._checked, token, operation, secret, key_id))
         self._changing = token
@@ -178,7 +178,7 @@ class SerfKeys(Service):
             return KeyAnswer(ok=False, error="its answer makes no sense")
 
     def _id_of(self, encoded: object) -> str:
-        assert self._store is not None, "who has no keys asks for none"
+        assert self._store is not None, "a member without keys asks for none"
         return self._store.identify(base64.b64decode(cast("bytes", encoded), validate=True)).hex()
 
     def _checked(

@@ -64,7 +64,7 @@ class Ask:
     """A question of this member.
 
     Attributes:
-        members: who is to answer.
+        members: the members that are to answer.
         heard: called with the name of a member and its answer, or None for its receipt.
     """
 
@@ -297,7 +297,7 @@ class Questions:
 
     def _conflict(self, query: Query) -> bytes | None:
         """Two processes have one name, and ask who is known by it. Nothing is said of ourselves, as
-        in Go, nor of who is not known, which would count against both.
+        in Go, nor of an unknown member, which would count against both.
         """
         member = self._host.find(query.payload.decode(errors="replace"))
         if member is None or member.name == self._host.name:

@@ -59,8 +59,8 @@ def write_state(
 
 
 def read_state_untrusted(data: bytes) -> Iterator[Said]:
-    """What a state says, as messages, one at a time. Statuses are joins, as whoever has left says
-    so by its record.
+    """What a state says, as messages, one at a time. Statuses are joins, as a member that has left
+    says so by its record.
 
     Raises:
         DecodeError: the rest makes no sense.

@@ -187,7 +187,7 @@ def write_response(response: Response) -> bytes:
 
 
 def write_relayed(address: Address, name: str, message: bytes) -> bytes:
-    """A message for another member, to be passed on by who gets it."""
+    """A message for another member, to be passed on by the receiver."""
     target = {"IP": fields.pack_host(address), "Port": address.port, "Zone": ""}
     return write_map(RELAY, DestAddr=target, DestName=name) + message
 

@@ -20,7 +20,7 @@ RECORDS_OF_UNIT: Final = 512
 and asks again and again would otherwise cost most."""
 
 PEERS_MAX: Final = 1024
-"""Peers whose units of work are counted; of which nothing was heard for longest is forgotten."""
+"""Peers whose units of work are counted; the one not heard for longest is forgotten."""
 
 
 class Allowance:

@@ -92,8 +92,7 @@ class NoFalseFailure(_Wronged):
         super().begin()
         self._refused: dict[tuple[str, int], None] = {}
         """Members that were taken for refused by false refusals: others are only told that it is
-        dead.
-        """
+        dead."""
 
     def right(self) -> None:
         self.ok()

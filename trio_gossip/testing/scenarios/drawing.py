@@ -61,8 +61,7 @@ SETTLED_SECONDS: Final = 6.0
 
 UNHEARD_SECONDS: Final = 5.0
 """Seconds for which a member that is to miss a goodbye is deaf: until nobody tells of it any more,
-and not so long that others give it up.
-"""
+and not so long that others give it up."""
 
 _SPREAD: Final = 10.0
 _PROFILES: Final = ("lan",) * 7 + ("local",) * 2 + ("wan",)

@@ -322,8 +322,7 @@ REFUSALS_BURST: Final = 6
 
 BACKLOG_MAX: Final = 256
 """Streams that the host of a process takes while that cannot accept them. Beyond it a dial gets no
-answer, and is repeated after 1 s, 3 s, 7 s and so on.
-"""
+answer, and is repeated after 1 s, 3 s, 7 s and so on."""
 
 
 class Evidence:
