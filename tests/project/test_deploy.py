@@ -7,6 +7,7 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -25,10 +26,11 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.cli.certificate_files import write_member
-from tests.cli.processes import PATIENCE, agent, run, run_to_end
+from tests.cli.processes import ANY_PORT, PATIENCE, agent, environment, run, run_to_end
 from tests.project.files import ROOT, project_files
 from trio_gossip.cli.commands import commands
 from trio_gossip.metrics import PREFIX
+from trio_gossip_transports import open_member
 
 DOCS = ROOT / "docs"
 FILES = DOCS / "deploy"
@@ -182,8 +184,9 @@ def test_every_command_that_is_told_can_be_read():
 
 def test_ports_agree():
     ports = {("7946", "TCP"), ("7946", "UDP"), ("7980", "TCP")}
-    shown = re.search(r"^EXPOSE (.+)$", text("Dockerfile"), re.MULTILINE)[1].upper().split()
-    assert {tuple(each.split("/")) for each in shown} == ports
+    for name in ("Dockerfile", "program/Dockerfile"):
+        shown = re.search(r"^EXPOSE (.+)$", text(name), re.MULTILINE)[1].upper().split()
+        assert {tuple(each.split("/")) for each in shown} == ports
     (container,) = pod()["containers"]
     service = kubernetes()["Service"]
     assert {(str(each["containerPort"]), each["protocol"]) for each in container["ports"]} == ports
@@ -331,6 +334,60 @@ async def test_members_with_certificates_of_the_script_are_a_cluster(tmp_path):
     ):
         await a.member_event("member_joined", "b.example")
         await b.member_event("member_joined", "a.example")
+
+
+# -- a program of one's own -----------------------------------------------------------------------
+
+
+def command_of_the_image(folder: Path) -> list[str]:
+    """What the container runs, in a folder with the files that the image has."""
+    steps = dict(re.findall(r"^([A-Z]+) (.+)$", text("program/Dockerfile"), re.MULTILINE))
+    source, target = steps["COPY"].split()
+    shutil.copy(FILES / "program" / source, folder / target)
+    program, *arguments = json.loads(steps["ENTRYPOINT"])  # no JSON would mean a shell
+    assert program == "python"
+    return [sys.executable, *arguments]
+
+
+def unused_address() -> str:
+    with socket.socket() as sock:
+        sock.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{sock.getsockname()[1]}"
+
+
+@pytest.mark.sockets
+@pytest.mark.parametrize("recipe", ["compose", "kubernetes"])
+async def test_the_program_joins_answers_the_probes_and_leaves_when_it_is_stopped(recipe, secrets):
+    is_pod = recipe == "kubernetes"
+    given = variables_of_the_pod() if is_pod else variables_of_compose("a")
+    given = {key: value.replace("/etc/trio-gossip", str(secrets)) for key, value in given.items()}
+    name = "gossip-0" if is_pod else socket.gethostname()
+    keyring = secrets / "cluster.keys" if is_pod else None
+    with trio.fail_after(PATIENCE):
+        async with open_member("seed", ANY_PORT, keyring=keyring) as seed:
+            http = unused_address()
+            on_loopback = {
+                "TRIO_GOSSIP_BIND": "[127.0.0.1]:0" if is_pod else ANY_PORT,
+                "TRIO_GOSSIP_JOIN": str(seed.local.address),
+                "TRIO_GOSSIP_HTTP": http,
+            }
+            assert on_loopback.keys() <= given.keys()
+            start = partial(
+                trio.run_process,
+                command_of_the_image(secrets),
+                cwd=secrets,
+                env=environment() | given | on_loopback,
+                check=False,
+            )
+            async with trio.open_nursery() as nursery:
+                process = await nursery.start(start)
+                await seed.wait_member(name)
+                for path in probes():
+                    assert await in_thread(read, f"http://{http}{path}")
+                assert name in await in_thread(read, f"http://{http}/members", SECRET)
+                process.terminate()
+                await seed.wait_member(name, state="left")
+    assert process.returncode == -signal.SIGTERM
 
 
 # -- their own tools ------------------------------------------------------------------------------
