@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import ast
+import builtins
 import inspect
 import random
 import re
 import shlex
+import symtable
 import sys
 import tomllib
 from importlib import import_module
@@ -15,6 +17,7 @@ from types import ModuleType
 
 import attrs
 import pytest
+import trio
 from click.testing import CliRunner
 
 import trio_gossip
@@ -138,6 +141,47 @@ def test_the_code_in_the_pages_is_python_and_uses_names_that_exist(path: Path):
                 assert there, ast.unparse(node)
             elif isinstance(node, ast.ImportFrom) and node.module in known:
                 assert {alias.name for alias in node.names} <= {*known[node.module]}
+
+
+QUICK_START = python_blocks(DOCS / "quickstart.rst")
+
+
+@pytest.mark.parametrize("block", QUICK_START, ids=range(len(QUICK_START)))
+def test_each_snippet_of_the_quick_start_has_its_imports(block: str):
+    module = symtable.symtable(block, "quickstart.rst", "exec")
+    defined = {each.get_name() for each in module.get_symbols() if each.is_local()}
+    scopes = [module]
+    for scope in scopes:
+        scopes += scope.get_children()
+        used = {each.get_name() for each in scope.get_symbols() if each.is_global()}
+        assert used <= defined | set(vars(builtins))
+
+
+def test_the_cache_of_the_quick_start_catches_up_after_a_partition():
+    (block,) = [each for each in QUICK_START if "def mirror" in each]
+    snippet: dict = {}
+    exec(block, snippet)
+    network = trio_gossip.testing.GossipNetwork(0)
+    cache: dict[str, bytes] = {}
+
+    async def play() -> None:
+        async with network.clusters("a", "b", "c") as (a, b, _), trio.open_nursery() as nursery:
+            nursery.start_soon(snippet["mirror"], a, cache)
+            b.shared.set_text("price/tea", "3.00")
+            b.shared.set_text("price/coffee", "4.00")
+            await network.run_for(1)
+            with network.partitioned({"a"}, {"b", "c"}):
+                snippet["publish"](b)
+                b.shared.delete("price/coffee")
+                await network.run_for(120)
+                assert cache == {"price/tea": b"3.00", "price/coffee": b"4.00"}
+            await network.run_for(60)
+            assert cache == {"price/tea": b"3.50"}
+            assert snippet["load_of"](a, "b") == 0.7
+            assert [each.name for each in a.members(tag="role=web")] == ["b"]
+            nursery.cancel_scope.cancel()
+
+    network.run(play)
 
 
 COMMAND = re.compile(r"(?m)^ *(?:[$#] )?(?:\S+/)?(?=trio-gossip )(.+)$|``(trio-gossip [^`]+)``")
@@ -332,7 +376,7 @@ def test_every_bound_that_the_meaning_of_a_counter_names_exists_once():
 
 
 def test_every_word_of_the_table_of_claims_is_explained():
-    page = (DOCS / "concepts.rst").read_text()
+    page = (DOCS / "gossip_rules.rst").read_text()
     cells = {
         word
         for row in list(precedence.table())[1:]
