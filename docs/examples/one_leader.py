@@ -1,4 +1,4 @@
-"""Who leads? The member with the lowest name that one can see. Hypothesis finds out when two do."""
+"""The visible member with the lowest name leads. Hypothesis finds out when two do."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ def slot_of(key: str) -> int:
 
 
 class SlotMap:
-    """Who owns which slot, as this member sees it now.
+    """The owner of each slot, as this member sees it now.
 
     Args:
         cluster: this member.

@@ -13,7 +13,7 @@ from trio_gossip import Cluster, MemberState
 def owner(key: str, names: Sequence[str]) -> str | None:
     """The member that a key belongs to (rendezvous hashing); None when there are no members.
 
-    All who see the same members name the same owner. When a member goes, only its keys move.
+    Members that see the same members name the same owner. When a member goes, only its keys move.
     """
     return max(names, key=lambda name: blake2b(f"{key} {name}".encode()).digest(), default=None)
 
@@ -127,6 +127,6 @@ class CarefulDistributor(MajorityDistributor):
         return [] if self.cluster.is_isolated else super().owned()
 
     async def begin(self, key: str) -> None:
-        """Give whoever had it before the time to notice; then work."""
+        """Give the previous owner time to notice; then work."""
         await trio.sleep(self.hand_over)
         await self.work(key)
