@@ -1,7 +1,7 @@
 """Bugs of the failure detector that weighs evidence."""
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.engine.claims import rules
+from trio_gossip.engine.claims import rows
 from trio_gossip.engine.detector import suspicion
 from trio_gossip.engine.detector.inquiry import Inquiry
 from trio_gossip.engine.detector.lifelines import Lifelines
@@ -137,4 +137,4 @@ def a_broken_lifeline_is_a_verdict(patch):
 @mutant("memberlist: a restart before anybody noticed is no event, and its state is taken for held")
 def a_new_life_is_a_refutation(patch):
     """A process that is back before the end of the former one was noticed is taken for that one."""
-    patch.returns(rules, "is_another_life", False)
+    patch.returns(rows, "is_another_life", False)

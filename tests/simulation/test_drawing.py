@@ -60,7 +60,7 @@ def test_a_rough_scenario_may_have_everything() -> None:
 
 @pytest.mark.parametrize(
     ("setting", "value", "share"),
-    [("eager_copies", 0, 1 / 8), ("lazy_bytes", 65536, 1 / 2), ("detector", "memberlist", 1 / 2)],
+    [("eager_copies", 0, 1 / 8), ("lazy_bytes", 65536, 1 / 2), ("detector", "memberlist", 1 / 3)],
 )
 def test_some_scenarios_have_another_setting(
     drawn: list[Scenario], setting: str, value: object, share: float

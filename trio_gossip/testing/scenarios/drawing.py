@@ -71,7 +71,7 @@ _SETTINGS: Final[tuple[tuple[str, float, dict[str, Any]], ...]] = (
     ("rounds", 1 / 8, {"eager_copies": 0}),  # gossip in memberlist's rounds alone
     ("lazy", 1 / 2, {"lazy_bytes": PARCEL_BYTES_MAX}),  # refuse broadcasts that fit no packet
     ("in order", 1 / 4, {"broadcasts_in_order": True}),
-    ("detector", 1 / 5, {"detector": "memberlist"}),  # only clusters with Go members need it
+    ("detector", 1 / 3, {"detector": "memberlist"}),  # only clusters with Go members need it
 )
 """Settings with a chance of their own: its name, the share of scenarios, and what is changed."""
 
