@@ -1,14 +1,18 @@
-"""The last changes of each member, so that a person can be told what happened to it."""
+"""The last changes of each member, and the members that are gone: what a person asks for later."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from trio_gossip.events import MemberFailed, MemberReaped, MemberUpdated
+import attrs
+
+from trio_gossip.events import MemberReaped
+from trio_gossip.members import Member, MemberState
 from trio_gossip.recent import Recent
+from trio_gossip.wording import ago, change_of, numbers_of, why
 
 if TYPE_CHECKING:
-    from trio_gossip.events import MemberEvent
+    from trio_gossip.events import MemberEvent, Reason
 
 CHANGES_KEPT: Final = 8
 """Changes of each member that ``explain`` knows; the oldest is forgotten."""
@@ -16,62 +20,94 @@ CHANGES_KEPT: Final = 8
 MEMBERS_KEPT: Final = 2048
 """Members that ``explain`` knows; the one that did not change for longest is forgotten."""
 
-_Noted: TypeAlias = "tuple[float, MemberEvent | str]"
-"""When it was seen, and what; of a member that was reaped only its last words."""
+LINES_MAX: Final = 200
+"""Changes that ``explain`` tells without a name; of older ones it tells the number."""
+
+GONE_MAX: Final = 1024
+"""Failed members that stay listed, and as many that left. Beyond it the one that went first is
+forgotten (``gone_dropped``)."""
+
+
+@attrs.frozen
+class GoneMember:
+    """A member that has failed or left, and is not back.
+
+    Attributes:
+        member: as it was at its end.
+        since: when this process learned of that, in Unix seconds.
+        reason: that of its event.
+        why: the same with its evidence, for a person.
+    """
+
+    member: Member
+    since: float
+    reason: Reason
+    why: str
+
+
+class _Change(NamedTuple):
+    at: float
+    event: MemberEvent
 
 
 class History:
-    """Bounded memory of member events with the times at which they were seen."""
+    """Bounded memory of member events. Times are seconds of any one clock.
 
-    def __init__(self) -> None:
-        self._changes: Recent[str, tuple[_Noted, ...]] = Recent()
+    Args:
+        gone_time: for how long members that are gone stay listed.
+    """
+
+    def __init__(self, gone_time: float) -> None:
+        self._gone_time = gone_time
+        self._changes: Recent[str, tuple[_Change, ...]] = Recent()
+        # Apart, so that the pods of a rolling update do not push out the one that has failed.
+        self._gone: dict[MemberState, Recent[str, tuple[_Change, float]]] = {
+            MemberState.FAILED: Recent(),
+            MemberState.LEFT: Recent(),
+        }
 
     def note(self, event: MemberEvent, now: float) -> None:
-        """Remember a change, seen at ``now`` (seconds of any one clock)."""
+        """Remember a change."""
         name = event.member.name
         before = self._changes.get(name, ())
-        changes = (*before, (now, event))[-CHANGES_KEPT:]
         if isinstance(event, MemberReaped):
-            # Pods with ever new names leave this behind: a text, and no objects.
-            changes = tuple((at, _text(each)) for at, each in before[-1:])
+            changes = before[-1:]  # pods with ever new names leave only their ends behind
+        else:
+            changes = (*before, _Change(now, event))[-CHANGES_KEPT:]
+            self.forget(name)
         self._changes.note(name, changes, MEMBERS_KEPT)
 
-    def explain(self, name: str, now: float) -> str:
-        """One line for each remembered change of a member, oldest first."""
-        changes = self._changes.get(name)
-        if not changes:
+    def note_end(self, name: str, unix_time: float) -> bool:
+        """The last change of a member was its end. False if another member had to go for it."""
+        change = self._changes[name][-1]
+        oldest = self._gone[change.event.member.state].note(name, (change, unix_time), GONE_MAX)
+        return oldest is None or change.at - oldest[1][0].at >= self._gone_time
+
+    def forget(self, name: str) -> bool:
+        """List a member as gone no more; False if it was not listed."""
+        return any(gone.pop(name, None) for gone in self._gone.values())
+
+    def gone(self, now: float) -> list[GoneMember]:
+        """The failed members and then those that left, each in the order in which they went."""
+        return [
+            GoneMember(event.member, since, event.reason, why(event))
+            for gone in self._gone.values()
+            for (at, event), since in gone.values()
+            if now - at < self._gone_time
+        ]
+
+    def explain(self, name: str, now: float, *, verbose: bool) -> str:
+        """One line for each remembered change of a member or, without a name, of all."""
+        # However much has happened since, the end of a member that is listed is known.
+        ends = {key: (end,) for gone in self._gone.values() for key, (end, _) in gone.items()}
+        known = ends | {key: changes for key, changes in self._changes.items() if changes}
+        found = list(known.get(name, ()) if name else (c for each in known.values() for c in each))
+        if not found:
             return f"{name}: nothing is remembered"
-        return "\n".join(f"{now - at:8.1f} s ago: {_text(event)}" for at, event in changes)
-
-
-def _text(event: MemberEvent | str) -> str:
-    return event if isinstance(event, str) else describe(event)
-
-
-def describe(event: MemberEvent) -> str:
-    """What happened to a member and why, in one line."""
-    member = event.member
-    words = [
-        f"{member.name} {_what(event)}",
-        f"({event.reason.value.replace('_', ' ')}; incarnation {member.incarnation}",
-        f"at {member.address}, life {member.life})",
-    ]
-    if event.evidence is not None:
-        words.append(f"{event.evidence};")
-    if event.accusers:
-        words.append(f"accused by {', '.join(event.accusers)};")
-    if event.tried:
-        words.append(f"tried {', '.join(event.tried)};")
-    if isinstance(event, MemberFailed) and event.steps:
-        steps = (f"{step.replace('_', ' ')} {ago:.1f} s" for step, ago in event.steps)
-        words.append(f"{', '.join(steps)} before;")
-    if event.health_score:
-        words.append(f"our own health score was {event.health_score};")
-    if isinstance(event, MemberUpdated) and event.previous is not None:
-        before = event.previous
-        words.append(f"before: {before.address}, {len(before.meta)} bytes of meta;")
-    return " ".join(words).rstrip(";")
-
-
-def _what(event: MemberEvent) -> str:
-    return type(event).__name__.removeprefix("Member").lower()
+        found.sort(key=lambda change: change.event.version)
+        earlier = len(found) - LINES_MAX
+        lines = [f"{earlier} earlier changes are left out"] if earlier > 0 else []
+        for at, event in found[-LINES_MAX:]:
+            line = f"{ago(now - at):>12}: {change_of(event)}: {why(event)}"
+            lines.append(f"{line} ({numbers_of(event, now - at)})" if verbose else line)
+        return "\n".join(lines)

@@ -29,6 +29,10 @@ if TYPE_CHECKING:
 
 PREFIX: Final = "trio_gossip_"
 
+GONE_MAX: Final = 64
+"""Failed members that have a series of their own, and as many that left: the latest. All of them
+are counted in ``trio_gossip_members``."""
+
 Counted: TypeAlias = tuple[str, str, str, Mapping[str, str]]
 """A metric, its help, its label, and for each value of that the counter of the engine."""
 
@@ -99,24 +103,24 @@ COUNTED: Final[tuple[Counted, ...]] = (
 
 
 class ClusterCollector(Collector):
-    """Metrics of one member, computed when somebody asks for them.
+    """Metrics of members, computed when somebody asks for them.
 
     .. code-block:: python
 
        REGISTRY.register(ClusterCollector(cluster))
 
-    It may be read from any thread, as ``prometheus_client.start_http_server`` does, and has nothing
-    to say once the cluster's event loop has ended.
+    Each series has the labels ``cluster`` and ``member``. Any thread may read them, as
+    ``prometheus_client.start_http_server`` does. They end with the cluster's event loop.
 
     Args:
-        cluster: within whose ``trio.run`` this is made; or one of a program without trio.
+        cluster: the member. Under trio, create the collector inside its ``trio.run``.
+        more: further members of this process, of the same cluster or of others.
     """
 
-    def __init__(self, cluster: Cluster[Any] | BlockingCluster) -> None:
-        self._cluster = cluster
-        # The other kind finds its thread by itself.
-        is_here = isinstance(cluster, Cluster)
-        self._loop = trio.lowlevel.current_trio_token() if is_here else None
+    def __init__(
+        self, cluster: Cluster[Any] | BlockingCluster, *more: Cluster[Any] | BlockingCluster
+    ) -> None:
+        self._readers = [_Reader(each) for each in (cluster, *more)]
 
     def describe(self) -> list[Metric]:
         """Nothing: names are not looked at before the first scrape."""
@@ -124,9 +128,24 @@ class ClusterCollector(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Every metric as it is now."""
-        yield from self._read()
+        families: dict[str, Metric] = {}
+        for reader in self._readers:
+            for family in reader.read():
+                if families.setdefault(family.name, family) is not family:
+                    families[family.name].samples += family.samples
+        yield from families.values()
 
-    def _read(self) -> list[Metric]:
+
+class _Reader:
+    """Reads one member in its own thread."""
+
+    def __init__(self, cluster: Cluster[Any] | BlockingCluster) -> None:
+        self._cluster = cluster
+        # The other kind finds its thread by itself.
+        is_here = isinstance(cluster, Cluster)
+        self._loop = trio.lowlevel.current_trio_token() if is_here else None
+
+    def read(self) -> list[Metric]:
         here = trio.lowlevel.current_trio_token() if trio.lowlevel.in_trio_run() else None
         try:
             if self._loop in {None, here}:
@@ -136,6 +155,13 @@ class ClusterCollector(Collector):
             return []
 
     def _now(self) -> list[Metric]:
+        config, families = self._cluster.config, self._families()
+        ours = {"cluster": config.cluster, "member": config.name}
+        for family in families:
+            family.samples = [each._replace(labels=ours | each.labels) for each in family.samples]
+        return families
+
+    def _families(self) -> list[Metric]:
         cluster = self._cluster
         told = cluster.statistics()
         engine = told.engine
@@ -183,7 +209,16 @@ class ClusterCollector(Collector):
         info = GaugeMetricFamily(f"{PREFIX}member_info", "This member.", labels=names)
         info.add_metric([local.name, str(local.address)], 1)
         yield info
-        states = Counter(member.state for member in self._cluster.members(all=True))
+        gone = self._cluster.gone()
+        states = Counter(member.state for member in self._cluster.members())
+        states.update(each.member.state for each in gone)
+        about = "When a member failed or left that is not back."
+        labels = ["name", "state", "reason"]
+        ends = GaugeMetricFamily(f"{PREFIX}gone_timestamp_seconds", about, labels=labels)
+        for state in (MemberState.FAILED, MemberState.LEFT):
+            for each in [each for each in gone if each.member.state is state][-GONE_MAX:]:
+                ends.add_metric([each.member.name, state.value, each.reason.value], each.since)
+        yield ends
         about = "1 for the way in which others reach this member."
         reached = GaugeMetricFamily(f"{PREFIX}reached", about, labels=["how"])
         for how in Reached:

@@ -18,6 +18,7 @@ from trio_gossip.events import (
 )
 from trio_gossip.members import Member
 from trio_gossip.tags import NO_SERF_TAGS, unpack_tags
+from trio_gossip.wording import why
 
 Record: TypeAlias = dict[str, Any]
 """What becomes one JSON object: ``event``, and more by event. Printing adds ``time``."""
@@ -61,6 +62,7 @@ def event_record(event: Event | JoinResult) -> Record:
                 before = event.previous
                 record["previous"] = member_record(before) if before is not None else None
             record["reason"] = event.reason.value
+            record["why"] = why(event)
             record["accusers"] = list(event.accusers)
             record["tried"] = list(event.tried)
             if event.evidence is not None:

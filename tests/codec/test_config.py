@@ -110,6 +110,7 @@ POSITIVE = """
 """
 ZERO_ALLOWED = """
     quiet stall_hold eager_coalesce gossip_to_dead_time reap_time tombstone_time rejoin_memory
+    gone_time
     leave_timeout leave_linger state_tombstone_time state_clock_skew
 """
 COUNTS = {

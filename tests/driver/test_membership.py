@@ -144,20 +144,20 @@ async def test_explain_tells_what_happened_and_who_said_so(world):
     a, _, _ = await world.cluster_of("abc")
     await world.kill("b")
     await soon(a.wait_member, "b", state="failed")
-    lines = a.explain("b").splitlines()
+    lines = a.explain("b", verbose=True).splitlines()
     assert len(lines) == 3
     for line, what in zip(lines, ("joined", "suspected", "failed"), strict=True):
         assert f"s ago: b {what}" in line
         assert "at 10.0.0.2:7946" in line
         assert "life 1000" in line
-    assert "accused by" in lines[2]
+    assert "suspected by" in lines[2]
     assert a.explain("stranger") == "stranger: nothing is remembered"
 
 
 async def test_explain_shows_what_was_before_an_update(world):
     a = await world.start("a", meta=b"123")
     a.update_meta(b"12345")
-    assert "before: 10.0.0.1:7946, 3 bytes of meta" in a.explain("a")
+    assert "before: 10.0.0.1:7946, 3 bytes of meta" in a.explain("a", verbose=True)
 
 
 async def test_statistics_count_members_subscriptions_and_streams(world):

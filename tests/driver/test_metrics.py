@@ -28,10 +28,14 @@ def registered(cluster):
     return registry
 
 
+def own_labels(sample):
+    return [value for name, value in sample.labels.items() if name not in ("cluster", "member")]
+
+
 def samples(text):
-    """Values by name and labels."""
+    """Values by name and labels, without the two that all have."""
     return {
-        (sample.name.removeprefix(PREFIX), *sample.labels.values()): sample.value
+        (sample.name.removeprefix(PREFIX), *own_labels(sample)): sample.value
         for family in text_string_to_metric_families(text)
         for sample in family.samples
     }
@@ -54,6 +58,29 @@ async def test_metrics_follow_the_cluster(gossip_network):
         assert found["keys",] == 0
         assert len({name for name, *_ in found}) >= 30
         assert len(found) >= 60
+
+
+async def test_a_failed_member_is_named_long_after_it_was_reaped(gossip_network):
+    async with gossip_network.clusters("a", 'b"1"', "c") as (a, _, _):
+        await gossip_network.crash('b"1"')
+        await gossip_network.run_for(100)
+        found = samples(generate_latest(registered(a)).decode())
+        assert found["members", "failed"] == 1
+        (gone,) = a.gone()
+        assert found["gone_timestamp_seconds", 'b"1"', gone.reason, "failed"] == gone.since
+
+
+async def test_two_clusters_in_one_process_do_not_hide_each_other(gossip_network):
+    async with (
+        gossip_network.clusters("a", "b", cluster="shop") as (a, _),
+        gossip_network.clusters("c", cluster="bank") as (c,),
+    ):
+        registry = CollectorRegistry()
+        registry.register(ClusterCollector(a, c))
+        for cluster, member, alive in (("shop", "a", 2), ("bank", "c", 1)):
+            labels = {"cluster": cluster, "member": member, "state": "alive"}
+            assert registry.get_sample_value(f"{PREFIX}members", labels) == alive
+        assert generate_latest(registry).count(b"# TYPE trio_gossip_members gauge") == 1
 
 
 async def test_packets_are_counted_by_the_layer_that_carries_them():

@@ -10,10 +10,13 @@ import trio
 
 from tests.cli.processes import PATIENCE, agent, run
 from tests.testing.browser import Browser, find_browser
+from trio_gossip import Config, ContactLost, serve_cluster
 from trio_gossip.addresses import Address
+from trio_gossip.web import serve_page
 from trio_gossip.web.guard import Guard
 from trio_gossip.web.serving import Web
 from trio_gossip.web.site import STREAMS_MAX, Site
+from trio_gossip_transports import MemoryNetwork
 
 PROGRAM = find_browser()
 TOKEN = "a secret of some length"
@@ -68,9 +71,9 @@ async def test_it_tells_what_the_member_knows(gossip_network):
         assert (await told("/shared?prefix=lead"))["items"][0]["value"] == "<i>"
         assert "b joined" in (await told("/explain?name=b"))["lines"][0]
         metrics = (await ask(app, "/metrics"))[2]
-        assert 'trio_gossip_members{state="alive"} 3.0' in metrics
-        assert 'trio_gossip_reached{how="yes"} 1.0' in metrics
-        assert 'trio_gossip_reached{how="no"} 0.0' in metrics
+        assert 'trio_gossip_members{cluster="",member="a",state="alive"} 3.0' in metrics
+        assert 'trio_gossip_reached{cluster="",how="yes",member="a"} 1.0' in metrics
+        assert 'trio_gossip_reached{cluster="",how="no",member="a"} 0.0' in metrics
         assert (await ask(app, "/nothing"))[0] == 404
 
 
@@ -82,6 +85,7 @@ async def test_a_member_that_is_cut_off_is_alive_and_not_ready(gossip_network):
         await gossip_network.run_for(60)
         assert (await ask(app, "/livez"))[0] == 200
         assert (await ask(app, "/readyz"))[::2] == (503, "nobody answers it\n")
+        assert json.loads((await ask(app, "/members"))[2])["trouble"]["kind"] == "cut off"
         await a.leave()
         assert (await ask(app, "/readyz"))[::2] == (503, "it has left\n")
 
@@ -264,3 +268,45 @@ async def test_a_person_sees_who_comes_who_dies_and_whether_the_agent_answers(br
                     break
     async with agent("a", "--no-control", "--http", f"127.0.0.1:{port}"):
         await shown("live", "#link")
+
+
+@pytest.mark.sockets
+async def test_a_person_on_call_sees_who_died_and_that_the_member_is_cut_off(browser, monkeypatch):
+    pod = "payments-checkout-service-production-eu-west-1-7d9f8b6c5d-"
+    network = MemoryNetwork()
+
+    async def value(script):
+        return await trio.to_thread.run_sync(browser.value, script)
+
+    async def shown(text, selector="main"):
+        await trio.to_thread.run_sync(shows, browser, text, selector)
+
+    async with trio.open_nursery() as nursery:
+        members = []
+        for name, zone in zip("abc", ("x", "x", "xy"), strict=True):
+            soon = {"reap_time": 0.0, "gossip_to_dead_time": 0.0}
+            config = Config.local(name=pod + name, tags={"zone": zone}, **soon)
+            members.append(await nursery.start(serve_cluster, config, network.transport(name)))
+            await members[-1].join([members[0].local.address])
+        await members[2].leave()
+        async with serve_page(members[0], "127.0.0.1:0") as page:
+            await trio.to_thread.run_sync(browser.visit, page)
+            await shown("left since ", "#rows")
+            await shown("it said goodbye", "#rows")
+            names = "[...document.querySelectorAll('td:first-child button')].map(b => b.innerText)"
+            assert await value(names) == [f"payments-…7d9f8b6c5d-{each}" for each in "abc"]
+            assert await value("[...shortened([...members.keys()], 11, 0).values()].sort()") == [
+                f"…9f8b6c5d-{each}" for each in "abc"
+            ]
+            await value("document.querySelector('.alive .tag').click()")
+            assert len(await value(names)) == 2, "zone=x is not zone=xy"
+            await value(
+                "find('group').value = 'zone'; find('group').dispatchEvent(new Event('change'))"
+            )
+            await shown("zone=x: 2 of 2 are here", "#rows")
+            monkeypatch.setattr("trio_gossip.engine.turn.health.Guard.isolated", True)
+            members[0]._driver.publish(ContactLost())
+            await shown("is cut off: nobody answers", "#trouble")
+            await shown("cut off", "#link")
+        nursery.cancel_scope.cancel()
+    assert browser.problems == []

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from enum import Enum, auto
+from functools import partial
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from trio_gossip.codec.messages import BUDGET_MS_MAX, IndirectPing, Ping, Suspect
@@ -37,6 +38,12 @@ RESERVED: Final = 1024
 OVER_MAX: Final = 256
 """Ended questions to helpers that are remembered: what they still say counts as late and not
 as forged; the one that ended first is forgotten."""
+
+LOOK_FOR_SECONDS: Final = 1.5
+"""Seconds that a member has to answer which the application looks for."""
+
+LOOK_FOR_PINGS: Final = 3
+"""Pings that it gets in them, beside a stream."""
 
 
 class Way(Enum):
@@ -248,6 +255,12 @@ class Askings:
             node.outbox.complete(token, error=PeerUnreachableError("too many questions are open"))
         else:
             call.begin(done, node.config.probe_timeout, 1)
+
+    def look_for(self, member: Member, token: Token) -> None:
+        """Ask for a member that need not be in the table; completes with whether it answered."""
+        node, call = self.node, Call(self, member.name, member.address)
+        call.dial(member, LOOK_FOR_SECONDS)
+        call.begin(partial(node.outbox.complete, token), LOOK_FOR_SECONDS, LOOK_FOR_PINGS)
 
     def draw(self, asking: Asking, reserved: int = 0) -> int | None:
         """A new number; None when no more than ``reserved`` places are left."""

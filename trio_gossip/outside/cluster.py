@@ -36,6 +36,7 @@ from trio_gossip.state_changes import StateChange
 if TYPE_CHECKING:
     from typing import TypeVarTuple
 
+    from trio_gossip.config import Config
     from trio_gossip.outside.program import Program
     from trio_gossip.outside.thread import ClusterThread
     from trio_gossip.ownership import Tag
@@ -204,7 +205,7 @@ class BlockingReplies(BlockingReading[tuple[str, bytes]]):
 
     @property
     def missing(self) -> dict[str, GossipError | None]:
-        """Who has not answered, and why; None while it may still do so."""
+        """The members without an answer, and why; None while one may still come."""
         return self._thread.read(lambda: dict(self._inside.missing))
 
 
@@ -295,6 +296,9 @@ class OutsideCluster(_Outside):
     round_trip = _reads(Cluster.round_trip)
     statistics = _calls(Cluster[Any].statistics)
     explain = _calls(Cluster.explain)
+    gone = _calls(Cluster.gone)
+    trouble = _calls(Cluster.trouble)
+    forget = _waits(Cluster.forget)
     owners = _calls(Cluster.owners)
     update_meta = _calls(Cluster.update_meta)
     update_tags = _calls(Cluster.update_tags)
@@ -328,6 +332,11 @@ class OutsideCluster(_Outside):
     def local(self) -> Member:
         """This member."""
         return self._thread.read(lambda: cast("Member", self._inside.local))
+
+    @property
+    def config(self) -> Config:
+        """See :attr:`Cluster.config`."""
+        return self._thread.read(lambda: cast("Config", self._inside.config))
 
     @property
     def health_score(self) -> int:

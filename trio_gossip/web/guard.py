@@ -1,4 +1,4 @@
-"""Who may read the web address of a member."""
+"""Decides which clients may read the web address of a member."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ if TYPE_CHECKING:
     from starlette.types import ASGIApp, Receive, Scope, Send
 
 PROBES: Final = frozenset({"/livez", "/readyz"})
-"""Paths for everybody: who asks whether a process runs has no token, and hears nothing else."""
+"""Paths for everybody: a probe has no token, and hears only whether the process runs."""
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 class Guard:
-    """Lets nobody in who is not meant, and no page of another site.
+    """Keeps out strangers, and pages of other sites.
 
     A browser sends requests for any page that it shows. So the host that was asked must be one of
     ours, or a name that somebody pointed at 127.0.0.1 would open it to their page; and a request

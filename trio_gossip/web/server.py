@@ -1,4 +1,4 @@
-"""Speaks HTTP/1.1 with whoever connects. No client can end, block or crowd out the others.
+"""Speaks HTTP/1.1 with each client. No client can end, block or crowd out the others.
 
 It is our own because hypercorn, the one such server for trio, ends with the first error of any
 connection, shields its writes from cancellation, and has no bound on connections.

@@ -40,8 +40,8 @@ logger = logging.getLogger(__name__)
 async def serve_page(cluster: Cluster[Any], http: str) -> AsyncGenerator[str, None]:
     """Show a cluster to browsers and to Prometheus for the length of a block.
 
-    It is what ``trio-gossip agent --http`` serves. Nobody can change anything there. Who can
-    connect reads it all, the messages and the values of keys too.
+    It is what ``trio-gossip agent --http`` serves. Nobody can change anything there. Each client
+    reads it all, the messages and the values of keys too.
 
     Several processes may ask for one address, as the workers of a web server do. The first one
     serves the page, and when it ends, another one does. Only ``/metrics`` and ``/readyz`` are about
@@ -143,8 +143,7 @@ class Web:
             await trio.sleep(TAKEN_SECONDS)
             with suppress(OSError):
                 self.listen()
-        name = cluster._driver.config.cluster  # pyright: ignore[reportPrivateUsage]
-        site = Site(cluster, name)
+        site = Site(cluster, cluster.config.cluster)
         server = Server(Guard(site.app, self._token, self._wanted.port), self._listening)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(server.run)

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from trio_gossip.state_changes import StateChange
 
 EVENTS_KEPT: Final = 500
-"""Last events that somebody who comes later can read; older ones are forgotten."""
+"""Last events that a later reader gets; older ones are forgotten."""
 
 STREAMS_MAX: Final = 32
 """Readers of the live stream at once; a further one is refused with 503."""
@@ -78,7 +78,7 @@ class Site:
         )
 
     async def keep_events(self) -> None:
-        """Remember events for those who come later, until the cluster stops."""
+        """Remember events for later readers, until the cluster stops."""
         with self._cluster.events() as events:
             async for event in events:
                 self._events.append({"time": round(time.time(), 3), **event_record(event)})
@@ -107,8 +107,12 @@ class Site:
         cluster = self._cluster
         members = [
             {**member_record(member), "round_trip": cluster.round_trip(member)}
-            for member in cluster.members(all=True)
+            for member in cluster.members()
         ]
+        for gone in cluster.gone():
+            end = {"since": gone.since, "reason": gone.reason.value, "why": gone.why}
+            members.append({**member_record(gone.member), "round_trip": None, **end})
+        trouble = cluster.trouble()
         told = {
             "cluster": self._name,
             "local": cluster.local.name,
@@ -116,6 +120,7 @@ class Site:
             "isolated": cluster.is_isolated,
             "reached": cluster.reached,
             "reach_trouble": cluster.statistics().engine.reach_trouble,
+            "trouble": trouble and {"kind": trouble[0], "text": trouble[1]},
             "members": members,
         }
         return JSONResponse(told)
@@ -130,7 +135,9 @@ class Site:
 
     async def _explain(self, request: Request) -> Response:
         name = request.query_params.get("name", "")
-        return JSONResponse({"name": name, "lines": self._cluster.explain(name).splitlines()})
+        verbose = request.query_params.get("verbose", "0").lower() not in ("0", "false", "no")
+        lines = self._cluster.explain(name, verbose=verbose).splitlines()
+        return JSONResponse({"name": name, "lines": lines})
 
     async def _kept(self, _: Request) -> Response:
         return JSONResponse({"events": list(self._events)})

@@ -35,7 +35,7 @@ PRIVATE_MAX: Final = 256
 
 
 class Inquiry(Judge):
-    """The rules for suspects of the evidence detector; ``docs/detector`` has them in order.
+    """The rules for suspects of the evidence detector; ``docs/detector_rules`` has them in order.
 
     A suspicion begins in private: its accuser goes on asking, since most outages are over soon.
     Confirmed by a helper it is told to all, with its age. Each member computes the verdict's time

@@ -1,4 +1,4 @@
-"""How long a suspect has, by what its accusers found. ``docs/detector`` has the rules."""
+"""How long a suspect has, by what its accusers found. ``docs/detector_rules`` has the rules."""
 
 from __future__ import annotations
 

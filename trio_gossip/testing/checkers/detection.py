@@ -255,7 +255,7 @@ class GoneIsKnown(Checker):
     killed to which somebody held a lifeline. Without one they know it after two ring intervals, the
     timeouts of one attempt, ``floor_refused`` and a moment for the news; and that a host is gone
     after the same with ``floor_silent``, which goes for a killed process as well where streams or
-    their evidence are not used (``docs/detector``).
+    their evidence are not used (``docs/detector_rules``).
 
     Judged where a ring is kept, and three members or more were there for some seconds; of members
     that ran all that time. Seconds are virtual, since nothing stands still.

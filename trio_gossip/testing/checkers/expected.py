@@ -73,7 +73,7 @@ def walk_probes(n: int) -> int:
 
 def attempt_seconds(config: Config) -> float:
     """Longest attempt to reach a member, of a healthy process: the question, and three times two
-    timeouts for helpers (``docs/detector``).
+    timeouts for helpers (``docs/detector_rules``).
     """
     return 7 * config.rto_ceil + 0.03
 

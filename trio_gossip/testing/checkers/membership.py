@@ -428,8 +428,8 @@ class LivesApart(Checker):
 
 class EndedIsGone(Checker):
     """Nobody is declared failed as *ended* whose process runs: a broken lifeline is a reason to
-    look, and never a verdict (``docs/detector``). Nor anybody who has answered the quick look, be
-    it to a helper.
+    look, and never a verdict (``docs/detector_rules``). Nor anybody who has answered the quick
+    look, be it to a helper.
 
     The first is not judged once streams to members that run were refused, with which nothing but an
     answer tells that they live, nor once strangers have spoken.

@@ -5,6 +5,7 @@
 const STATES = ["alive", "suspect", "failed", "left"];
 const EVENTS_SHOWN = 200;
 const ROWS_SHOWN = 100;
+const LABEL_LETTERS = 11; // of a name on the ring
 const FLASH_MS = 1500;
 const REFRESH_MS = 10000; // round trips are not told as events
 const RETRY_MS = 3000;
@@ -13,7 +14,7 @@ const find = (id) => document.getElementById(id);
 const members = new Map(); // name: what is believed of it
 const flashes = new Map(); // name: when something happened to it
 const keys = { state: new Map(), shared: new Map() };
-const view = { chosen: null, places: [], drawing: false, source: null, local: "" };
+const view = { chosen: null, places: [], drawing: false, source: null, local: "", trouble: null, short: new Map() };
 
 function element(kind, text = "", className = "") {
   const made = document.createElement(kind);
@@ -28,16 +29,41 @@ async function ask(path) {
   return answer.json();
 }
 
+// -- long names -------------------------------------------------------------------------
+
+/**
+ * For each name a text of about `room` letters, all different if that can be. A cluster manager
+ * gives names one beginning: after `head` letters of it comes the last part in which they differ.
+ */
+function shortened(names, room, head) {
+  const kept = room - head - 1;
+  const cut = (name, back) => {
+    if (name.length <= room) return name;
+    const end = Math.max(name.length - back, head + kept);
+    return `${name.slice(0, head)}…${name.slice(end - kept, end)}${end < name.length ? "…" : ""}`;
+  };
+  const longest = names.reduce((most, name) => Math.max(most, name.length), 0);
+  let [best, different] = [names, 0];
+  for (let back = 0; back < longest && different < names.length; back += Math.ceil(kept / 2)) {
+    const tried = names.map((name) => cut(name, back));
+    const { size } = new Set(tried);
+    if (size > different) [best, different] = [tried, size];
+  }
+  return new Map(names.map((name, at) => [name, best[at]]));
+}
+
+/** A text with the names in it as short as they are in the list. */
+const brief = (text) => text.replace(/[^\s,:]+/g, (word) => view.short.get(word) ?? word);
+
 // -- members ----------------------------------------------------------------------------
 
 async function refresh() {
   const told = await ask("members");
   view.local = told.local;
   find("title").textContent = document.title = told.cluster || "trio-gossip";
-  const slow = told.health_score ? `, which is slow itself (score ${told.health_score})` : "";
-  const alone = told.isolated ? " Nobody answers it: it is cut off." : "";
-  const unheard = told.reach_trouble ? ` Trouble: ${told.reach_trouble}.` : "";
-  find("seen-by").textContent = `as ${told.local} sees it${slow}.${alone}${unheard}`;
+  find("seen-by").textContent = `as ${told.local} sees it`;
+  view.trouble = told.trouble;
+  showLink();
   const names = new Set(told.members.map((member) => member.name));
   for (const name of [...members.keys()]) if (!names.has(name)) members.delete(name);
   for (const member of told.members) update(member);
@@ -46,23 +72,57 @@ async function refresh() {
 
 function update(member) {
   const before = members.get(member.name) || {};
-  members.set(member.name, { ...before, tags: undefined, ...member });
+  members.set(member.name, { round_trip: before.round_trip, ...member });
 }
 
-function makeRow(member) {
-  const row = element("tr", "", `${member.state}${member.name === view.chosen ? " chosen" : ""}`);
+const isHere = (member) => member.state === "alive" || member.state === "suspect";
+
+/** The row of a member; one that is gone has a second one, with the time and the reason. */
+function makeRows(member) {
+  const kind = `${member.state}${member.name === view.chosen ? " chosen" : ""}`;
+  const row = element("tr", "", kind);
   const name = element("td");
-  name.append(element("button", member.name));
+  name.append(element("button", view.short.get(member.name)));
+  name.title = member.name;
   const tags = element("td");
-  const words = tagsOf(member);
-  tags.append(...(words.length || !member.meta ? words : [member.meta])
-    .map((word) => element("span", word, "tag")));
-  const known = member.round_trip !== null && member.round_trip !== undefined;
+  tags.append(...tagsOf(member).map(makeTag));
+  if (!member.tags && member.meta) tags.append(element("span", member.meta, "tag"));
+  const known = isHere(member) && typeof member.round_trip === "number";
   const time = known ? `${(member.round_trip * 1000).toFixed(1)} ms` : "";
   row.append(name, element("td", member.state, "state"), element("td", member.address), tags,
     element("td", time, "number"));
-  row.addEventListener("click", () => choose(member.name));
-  return row;
+  const rows = [row];
+  if (member.since) {
+    const cell = element("td");
+    cell.colSpan = 5;
+    cell.append(element("b", `${member.state} since ${momentOf(member.since)}`), `: ${brief(member.why)}`);
+    row.classList.add("ended");
+    rows.push(element("tr", "", `note ${kind}`));
+    rows[1].append(cell);
+  }
+  for (const each of rows) each.addEventListener("click", () => choose(member.name));
+  return rows;
+}
+
+/** A click shows only the members with this tag, and another one all again. */
+function makeTag(tag) {
+  const made = element("button", tag, "tag");
+  made.addEventListener("click", (event) => {
+    event.stopPropagation();
+    find("filter").value = find("filter").value === tag ? "" : tag;
+    list();
+  });
+  return made;
+}
+
+function momentOf(seconds) {
+  const moment = new Date(seconds * 1000);
+  const isToday = moment.toDateString() === new Date().toDateString();
+  const age = Math.max(Date.now() / 1000 - seconds, 0);
+  const [size, unit] = [[86400, "days"], [3600, "h"], [60, "min"]]
+    .find(([length]) => age >= 2 * length) ?? [1, "s"];
+  const time = isToday ? moment.toLocaleTimeString() : moment.toLocaleString();
+  return `${time} (${Math.floor(age / size)} ${unit} ago)`;
 }
 
 function tagsOf(member) {
@@ -74,18 +134,55 @@ function matches(member, wanted) {
   return texts.join(" ").toLowerCase().includes(wanted);
 }
 
-/** Whoever is in trouble stands first. Of thousands only the first rows are made. */
+/** Offers the names of all tags; the one that is chosen stays. */
+function offerGroups() {
+  const select = find("group");
+  const chosen = select.value;
+  const names = [...members.values()].flatMap((member) => Object.keys(member.tags || {}));
+  const offered = [...new Set(["", chosen, ...names])].sort();
+  select.hidden = offered.length < 2;
+  if (JSON.stringify(offered) === JSON.stringify([...select.options].map((each) => each.value))) return;
+  select.replaceChildren(...offered.map((name) => new Option(name ? `by ${name}` : "no groups", name)));
+  select.value = chosen;
+}
+
+function groupOf(member) {
+  const name = find("group").value;
+  if (!name) return "";
+  return Object.hasOwn(member.tags || {}, name) ? `${name}=${member.tags[name]}` : `without ${name}`;
+}
+
+function makeHeading(group, found) {
+  const inside = found.filter((member) => groupOf(member) === group && member.state !== "left");
+  const cell = element("th", `${group}: ${inside.filter(isHere).length} of ${inside.length} are here`);
+  cell.colSpan = 5;
+  const row = element("tr", "", "group");
+  row.append(cell);
+  return row;
+}
+
+/** Members in trouble stand first. Of thousands only the first rows are made. */
 function list() {
   const rank = { suspect: 0, failed: 1, alive: 2, left: 3 };
-  const wanted = find("filter").value.trim().toLowerCase();
-  const found = [...members.values()].filter((member) => !wanted || matches(member, wanted));
-  found.sort((one, other) => rank[one.state] - rank[other.state] || (one.name < other.name ? -1 : 1));
-  find("rows").replaceChildren(...found.slice(0, ROWS_SHOWN).map(makeRow));
+  const wanted = find("filter").value.trim();
+  const all = [...members.values()];
+  view.short = shortened([...members.keys()], innerWidth > 820 ? 22 : 14, innerWidth > 820 ? 9 : 5);
+  // A whole tag means that tag: "zone=a" is not "zone=ab".
+  let found = wanted.includes("=") ? all.filter((member) => tagsOf(member).includes(wanted)) : [];
+  if (!found.length) found = all.filter((member) => !wanted || matches(member, wanted.toLowerCase()));
+  found.sort((one, other) => rank[one.state] - rank[other.state]
+    || (other.since ?? 0) - (one.since ?? 0) || (one.name < other.name ? -1 : 1));
+  const shown = found.slice(0, ROWS_SHOWN);
+  find("rows").replaceChildren(...[...new Set(shown.map(groupOf))].sort().flatMap((group) => [
+    ...(group ? [makeHeading(group, found)] : []),
+    ...shown.filter((member) => groupOf(member) === group).flatMap(makeRows),
+  ]));
   const more = found.length - ROWS_SHOWN;
   find("more").textContent = more > 0 ? `and ${more} more; search for a name, state or tag` : "";
 }
 
 function show() {
+  offerGroups();
   list();
   const counts = Object.fromEntries(STATES.map((state) => [state, 0]));
   for (const member of members.values()) counts[member.state] += 1;
@@ -95,7 +192,7 @@ function show() {
     return item;
   }));
   const here = element("b", counts.alive + counts.suspect);
-  find("middle").replaceChildren(here, "members are here");
+  find("middle").replaceChildren(here, isCutOff() ? "may be here: it cannot know" : "members are here");
   draw();
 }
 
@@ -120,8 +217,9 @@ function drawNow() {
   context.scale(ratio, ratio);
   const style = getComputedStyle(document.documentElement);
   const colour = (name) => style.getPropertyValue(`--${name}`).trim();
-  const sorted = [...members.keys()].sort();
-  const radius = Math.min(width, height) / 2 - (sorted.length <= 40 ? 68 : 16);
+  const sorted = [...members.keys()].filter((name) => members.get(name).state !== "left").sort();
+  const labels = shortened(sorted.length <= 40 ? sorted : [], LABEL_LETTERS, 0);
+  const radius = Math.min(width, height) / 2 - (labels.size ? 92 : 16);
   const dot = Math.max(1.6, Math.min(11, (2.2 * radius) / Math.max(sorted.length, 1)));
   const now = performance.now();
   let moving = false;
@@ -138,7 +236,7 @@ function drawNow() {
       context.globalAlpha = 1;
     }
     circle(context, x, y, name === view.chosen ? dot + 3 : dot);
-    if (sorted.length <= 40) label(context, name, angle, x, y, dot, colour);
+    if (labels.size) label(context, name, labels.get(name), angle, x, y, dot, colour);
     return { name, x, y };
   });
   if (moving) draw();
@@ -150,14 +248,13 @@ function circle(context, x, y, radius) {
   context.fill();
 }
 
-function label(context, name, angle, x, y, dot, colour) {
+function label(context, name, text, angle, x, y, dot, colour) {
   context.fillStyle = colour(name === view.local ? "ink" : "muted");
   context.font = `${name === view.local ? 600 : 400} 11px system-ui, sans-serif`;
   const side = Math.cos(angle);
   context.textAlign = Math.abs(side) < 0.2 ? "center" : side > 0 ? "left" : "right";
   context.textBaseline = "middle";
   const away = dot + (Math.abs(side) < 0.2 ? 10 : 5);
-  const text = name.length > 9 ? `${name.slice(0, 8)}…` : name;
   context.fillText(text, x + away * Math.sign(side) * (Math.abs(side) < 0.2 ? 0 : 1),
     y + (Math.abs(side) < 0.2 ? away * Math.sign(Math.sin(angle)) : 0));
 }
@@ -174,7 +271,7 @@ async function choose(name) {
   showKeys();
   const told = await ask(`explain?name=${encodeURIComponent(name)}`);
   if (view.chosen !== name) return;
-  find("why").replaceChildren(...told.lines.map((line) => element("li", line.trim())));
+  find("why").replaceChildren(...told.lines.map((line) => element("li", brief(line.trim()))));
 }
 
 function showKeys() {
@@ -200,11 +297,11 @@ function take(event) {
     later(showKeys);
     return;
   }
-  if (event.event === "lagged") refresh();
+  if (event.event === "lagged" || event.event.startsWith("contact_")) refresh().catch(lose);
+  if (event.event === "member_reaped") return; // it stays listed as gone
   log(event);
   if (!event.member || !event.event.startsWith("member_")) return;
-  if (event.event === "member_reaped") members.delete(event.member.name);
-  else update(event.member);
+  update(isHere(event.member) ? event.member : { ...event.member, since: event.time, why: event.why });
   flashes.set(event.member.name, performance.now());
   later(show);
   if (event.member.name === view.chosen) choose(view.chosen);
@@ -229,18 +326,15 @@ function log(event) {
   const moment = new Date(event.time * 1000);
   const time = element("time", moment.toLocaleTimeString());
   time.dateTime = moment.toISOString();
-  row.append(time, describe(event));
+  row.append(time, event.member ? brief(describe(event)) : describe(event));
   find("events").prepend(row);
   while (find("events").childElementCount > EVENTS_SHOWN) find("events").lastChild.remove();
 }
 
 function describe(event) {
   const what = event.event.replace("member_", "").replaceAll("_", " ");
-  if (event.event === "message_received") return `${event.source ?? "somebody"}: ${event.payload}`;
-  if (!event.member) return what;
-  const why = event.reason ? ` (${event.reason.replaceAll("_", " ")})` : "";
-  const who = event.accusers?.length ? `, accused by ${event.accusers.join(", ")}` : "";
-  return `${event.member.name} ${what}${why}${who}`;
+  if (event.event === "message_received") return `${event.sender || "somebody"}: ${event.payload}`;
+  return event.member ? `${event.member.name} ${what}: ${event.why}` : what;
 }
 
 // -- the connection ---------------------------------------------------------------------
@@ -269,7 +363,7 @@ async function begin() {
     await refresh();
     const { events } = await ask("events");
     find("events").replaceChildren();
-    events.slice(-EVENTS_SHOWN).forEach(log);
+    events.filter((event) => event.event !== "member_reaped").slice(-EVENTS_SHOWN).forEach(log);
     showKeys();
     setGone(false);
   } catch {
@@ -277,11 +371,24 @@ async function begin() {
   }
 }
 
+const isCutOff = () => view.trouble?.kind === "cut off";
+
+/** How the page is connected to its member, and that one to the others. */
+function showLink() {
+  const { trouble } = view;
+  const is = view.isGone ? "gone" : isCutOff() ? "cut off" : "live";
+  find("link").dataset.is = is;
+  find("link").textContent = view.isGone ? "not connected" : is;
+  document.body.classList.toggle("cut-off", is === "cut off");
+  find("trouble").hidden = !trouble;
+  find("trouble").dataset.is = trouble?.kind ?? "";
+  find("trouble").textContent = trouble ? `${brief(view.local)} is ${trouble.kind}: ${trouble.text}.` : "";
+}
+
 function setGone(isGone) {
-  const link = find("link");
-  if (isGone && link.dataset.is === "gone") return;
-  link.dataset.is = isGone ? "gone" : "live";
-  link.textContent = isGone ? "not connected" : "live";
+  if (isGone && view.isGone) return;
+  view.isGone = isGone;
+  showLink();
   document.body.classList.toggle("stale", isGone);
   find("gone").hidden = !isGone;
   const time = new Date().toLocaleTimeString();
@@ -290,15 +397,16 @@ function setGone(isGone) {
 }
 
 setInterval(() => {
-  if (!document.hidden && find("link").dataset.is === "live") refresh().catch(lose);
+  if (!document.hidden && view.isGone === false) refresh().catch(lose);
 }, REFRESH_MS);
 find("filter").addEventListener("input", list);
+find("group").addEventListener("change", list);
 find("close").addEventListener("click", () => choose(null));
 find("ring").addEventListener("click", ({ offsetX: x, offsetY: y }) => {
   const near = view.places.map((place) => [Math.hypot(place.x - x, place.y - y), place.name]);
   const [distance, name] = near.sort(([one], [other]) => one - other)[0] ?? [Infinity];
   choose(distance < 24 ? name : null);
 });
-window.addEventListener("resize", draw);
+window.addEventListener("resize", show);
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
 connect();
