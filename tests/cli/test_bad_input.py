@@ -26,7 +26,7 @@ BAD_OPTIONS = [
     (("--loud",), "No such option"),
     (("--log-level", "loud", "agent"), "'loud' is not one of"),
     ((*GOOD, "--wat"), "No such option"),
-    ((*GOOD, "--log-level", "info"), "--log-level comes before the command"),
+    (("members", "--log-level", "info"), "--log-level comes before the command"),
     (("agent", "--name", "a", "--bind", "::1", "--http", "::1"), "--bind has that port"),
     ((*GOOD, "--control", "/tmp/" + "x" * 120), "AF_UNIX path too long"),
     ((*GOOD, "more"), "unexpected extra argument"),

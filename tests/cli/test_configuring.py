@@ -1,12 +1,16 @@
 """Options of an agent from files, as people save them, and from the environment."""
 
 import json
+import logging
 
+import attrs
 import pytest
 import trio
 
 from tests.cli.processes import run, running
+from trio_gossip import Config
 from trio_gossip.cli.agent.command import agent as command
+from trio_gossip.cli.agent.settings import OPTIONS
 
 GOOD = """
 # für Köln
@@ -56,6 +60,19 @@ def test_a_file_is_read_as_it_was_saved(given, encoding, end):
         ('name = "a"\n\npacket-limit = 5', "FILE:3: packet-limit: 5 is not in the range"),
         ('name = "a\nbind = "b"', "FILE:1: illegal character"),
         ('name = "a"\nname = "b"', "FILE:2: "),
+        ("floor_silent = 6", "FILE:1: floor_silent is a setting: write it in the table [set]"),
+        (
+            "\n[set]\nflor_silent = 6",
+            "FILE:2: set: there is no setting 'flor_silent'; is it 'floor_",
+        ),
+        ("set = {helpers = 2.5}", "helpers must be a whole number, not '2.5'"),
+        ("set = {floor_silent = '6,5'}", "floor_silent must be a number, like 2.5, not '6,5'"),
+        ("set = {summaries = 'perhaps'}", "summaries must be true or false"),
+        ("set = {wire = 'serf'}", "wire has an option of its own: --wire"),
+        ("set = {admit = 'x'}", "admit is a function"),
+        ("set = 'quiet'", "'quiet' has to be NAME=VALUE"),
+        ("bind = '::1'\nset = {floor_silent = nan}", "floor_silent"),
+        ("log-level = 'loud'", "FILE:1: log-level: "),
         ('config = "other.toml"', "FILE:1: there is no option 'config'"),
     ],
 )
@@ -120,3 +137,48 @@ async def test_systemd_hears_that_an_agent_is_ready_and_that_it_stops(tmp_path, 
                 assert (await listening.recv(500)).startswith(b"READY=1\nSTATUS=member a\nMAINPID=")
                 await agent.process.stdin.aclose()
                 assert await listening.recv(500) == b"STOPPING=1"
+
+
+@pytest.fixture
+def started(tmp_path, monkeypatch):
+    """The settings with which an agent would run, and the level of its log."""
+    found, root = [], logging.getLogger()
+    before = root.level
+
+    async def run_agent(settings):
+        found.append((settings.config, logging.getLevelName(root.level)))
+
+    def start(text, *options, before=()):
+        (tmp_path / "agent.toml").write_text(f'bind = "::1"\n{text}')
+        root.setLevel(logging.WARNING)
+        result = run(*before, "agent", "--config", tmp_path / "agent.toml", *options)
+        assert result.exit_code == 0, result.output
+        return found.pop()
+
+    monkeypatch.setattr("trio_gossip.cli.agent.agent.run_agent", run_agent)
+    yield start
+    root.setLevel(before)
+
+
+def test_settings_of_the_file_are_overridden_one_by_one(started, monkeypatch):
+    text = "[set]\nfloor_silent = 6\nQuiet = 1.5\nhelpers = 2\nsummaries = false"
+    monkeypatch.setenv("TRIO_GOSSIP_SET", "helpers=4 quiet=0.5")
+    config, _ = started(text, "--set", "helpers=5", "--profile", "safe")
+    assert (config.floor_silent, config.quiet, config.helpers) == (6.0, 0.5, 5)
+    assert (config.summaries, config.floor_stalled) == (False, 20.0)
+
+
+def test_each_setting_of_config_can_be_written(started):
+    wanted = Config(name="a", allowed_networks=("10.0.0.0/8", "::1/128"), seed=7, exchange="pull")
+    values = attrs.asdict(wanted, recurse=False)
+    plain = [name for name in values if name not in (*OPTIONS, "admit", "stream_ping_filter")]
+    lines = [
+        f"{name} = {json.dumps('none' if values[name] is None else values[name])}" for name in plain
+    ]
+    assert started("[set]\n" + "\n".join(lines), "--name", "a")[0] == attrs.evolve(wanted, tags={})
+
+
+def test_the_level_of_the_log_stands_in_the_file_and_the_command_line_overrides_it(started):
+    assert started('log-level = "INFO"')[1] == "INFO"
+    assert started('log-level = "info"', "--log-level", "error")[1] == "ERROR"
+    assert started('log-level = "info"', before=("--log-level", "warning"))[1] == "WARNING"

@@ -10,13 +10,13 @@ from typing import Any, Final, NoReturn
 import click
 import trio
 
-from trio_gossip.cli.agent.command import agent, profile_option
+from trio_gossip.cli.agent.command import LOG_LEVELS, agent, profile_option
 from trio_gossip.cli.agent.security import keygen
-from trio_gossip.cli.control.client import info, keys, leave, members, reload
+from trio_gossip.cli.control.client import info, keys, leave, reload
+from trio_gossip.cli.control.members import explain, forget, join, members, monitor
 from trio_gossip.cli.control.steering import (
     ask_members,
     broadcast,
-    explain,
     owners,
     shared,
     state,
@@ -99,7 +99,7 @@ def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None
 @click.group(cls=_OneLineGroup, invoke_without_command=True, context_settings=_CONTEXT)
 @click.option(
     "--log-level",
-    type=click.Choice(("debug", "info", "warning", "error")),
+    type=LOG_LEVELS,
     default="warning",
     show_default=True,
     help="Least severe log lines to print on standard error.",
@@ -152,5 +152,6 @@ def demo(*, nodes: int, profile: str, as_json: bool) -> int:
 for _command in (
     *(agent, keygen, simulate, members, info, leave, reload, keys),
     *(ask_members, owners, state, shared, broadcast, explain, tags),
+    *(forget, join, monitor),
 ):
     commands.add_command(_command)

@@ -23,7 +23,7 @@ def work_in_a_child() -> None:
 
 
 def _serve(child: int, awaited: set[signal.Signals]) -> NoReturn:
-    """Pass signals on, and reap whoever ends, until the child has ended."""
+    """Pass signals on, and reap each process that ends, until the child has ended."""
     while True:
         came = signal.sigwait(awaited)
         if came != signal.SIGCHLD:

@@ -69,16 +69,7 @@ def _details(record: Mapping[str, Any]) -> str:
 
 def _member_details(record: Mapping[str, Any]) -> str:
     member = record["member"]
-    why = [record["reason"].replace("_", " ")]
-    if "evidence" in record:
-        why.append(record["evidence"])
-    if record["accusers"]:
-        why.append(f"accused by {', '.join(record['accusers'])}")
-    if record["tried"]:
-        why.append(f"tried {', '.join(record['tried'])}")
-    if record["health_score"]:
-        why.append(f"own health {record['health_score']}")
-    text = f"{member['name']} at {member['address']} ({'; '.join(why)})"
+    text = f"{member['name']} at {member['address']} ({record['why']})"
     if "tags" in member:
         text += f" tags {tags_text(member['tags'])}"
     elif member["meta"]:

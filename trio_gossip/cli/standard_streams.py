@@ -38,7 +38,7 @@ def open_closed_streams() -> None:
 
 @contextmanager
 def patient_errors() -> Generator[None]:
-    """Let no write to ``sys.stderr``, and no log line, wait for whoever reads it.
+    """Let no write to ``sys.stderr``, and no log line, wait for its reader.
 
     In trio's thread, a full pipe or a terminal that Ctrl-S has stopped would keep an agent from
     answering probes, and the others would declare it failed.
@@ -117,5 +117,5 @@ class PatientOutput(io.FileIO):
         end = self._waiting.rfind(b"\n", 0, select.PIPE_BUF) + 1 or select.PIPE_BUF
         try:
             del self._waiting[: os.write(self.fileno(), self._waiting[:end])]
-        except BlockingIOError:  # whoever shares it made it non-blocking
+        except BlockingIOError:  # a process that shares it made it non-blocking
             select.select((), (self,), ())

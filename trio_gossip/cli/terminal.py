@@ -1,4 +1,4 @@
-"""This process and whoever started it: lines in and out, signals, and errors in one line."""
+"""This process and its parent: lines in and out, signals, and errors in one line."""
 
 from __future__ import annotations
 
@@ -188,7 +188,7 @@ class LineOutput:
                 while self._data:
                     try:
                         self._data = self._data[os.write(self._descriptor, self._data) :]
-                    except BlockingIOError:  # whoever shares it made it non-blocking
+                    except BlockingIOError:  # a process that shares it made it non-blocking
                         select.select((), (self._descriptor,), ())
             except OSError:
                 if self._data.endswith(line):
@@ -204,7 +204,7 @@ class Stop:
     """The wish to end, and what is interrupted by it.
 
     Attributes:
-        asked: set by the first signal, or by whoever else finds that it is time to end.
+        asked: set by the first signal, or by another task that finds it time to end.
         forced: a second signal came, more than :data:`TOGETHER_SECONDS` after the wish.
     """
 
@@ -243,7 +243,7 @@ class Stop:
             watched.remove(signal.SIGHUP)
         # For the moments before and after the receiver, which restores at its end what it finds.
         before = {each: signal.signal(each, lambda _, __: self.ask()) for each in watched}
-        # Whoever started this process may have left them blocked.
+        # The parent of this process may have left them blocked.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, watched)
         try:
             with trio.open_signal_receiver(*watched) as signals:

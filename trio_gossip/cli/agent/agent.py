@@ -24,8 +24,8 @@ from trio_gossip.cli.agent.hooks import (
     run_for_each,
 )
 from trio_gossip.cli.agent.security import Security, SecuritySettings
+from trio_gossip.cli.control.answers import Control
 from trio_gossip.cli.control.places import Place, listening_places
-from trio_gossip.cli.control.server import Control
 from trio_gossip.cli.printing import started_record, to_text
 from trio_gossip.cli.terminal import (
     EXIT_DONE,
@@ -46,6 +46,7 @@ from trio_gossip.unwrapping import raise_unwrapped
 if TYPE_CHECKING:
     from collections.abc import AsyncIterable, AsyncIterator
 
+    from trio_gossip.cli.agent.snapshot import Snapshot
     from trio_gossip.config import Config
     from trio_gossip.events import Event, JoinResult
     from trio_gossip.transport import Transport
@@ -80,6 +81,7 @@ class AgentSettings:
         on_event: a command to run for each event; none if it is empty.
         answers: commands that answer questions, by name.
         http: where to serve its web address; None for nowhere.
+        snapshot: the members that it knew before, and where it keeps them.
     """
 
     config: Config
@@ -95,6 +97,7 @@ class AgentSettings:
     on_event: Sequence[str] = ()
     answers: Mapping[str, Sequence[str]] = attrs.Factory(dict[str, "Sequence[str]"])
     http: Address | None = None
+    snapshot: Snapshot | None = None
 
 
 async def run_agent(settings: AgentSettings) -> int:
@@ -223,13 +226,19 @@ class _Agent:
                 if self._settings.on_event or self._settings.answers:
                     await nursery.start(self._run_commands, cluster)
                 notify_systemd(ready=1, status=f"member {cluster.local.name}", mainpid=os.getpid())
+                if (snapshot := self._settings.snapshot) is not None:
+                    nursery.start_soon(snapshot.keep, cluster)
+                    nursery.start_soon(self._search, snapshot, cluster)
                 with self._stop.interruptible():
-                    # Printed by a task: who reads too slowly delays no broadcast.
+                    # Printed by a task: a slow reader delays no broadcast.
                     nursery.start_soon(self._print_results, await self._join(cluster))
                     await self._broadcast_input(cluster)
                     await trio.sleep_forever()
                 notify_systemd(stopping=1)
                 acked = await cluster.leave()
+                if snapshot is not None:
+                    with trio.move_on_after(PRINTING_SECONDS):
+                        await snapshot.write(cluster)
                 if control is not None:
                     control.left(acked)
                 serving.cancel()  # ends the subscription after what still waits in it
@@ -238,6 +247,10 @@ class _Agent:
             raise_unwrapped(group)
         with trio.move_on_after(PRINTING_SECONDS):
             await self._print({"event": "left", "acked": acked})
+
+    async def _search(self, snapshot: Snapshot, cluster: Cluster) -> None:
+        with self._stop.interruptible():  # a join would bring a member back that leaves
+            await snapshot.find(cluster)
 
     async def _run_commands(self, cluster: Cluster, *, task_status: trio.TaskStatus[None]) -> None:
         """For events and questions, until the last event."""

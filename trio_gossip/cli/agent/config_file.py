@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import click
 
+from trio_gossip.cli.agent.settings import is_setting
 from trio_gossip.cli.terminal import BadInputError, describe_os_error, in_one_line
 
 if TYPE_CHECKING:
@@ -34,7 +35,8 @@ def configurable(command: Callable[..., Any]) -> click.Command:
         is_eager=True,
         expose_value=False,
         callback=_use,
-        help="Take options from this TOML file, by their long names. Others count more.",
+        help="Take options from this TOML file, by their long names. Variables and the"
+        " command line override it.",
     )
     made.params.insert(0, file)
     return made
@@ -54,7 +56,7 @@ def _use(ctx: click.Context, _: click.Parameter, path: str | None) -> None:
     """
     if path is None:
         return
-    text = _read(path)
+    text = read_text("--config", path, FILE_BYTES_MAX)
     try:
         table = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
@@ -75,14 +77,19 @@ def _use(ctx: click.Context, _: click.Parameter, path: str | None) -> None:
     ctx.default_map = {**(ctx.default_map or {}), **values}
 
 
-def _read(path: str) -> str:
+def read_text(option: str, path: str, most: int) -> str:
+    """The file that an option names, however it was saved.
+
+    Raises:
+        BadInputError: it cannot be read, has more than ``most`` bytes, or is no text.
+    """
     try:
         with Path(path).open("rb") as file:
-            data = file.read(FILE_BYTES_MAX + 1)
+            data = file.read(most + 1)
     except (OSError, ValueError) as error:
-        raise BadInputError(f"--config {path}: {describe_os_error(error)}") from error
-    if len(data) > FILE_BYTES_MAX:
-        raise BadInputError(f"--config {path}: it has more than {FILE_BYTES_MAX} bytes")
+        raise BadInputError(f"{option} {path}: {describe_os_error(error)}") from error
+    if len(data) > most:
+        raise BadInputError(f"{option} {path}: it has more than {most} bytes")
     wide = data.startswith((b"\xff\xfe", b"\xfe\xff"))
     try:
         return data.decode("utf-16" if wide else "utf-8-sig").replace("\r\n", "\n")
@@ -97,6 +104,9 @@ def _take(ctx: click.Context, key: str, value: Any, values: dict[str, Any]) -> I
     name = key.replace("_", "-")
     option = options.get(name)
     if option is None or not option.expose_value:
+        if is_setting(key):
+            yield f"{key} is a setting: write it in the table [set]"
+            return
         near = difflib.get_close_matches(name, options, 1)
         yield f"there is no option {key!r}" + (f"; is it {near[0]!r}?" if near else "")
         return

@@ -1,4 +1,4 @@
-"""Questions that an agent asks for the command ``ask``."""
+"""Questions that an agent asks for the command ``ask``, and answers that come in pieces."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ async def ask_members(cluster: Cluster, asked: Sequence[Any], tell: Tell) -> Non
     """Ask for a command: tell each answer as it comes, and at last who gave none and why.
 
     Args:
-        cluster: who asks.
+        cluster: the member that asks.
         asked: whether it is all with a tag; that tag, or a name; the question, its payload, and
             seconds to wait.
         tell: sends a row.
@@ -35,7 +35,7 @@ async def ask_members(cluster: Cluster, asked: Sequence[Any], tell: Tell) -> Non
                 missing = dict.fromkeys(replies.missing)
                 while reply := await _next(replies, until):
                     del missing[reply[0]]
-                    await _tell_answer(*reply, tell)
+                    await tell_in_pieces(tell, reply[1], reply[0])
                 missing = {name: replies.missing.get(name) for name in missing}
         except GossipError as error:  # nobody was asked
             missing = {whom: error}
@@ -48,7 +48,7 @@ async def ask_members(cluster: Cluster, asked: Sequence[Any], tell: Tell) -> Non
             missing[whom] = error
         if answer is not None:
             missing.clear()
-            await _tell_answer(whom, answer, tell)
+            await tell_in_pieces(tell, answer, whom)
     for name, why in missing.items():
         await tell((name, str(why or f"{name}: no answer within {seconds} s")))
 
@@ -60,7 +60,8 @@ async def _next(replies: Replies, until: float) -> tuple[str, bytes] | None:
     return None
 
 
-async def _tell_answer(name: str, answer: bytes, tell: Tell) -> None:
-    for start in range(0, len(answer) or 1, _PIECE_BYTES):
+async def tell_in_pieces(tell: Tell, data: bytes, *before: str) -> None:
+    """Send bytes of any length. Each row has ``before``, a piece, and whether that is the last."""
+    for start in range(0, len(data) or 1, _PIECE_BYTES):
         end = start + _PIECE_BYTES
-        await tell((name, answer[start:end], end >= len(answer)))
+        await tell((*before, data[start:end], end >= len(data)))

@@ -16,7 +16,7 @@ from trio_gossip.cli.control.wire import check_path
 from trio_gossip.cli.terminal import BadInputError, describe_os_error
 
 MODE: Final = stat.S_IRUSR | stat.S_IWUSR
-"""0600: who may not write to a Unix socket cannot connect to it."""
+"""0600: only a user who may write to a Unix socket can connect to it."""
 
 BACKLOG: Final = 64
 """Connections that wait to be accepted; the system has further ones try again."""

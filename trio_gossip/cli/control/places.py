@@ -13,7 +13,7 @@ import os
 import re
 import stat
 import time
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import chain
@@ -41,6 +41,9 @@ STARTING_SECONDS: Final = 60.0
 
 SHOWN_MAX: Final = 8
 """Agents that are named where there are too many to choose from: the first ones."""
+
+CUT: Final = "..."
+"""Stands for the part of a name that has no room. Commands take a name with it."""
 
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9._-]")
 
@@ -142,12 +145,16 @@ def _listen_in(folder: Path, name: str) -> Listener:
         folder.mkdir(mode=0o700, exist_ok=True)
         _check(folder)
         _clean(folder)
-        stem = _UNSAFE.sub("_", name)[:NAME_CHARACTERS]
+        stem = _stem(name)
         names = chain([stem], (f"{stem}-{number}" for number in range(2, NAMESAKES_MAX + 1)))
         paths = [str(folder / f"{each}.sock") for each in names]
         return listen(next((path for path in paths if not listens(path)), paths[0]))
     except OSError as error:  # also that the path is beyond the system's 108 bytes
         raise BadInputError(f"{folder}: {describe_os_error(error)}") from error
+
+
+def _stem(name: str) -> str:
+    return _UNSAFE.sub("_", name)[:NAME_CHARACTERS]
 
 
 def _clean(folder: Path) -> None:
@@ -161,36 +168,72 @@ def _clean(folder: Path) -> None:
 # -- the command ------------------------------------------------------------------------
 
 
-def find() -> str:
-    """The path of the one agent that this user runs here.
+def stands_for(given: str, name: str) -> bool:
+    """Whether a text is this name, or this name with a part left out."""
+    head, cut, tail = given.partition(CUT)
+    return given == name or (bool(cut) and name.startswith(head) and name.endswith(tail))
+
+
+def find(given: str | None, name_at: Callable[[str], str | None]) -> str:
+    """The path of the agent that is meant.
+
+    Args:
+        given: a path, or the name of an agent; None for the one that this user runs here.
+        name_at: asks an agent for its name, of which that of its socket has only a part.
 
     Raises:
         BadInputError: there is none, or more than one.
     """
-    found: list[str] = []
-    faults = ""
+    if given is not None and (given[:1] in ("", "/") or "\0" in given or _is_socket(given)):
+        return given
+    beginning = _stem((given or "").partition(CUT)[0])
+    faults: list[str] = []
+    others: list[str] = []
+    for sockets in _listening(faults):
+        if given is None and len(sockets) == 1:
+            return sockets[0]
+        alike = [each for each in sockets if Path(each).stem.startswith(beginning)]
+        names = {each: name_at(each) or Path(each).stem for each in alike[:NAMESAKES_MAX]}
+        found = [each for each, name in names.items() if stands_for(given or CUT, name)]
+        if given is not None and len(found) == 1:
+            return found[0]
+        if found:
+            shown = [names[each] for each in found[:SHOWN_MAX]]
+            example = shown[0] if len(set(shown)) == len(shown) else found[0]
+            raise BadInputError(
+                f"{len(found)} agents run here ({', '.join(shown)});"
+                f" say which with --control {example}"
+            )
+        others = others or sockets
+    if given is not None and ("/" in given or given.endswith(".sock")):
+        return given  # what is wrong with that path is told when it is tried
+    if others:
+        shown = [name_at(each) or Path(each).stem for each in others[:SHOWN_MAX]]
+        raise BadInputError(f"--control {given}: no such agent runs here, only {', '.join(shown)}")
+    raise BadInputError(
+        f"no agent of {_user()} runs here; ask as the user who runs it (sudo -u NAME),"
+        f" or say --control {_of_others()}{''.join(faults)}"
+    )
+
+
+def _is_socket(path: str) -> bool:
+    with suppress(OSError):  # a name may be longer than that of a file
+        return Path(path).is_socket()
+    return False
+
+
+def _listening(faults: list[str]) -> Iterator[list[str]]:
+    """The sockets of each folder in which agents listen; notes the folders that cannot be read."""
     for folder in folders():
         try:
             _check(folder)
             sockets = sorted(folder.glob("*.sock"), key=lambda path: path.stem)
-            found = [str(each) for each in sockets if listens(each)]
+            if found := [str(each) for each in sockets if listens(each)]:
+                yield found
         except FileNotFoundError:
             continue
         except OSError as error:
-            faults += f"; not looked for in {folder}: {describe_os_error(error)}"
-        if found:
-            break
-    if len(found) == 1:
-        return found[0]
-    if not found:
-        raise BadInputError(
-            f"no agent of {_user()} runs here; ask as the user who runs it (sudo -u NAME),"
-            f" or say --control {_of_others()}{faults}"
-        )
-    names = ", ".join(visible(Path(each).stem) for each in found[:SHOWN_MAX])
-    raise BadInputError(
-        f"{len(found)} agents run here ({names}); say which with --control {found[0]}"
-    )
+            faults.append(f"; not looked for in {folder}: {describe_os_error(error)}")
 
 
 def _check(folder: Path) -> None:

@@ -1,6 +1,4 @@
-"""Commands that work through a running agent: state, broadcasts, tags, questions to members, and
-what happened to one.
-"""
+"""Commands that work through a running agent: state, broadcasts, tags and questions to members."""
 
 from __future__ import annotations
 
@@ -13,6 +11,7 @@ import click
 
 from trio_gossip.cli.agent.command import tag
 from trio_gossip.cli.control.client import (
+    ANSWER_SECONDS,
     Answer,
     ask,
     asks,
@@ -179,7 +178,7 @@ def ask_members(
     whom, question, *payload = words
     request = (tag is not None, whom, question, _given(payload[0]) if payload else b"", timeout)
     answer, answered, missing = bytearray(), 0, 0
-    for row in told(control, "ask", *request, wait=timeout):
+    for row in told(control, "ask", *request, seconds=ANSWER_SECONDS + timeout):
         match row:
             case [str(name), bytes(piece), bool(is_whole)]:
                 answer += piece
@@ -236,18 +235,6 @@ def owners(*, key: str, count: int, wanted: str, control: str, as_json: bool) ->
 
     found = run(control, as_json, ["owners", key, count, wanted], read, lines)
     return EXIT_DONE if found["owners"] else EXIT_FAILED
-
-
-@click.command()
-@click.argument("name")
-@asks
-def explain(*, name: str, control: str, as_json: bool) -> None:
-    """Tell what happened to a member, and why."""
-
-    def read(answer: Answer) -> Tree:
-        return {"name": name, "lines": [str(line) for (line,) in answer.rows]}
-
-    run(control, as_json, ["explain", name], read, lambda told: map(visible, told["lines"]))
 
 
 @click.command()

@@ -40,7 +40,7 @@ class Seen:
 
     @property
     def subject(self) -> str:
-        """Whom the event is about, empty when about nobody."""
+        """The member that the event is about; empty if there is none."""
         member: Mapping[str, Any] = self.event.get("member") or {}
         return str(member.get("name", ""))
 
@@ -76,7 +76,7 @@ class Phase(ABC):
     def __init__(self, alive: Iterable[str], witnesses: Iterable[str], news: str) -> None:
         """Args:
         alive: agents that must not end and must not be declared failed meanwhile.
-        witnesses: who must tell the news.
+        witnesses: the agents that must tell the news.
         news: what follows the name of a witness in words like "declares b failed".
         """
         self._alive = tuple(alive)
@@ -180,7 +180,7 @@ class Detection(Phase):
     """A killed member is suspected by one that probed it, and failed for every survivor.
 
     Another one whose own probe fails confirms it: it says so itself, or is named as the second
-    accuser when the failure is declared. Who repeats what it heard confirms nothing. That it is
+    accuser when the failure is declared. To repeat hearsay confirms nothing. That it is
     confirmed is shown and not demanded: with few members the first suspicion may run out before.
 
     Attributes:

@@ -1,0 +1,126 @@
+"""``--snapshot``: a restarted agent finds the cluster while all seeds are gone."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from tests.cli.processes import agent, refusal
+from trio_gossip import Config, open_cluster
+from trio_gossip.cli.agent.snapshot import HEAD, Snapshot
+
+pytestmark = pytest.mark.usefixtures("in_this_thread")
+
+
+@pytest.fixture
+def in_this_thread(monkeypatch, request):
+    """Virtual time does not wait for threads."""
+
+    async def run_sync(function, *arguments, **_):
+        await trio.lowlevel.checkpoint()
+        return function(*arguments)
+
+    if "gossip_network" in request.fixturenames:
+        monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
+
+
+@pytest.fixture
+def file(tmp_path):
+    return tmp_path / "members"
+
+
+def names_in(file):
+    return [line.partition(" ")[2] for line in file.read_text().splitlines()[1:]]
+
+
+@asynccontextmanager
+async def restarted(network, file):
+    snapshot = Snapshot(str(file))
+    async with (
+        network.transport("10.9.9.9") as transport,
+        open_cluster(Config.lan(name="me"), transport) as me,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(snapshot.keep, me)
+        nursery.start_soon(snapshot.find, me)
+        yield me
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+async def test_members_are_found_however_the_file_was_saved(gossip_network, file, encoding):
+    async with gossip_network.clusters("a", "köln") as (_, b):
+        dead = "".join(f"10.8.0.{n}:7946 gone {n}\r\n" for n in range(1, 41))
+        text = f"# für später\r\n\r\n{dead}  {b.local.address}\tköln  \r\n"
+        file.write_bytes(text.encode(encoding))
+        async with restarted(gossip_network, file) as me:
+            await gossip_network.run_for(10)
+            assert len(me.members()) == 3
+            assert sorted(names_in(file)) == ["a", "köln"]
+
+
+async def test_a_stranger_that_has_the_address_by_now_is_not_joined(gossip_network, file):
+    async with gossip_network.clusters("stranger") as (stranger,):
+        file.write_text(f"{HEAD}\n{stranger.local.address} a\n")
+        async with restarted(gossip_network, file) as me:
+            await gossip_network.run_for(100)
+            assert len(me.members()) == len(stranger.members()) == 1
+            assert names_in(file) == ["a"], "nobody is lost while it is alone"
+
+
+async def test_it_looks_until_somebody_answers_and_keeps_those_that_fail(gossip_network, file):
+    async with gossip_network.clusters("a", "b") as (a, _):
+        file.write_text(f"{a.local.address} a\n")
+        fault = gossip_network.isolate("a")
+        async with restarted(gossip_network, file) as me:
+            await gossip_network.run_for(100)
+            fault.end()
+            await me.wait_member("b")
+            await gossip_network.crash("a")
+            await gossip_network.run_for(100)
+            assert sorted(names_in(file)) == ["a", "b"]
+
+
+async def test_a_file_that_cannot_be_written_is_told_once_and_written_later(
+    gossip_network, tmp_path, caplog
+):
+    file = tmp_path / "folder" / "members"
+    file.parent.mkdir()
+    async with gossip_network.clusters("a") as (a,), restarted(gossip_network, file) as me:
+        file.parent.rmdir()
+        await me.join([a.local.address])
+        await gossip_network.run_for(20)
+        assert caplog.text.count("cannot be written") == 1
+        file.parent.mkdir()
+        await gossip_network.run_for(2)
+        assert [*file.parent.iterdir()] == [file]
+        assert names_in(file) == ["a"]
+
+
+def test_what_is_no_snapshot_is_refused_and_left_alone(file, tmp_path):
+    def said(path):
+        return refusal("agent", "--bind", "127.0.0.1:0", "--snapshot", path, "--check-config")
+
+    for line in ('bind = "10.0.0.1"', "10.0.0.1:7946", "dear reader", "10.0.0.1:0 a"):
+        file.write_text(f"\n{line}")
+        assert f"{file}:2: a line of a snapshot is HOST:PORT NAME" in said(file)
+        assert file.read_text() == f"\n{line}"
+    assert "no plain file" in said(tmp_path)
+    assert "no plain file" in said("/dev/null")
+    assert "no writable folder" in said(tmp_path / "missing" / "members")
+
+
+@pytest.mark.sockets
+async def test_an_agent_comes_back_while_its_seed_is_gone(file):
+    async with agent("seed", "--no-control") as (seed, at):
+        options = ("--no-control", "--join", at)
+        async with agent("b", *options) as (b, _):
+            await seed.member_event("member_joined", "b")
+            async with agent("c", *options, "--snapshot", str(file)) as (c, _):
+                await c.member_event("member_joined", "b")
+                c.process.terminate()
+                assert await c.end() == 0
+            seed.process.kill()
+            await b.member_event("member_failed", "seed")
+            async with agent("c", *options, "--snapshot", str(file)) as (c, _):
+                await c.member_event("member_joined", "b")

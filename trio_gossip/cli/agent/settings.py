@@ -1,0 +1,92 @@
+"""``--set``: a setting of :class:`~trio_gossip.Config` as people write it."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Iterable
+from typing import Any, Final
+
+import attrs
+import click
+
+from trio_gossip.config import Config
+
+OPTIONS: Final = {
+    "name": "name",
+    "cluster": "cluster",
+    "advertise": "advertise",
+    "meta": "meta",
+    "tags": "tag",
+    "wire": "wire",
+    "versions": "user-versions",
+    "detector": "detector",
+    "packet_bytes_max": "packet-limit",
+}
+"""Settings that have an option of their own, on which more than the setting depends."""
+
+_KINDS: Final = {name: str(field.type) for name, field in attrs.fields_dict(Config).items()}
+"""The type of each setting, as it is written there."""
+
+
+def is_setting(name: str) -> bool:
+    """Whether ``Config`` has it."""
+    return _spelled(name) in _KINDS
+
+
+def _spelled(name: str) -> str:
+    return name.strip().lower().replace("-", "_")
+
+
+class Setting(click.types.StringParamType):
+    """A name and its value; they stay as they were written."""
+
+    name = "setting"
+
+    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Check both."""
+        settings_of([value])
+        return value
+
+
+def settings_of(texts: Iterable[str]) -> dict[str, Any]:
+    """Read ``NAME=VALUE``; of one name the last one counts.
+
+    Raises:
+        click.BadParameter: there is no such setting, or the value is not of its kind.
+    """
+    settings: dict[str, Any] = {}
+    for text in texts:
+        written, equals, value = text.partition("=")
+        name = _spelled(written)
+        if not equals:
+            raise click.BadParameter(f"{text!r} has to be NAME=VALUE, like floor_silent=6")
+        if name not in _KINDS:
+            near = difflib.get_close_matches(name, _KINDS, 1)
+            hint = f"; is it {near[0]!r}?" if near else ""
+            raise click.BadParameter(f"there is no setting {written!r}{hint}")
+        if name in OPTIONS:
+            raise click.BadParameter(f"{name} has an option of its own: --{OPTIONS[name]}")
+        if "Callable" in _KINDS[name]:
+            raise click.BadParameter(f"{name} is a function: only a program can set it")
+        settings[name] = _value(name, _KINDS[name], value.strip())
+    return settings
+
+
+def _value(name: str, kind: str, text: str) -> Any:
+    if kind.endswith("| None") and text.lower() == "none":
+        return None
+    if kind.startswith("tuple["):
+        parts = re.findall(r"""[^\s,\[\]"']+""", text)
+        return tuple(_value(name, kind.removeprefix("tuple["), each) for each in parts)
+    for start, reader, wanted in (
+        ("bool", click.BOOL, "true or false"),
+        ("int", click.INT, "a whole number"),
+        ("float", click.FLOAT, "a number, like 2.5"),
+    ):
+        if kind.startswith(start):
+            try:
+                return reader(text or "?")
+            except click.BadParameter:
+                raise click.BadParameter(f"{name} must be {wanted}, not {text!r}") from None
+    return text.lower()

@@ -1,0 +1,298 @@
+"""What an agent answers to the requests at its control socket."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import time
+from functools import partial
+from itertools import chain
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from trio_gossip.cli.control.asking import ask_members, tell_in_pieces
+from trio_gossip.cli.control.server import ControlServer, RequestError
+from trio_gossip.cli.control.wire import (
+    TEXT_CHARACTERS_MAX,
+    rows_of,
+)
+from trio_gossip.cli.terminal import (
+    BadInputError,
+    Stop,
+    in_one_line,
+    installed_version,
+    visible,
+)
+from trio_gossip.cluster_statistics import tree_of
+from trio_gossip.errors import GossipError, JoinError
+from trio_gossip.members import MemberState
+from trio_gossip.records import event_record, member_record
+from trio_gossip.services.keys.report import KeyChangeError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from trio_gossip.cli.agent.security import Security
+    from trio_gossip.cli.control.places import Place
+    from trio_gossip.cli.control.server import Telling
+    from trio_gossip.cli.control.wire import Row, Tell
+    from trio_gossip.cluster import Cluster
+    from trio_gossip.cluster_state import StateItem
+    from trio_gossip.members import Member
+    from trio_gossip.services.keys.report import KeyReport
+
+KEYS_SHOWN_MAX: Final = 16
+"""Ids of keys of one member that an answer has; of more, the first ones. A ring has eight."""
+
+MONITORS_MAX: Final = 16
+"""Commands that follow the events of an agent at once; a further one is refused."""
+
+BREATH_SECONDS: Final = 60.0
+"""Seconds between two signs of life to such a command, while nothing happens."""
+
+_NAME_CHARACTERS: Final = 40
+"""So much of an unknown request is repeated in the answer."""
+
+logger = logging.getLogger(__name__)
+
+
+class Control:
+    """Answers the requests that come to the control socket of one agent.
+
+    Args:
+        places: where it listens.
+        cluster: what is asked about.
+        security: its keys and certificates.
+        stop: asked when somebody wants the agent to leave.
+        about: more to tell in ``info``.
+    """
+
+    def __init__(
+        self,
+        places: Sequence[Place],
+        cluster: Cluster,
+        security: Security,
+        stop: Stop,
+        about: dict[str, Any],
+    ) -> None:
+        self._cluster = cluster
+        self._security = security
+        self._stop = stop
+        self._about = about
+        self._started = trio.current_time()
+        self._left = trio.Event()
+        self._acked = 0
+        self._monitors = 0
+        self._reloading = trio.Lock()
+        self._server = ControlServer(places, self._answer)
+
+    async def run(self) -> None:
+        """Serve until :meth:`left` or a cancellation."""
+        await self._server.run()
+
+    def left(self, acked: int) -> None:
+        """The goodbye is over, and so many acknowledged it: tell the asker, and end."""
+        self._acked = acked
+        self._left.set()
+        self._server.end()
+
+    async def _answer(self, command: str, arguments: list[Any]) -> Iterable[Row] | Telling:
+        try:
+            match command, arguments:
+                case "members", []:
+                    return map(_member_row, self._cluster.members(all=True))
+                case "members", ["gone"]:
+                    return self._members()
+                case "forget", [str(name)]:
+                    logger.info("asked to forget %s through the control socket", visible(name))
+                    return list((await self._cluster.forget(name)).items())
+                case "join", [*seeds] if seeds and all(isinstance(each, str) for each in seeds):
+                    return await self._join(seeds)
+                case "monitor", [] if self._monitors >= MONITORS_MAX:
+                    raise RequestError(f"{MONITORS_MAX} commands follow this agent already")
+                case "monitor", []:
+                    return self._monitor
+                case "owners", [str(key), int(count), str(tag)]:
+                    return map(_member_row, self._cluster.owners(key, count, tag=tag or None))
+                case "info", []:
+                    return rows_of(self._info())
+                case "leave", []:
+                    return await self._leave()
+                case "reload", []:
+                    return await self._reload()
+                case "keys", [str(operation), *rest]:
+                    return await self._keys(operation, rest)
+                case "state" | "shared", [str(operation), str(key), *rest]:
+                    return self._state(command, operation, key, rest)
+                case "ask", [bool(), str(), str(), bytes(), int()]:
+                    return partial(ask_members, self._cluster, arguments)
+                case "broadcast", [bytes(payload)]:
+                    self._cluster.broadcast(payload)
+                    return [(True,)]
+                case "broadcast", [bytes(payload), str(name)]:
+                    self._cluster.broadcast(payload, name=name)
+                    return [(True,)]
+                case "explain", [str(name)] | [str(name), True]:
+                    text = self._cluster.explain(name, verbose=len(arguments) > 1)
+                    return [(_whole(line),) for line in text.splitlines()]
+                case "tags", [*changes] if not len(changes) % 2:
+                    return self._tags(dict(zip(changes[::2], changes[1::2], strict=True)))
+                case _:
+                    raise _unknown(command)
+        except KeyChangeError as error:
+            raise RequestError(in_one_line(str(error)), _key_rows(error.report)) from error
+        except GossipError as error:
+            raise RequestError(in_one_line(str(error))) from error
+
+    def _members(self) -> Iterable[Row]:
+        """What is wrong with this member if anything is, those that are here, and the gone ones."""
+        cluster = self._cluster
+        trouble = cluster.trouble()
+        gone = (
+            (*_member_row(each.member), each.since, each.reason.value, _whole(each.why))
+            for each in cluster.gone()
+        )
+        return chain([trouble] if trouble else [], map(_member_row, cluster.members()), gone)
+
+    async def _join(self, seeds: list[str]) -> Iterable[Row]:
+        with self._stop.interruptible():  # a join would bring a member back that leaves
+            try:
+                await trio.lowlevel.checkpoint()
+                results = await self._cluster.join(seeds)
+            except JoinError as error:
+                results = list(error.results)
+            return [(each.seed, each.members, each.error and str(each.error)) for each in results]
+        raise RequestError("this agent is leaving")
+
+    async def _monitor(self, tell: Tell) -> None:
+        """Tell each event as a line of JSON, until the cluster stops."""
+        self._monitors += 1
+        try:
+            with self._cluster.events() as events:
+                while True:
+                    event = None
+                    with trio.move_on_after(BREATH_SECONDS):
+                        event = await anext(events)
+                    if event is None:
+                        await tell(())
+                    else:
+                        record = {"time": round(time.time(), 6), **event_record(event)}
+                        await tell_in_pieces(tell, json.dumps(record).encode())
+        except StopAsyncIteration:
+            return
+        finally:
+            self._monitors -= 1
+
+    def _info(self) -> dict[str, Any]:
+        cluster = self._cluster
+        trouble = cluster.trouble()
+        failed = sum(each.member.state is MemberState.FAILED for each in cluster.gone())
+        return {
+            **({"trouble": {"kind": trouble[0], "text": trouble[1]}} if trouble else {}),
+            "member": member_record(cluster.local),
+            **self._about,
+            "version": installed_version(),
+            "pid": os.getpid(),
+            "uptime": round(trio.current_time() - self._started, 3),
+            "health_score": cluster.health_score,
+            "reached": cluster.reached,
+            "members": {
+                "active": len(cluster.members()),
+                "known": len(cluster.members()) + failed,
+            },
+            "security": self._security.describe(),
+            "statistics": cluster.statistics().as_dict(),
+            "control": tree_of(self._server.statistics),
+        }
+
+    def _state(self, plane: str, operation: str, key: str, rest: list[Any]) -> Iterable[Row]:
+        cluster = self._cluster
+        view = cluster.state if plane == "state" else cluster.shared
+        match operation, rest:
+            case "list", []:
+                return _item_rows(view.items(key))
+            case "get", [str(member)]:
+                items = cluster.shared.items(key)
+                if plane == "state":
+                    items = cluster.state.items(key, member or cluster.local)
+                return _item_rows(item for item in items if item.key == key)
+            case "set", [bytes(value)]:
+                view.set(key, value)
+                return [(True,)]
+            case "delete", []:
+                return [(view.delete(key),)]
+            case _:
+                raise _unknown(f"{plane} {operation}")
+
+    def _tags(self, changes: dict[str, Any]) -> Iterable[Row]:
+        if changes:
+            self._cluster.update_tags(changes)
+        return list(self._cluster.local.tags.items())
+
+    async def _leave(self) -> Iterable[Row]:
+        logger.info("asked to leave through the control socket")
+        self._stop.ask()
+        await self._left.wait()
+        return [("acked", self._acked)]
+
+    async def _reload(self) -> Iterable[Row]:
+        async with self._reloading:  # the last one to ask reads the last files
+            try:
+                found = await trio.to_thread.run_sync(self._security.load_again)
+            except BadInputError as error:
+                raise RequestError(str(error)) from error
+            self._security.use(found)
+        logger.info("certificates reloaded; they are good until %s", found.until)
+        return [("until", found.until.isoformat())]
+
+    async def _keys(self, operation: str, arguments: list[Any]) -> Iterable[Row]:
+        if self._security.keyring is None:
+            raise RequestError("this agent was started without --keyring: it has no keys")
+        keys = self._cluster.keys
+        # The log keeps what was asked, but never a key.
+        match operation, arguments:
+            case "list", []:
+                report = await keys.list()
+            case "install", [bytes(secret)]:
+                logger.info("asked for a new key through the control socket")
+                report = await keys.install(secret)
+            case "use", [str(key_id)]:
+                logger.info("asked to use key %s through the control socket", visible(key_id))
+                report = await keys.use(key_id)
+            case "remove", [str(key_id), bool(leaked)]:
+                logger.info("asked to remove key %s through the control socket", visible(key_id))
+                report = await keys.remove(key_id, leaked=leaked)
+            case _:
+                raise _unknown(f"keys {operation}")
+        return _key_rows(report)
+
+
+def _whole(text: str) -> str | bytes:
+    """A text that would be cut goes as bytes."""
+    return text if len(text) <= TEXT_CHARACTERS_MAX else text.encode()
+
+
+def _item_rows(items: Iterable[StateItem]) -> list[Row]:
+    return [(item.owner, item.key, item.value) for item in items]
+
+
+def _unknown(request: str) -> RequestError:
+    # Not the arguments, which may hold a key.
+    name = visible(request[:_NAME_CHARACTERS])
+    return RequestError(f"this agent knows no request {name!r} of this form")
+
+
+def _key_rows(report: KeyReport) -> list[Row]:
+    """A row for each member: its name, whether it did it, why not, the ids of its keys."""
+    # A member may name more keys than any ring holds: it must not break the answer of all others.
+    return [
+        (name, answer.ok, answer.error, *answer.keys[:KEYS_SHOWN_MAX])
+        for name, answer in report.answers.items()
+    ]
+
+
+def _member_row(member: Member) -> Row:
+    address = str(member.address)
+    return (member.name, address, member.state.value, member.incarnation, member.meta)

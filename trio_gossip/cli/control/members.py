@@ -1,0 +1,342 @@
+"""The commands for a person on call: who is here, who is gone and why, and what happens now."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import sys
+import textwrap
+import time
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+from typing import Final
+
+import click
+
+from trio_gossip.addresses import split_seeds
+from trio_gossip.cli.agent.command import Seeds
+from trio_gossip.cli.control.client import (
+    WATCH_SECONDS,
+    Answer,
+    ask,
+    asks,
+    columns,
+    here_in,
+    member_records,
+    run,
+    show,
+    told,
+    trouble_lines,
+)
+from trio_gossip.cli.control.places import CUT, stands_for
+from trio_gossip.cli.control.wire import ControlWireError, Tree
+from trio_gossip.cli.printing import tags_text, to_text
+from trio_gossip.cli.terminal import EXIT_DONE, EXIT_FAILED, BadInputError, in_one_line, visible
+from trio_gossip.tags import has_tags
+from trio_gossip.wording import ago
+
+LEFT_SHOWN: Final = 20
+"""Members that have left which ``members`` prints: the latest. ``--json`` has all."""
+
+SEEDS_MAX: Final = 20
+"""Seeds of one ``join``; more are bad input."""
+
+_NAME_MIN: Final = 28
+_META_MIN: Final = 12
+_NAMED_MAX: Final = 5
+
+
+@click.command()
+@click.option(
+    "--tag", "wanted", multiple=True, metavar="NAME[=VALUE]", help="Only those with this tag."
+)
+@click.option("--group", metavar="NAME", help="In groups, by the value of this tag.")
+@click.option("--watch", is_flag=True, help="Go on, and print the list when it has changed.")
+@asks
+def members(
+    *, wanted: tuple[str, ...], group: str | None, watch: bool, control: str, as_json: bool
+) -> None:
+    """List the members that an agent knows; failed and left ones with the time and the reason."""
+
+    def lines(view: Tree) -> Iterator[str]:
+        return member_lines(view, group=group, width=_width())
+
+    def read(answer: Answer) -> Tree:
+        return view_of(answer, wanted)
+
+    last = show(control, as_json, _listing(control), read, lines)
+    while watch:
+        time.sleep(WATCH_SECONDS)
+        answer = _listing(control)
+        if read(answer) != last:
+            last = show(control, as_json, answer, read, lines)
+
+
+@click.command()
+@click.argument("name", default="")
+@click.option("--verbose", "-v", is_flag=True, help="With incarnations, findings and exact times.")
+@asks
+def explain(*, name: str, verbose: bool, control: str, as_json: bool) -> None:
+    """Tell what happened to a member, and why; without NAME, to all of them."""
+    name = _in_full(control, name)
+
+    def read(answer: Answer) -> Tree:
+        return {"name": name, "lines": [_text(line) for (line,) in answer.rows]}
+
+    request = ["explain", name, *([True] if verbose else [])]
+    run(control, as_json, request, read, lambda found: map(visible, found["lines"]))
+
+
+@click.command()
+@click.argument("name")
+@asks
+def forget(*, name: str, control: str, as_json: bool) -> int:
+    """Take a failed or left member off the lists of all members, which ends its alert.
+
+    Exits with 1 if no member had it listed, or if one was not reached.
+    """
+    name = _in_full(control, name)
+
+    def read(answer: Answer) -> Tree:
+        if any(len(row) != 2 for row in answer.rows):
+            raise ControlWireError("a row that is no member")
+        forgotten = [str(member) for member, had in answer.rows if had]
+        missing = [str(member) for member, had in answer.rows if had is None]
+        return {"name": name, "forgotten_by": forgotten, "not_reached": missing}
+
+    def lines(found: Tree) -> Iterator[str]:
+        count, missing = len(found["forgotten_by"]), found["not_reached"]
+        if count:
+            yield visible(f"{name} is forgotten by {count} member{'s' * (count > 1)}")
+        else:
+            yield visible(f"no member that answered lists {name} as gone")
+        if missing:
+            yield visible(f"not reached, so they may still list it: {_some(missing)}")
+
+    found = run(control, as_json, ["forget", name], read, lines)
+    return EXIT_DONE if found["forgotten_by"] and not found["not_reached"] else EXIT_FAILED
+
+
+@click.command()
+@click.argument("seeds", nargs=-1, required=True, type=Seeds(), metavar="HOST[:PORT]...")
+@asks
+def join(*, seeds: Sequence[str], control: str, as_json: bool) -> int:
+    """Have an agent join a cluster through these members; exits with 1 if none lets it in.
+
+    Seeds that do not answer are tried again for as long as the agent runs.
+    """
+    seeds = [each for text in seeds for each in split_seeds(text)]
+    if not 0 < len(seeds) <= SEEDS_MAX:
+        raise BadInputError(f"give 1 to {SEEDS_MAX} seeds")
+
+    def read(answer: Answer) -> Tree:
+        if any(len(row) != 3 for row in answer.rows):
+            raise ControlWireError("a row that is no seed")
+        results = [
+            {"seed": seed, "joined": error is None, "members": count, "error": error}
+            for seed, count, error in answer.rows
+        ]
+        return {"results": results}
+
+    def lines(found: Tree) -> Iterator[str]:
+        for each in found["results"]:
+            if each["joined"]:
+                yield visible(f"joined through {each['seed']}, which knows {each['members']}")
+            else:
+                yield in_one_line(f"not through {each['seed']}: {each['error']}")
+
+    found = run(control, as_json, ["join", *seeds], read, lines)
+    return EXIT_DONE if any(each["joined"] for each in found["results"]) else EXIT_FAILED
+
+
+@click.command()
+@asks
+def monitor(*, control: str, as_json: bool) -> None:
+    """Print the events of a running agent as it does itself, until Ctrl-C or its end."""
+    line = bytearray()
+    for row in told(control, "monitor", is_endless=True):
+        match row:
+            case []:
+                pass  # a sign of life
+            case [bytes(piece), bool(is_whole)]:
+                line += piece
+                if is_whole:
+                    click.echo(bytes(line) if as_json else to_text(json.loads(line)))
+                    line.clear()
+            case _:
+                raise BadInputError(f"--control {control}: the agent's answer makes no sense")
+
+
+# -- what the agent knows ---------------------------------------------------------------
+
+
+def _listing(control: str) -> Answer:
+    """An agent of an earlier version knows only the request without an argument."""
+    answer = ask(control, "members", "gone")
+    return ask(control, "members") if "knows no request" in (answer.error or "") else answer
+
+
+def view_of(answer: Answer, wanted: Iterable[str] = ()) -> Tree:
+    """The members with these tags, and what is wrong with the agent, as an object.
+
+    Raises:
+        ControlWireError: the rows are something else.
+    """
+    view: Tree = {"members": []}
+    for row in answer.rows:
+        end: Tree = {}
+        match row:
+            case [str(kind), str(text)]:
+                view["trouble"] = {"kind": kind, "text": text}
+                continue
+            case [*row, float(since), str(reason), why]:
+                end = {"since": since, "reason": reason, "why": _text(why)}
+            case _:
+                pass
+        (record,) = member_records([row])
+        if all(has_tags(row[4], tag) for tag in wanted):
+            view["members"].append(record | end)
+    return view
+
+
+def _text(told: object) -> str:
+    """Long texts come as bytes, which are not cut."""
+    return told.decode(errors="replace") if isinstance(told, bytes) else str(told)
+
+
+def _in_full(control: str, name: str) -> str:
+    """The name that ``members`` has shortened to this one.
+
+    Raises:
+        BadInputError: several members fit.
+    """
+    if CUT not in name:
+        return name
+    names = [str(row[0]) for row in _listing(control).rows if len(row) > 2]
+    fitting = [each for each in names if stands_for(name, each)]
+    if name in names or not fitting:
+        return name
+    if len(fitting) > 1:
+        raise BadInputError(f"{name} may be {_some(fitting)}")
+    return fitting[0]
+
+
+# -- as lines ---------------------------------------------------------------------------
+
+
+def _width() -> int | None:
+    """Columns that there are; None for a pipe or a file, where nothing is shortened."""
+    is_seen = sys.stdout.isatty() or os.environ.get("COLUMNS")
+    return shutil.get_terminal_size().columns if is_seen else None
+
+
+def member_lines(
+    view: Tree, *, group: str | None = None, width: int | None = None
+) -> Iterator[str]:
+    """What is wrong with the agent, a table of members with the gone ones last, and their count."""
+    everybody = view["members"]
+    yield from trouble_lines(view, width)
+    left = sorted((each for each in everybody if each["state"] == "left"), key=_since)
+    hidden = {each["name"] for each in left[:-LEFT_SHOWN]}
+
+    def value(member: Tree) -> str:
+        tags = member.get("tags", {})
+        return f"{group}={tags[group]}" if group in tags else f"without {group}"
+
+    def place(member: Tree) -> tuple[str, bool, float, str]:
+        return value(member) if group else "", not _is_here(member), _since(member), member["name"]
+
+    shown = sorted((each for each in everybody if each["name"] not in hidden), key=place)
+    title, *rows = _table(shown, width)
+    yield from title
+    heading = None
+    for member, lines in zip(shown, rows, strict=True):
+        if group and heading != value(member):
+            heading = value(member)
+            count = _count([each for each in everybody if value(each) == heading], here_in(view))
+            yield from ("", f"{visible(heading)}: {count}")
+        yield from lines
+    yield ""
+    yield _count(everybody, here_in(view))
+    if hidden:
+        yield f"{len(hidden)} that left earlier are not shown; --json has all"
+
+
+def _table(shown: Sequence[Tree], width: int | None) -> list[list[str]]:
+    """The lines of the titles, and those of each member."""
+    titles = ["name", "address", "state", "meta"]
+    rows = [[*(each[title] for title in titles[:3]), _meta_of(each)] for each in shown]
+    rows = [[visible(cell) for cell in row] for row in rows]
+    ends = [visible(_end_of(each)) for each in shown]
+    if not any(row[3] for row in rows):
+        titles[3] = ""
+    if width is None:  # a line for each member, for grep
+        whole = [[*row, end] for row, end in zip(rows, ends, strict=True)]
+        return [[line] for line in columns([[*titles, ""], *whole])]
+    name, address, state, meta = (max(map(len, cells)) for cells in zip(titles, *rows, strict=True))
+    free = width - address - state - 2 * (3 if meta else 2)
+    short = shortened([row[0] for row in rows], max(free - meta, _NAME_MIN))
+    room = max(free - max(map(len, short.values()), default=name), _META_MIN)
+    for row in rows:
+        row[0] = short[row[0]]
+        row[3] = row[3] if len(row[3]) <= room else row[3][: room - len(CUT)] + CUT
+    title, *lines = columns([titles, *rows])
+    table = [[title]]
+    for line, end in zip(lines, ends, strict=True):
+        text = re.sub(r"[^\s,]+", lambda word: short.get(word[0], word[0]), end)
+        more = textwrap.wrap(text, width - 2, break_on_hyphens=False)
+        table.append([line, *(f"  {each}" for each in more)])
+    return table
+
+
+def shortened(names: Sequence[str], room: int) -> dict[str, str]:
+    """For each name a text of at most ``room`` letters, all different; or else the names.
+
+    Names that a cluster manager makes differ at their ends, so that these are kept first.
+    """
+    kept = room - len(CUT)
+    for head in sorted(range(kept + 1), key=lambda head: abs(head - kept // 3)):
+        short = {
+            name: name if len(name) <= room else name[:head] + CUT + name[len(name) - kept + head :]
+            for name in names
+        }
+        if len(set(short.values())) == len(short):
+            return short
+    return {name: name for name in names}
+
+
+def _meta_of(member: Tree) -> str:
+    return tags_text(member.get("tags", {})) or str(member["meta"])
+
+
+def _end_of(member: Tree) -> str:
+    if "since" not in member:
+        return ""
+    moment = datetime.fromtimestamp(member["since"]).astimezone()
+    day = "" if moment.date() == datetime.now().astimezone().date() else f"{moment:%Y-%m-%d} "
+    age = ago(time.time() - member["since"])
+    return f"{member['state']} since {day}{moment:%H:%M:%S} ({age}): {member['why']}"
+
+
+def _is_here(member: Tree) -> bool:
+    return member["state"] in ("alive", "suspect")
+
+
+def _since(member: Tree) -> float:
+    return float(member.get("since", 0.0))
+
+
+def _count(some: Sequence[Tree], verb: str) -> str:
+    """Members that said goodbye are not missed."""
+    states = Counter(each["state"] for each in some)
+    text = f"{sum(map(_is_here, some))} of {len(some) - states['left']} members {verb}"
+    more = [f"{states[state]} {state}" for state in ("suspect", "failed", "left") if states[state]]
+    return "; ".join([text, *more])
+
+
+def _some(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
+    return ", ".join(names[:_NAMED_MAX]) + more
