@@ -20,7 +20,7 @@ unpack() {
 }
 
 missing=()
-for package in serf prometheus-alertmanager; do
+for package in serf prometheus prometheus-alertmanager; do
     command -v "$package" >/dev/null || missing+=("$package")
 done
 if [ ${#missing[@]} -gt 0 ]; then

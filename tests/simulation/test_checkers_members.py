@@ -11,7 +11,7 @@ from trio_gossip.engine.claims import rules as claims
 from trio_gossip.engine.claims.refutation import Refutation
 from trio_gossip.engine.claims.rows import Rows
 from trio_gossip.engine.claims.rules import Claims
-from trio_gossip.engine.detector.memberlist import Lifeguard, Probe, Prober
+from trio_gossip.engine.detector.memberlist import Lifeguard, Probe
 from trio_gossip.engine.membership.records import claimed_member, with_state
 from trio_gossip.engine.membership.table import Membership
 from trio_gossip.engine.membership.verdicts import VERDICTS, Verdict

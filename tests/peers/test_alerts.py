@@ -1,0 +1,197 @@
+"""Each alert goes off for what it is there for, and for nothing else. Prometheus judges it, by the
+metrics of real members.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import socket
+import subprocess
+import urllib.request
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+
+import pytest
+import trio
+import yaml
+
+from tests.cli.processes import agent, command
+from tests.peers.programs import until
+from tests.project.files import ROOT
+from trio_gossip.loop_lag import LoopLag
+from trio_gossip.metrics import PREFIX, ClusterCollector
+
+RULES = ROOT / "docs" / "deploy" / "alerts.yaml"
+DAY = 86_400
+
+needs_prometheus = pytest.mark.skipif(
+    shutil.which("promtool") is None, reason="needs the package prometheus"
+)
+
+
+async def killed(network, clusters):
+    await network.crash("d")
+
+
+async def forgotten(network, clusters):
+    await network.crash("d")
+    await network.run_for(5)
+    await clusters["a"].forget("d")
+
+
+async def left(network, clusters):
+    await clusters["d"].leave()
+    await network.crash("d")
+
+
+async def cut_off(network, clusters):
+    network.isolate("d")
+
+
+async def forgotten_but_by_one_that_is_cut_off(network, clusters):
+    await network.crash("c")
+    await network.run_for(5)
+    network.isolate("d")
+    await clusters["a"].forget("c")
+
+
+async def all_others_killed(network, clusters):
+    for name in "bcd":
+        await network.crash(name)
+    await network.run_for(600)
+
+
+async def split(network, clusters):
+    network.partition({"a", "b"}, {"c", "d"})
+
+
+async def healthy(network, clusters):
+    pass
+
+
+def failed(name):
+    return f'GossipMemberFailed", name="{name}'
+
+
+# What happens; what member a tells in place of the truth; and the alerts two hours later.
+CASES = [
+    (healthy, {}, []),
+    (left, {}, []),
+    (forgotten, {}, []),
+    (killed, {}, [failed("d")]),
+    (cut_off, {}, ["GossipIsolated"]),
+    (forgotten_but_by_one_that_is_cut_off, {}, ["GossipIsolated"]),
+    (all_others_killed, {}, ["GossipIsolated", *map(failed, "bcd")]),
+    (split, {}, ["GossipSplit"]),
+    (healthy, {'members{state="alive"}': "2x120"}, ["GossipSplit"]),
+    (healthy, {'reached{how="no"}': "0x117 1x2"}, ["GossipHardToReach"]),
+    (healthy, {'members{state="alive"}': "1x120"}, ["GossipMissing"]),
+    (healthy, {"up": "0x120"}, ["GossipMissing"]),
+    (healthy, {"loop_lag_seconds": "0.2x120"}, ["GossipSlowProcess"]),
+    (healthy, {"health_score": "4x120"}, ["GossipSlowProcess"]),
+    (healthy, {"broadcasts_missed_total": "7x112 9x7"}, ["GossipBroadcastsLost"]),
+    (healthy, {"keys": "2x120"}, ["GossipKeysDiffer"]),
+    (healthy, {"certificate_expiry_timestamp_seconds": f"{15 * DAY}x120"}, []),
+    (
+        healthy,
+        {"certificate_expiry_timestamp_seconds": f"{14 * DAY}x120"},
+        ["GossipCertificateEnds"],
+    ),
+]
+
+
+def test_every_alert_has_its_case_and_its_advice():
+    (group,) = yaml.safe_load(RULES.read_text())["groups"]
+    names = [rule["alert"] for rule in group["rules"]]
+    assert set(names) == {each.partition('"')[0] for *_, fired in CASES for each in fired}
+    page = (ROOT / "docs" / "monitor.rst").read_text()
+    assert re.findall(r"^``(Gossip\w+)``  ", page, re.MULTILINE) == names
+
+
+def series_of(cluster, changes):
+    """What a member tells now, for two hours, as a process of its own."""
+    found, rules = {"up": "1x120"}, RULES.read_text()
+    for family in ClusterCollector(cluster).collect():
+        for sample in family.samples:
+            if sample.name not in rules:
+                continue
+            labels = dict(sample.labels)
+            assert (labels.pop("cluster"), labels.pop("member")) == ("shop", cluster.local.name)
+            text = ",".join(f'{name}="{value}"' for name, value in labels.items())
+            name = sample.name.removeprefix(PREFIX) + (text and f"{{{text}}}")
+            found[name] = f"{float(sample.value)}x120"
+    for name, values in (found | changes).items():
+        name, _, labels = name.rstrip("}").partition("{")
+        target = f'job="gossip",instance="{cluster.local.address}"'
+        ours = f'{target},cluster="shop",member="{cluster.local.name}",{labels}'
+        series = f"up{{{target}}}" if name == "up" else f"{PREFIX}{name}{{{ours}}}"
+        yield {"series": series, "values": values}
+
+
+@pytest.mark.peers
+@needs_prometheus
+@pytest.mark.parametrize(("happen", "changes", "fired"), CASES)
+async def test_each_goes_off_for_its_own_reason_only(
+    gossip_network, tmp_path, monkeypatch, happen, changes, fired
+):
+    monkeypatch.setattr("trio_gossip.loop_lag.Lag.snapshot", lambda _: LoopLag())
+    async with gossip_network.clusters(*"abcd", cluster="shop") as started:
+        clusters = dict(zip("abcd", started, strict=True))
+        await happen(gossip_network, clusters)
+        await gossip_network.run_for(60)
+        told = [
+            each
+            for name in gossip_network.running
+            for each in series_of(clusters[name], changes if name == "a" else {})
+        ]
+    samples = [{"labels": f'{{alertname="{each}"}}', "value": 1} for each in fired]
+    query = 'count by (alertname, name) (ALERTS{alertstate="firing"})'
+    test = {"expr": query, "eval_time": "119m", "exp_samples": samples}
+    case = {"interval": "1m", "input_series": told, "promql_expr_test": [test]}
+    file = tmp_path / "cases.yaml"
+    file.write_text(yaml.safe_dump({"rule_files": [str(RULES)], "tests": [case]}))
+    judge = partial(subprocess.run, capture_output=True, text=True)
+    done = judge(["promtool", "test", "rules", file])
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.peers
+@needs_prometheus
+async def test_a_server_names_a_killed_agent_until_it_is_forgotten(tmp_path, nursery):
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        server = f"127.0.0.1:{free.getsockname()[1]}"
+
+    def firing():
+        with suppress(OSError), urllib.request.urlopen(f"http://{server}/api/v1/alerts") as answer:
+            alerts = json.load(answer)["data"]["alerts"]
+            return [each["annotations"]["summary"] for each in alerts if each["state"] == "firing"]
+
+    async with AsyncExitStack() as stack:
+        agents, seeds = [], []
+        for name in "abc":
+            options = ("--http", "127.0.0.1:0", "--control", str(tmp_path / name), *seeds)
+            started, at = await stack.enter_async_context(agent(name, *options))
+            agents.append(started)
+            seeds += ["--join", at]
+        targets = [json.loads(each.lines[0])["http"].split("/")[2] for each in agents]
+        settings = {
+            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+            "rule_files": [str(RULES)],
+            "scrape_configs": [{"job_name": "gossip", "static_configs": [{"targets": targets}]}],
+        }
+        (tmp_path / "prometheus.yaml").write_text(yaml.safe_dump(settings))
+        options = [f"--config.file={tmp_path}/prometheus.yaml", f"--web.listen-address={server}"]
+        program = ["prometheus", *options, f"--storage.tsdb.path={tmp_path}/data"]
+        await nursery.start(partial(trio.run_process, program, stderr=subprocess.DEVNULL))
+        for each in agents[:2]:
+            await each.member_event("member_joined", "c")
+        agents[2].process.kill()
+        (summary,) = await until(firing)
+        assert summary.startswith("c failed at 20")
+        assert '"trio-gossip forget c"' in summary
+        await agents[0].member_event("member_failed", "c")
+        await agents[1].member_event("member_failed", "c")
+        assert (await command("forget", "c", "--control", tmp_path / "a")).exit_code == 0
+        await until(lambda: firing() == [])
