@@ -4,6 +4,7 @@ the same examples in each run, however busy the machine is.
 
 from __future__ import annotations
 
+import gc
 import signal
 
 import pytest
@@ -13,6 +14,13 @@ settings.register_profile(
     "tests", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("tests")
+
+
+def pytest_collection_finish() -> None:
+    """Thousands of tests and their modules stay to the end: the collector need not look at them."""
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(10_000)
 
 
 @pytest.fixture(scope="session", autouse=True)

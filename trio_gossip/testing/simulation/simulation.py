@@ -511,6 +511,8 @@ class Simulation:
 
     def agree(self) -> bool:
         """True when every running process sees exactly the running ones, in one version."""
+        if any(each.engine.active != len(self.processes) for each in self.processes.values()):
+            return False  # mostly so, and this is asked after each step
         running = set(self.processes)
         views: set[frozenset[object]] = set()
         for process in self.processes.values():
