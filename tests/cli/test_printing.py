@@ -82,6 +82,8 @@ def test_a_member_event_tells_the_member_and_why(cls):
     found = record(cls(BOB, 7, Reason.ACCUSED, ("ann", "cy"), ("direct", "stream"), 2))
     if cls is MemberUpdated:
         assert found.pop("previous") is None
+    names_accusers = found.pop("why").endswith("; suspected by ann, confirmed by cy")
+    assert names_accusers == (cls.__name__ in ("MemberSuspected", "MemberFailed"))
     assert found == {
         "event": NAMES[cls.__name__],
         "member": BOB_RECORD,
@@ -132,10 +134,10 @@ def test_the_first_line_tells_what_is_bound_and_what_others_are_told():
 
 
 TEXTS = [
-    (MemberJoined(BOB), "bob at 127.0.0.1:7001 (announced) meta rack 7"),
+    (MemberJoined(BOB), "bob at 127.0.0.1:7001 (it announced itself) meta rack 7"),
     (
         MemberSuspected(BOB, 1, Reason.PROBE_FAILED, ("me",), ("direct", "relayed"), 3),
-        "(probe failed; accused by me; tried direct, relayed; own health 3)",
+        "(it does not answer; suspected by me)",
     ),
     (MessageReceived("ann", b"hi"), "ann: hi"),
     (MessageReceived("ann", b"hi", Delivery.DATAGRAM), "ann (by datagram): hi"),

@@ -37,6 +37,15 @@ async def test_it_goes_on_alone_while_no_seed_answers(caplog):
     assert "they are retried in the background" in caplog.text
 
 
+async def test_it_goes_on_alone_while_its_seed_is_busy(caplog):
+    hasty = Config.local(name="b", stream_timeout=0.6)
+    async with open_member("a", HERE) as a:
+        a._driver.engine._parts.sync.answering = a.config.sync_concurrent_max
+        async with open_member("b", HERE, join=[a.local.address], config=hasty) as b:
+            assert len(b.members()) == 1
+    assert "retried in the background" in caplog.text
+
+
 async def test_a_name_that_is_taken_is_an_error():
     async with open_member("a", HERE) as a:
         with pytest.raises(JoinError, match="the name a is taken"):

@@ -13,6 +13,7 @@ import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -23,14 +24,16 @@ import click
 import pytest
 import trio
 import yaml
+from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.cli.certificate_files import write_member
 from tests.cli.processes import ANY_PORT, PATIENCE, agent, environment, run, run_to_end
 from tests.project.files import ROOT, project_files
+from trio_gossip import Config, open_cluster
 from trio_gossip.cli.commands import commands
-from trio_gossip.metrics import PREFIX
-from trio_gossip_transports import open_member
+from trio_gossip.metrics import PREFIX, ClusterCollector
+from trio_gossip_transports import MemoryNetwork, open_member
 
 DOCS = ROOT / "docs"
 FILES = DOCS / "deploy"
@@ -274,6 +277,25 @@ def exposed(metrics: str) -> dict[str, dict[str, set[str]]]:
     return found
 
 
+async def of_a_member_that_misses_another():
+    network, registry = MemoryNetwork(), CollectorRegistry()
+    async with (
+        network.transport("a") as one,
+        network.transport("b") as other,
+        open_cluster(Config.local(name="a"), one) as a,
+    ):
+        with suppress(ZeroDivisionError):
+            async with open_cluster(Config.local(name="b"), other) as b:
+                await b.join([a.local.address])
+                await a.wait_member("b")
+                raise ZeroDivisionError  # no goodbye
+        await other.aclose()
+        await a.wait_member("b", state="failed")
+        registry.register(ClusterCollector(a))
+        name = f"{PREFIX}gone_timestamp_seconds"
+        return {name: exposed(generate_latest(registry).decode())[name]}
+
+
 @pytest.mark.sockets
 async def test_an_agent_has_the_metrics_and_labels_that_are_asked_for(tmp_path, secrets):
     control = str(tmp_path / "a.sock")
@@ -288,6 +310,7 @@ async def test_an_agent_has_the_metrics_and_labels_that_are_asked_for(tmp_path, 
         with trio.fail_after(PATIENCE):
             while dropped not in known:
                 known = exposed(await in_thread(read, json.loads(told.stdout)["http"] + "metrics"))
+    known |= await of_a_member_that_misses_another()
     for query, shown in queries():
         labels = {"instance", "job"}
         for name, chosen in re.findall(rf"({PREFIX}\w+)(?:{{(.+?)}})?", query):

@@ -206,16 +206,10 @@ def test_the_commands_in_the_pages_have_names_and_options_that_exist(monkeypatch
 async def test_the_example_in_memory_tells_how_a_member_died(autojump_clock):
     example = load("examples", "first_cluster")
     story = await example.main()
-    assert [line.split()[4] for line in story] == ["joined", "suspected", "failed"]
+    assert [line.split()[4] for line in story] == ["joined:", "suspected:", "failed:"]
     # Which member notices first is a matter of chance; the lines in the page are such lines.
     shape = re.compile(
-        r" *\d+\.\d s ago: c (joined|suspected|failed)"
-        rf" \(({'|'.join(reason.value.replace('_', ' ') for reason in trio_gossip.Reason)});"
-        r" incarnation \d+ at c:7946, life \d+\)"
-        r"( (silent|stalled|refused);)?"
-        r"( accused by \w(, \w)*)?(;? tried \w+(, \w+)*)?"
-        r"(; (probed|suspected|told|final ping) \d\.\d s(, \w+( ping)? \d\.\d s)* before)?"
-        r"(;? our own health score was \d+)?"
+        r" *\d+ s ago: c (joined: [a-z ]+|(suspected|failed): its host says .+; suspected by [ab].*)"
     )
     shown = re.findall(r"^    (.+ s ago: .+)$", (DOCS / "quickstart.rst").read_text(), re.MULTILINE)
     assert len(shown) == len(story)

@@ -47,6 +47,7 @@ SEEDS_MAX: Final = 20
 _NAME_MIN: Final = 28
 _META_MIN: Final = 12
 _NAMED_MAX: Final = 5
+"""Members that one line names; of further ones it tells the number."""
 
 
 @click.command()

@@ -174,7 +174,7 @@ def stands_for(given: str, name: str) -> bool:
     return given == name or (bool(cut) and name.startswith(head) and name.endswith(tail))
 
 
-def find(given: str | None, name_at: Callable[[str], str | None]) -> str:
+def find(given: str | None = None, name_at: Callable[[str], str | None] = lambda _: None) -> str:
     """The path of the agent that is meant.
 
     Args:
