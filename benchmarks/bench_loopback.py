@@ -222,10 +222,10 @@ def joining(options: argparse.Namespace) -> None:
     rounds = max(options.rounds - 1, 1)
     with Children() as children:
         one = [children.worker("all")]
-        together = [_join(children, one, n)[0] for _ in range(rounds + 1)]
+        together = [_join_and_end(children, one, n) for _ in range(rounds + 1)]
     with Children() as children:
         many = [children.worker(f"node-{at}") for at in range(n)]
-        apart = [_join(children, many, n)[0] for _ in range(rounds)]
+        apart = [_join_and_end(children, many, n) for _ in range(rounds)]
     go = "0.6-1.0 (30 in one process)"
     print_measures(
         f"Joining: {n} members join one of them at once, until all see all",
@@ -236,8 +236,14 @@ def joining(options: argparse.Namespace) -> None:
     )
 
 
+def _join_and_end(children: Children, workers: list[Child], n: int) -> float:
+    seconds, _, _ = _join(children, workers, n)
+    children.ask_all(workers, "close")
+    return seconds
+
+
 def fleet(options: argparse.Namespace) -> None:
-    """The same for a whole fleet, in two processes."""
+    """The same for a whole fleet, in two processes; they are killed after each round."""
     n = options.fleet
     rounds = []
     for _ in range(options.rounds):
@@ -270,7 +276,6 @@ def _join(children: Children, workers: list[Child], n: int) -> tuple[float, int,
     failed = [error for line in answers for error in line["failed"]]
     if failed:
         print_note(failed[0])
-    children.ask_all(workers, "close")
     last: float = max(max(line["times"].values()) for line in answers)
     return last - started, len(failed), cpu
 

@@ -142,6 +142,11 @@ def demo(*, nodes: int, profile: str, as_json: bool) -> int:
 
     Starts real agents as processes of their own on this machine. Exits with 0 only if every step
     was really observed in their output.
+
+    With --json each line has time, elapsed and step. The steps are phase (title, text); started,
+    sees_all, suspected, failed, returned, left and ended (observer, text, and the agent's line as
+    seen); measured (what, seconds); note (observer, text); problem (text); and summary (passed,
+    nodes, profile, measured, problems).
     """
     # Lazily: it needs rich, which the agent does not.
     from trio_gossip.cli.demo.demo import run_demo
