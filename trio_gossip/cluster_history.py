@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from trio_gossip.errors import GossipError, LocalProtocolError
-from trio_gossip.members import name_fault
+from trio_gossip.errors import GossipError, LocalProtocolError, QuestionRefusedError
+from trio_gossip.members import MemberState, name_fault
 from trio_gossip.unwrapping import raise_unwrapped
 
 if TYPE_CHECKING:
@@ -80,24 +80,33 @@ class Remembering:
         members = driver.engine.members()
         if any(member.name == name for member in members):
             raise LocalProtocolError(f"{name} is here: only members that are gone are forgotten")
-        found: dict[str, bool | None] = {member.name: None for member in members}
+        others = [each for each in members if each.name != driver.config.name]
+        others = others if driver.config.wire == "native" else []
+        found: dict[str, bool | None] = {member.name: None for member in others}
         found[driver.config.name] = driver.history.forget(name)
         limiter = trio.CapacityLimiter(FORGETTING_MAX)
 
         async def tell(member: Member) -> None:
             async with limiter:
                 with trio.move_on_after(FORGET_SECONDS), suppress(GossipError):
-                    answer = await driver.questions.ask(member, FORGET, name.encode(), None)
-                    found[member.name] = bool(answer)
+                    found[member.name] = await self._have_forget(member, name)
 
         try:
             async with trio.open_nursery() as nursery:
-                for member in members:
-                    if driver.config.wire == "native" and member.name != driver.config.name:
-                        nursery.start_soon(tell, member)
+                for member in others:
+                    nursery.start_soon(tell, member)
         except BaseExceptionGroup as group:
             raise_unwrapped(group)
         return found
+
+    async def _have_forget(self, member: Member, name: str) -> bool:
+        """A member that refuses once may be busy. If it does so twice it is an older one, which
+        keeps no list.
+        """
+        for _ in range(2):
+            with suppress(QuestionRefusedError):
+                return bool(await self._driver.questions.ask(member, FORGET, name.encode()))
+        return False
 
     async def _forget_for(self, question: Question) -> bytes:
         was_listed = self._driver.history.forget(question.payload.decode(errors="replace"))
@@ -112,7 +121,9 @@ class Remembering:
         driver = self._driver
         driver.own_thread.check()
         engine, lag = driver.engine, driver.lag.snapshot().smoothed
-        if engine.is_isolated:
+        alive = sum(each.state is MemberState.ALIVE for each in engine.members())
+        has_company = alive > 1
+        if self._is_cut_off(has_company=has_company):
             return "cut off", (
                 "nobody answers this member, so its view of the others is not to be trusted;"
                 " look at its network, or whether all others are down"
@@ -121,9 +132,22 @@ class Remembering:
             return "hard to reach", reach_trouble
         if lag > SLOW_SECONDS:
             return "slow", f"this process is {lag:.1f} s late; give it CPU, or find what blocks it"
-        if engine.health_score >= SLOW_SCORE:
+        if has_company and engine.health_score >= SLOW_SCORE:
             return "slow", (
                 f"others answer this member, but late (health score {engine.health_score});"
                 " look at its CPU and at lost packets"
             )
         return None
+
+    def _is_cut_off(self, *, has_company: bool) -> bool:
+        """Whether it misses members, and nobody answers. The last one that is left has no helpers,
+        so that the engine takes a silence for a death there.
+        """
+        driver = self._driver
+        is_unanswered = driver.engine.is_unanswered
+        if has_company and not is_unanswered:
+            return False
+        known = (*driver.engine.members(), *(each.member for each in self.gone()))
+        missed = {each.name for each in known if each.state is not MemberState.LEFT}
+        missed.discard(driver.config.name)
+        return bool(missed) if is_unanswered else driver.history.silent in missed

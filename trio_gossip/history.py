@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import attrs
 
-from trio_gossip.events import MemberReaped
+from trio_gossip.events import MemberFailed, MemberLeft, MemberReaped, MemberSuspected
+from trio_gossip.failures import Evidence
 from trio_gossip.members import Member, MemberState
 from trio_gossip.recent import Recent
-from trio_gossip.wording import ago, change_of, numbers_of, why
+from trio_gossip.wording import ago, change_of, finding_of, numbers_of, why
 
 if TYPE_CHECKING:
     from trio_gossip.events import MemberEvent, Reason
@@ -26,6 +27,9 @@ LINES_MAX: Final = 200
 GONE_MAX: Final = 1024
 """Failed members that stay listed, and as many that left. Beyond it the one that went first is
 forgotten (``gone_dropped``)."""
+
+
+_OF_HOSTS: Final = (Evidence.REFUSED, Evidence.STALLED)
 
 
 @attrs.frozen
@@ -55,10 +59,14 @@ class History:
 
     Args:
         gone_time: for how long members that are gone stay listed.
+
+    Attributes:
+        silent: the member that was lost last, if not even its host had a word for that.
     """
 
     def __init__(self, gone_time: float) -> None:
         self._gone_time = gone_time
+        self.silent: str | None = None
         self._changes: Recent[str, tuple[_Change, ...]] = Recent()
         # Apart, so that the pods of a rolling update do not push out the one that has failed.
         self._gone: dict[MemberState, Recent[str, tuple[_Change, float]]] = {
@@ -76,6 +84,9 @@ class History:
             changes = (*before, _Change(now, event))[-CHANGES_KEPT:]
             self.forget(name)
         self._changes.note(name, changes, MEMBERS_KEPT)
+        if isinstance(event, MemberSuspected | MemberFailed | MemberLeft):
+            has_spoken = isinstance(event, MemberLeft) or finding_of(event) in _OF_HOSTS
+            self.silent = None if has_spoken else name
 
     def note_end(self, name: str, unix_time: float) -> bool:
         """The last change of a member was its end. False if another member had to go for it."""

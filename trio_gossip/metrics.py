@@ -166,6 +166,7 @@ class _Reader:
         told = cluster.statistics()
         engine = told.engine
         layers = [*_layers(told.transport)]
+        is_cut_off = (cluster.trouble() or ("",))[0] == "cut off"
         return [
             *self._members(),
             *_counted(engine),
@@ -176,7 +177,7 @@ class _Reader:
             *_gauges(
                 {
                     "health_score": ("0 is healthy; more means slow.", engine.health_score),
-                    "isolated": ("1 while nobody answers this member.", engine.isolated),
+                    "isolated": ("1 while nobody answers this member.", is_cut_off),
                     "open_exchanges": ("Streams on which something is going on.", engine.exchanges),
                     "lifelines": ("Idle streams that watch neighbours.", engine.lifelines),
                     "open_questions": ("Pings and requests without answer.", engine.questions),

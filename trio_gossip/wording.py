@@ -31,13 +31,22 @@ _REASONS: Final = {
 _EVIDENCE: Final = {
     Evidence.REFUSED: _REASONS[Reason.ENDED],
     Evidence.STALLED: "its host takes connections, but the process does not answer",
-    Evidence.SILENT: "neither it nor its host answers",
+    Evidence.SILENT: "nothing is heard of it",
 }
 
 
 def change_of(event: MemberEvent) -> str:
     """What happened, like ``b failed``."""
     return f"{event.member.name} {type(event).__name__.removeprefix('Member').lower()}"
+
+
+def finding_of(event: MemberEvent) -> Evidence | None:
+    """What the accusers found. One witness of a closed port does not shorten the time of a suspect,
+    but a person wants to hear of it.
+    """
+    if event.evidence is not Evidence.SILENT:
+        return event.evidence
+    return max((found for _, found in event.testimony), default=Evidence.SILENT)
 
 
 def why(event: MemberEvent) -> str:
@@ -47,8 +56,8 @@ def why(event: MemberEvent) -> str:
         return "its metadata, address or versions have changed"
     if not isinstance(event, MemberSuspected | MemberFailed) or event.reason is Reason.RESTARTED:
         return text
-    if event.evidence is not None:
-        text = _EVIDENCE[event.evidence]
+    if (found := finding_of(event)) is not None:
+        text = _EVIDENCE[found]
     first, *others = event.accusers or ("",)
     text += f"; suspected by {first}" if first else ""
     return text + (f", confirmed by {' and '.join(others)}" if others else "")

@@ -60,11 +60,12 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} is in no cluster: it is down, or has not joined."
-      # The health score of a member that is cut off is bad too, however fast it is.
+      # The health score of a member that is cut off or alone is bad too, however fast it is.
       - alert: GossipSlowProcess
         expr: >-
           trio_gossip_loop_lag_seconds > 0.1
           or (trio_gossip_health_score > 2 unless trio_gossip_isolated == 1)
+          and ignoring (state) trio_gossip_members{state="alive"} > 1
         for: 10m
         annotations:
           summary: "{{ $labels.member }} is slow: it lacks CPU, or its code blocks the event loop."

@@ -63,7 +63,7 @@ def test_a_file_is_read_as_it_was_saved(given, encoding, end):
         ("floor_silent = 6", "FILE:1: floor_silent is a setting: write it in the table [set]"),
         (
             "\n[set]\nflor_silent = 6",
-            "FILE:2: set: there is no setting 'flor_silent'; is it 'floor_",
+            "FILE:3: set: there is no setting 'flor_silent'; is it 'floor_",
         ),
         ("set = {helpers = 2.5}", "helpers must be a whole number, not '2.5'"),
         ("set = {floor_silent = '6,5'}", "floor_silent must be a number, like 2.5, not '6,5'"),
@@ -182,3 +182,8 @@ def test_the_level_of_the_log_stands_in_the_file_and_the_command_line_overrides_
     assert started('log-level = "INFO"')[1] == "INFO"
     assert started('log-level = "info"', "--log-level", "error")[1] == "ERROR"
     assert started('log-level = "info"', before=("--log-level", "warning"))[1] == "WARNING"
+
+
+def test_each_mistake_in_a_table_is_told_with_its_own_line(given):
+    said, _ = given("[set]\nquiet = 1\nhelpers = 'x'\n\nnothing = 1")
+    assert [line.split(": ")[1] for line in said.splitlines()] == ["FILE:3", "FILE:5"]

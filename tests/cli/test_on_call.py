@@ -69,6 +69,11 @@ def test_names_that_differ_only_in_the_middle_stay_different():
     assert list(shortened(far, 28).values()) == far
 
 
+def test_wide_letters_take_two_columns():
+    _, narrow, wide, _, _ = member_lines({"members": [member("abcd"), member("東京")]})
+    assert narrow.index("10.") == wide.index("10.") + 2
+
+
 def test_members_are_grouped_by_a_tag():
     found = [member("a", zone="b"), member("b", "failed", zone="a"), member("c", zone="a")]
     lines = member_lines({"members": [*found, member("d")]}, group="zone")

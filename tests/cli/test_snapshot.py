@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from tests.cli.processes import agent, refusal
-from trio_gossip import Config, open_cluster
-from trio_gossip.cli.agent.snapshot import HEAD, Snapshot
+from trio_gossip import Config, JoinError, open_cluster
+from trio_gossip.cli.agent.snapshot import HEAD, Snapshot, _written
 
 pytestmark = pytest.mark.usefixtures("in_this_thread")
 
@@ -51,7 +51,7 @@ async def restarted(network, file):
 async def test_members_are_found_however_the_file_was_saved(gossip_network, file, encoding):
     async with gossip_network.clusters("a", "köln") as (_, b):
         dead = "".join(f"10.8.0.{n}:7946 gone {n}\r\n" for n in range(1, 41))
-        text = f"# für später\r\n\r\n{dead}  {b.local.address}\tköln  \r\n"
+        text = f"# für später\r\n\r\n{dead}  {b.local.address}\tköln  # the seed \r\n"
         file.write_bytes(text.encode(encoding))
         async with restarted(gossip_network, file) as me:
             await gossip_network.run_for(10)
@@ -95,6 +95,26 @@ async def test_a_file_that_cannot_be_written_is_told_once_and_written_later(
         await gossip_network.run_for(2)
         assert [*file.parent.iterdir()] == [file]
         assert names_in(file) == ["a"]
+
+
+async def test_a_seed_that_is_in_the_snapshot_too_stays_a_seed(gossip_network, file):
+    async with gossip_network.clusters("a") as (a,):
+        file.write_text(f"{a.local.address} a\n")
+        fault = gossip_network.isolate("a")
+        async with restarted(gossip_network, file) as me:
+            with pytest.raises(JoinError):
+                await me.join([a.local.address])
+            fault.end()
+            await me._joiner.visit(a.local.address)
+            await a.leave()
+            await gossip_network.restart("a", join=())
+            await me.wait_member("a")
+
+
+@pytest.mark.parametrize("name", [" ", "a ", "#1", "a #1", '"a"', '"', "a#1", "a b", "a\\"])
+def test_each_name_is_read_as_it_was_written(file, name):
+    file.write_text(f"10.0.0.1:7946 {_written(name)}\n")
+    assert list(Snapshot(str(file))._known) == [name]
 
 
 def test_what_is_no_snapshot_is_refused_and_left_alone(file, tmp_path):

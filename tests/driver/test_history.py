@@ -44,7 +44,7 @@ async def test_a_member_that_is_back_is_not_gone(gossip_network):
 @pytest.mark.parametrize(
     ("fault", "why"),
     [
-        ("isolate", "neither it nor its host answers"),
+        ("isolate", "nothing is heard of it"),
         ("pause", "its host takes connections, but the process does not answer"),
     ],
 )
@@ -88,7 +88,7 @@ async def test_all_that_are_reached_forget_a_member(gossip_network):
 async def test_among_members_in_go_only_this_one_forgets(gossip_network):
     async with gossip_network.clusters(*"abc", wire="memberlist") as (a, b, c):
         await b.leave()
-        assert await a.forget("b") == {"a": True, "c": None}
+        assert await a.forget("b") == {"a": True}
         assert (gone(a), gone(c)) == ([], [("b", "left")])
 
 
@@ -128,3 +128,64 @@ async def test_cut_off_and_slow_are_told_apart(gossip_network, monkeypatch):
         assert a.trouble()[0] == "slow"
         lag = LoopLag(smoothed=0.5)
         assert b.trouble()[1].startswith("this process is 0.5 s late")
+
+
+def kind(cluster):
+    return (cluster.trouble() or [None])[0]
+
+
+@pytest.fixture
+def on_time(monkeypatch):
+    """The lag is that of the machine that runs the test otherwise."""
+    monkeypatch.setattr("trio_gossip.loop_lag.Lag.snapshot", lambda _: LoopLag())
+
+
+async def test_of_three_one_is_killed_and_then_another_is_cut_off(gossip_network, on_time):
+    async with gossip_network.clusters(*"abc") as (_, b, _):
+        await gossip_network.crash("c")
+        await gossip_network.run_for(60)
+        assert kind(b) is None
+        with gossip_network.isolate("b"):
+            for seconds in (5, 100):
+                await gossip_network.run_for(seconds)
+                assert kind(b) == "cut off"
+        await b.wait_member("a")
+        assert kind(b) != "cut off"
+
+
+async def test_a_survivor_is_not_cut_off_where_a_host_has_spoken(gossip_network, on_time):
+    async with gossip_network.clusters(*"ab") as (a, _):
+        await gossip_network.crash("b")
+        await gossip_network.run_for(60)
+        assert kind(a) is None
+
+
+async def test_two_that_are_killed_at_once_are_not_taken_for_dead_hosts(gossip_network):
+    async with gossip_network.clusters(*"abc") as (a, _, _):
+        for name in "bc":
+            await gossip_network.crash(name)
+        await gossip_network.run_for(100)
+        assert [each.why[:13] for each in a.gone()] == 2 * ["its host says"]
+
+
+@pytest.mark.parametrize("detector", ["evidence", "memberlist"])
+async def test_cut_off_lasts_until_nobody_is_missed(gossip_network, on_time, detector):
+    names = "abcdefgh"
+    async with gossip_network.clusters(*names, detector=detector) as (a, *_):
+        gossip_network.isolate("a")
+        await gossip_network.run_for(20)
+        assert kind(a) == "cut off"
+        for name in names[1:]:
+            await gossip_network.crash(name)
+        await gossip_network.run_for(1000)
+        assert kind(a) == "cut off"
+        for name in names[1:]:
+            await a.forget(name)
+        assert kind(a) is None
+
+
+async def test_a_member_that_keeps_no_list_has_nothing_to_forget(gossip_network):
+    async with gossip_network.clusters(*"abc") as (a, b, c):
+        b._driver.functions.by_name.clear()  # as an older one
+        await c.leave()
+        assert await a.forget("c") == {"a": True, "b": False}

@@ -63,6 +63,13 @@ async def all_others_killed(network, clusters):
     await network.run_for(600)
 
 
+async def two_killed_and_one_cut_off(network, clusters):
+    for name in "cd":
+        await network.crash(name)
+        await network.run_for(30)
+    network.isolate("b")
+
+
 async def split(network, clusters):
     network.partition({"a", "b"}, {"c", "d"})
 
@@ -83,7 +90,8 @@ CASES = [
     (killed, {}, [failed("d")]),
     (cut_off, {}, ["GossipIsolated"]),
     (forgotten_but_by_one_that_is_cut_off, {}, ["GossipIsolated"]),
-    (all_others_killed, {}, ["GossipIsolated", *map(failed, "bcd")]),
+    (all_others_killed, {}, [*map(failed, "bcd")]),
+    (two_killed_and_one_cut_off, {}, ["GossipIsolated", *map(failed, "cd")]),
     (split, {}, ["GossipSplit"]),
     (healthy, {'members{state="alive"}': "2x120"}, ["GossipSplit"]),
     (healthy, {'reached{how="no"}': "0x117 1x2"}, ["GossipHardToReach"]),
@@ -147,7 +155,7 @@ async def test_each_goes_off_for_its_own_reason_only(
             for each in series_of(clusters[name], changes if name == "a" else {})
         ]
     samples = [{"labels": f'{{alertname="{each}"}}', "value": 1} for each in fired]
-    query = 'count by (alertname, name) (ALERTS{alertstate="firing"})'
+    query = 'group by (alertname, name) (ALERTS{alertstate="firing"})'
     test = {"expr": query, "eval_time": "119m", "exp_samples": samples}
     case = {"interval": "1m", "input_series": told, "promql_expr_test": [test]}
     file = tmp_path / "cases.yaml"

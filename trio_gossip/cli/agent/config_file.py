@@ -66,8 +66,9 @@ def _use(ctx: click.Context, _: click.Parameter, path: str | None) -> None:
         raise BadInputError(f"{path}:{line}: {in_one_line(reason).lower()}") from None
     values: dict[str, Any] = {}
     mistakes = [
-        f"{path}:{_line_of(key, text)}: {fault}"
-        for key, value in table.items()
+        f"{path}:{_line_of(key, text, inner)}: {fault}"
+        for key, whole in table.items()
+        for inner, value in _entries(whole)
         for fault in _take(ctx, key, value, values)
     ]
     if mistakes:
@@ -96,6 +97,13 @@ def read_text(option: str, path: str, most: int) -> str:
     except UnicodeDecodeError as error:
         line = data[: error.start].count(b"\n") + 1
         raise BadInputError(f"{path}:{line}: it is no UTF-8; save the file as UTF-8") from None
+
+
+def _entries(value: Any) -> list[tuple[str, Any]]:
+    """A table as one for each of its names, so that each mistake has its own line."""
+    if not isinstance(value, dict) or not value:
+        return [("", value)]
+    return [(name, {name: each}) for name, each in cast("dict[str, Any]", value).items()]
 
 
 def _take(ctx: click.Context, key: str, value: Any, values: dict[str, Any]) -> Iterator[str]:
@@ -128,12 +136,14 @@ def _take(ctx: click.Context, key: str, value: Any, values: dict[str, Any]) -> I
     except click.BadParameter as error:
         yield f"{key}: {error.message}"
     else:
-        values[option.name] = parts if option.multiple else value
+        values[option.name] = [*values.get(option.name, ()), *parts] if option.multiple else value
 
 
-def _line_of(key: str, text: str) -> int:
-    """The line in which a name stands first."""
-    found = re.search(
-        rf"^[ \t]*\[*[ \t]*[\"']?{re.escape(key)}[\"']?[ \t]*[=.\]]", text, re.MULTILINE
-    )
-    return text.count("\n", 0, found.start() if found else 0) + 1
+def _line_of(key: str, text: str, inner: str = "") -> int:
+    """The line in which a name stands first; or the ``inner`` one of its table, behind it."""
+    at = 0
+    for name in filter(None, (key, inner)):
+        line = rf"^[ \t]*\[*[ \t]*[\"']?{re.escape(name)}[\"']?[ \t]*[=.\]]"
+        found = re.compile(line, re.MULTILINE).search(text, at)
+        at = found.start() if found else at
+    return text.count("\n", 0, at) + 1

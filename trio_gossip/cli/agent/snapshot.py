@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import os
+import re
 import tempfile
 from contextlib import suppress
 from pathlib import Path
@@ -13,7 +15,7 @@ import trio
 
 from trio_gossip.cli.agent.config_file import read_text
 from trio_gossip.cli.terminal import BadInputError, describe_os_error
-from trio_gossip.errors import JoinError, LocalProtocolError
+from trio_gossip.errors import LocalProtocolError
 from trio_gossip.events import MessageReceived
 from trio_gossip.joining import parse_seed
 from trio_gossip.members import Member, MemberState, name_fault
@@ -41,6 +43,21 @@ PAUSE_MAX: Final = 30.0
 """Longest time between two searches, while the agent is alone."""
 
 logger = logging.getLogger(__name__)
+
+
+def _read_name(text: str) -> str:
+    """The name at the beginning of a text, without a comment behind it; empty if there is none."""
+    if not text.startswith('"'):
+        return re.split(r"(?:^|\s)#", text)[0].strip()
+    try:
+        return str(json.JSONDecoder().raw_decode(text)[0])
+    except ValueError:
+        return ""
+
+
+def _written(name: str) -> str:
+    """In quotation marks if it would be read as another one."""
+    return name if _read_name(name) == name else json.dumps(name, ensure_ascii=False)
 
 
 class Snapshot:
@@ -74,7 +91,7 @@ class Snapshot:
             words = line.split(maxsplit=1)
             if not words or words[0].startswith("#"):
                 continue
-            name, address = words[-1].strip(), None
+            name, address = _read_name(words[-1]), None
             with suppress(LocalProtocolError):
                 address = parse_seed(words[0])
             if address is None or ":" not in words[0] or len(words) < 2 or name_fault(name):
@@ -114,10 +131,9 @@ class Snapshot:
             return
         async with joining:  # the first one mostly tells of all others
             if cluster.member(name) is None:
-                try:
-                    await cluster.join([address], remember=False)
-                except JoinError as error:
-                    logger.warning("%s of the snapshot cannot be joined: %s", name, error)
+                result = await cluster._joiner.visit(address)  # pyright: ignore[reportPrivateUsage]
+                if result.error is not None:
+                    logger.warning("%s of the snapshot cannot be joined: %s", name, result.error)
                 else:
                     logger.info("joined through %s at %s, of the snapshot", name, address)
 
@@ -156,7 +172,7 @@ class Snapshot:
         if known == self._written:
             self._has_failed = False
             return
-        text = "".join(f"{address} {name}\n" for name, address in known.items())
+        text = "".join(f"{address} {_written(name)}\n" for name, address in known.items())
         try:
             # In a thread: a disk that hangs must not hold up a probe.
             await trio.to_thread.run_sync(self._replace, f"{HEAD}\n{text}", abandon_on_cancel=True)

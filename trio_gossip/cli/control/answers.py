@@ -134,8 +134,8 @@ class Control:
                 case "broadcast", [bytes(payload), str(name)]:
                     self._cluster.broadcast(payload, name=name)
                     return [(True,)]
-                case "explain", [str(name)] | [str(name), True]:
-                    text = self._cluster.explain(name, verbose=len(arguments) > 1)
+                case "explain", [str(name)] | [str(name), bool()]:
+                    text = self._cluster.explain(name, verbose=True in arguments[1:])
                     return [(_whole(line),) for line in text.splitlines()]
                 case "tags", [*changes] if not len(changes) % 2:
                     return self._tags(dict(zip(changes[::2], changes[1::2], strict=True)))

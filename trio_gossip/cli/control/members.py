@@ -44,6 +44,7 @@ LEFT_SHOWN: Final = 20
 SEEDS_MAX: Final = 20
 """Seeds of one ``join``; more are bad input."""
 
+_WIDTH_MIN: Final = 40
 _NAME_MIN: Final = 28
 _META_MIN: Final = 12
 _NAMED_MAX: Final = 5
@@ -87,7 +88,8 @@ def explain(*, name: str, verbose: bool, control: str, as_json: bool) -> None:
     def read(answer: Answer) -> Tree:
         return {"name": name, "lines": [_text(line) for (line,) in answer.rows]}
 
-    request = ["explain", name, *([True] if verbose else [])]
+    # An agent of an earlier version knows only the short form, and refuses the other one.
+    request = ["explain", name] if name and not verbose else ["explain", name, verbose]
     run(control, as_json, request, read, lambda found: map(visible, found["lines"]))
 
 
@@ -145,7 +147,8 @@ def join(*, seeds: Sequence[str], control: str, as_json: bool) -> int:
     def lines(found: Tree) -> Iterator[str]:
         for each in found["results"]:
             if each["joined"]:
-                yield visible(f"joined through {each['seed']}, which knows {each['members']}")
+                knows = f"which knows {each['members']} members"
+                yield visible(f"joined through {each['seed']}, {knows}")
             else:
                 yield in_one_line(f"not through {each['seed']}: {each['error']}")
 
@@ -231,7 +234,7 @@ def _in_full(control: str, name: str) -> str:
 def _width() -> int | None:
     """Columns that there are; None for a pipe or a file, where nothing is shortened."""
     is_seen = sys.stdout.isatty() or os.environ.get("COLUMNS")
-    return shutil.get_terminal_size().columns if is_seen else None
+    return max(shutil.get_terminal_size().columns, _WIDTH_MIN) if is_seen else None
 
 
 def member_lines(

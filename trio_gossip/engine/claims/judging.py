@@ -96,6 +96,9 @@ class Judge(ABC):
 class Detector(ABC):
     """Probes the other members while this one takes part."""
 
+    silent_rounds = 0
+    """Probes in a row in which no helper spoke either, under rules that draw nothing from that."""
+
     @abstractmethod
     def start(self) -> None:
         """Begin, at a random moment so that members do not probe in step."""

@@ -297,16 +297,19 @@ function take(event) {
     later(showKeys);
     return;
   }
-  if (event.event === "lagged" || event.event.startsWith("contact_")) refresh().catch(lose);
+  if (event.event === "lagged" || event.event.startsWith("contact_")) later(recheck);
   if (event.event === "member_reaped") return; // it stays listed as gone
   log(event);
   if (!event.member || !event.event.startsWith("member_")) return;
   update(isHere(event.member) ? event.member : { ...event.member, since: event.time, why: event.why });
+  const alive = (member) => member.state === "alive" && member.name !== view.local;
+  if (isCutOff() || (event.member.state !== "alive" && ![...members.values()].some(alive))) later(recheck);
   flashes.set(event.member.name, performance.now());
   later(show);
   if (event.member.name === view.chosen) choose(view.chosen);
 }
 
+const recheck = () => refresh().catch(lose);
 const waiting = new Set();
 
 /** Once for all that comes in one piece: a thousand members may join at once. */
@@ -397,7 +400,7 @@ function setGone(isGone) {
 }
 
 setInterval(() => {
-  if (!document.hidden && view.isGone === false) refresh().catch(lose);
+  if (!document.hidden && view.isGone === false) recheck();
 }, REFRESH_MS);
 find("filter").addEventListener("input", list);
 find("group").addEventListener("change", list);
