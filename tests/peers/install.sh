@@ -1,10 +1,14 @@
 #!/usr/bin/env bash
 # Puts the programs in Go that the tests beside this file talk to into a folder, unless they are
-# installed. They are unpacked from Debian's packages, not installed: that needs no root, starts no
-# service and changes nothing else. Without a package archive the tests are skipped.
+# installed. They are unpacked from Debian's packages, not installed: that needs no root and starts no
+# service. Without a package archive the tests are skipped.
+#
+# Debian's Alertmanager reads two templates at a fixed path. They are put there if this user may do
+# that; otherwise its test is skipped.
 set -uo pipefail
 
 folder=$1
+templates=/usr/share/prometheus/alertmanager
 mkdir -p "$folder"
 PATH=$folder:$PATH
 
@@ -16,7 +20,10 @@ unpack() {
     for package in "$work"/*.deb; do
         dpkg-deb -x "$package" "$work" || return 1
     done
-    mv "$work"/usr/bin/* "$folder"
+    mv "$work"/usr/bin/* "$folder" || return 1
+    if [ -d "$work$templates" ] && [ -w /usr/share ]; then
+        mkdir -p "$templates" && cp "$work$templates"/*.tmpl "$templates"
+    fi
 }
 
 missing=()

@@ -30,7 +30,9 @@ PORT = 17946
 
 needs_serf = pytest.mark.skipif(shutil.which("serf") is None, reason="needs the package serf")
 needs_alertmanager = pytest.mark.skipif(
-    shutil.which("prometheus-alertmanager") is None, reason="needs prometheus-alertmanager"
+    shutil.which("prometheus-alertmanager") is None
+    or not Path("/usr/share/prometheus/alertmanager/default.tmpl").exists(),
+    reason="needs the package prometheus-alertmanager, with its templates",
 )
 
 _COMPLAINT = re.compile(r"\[(WARN|ERR)|level=(warn|error)")
