@@ -21,8 +21,8 @@ MINUTES ?= 10
 
 help:
 	@echo "make demo    three agents on loopback: one dies, returns, one leaves"
-	@echo "make test    the test suite (about five minutes on two cores)"
-	@echo "make test-all  the same with its long tests (about ten minutes)"
+	@echo "make test    the test suite (five to nine minutes on two cores)"
+	@echo "make test-all  the same with its long tests (about twice as long)"
 	@echo "make peers   members in Go and Prometheus on loopback, fetched if they are missing (Debian)"
 	@echo "make seeds   $(SEEDS) seeds of simulated clusters with faults (SEEDS=n)"
 	@echo "make soak    fresh seeds for $(MINUTES) minutes; failing ones are shrunk (MINUTES=n)"
