@@ -23,9 +23,9 @@ from harness import Measure, cpu_microseconds, print_measures
 
 from trio_gossip import Address
 from trio_gossip_transports import Key, Keyring
-from trio_gossip_transports.sealing.base import PacketSealer
-from trio_gossip_transports.sealing.memberlist import MemberlistSealer
-from trio_gossip_transports.sealing.native import DATA, HELLO, NativeSealer
+from trio_gossip_transports._encrypted.sealing.base import PacketSealer
+from trio_gossip_transports._encrypted.sealing.memberlist import MemberlistSealer
+from trio_gossip_transports._encrypted.sealing.native import DATA, HELLO, NativeSealer
 
 SIZES = (100, 1400)
 ONE_PACKET_AIM = 4.0

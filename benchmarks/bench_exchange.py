@@ -26,7 +26,7 @@ from harness import Measure, print_measures, print_note
 
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Frame, Record, SyncMembers
-from trio_gossip.engine.queue.pace import push_pull_scale
+from trio_gossip.engine._queue.pace import push_pull_scale
 from trio_gossip.testing import Simulation
 from trio_gossip.testing.simulation.sharing import ByReferenceCodec
 

@@ -15,7 +15,7 @@ import attrs
 import harness
 from harness import Measure, print_measures, print_note
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Alive, Dead
 from trio_gossip.testing import Observer, Process, Simulation

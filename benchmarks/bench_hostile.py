@@ -22,11 +22,11 @@ from time import perf_counter
 
 from cbor2 import dumps
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.codec import DecodeError, NativeCodec
-from trio_gossip.codec.frames import FRAME_BYTES_MAX, frame_header
+from trio_gossip.codec._native.codec import PARTS_MAX
+from trio_gossip.codec._native.frames import FRAME_BYTES_MAX, frame_header
 from trio_gossip.codec.messages import Alive, UserMessage
-from trio_gossip.codec.wire import PARTS_MAX
 
 VERSIONS = bytes((1, 1, 1, 0, 0, 0))
 

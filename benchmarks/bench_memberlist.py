@@ -11,10 +11,10 @@ import random
 import harness
 from harness import Measure, cpu_microseconds, print_measures
 
-from trio_gossip.addresses import Address
-from trio_gossip.codec.memberlist import MemberlistCodec
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.config.settings import Config
+from trio_gossip.codec._memberlist import MemberlistCodec
 from trio_gossip.codec.messages import Alive, Record, SyncEnd, SyncMembers, SyncOpen
-from trio_gossip.config import Config
 from trio_gossip.engine import Engine
 
 CODEC = MemberlistCodec("me", 300)

@@ -16,15 +16,15 @@ import attrs
 import harness
 from harness import Measure, percentile, print_measures
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.members import Member, MemberState
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Ack, Ping
-from trio_gossip.config import Config
 from trio_gossip.engine import Engine, OpenExchange, SendFrame, SendPacket
-from trio_gossip.members import Member, MemberState
-from trio_gossip.services.state.comparing import Comparison, answer_untrusted
-from trio_gossip.services.state.keys import Keys
-from trio_gossip.services.state.records import HybridClock, Record, Scope
+from trio_gossip.services._state.reconcile import Comparison, answer_untrusted
+from trio_gossip.services._state.records import HybridClock, Record, Scope
+from trio_gossip.services._state.store import Store
 from trio_gossip.testing import Observer, Simulation
 from trio_gossip.testing.checkers.inside import node_of
 from trio_gossip.testing.simulation.sharing import SharedTable, TableBase
@@ -239,7 +239,7 @@ def sync_state(count: int, writers: int, differences: int, seed: int) -> int:
     rng = random.Random(seed)
     now_ms = 1_700_000_000_000
     sides = [
-        Keys(Scope.SHARED, name, now_ms << 20, rng=rng, clock=HybridClock(60_000)) for name in "ab"
+        Store(Scope.SHARED, name, now_ms << 20, rng=rng, clock=HybridClock(60_000)) for name in "ab"
     ]
     missing = set(rng.sample(range(count), differences))
     for number in range(count):

@@ -12,9 +12,9 @@ from typing import Any
 
 from harness import Measure, percentile, print_measures, print_note
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.events import Event, MemberUpdated, MessageReceived
 from trio_gossip.codec.messages import Broadcast
-from trio_gossip.events import Event, MemberUpdated, MessageReceived
 from trio_gossip.testing import Observer, Simulation
 from trio_gossip.testing.simulation.process import Process
 from trio_gossip.testing.simulation.sharing import ByReferenceCodec

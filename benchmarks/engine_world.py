@@ -11,10 +11,11 @@ from collections.abc import Iterable, Sequence
 
 import harness  # noqa: F401  # makes the project importable
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Ack, Alive, Ping
-from trio_gossip.config import Config
 from trio_gossip.engine import (
     CloseExchange,
     Complete,
@@ -24,7 +25,6 @@ from trio_gossip.engine import (
     SendFrame,
     SendPacket,
 )
-from trio_gossip.members import VERSIONS_DEFAULT
 
 CODEC = NativeCodec()
 PACKET_LIMIT = 1400

@@ -15,9 +15,9 @@ from typing import Any, TypeAlias
 import harness  # noqa: F401  # makes the project importable
 
 from trio_gossip import Address
+from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Alive
-from trio_gossip.members import VERSIONS_DEFAULT
 
 VARIETY = 4096
 """Different datagrams of a kind; they are made before the flood begins."""

@@ -32,7 +32,7 @@ from trio_gossip import (
     Transport,
     serve_cluster,
 )
-from trio_gossip.services.keys.store import KeyStore
+from trio_gossip._model.keystore import KeyStore
 from trio_gossip.transport import Packet, Refused
 from trio_gossip_transports import EncryptedTransport, Keyring, open_socket_transport
 

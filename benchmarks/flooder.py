@@ -19,8 +19,8 @@ from collections.abc import Callable
 from flood_datagrams import PACKETS, Plan, codec
 
 from trio_gossip import Address
+from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec.messages import Record, SyncEnd, SyncMembers, SyncOpen
-from trio_gossip.members import VERSIONS_DEFAULT
 
 BURST = 64
 """Datagrams between two looks at the clock and at the streams."""

@@ -15,17 +15,17 @@ from prometheus_client.core import (
 )
 from prometheus_client.registry import Collector
 
-from trio_gossip.cluster import Cluster
-from trio_gossip.errors import LocalProtocolError
-from trio_gossip.failures import Reached
-from trio_gossip.members import MemberState
+from trio_gossip._api.cluster import Cluster
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.failures import Reached
+from trio_gossip._model.members import MemberState
 
 if TYPE_CHECKING:
     from prometheus_client.metrics_core import Metric
 
-    from trio_gossip.durations import Histogram
+    from trio_gossip._api.blocking.proxies import BlockingCluster
+    from trio_gossip._util.histogram import Histogram
     from trio_gossip.engine import EngineStatistics
-    from trio_gossip.outside.cluster import BlockingCluster
 
 PREFIX: Final = "trio_gossip_"
 

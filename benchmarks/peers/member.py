@@ -24,7 +24,8 @@ import harness  # noqa: F401  # makes the project importable
 import trio
 from detection.profiles import config_of
 
-from trio_gossip import Cluster, JoinError, events, serve_cluster
+from trio_gossip import Cluster, JoinError, serve_cluster
+from trio_gossip._model import events
 from trio_gossip_transports import SocketTransport, open_socket_transport
 
 KINDS = {

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import attrs
 
-from trio_gossip.config import Config
+from trio_gossip._model.config.settings import Config
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 PACKAGES = (ROOT / "trio_gossip", ROOT / "transports" / "trio_gossip_transports")

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import get_args
 
 import trio_gossip as api
-from trio_gossip_transports import open_member, start_member
+from trio_gossip import open_member, start_member
 
 INTERNAL = ("publish", "end", "has_room")
 """What only the driver calls."""

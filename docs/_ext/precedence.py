@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from trio_gossip.engine.membership.verdicts import VERDICTS, Verdict
+from trio_gossip.engine.membership._transitions import VERDICTS, Verdict
 
 
 def table() -> Iterator[list[str]]:

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from trio_gossip.config import Config
-from trio_gossip.engine.detector.memberlist import Suspicion
-from trio_gossip.engine.detector.suspicion import GradedSuspicion
-from trio_gossip.engine.queue.pace import (
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.failures import Evidence
+from trio_gossip.engine._detector.lifeguard import Suspicion
+from trio_gossip.engine._detector.suspicion import GradedSuspicion
+from trio_gossip.engine._queue.pace import (
     confirmations_wanted,
     push_pull_scale,
     retransmit_limit,
     suspicion_minimum,
 )
-from trio_gossip.failures import Evidence
 
 SIZES: Final = (2, 3, 4, 10, 30, 100, 1000, 10000)
 

@@ -2,8 +2,7 @@
 
 import threading
 
-from trio_gossip import BlockingCluster, Question
-from trio_gossip_transports import start_member
+from trio_gossip import BlockingCluster, Question, start_member
 
 
 def follow(cluster: BlockingCluster) -> None:

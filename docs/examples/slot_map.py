@@ -8,8 +8,7 @@ from zlib import crc32
 
 import trio
 
-from trio_gossip import Cluster, MemberState
-from trio_gossip_transports import open_member
+from trio_gossip import Cluster, MemberState, open_member
 
 SLOTS = 1024
 

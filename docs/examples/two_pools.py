@@ -11,8 +11,7 @@ from functools import partial
 
 import trio
 
-from trio_gossip import Cluster, Config, GossipError, Question
-from trio_gossip_transports import open_member
+from trio_gossip import Cluster, Config, GossipError, Question, open_member
 
 
 def connect(lan: Cluster, wan: Cluster) -> None:

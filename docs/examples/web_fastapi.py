@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 from fastapi import FastAPI
 
-from trio_gossip_transports import open_member
+from trio_gossip import open_member
 
 
 @asynccontextmanager

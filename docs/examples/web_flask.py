@@ -5,8 +5,7 @@ import socket
 
 from flask import Flask
 
-from trio_gossip import BlockingCluster
-from trio_gossip_transports import start_member
+from trio_gossip import BlockingCluster, start_member
 
 app = Flask(__name__)
 

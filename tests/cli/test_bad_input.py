@@ -8,7 +8,7 @@ import socket
 import pytest
 
 from tests.cli.processes import assert_refused, refusal, run, run_to_end
-from trio_gossip.addresses import parse_address
+from trio_gossip._model.addresses import parse_address
 from trio_gossip.cli import commands as module
 from trio_gossip.cli import terminal
 from trio_gossip.cli.agent.command import endpoint
@@ -185,9 +185,9 @@ def test_an_unreadable_option_is_one_line_of_a_real_process():
 @pytest.mark.sockets
 def test_a_config_that_does_not_fit_the_transport_is_one_line(monkeypatch):
     """Cannot happen with sockets as they are; a smaller packet stands for another transport."""
-    from trio_gossip_transports import sockets
+    from trio_gossip_transports._sockets import transport
 
-    monkeypatch.setattr(sockets.SocketTransport, "packet_limit", 500)
+    monkeypatch.setattr(transport.SocketTransport, "packet_limit", 500)
     assert "do not fit a packet" in refusal(*GOOD, "--meta", "x" * 512)
 
 

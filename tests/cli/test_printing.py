@@ -7,10 +7,10 @@ import typing
 
 import pytest
 
-from trio_gossip.addresses import Address
-from trio_gossip.cli.printing import started_record, to_text
-from trio_gossip.errors import PeerUnreachableError
-from trio_gossip.events import (
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.as_json import event_name, event_record
+from trio_gossip._model.errors import PeerUnreachableError
+from trio_gossip._model.events import (
     Delivery,
     Event,
     JoinResult,
@@ -23,8 +23,8 @@ from trio_gossip.events import (
     NameConflict,
     Reason,
 )
-from trio_gossip.members import Member, MemberState
-from trio_gossip.records import event_name, event_record
+from trio_gossip._model.members import Member, MemberState
+from trio_gossip.cli.printing import started_record, to_text
 
 ADDRESS = Address("127.0.0.1", 7001)
 OTHER = Address("::1", 7002)

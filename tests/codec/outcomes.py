@@ -1,7 +1,7 @@
 """What the codec makes of bytes, in a word; everything that it must not do fails the test."""
 
 from trio_gossip.codec import DecodeError, NativeCodec
-from trio_gossip.codec.frames import FrameDecoder, frame_header
+from trio_gossip.codec._native.frames import FrameDecoder, frame_header
 
 PACKET_REASONS = {"oversized", "cbor", "trailing", "sealed", "shape", "version", "field"}
 FRAME_REASONS = PACKET_REASONS - {"oversized"} | {"frame_length", "unknown_frame", "dead"}

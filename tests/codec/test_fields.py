@@ -4,7 +4,9 @@ import pytest
 from cbor2 import dumps
 
 from tests.codec.outcomes import frame_outcome, packet_outcome
-from trio_gossip.codec import NativeCodec, frames
+from trio_gossip.codec import NativeCodec
+from trio_gossip.codec._native import frames
+from trio_gossip.codec._native.codec import BUDGET_MS_MAX, PARTS_MAX
 from trio_gossip.codec.messages import (
     ACCUSERS_MAX,
     AGE_MS_MAX,
@@ -13,7 +15,6 @@ from trio_gossip.codec.messages import (
     ServiceRequest,
     Unknown,
 )
-from trio_gossip.codec.wire import BUDGET_MS_MAX, PARTS_MAX
 
 IPV4 = bytes((10, 0, 0, 2, 0x1F, 0x0A))
 IPV6 = bytes(15) + b"\x01\x1f\x0a"

@@ -5,7 +5,7 @@ import pytest
 from tests.codec import vectors
 from tests.codec.outcomes import stream_outcome
 from trio_gossip.codec import DecodeError, NativeCodec
-from trio_gossip.codec.frames import FRAME_BYTES_MAX, FrameDecoder, frame_header
+from trio_gossip.codec._native.frames import FRAME_BYTES_MAX, FrameDecoder, frame_header
 from trio_gossip.codec.messages import MessageChunk
 
 codec = NativeCodec()

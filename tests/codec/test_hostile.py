@@ -20,12 +20,12 @@ from tests.codec.outcomes import (
     stream_outcome,
 )
 from trio_gossip.codec import DecodeError, NativeCodec
-from trio_gossip.codec.cbor import load_arrays_untrusted, load_short_array
-from trio_gossip.codec.frames import FRAME_BYTES_MAX
+from trio_gossip.codec._native.cbor import load_arrays_untrusted, load_short_array
+from trio_gossip.codec._native.codec import PACKET_BYTES_MAX
+from trio_gossip.codec._native.fast_path import read_probe, write_ack, write_ping
+from trio_gossip.codec._native.frames import FRAME_BYTES_MAX
+from trio_gossip.codec._native.trial import Trial, trial_untrusted
 from trio_gossip.codec.messages import Ack, Nack, Ping, UserMessage
-from trio_gossip.codec.probes import read_probe, write_ack, write_ping
-from trio_gossip.codec.trial import Trial, trial_untrusted
-from trio_gossip.codec.wire import PACKET_BYTES_MAX
 
 codec = NativeCodec()
 

@@ -14,8 +14,8 @@ import pytest
 from tests.codec.lzw import compressed
 from tests.codec.outcomes import known
 from trio_gossip.codec import DecodeError
-from trio_gossip.codec.memberlist import MemberlistCodec
-from trio_gossip.codec.memberlist.codec import COMPOUND_PARTS_MAX, PACKET_PARTS_MAX
+from trio_gossip.codec._memberlist import MemberlistCodec
+from trio_gossip.codec._memberlist.codec import COMPOUND_PARTS_MAX, PACKET_PARTS_MAX
 from trio_gossip.codec.messages import Nack, SyncEnd, Unknown, UserMessage
 
 CODEC = MemberlistCodec("me", 300)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.codec import DecodeError
-from trio_gossip.codec.memberlist import MemberlistCodec
+from trio_gossip.codec._memberlist import MemberlistCodec
 from trio_gossip.codec.messages import (
     Ack,
     Alive,

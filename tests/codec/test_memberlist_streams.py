@@ -9,11 +9,11 @@ from itertools import chain
 import pytest
 
 from tests.codec.lzw import compress, compressed
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.codec import DecodeError
-from trio_gossip.codec.memberlist import MemberlistCodec, streams
-from trio_gossip.codec.memberlist.lzw import Expander, expand
-from trio_gossip.codec.memberlist.streams import SLICE_BYTES, VALUE_BYTES_MAX
+from trio_gossip.codec._memberlist import MemberlistCodec, streams
+from trio_gossip.codec._memberlist.lzw import Expander, expand
+from trio_gossip.codec._memberlist.streams import SLICE_BYTES, VALUE_BYTES_MAX
 from trio_gossip.codec.messages import (
     MessageChunk,
     MessageOpen,

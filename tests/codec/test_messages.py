@@ -12,12 +12,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.codec import strategies, vectors
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec import NativeCodec
-from trio_gossip.codec.base import DecodeError
-from trio_gossip.codec.fields import address as read_address
-from trio_gossip.codec.fields import pack_address
-from trio_gossip.codec.frames import FRAME_BYTES_MAX, FRAME_CODERS, FrameDecoder
+from trio_gossip.codec._base import DecodeError
+from trio_gossip.codec._native.fields import address as read_address
+from trio_gossip.codec._native.fields import pack_address
+from trio_gossip.codec._native.frames import FRAME_BYTES_MAX, FRAME_CODERS, FrameDecoder
+from trio_gossip.codec._native.version import WIRE_VERSION
 from trio_gossip.codec.messages import (
     Ack,
     Alive,
@@ -29,8 +31,6 @@ from trio_gossip.codec.messages import (
     Suspect,
     Unknown,
 )
-from trio_gossip.codec.version import WIRE_VERSION
-from trio_gossip.members import VERSIONS_DEFAULT
 
 WIRE = Path(__file__).parents[2] / "docs" / "wire.rst"
 

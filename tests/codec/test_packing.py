@@ -5,13 +5,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.codec import strategies
-from trio_gossip.addresses import HOST_BYTES_MAX, Address
+from trio_gossip._model.addresses import HOST_BYTES_MAX, Address
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.config.validation import PACKET_BYTES_MIN
+from trio_gossip._model.members import INCARNATION_MAX, META_BYTES_MAX, NAME_BYTES_MAX
 from trio_gossip.codec import NativeCodec
+from trio_gossip.codec._native.codec import BUDGET_MS_MAX, PARTS_MAX
 from trio_gossip.codec.messages import Alive, Conflict, Dead, IndirectPing, Ping, Suspect
-from trio_gossip.codec.wire import BUDGET_MS_MAX, PARTS_MAX
-from trio_gossip.config import Config
-from trio_gossip.config_faults import PACKET_BYTES_MIN
-from trio_gossip.members import INCARNATION_MAX, META_BYTES_MAX, NAME_BYTES_MAX
 
 codec = NativeCodec()
 

@@ -6,16 +6,16 @@ from hypothesis import strategies as st
 
 from tests.codec.vectors import COMPOUND, MESSAGES
 from trio_gossip.codec import DecodeError, NativeCodec
-from trio_gossip.codec.frames import FrameDecoder
+from trio_gossip.codec._native.frames import FrameDecoder
+from trio_gossip.codec._native.sealed import is_sealed_packet, is_sealed_stream
 from trio_gossip.codec.messages import StreamAck
-from trio_gossip.codec.sealed import is_sealed_packet, is_sealed_stream
-from trio_gossip_transports.keyring import Keyring
-from trio_gossip_transports.keys import Key
-from trio_gossip_transports.sealing.memberlist import MemberlistSealer
-from trio_gossip_transports.sealing.memberlist_cipher import label_header
-from trio_gossip_transports.sealing.memberlist_streams import MemberlistStreamSealer
-from trio_gossip_transports.sealing.native import NativeSealer
-from trio_gossip_transports.sealing.streams import StreamSealer
+from trio_gossip_transports._encrypted.sealing.memberlist import MemberlistSealer
+from trio_gossip_transports._encrypted.sealing.memberlist_cipher import label_header
+from trio_gossip_transports._encrypted.sealing.memberlist_streams import MemberlistStreamSealer
+from trio_gossip_transports._encrypted.sealing.native import NativeSealer
+from trio_gossip_transports._encrypted.sealing.streams import StreamSealer
+from trio_gossip_transports._keyring.key import Key
+from trio_gossip_transports._keyring.keyring import Keyring
 
 codec = NativeCodec()
 RING = Keyring([Key.generate()])

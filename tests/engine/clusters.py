@@ -1,7 +1,7 @@
 """Small clusters of engines in virtual time."""
 
 from tests.engine.bench import CODEC
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.testing import Simulation
 
 STRANGER = Address("h-stranger", 9)

@@ -3,9 +3,9 @@
 import struct
 
 from tests.engine.bench import address_of
+from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec.messages import Record, Refusal, SyncEnd, SyncMembers, SyncOpen
 from trio_gossip.engine import CloseExchange
-from trio_gossip.members import VERSIONS_DEFAULT
 
 
 def record(name, incarnation=1, state=0, **changes):

@@ -8,7 +8,10 @@ import pytest
 from tests.engine.bench import CODEC, Bench, address_of, alive, bench_of_three
 from tests.engine.clusters import STRANGER, active, cluster, forge
 from tests.engine.exchanging import record, refusal_of
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.events import MemberFailed, MessageReceived
+from trio_gossip._model.failures import RefusalReason
+from trio_gossip._model.members import INCARNATION_JUMP_MAX
 from trio_gossip.codec.messages import (
     Ack,
     Alive,
@@ -25,13 +28,10 @@ from trio_gossip.codec.messages import (
     SyncMembers,
     SyncOpen,
 )
-from trio_gossip.engine.core import STRANGER_PACKETS_PER_SECOND
-from trio_gossip.engine.mail.missed import MISSED_SERVICE
-from trio_gossip.engine.mail.numbers import JUMP_MAX
-from trio_gossip.engine.node import ANSWERS_MAX
-from trio_gossip.events import MemberFailed, MessageReceived
-from trio_gossip.failures import RefusalReason
-from trio_gossip.members import INCARNATION_JUMP_MAX
+from trio_gossip.engine._context import ANSWERS_MAX
+from trio_gossip.engine._core import STRANGER_PACKETS_PER_SECOND
+from trio_gossip.engine._messaging.gaps import MISSED_SERVICE
+from trio_gossip.engine._messaging.sequence import JUMP_MAX
 
 
 def packets(world, seconds):

@@ -3,10 +3,10 @@
 import pytest
 
 from tests.engine.clusters import active, cluster, split, states
-from trio_gossip.addresses import Address
-from trio_gossip.config import Config
-from trio_gossip.errors import LocalProtocolError
-from trio_gossip.events import (
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.events import (
     MemberFailed,
     MemberJoined,
     MemberLeft,
@@ -15,7 +15,7 @@ from trio_gossip.events import (
     NameConflict,
     Reason,
 )
-from trio_gossip.members import MemberState
+from trio_gossip._model.members import MemberState
 from trio_gossip.testing import Simulation
 
 

@@ -4,9 +4,9 @@ import pytest
 
 from tests.engine.bench import UNPROBED, Bench, address_of, alive
 from trio_gossip.codec.messages import Alive, Broadcast, Dead
-from trio_gossip.engine.membership.digest import mark_of
-from trio_gossip.engine.membership.ring import SUCCESSORS_MAX, Successors
-from trio_gossip.engine.queue.pace import Pace
+from trio_gossip.engine._queue.pace import Pace
+from trio_gossip.engine.membership._digest import mark_of
+from trio_gossip.engine.membership._ring import SUCCESSORS_MAX, Successors
 from trio_gossip.testing import Observer, Simulation
 
 

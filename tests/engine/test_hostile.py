@@ -7,7 +7,8 @@ from hypothesis import strategies as st
 
 from tests.engine.bench import CODEC, Bench, address_of
 from tests.engine.detecting import has_an_end
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec.messages import (
     Ack,
     Alive,
@@ -32,7 +33,6 @@ from trio_gossip.codec.messages import (
     UserMessage,
 )
 from trio_gossip.engine.outputs import Remark
-from trio_gossip.members import VERSIONS_DEFAULT
 
 NAMES = st.sampled_from(["me", "a", "b", "c", "ghost", "n" * 255])
 INCARNATIONS = st.sampled_from([1, 2, 9, 10, 11, 50, 2**32, 2**40, 2**62])

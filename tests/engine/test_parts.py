@@ -8,17 +8,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.engine.bench import Bench
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.events import MemberFailed
+from trio_gossip._model.members import MemberState
+from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip.codec.messages import Suspect
-from trio_gossip.engine.detector.memberlist import Suspicion
-from trio_gossip.engine.mail.numbers import ORIGINS_MAX, WINDOW, Seen
-from trio_gossip.engine.queue.pace import push_pull_scale, retransmit_limit, suspicion_minimum
-from trio_gossip.engine.turn.bucket import TokenBucket
-from trio_gossip.engine.turn.clock import StallClock
-from trio_gossip.engine.turn.health import Awareness
-from trio_gossip.engine.turn.timers import Timers
-from trio_gossip.errors import LocalProtocolError
-from trio_gossip.events import MemberFailed
-from trio_gossip.members import MemberState
+from trio_gossip.engine._detector.lifeguard import Suspicion
+from trio_gossip.engine._messaging.sequence import ORIGINS_MAX, WINDOW, Seen
+from trio_gossip.engine._queue.pace import push_pull_scale, retransmit_limit, suspicion_minimum
+from trio_gossip.engine._turn.clock import StallClock
+from trio_gossip.engine._turn.health import Awareness
+from trio_gossip.engine._turn.timers import Timers
 
 
 @pytest.mark.parametrize(

@@ -5,9 +5,9 @@ import math
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from trio_gossip.codec.wire import PacketRoom
-from trio_gossip.engine.queue.lanes import NEWS_QUEUE_MAX, BroadcastQueue, Lane
-from trio_gossip.engine.queue.pace import Pace
+from trio_gossip.codec._native.codec import PacketRoom
+from trio_gossip.engine._queue.lanes import NEWS_QUEUE_MAX, BroadcastQueue, Lane
+from trio_gossip.engine._queue.pace import Pace
 
 
 class Drops:

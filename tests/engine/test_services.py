@@ -7,8 +7,11 @@ import pytest
 
 from tests.engine.bench import CODEC, Bench, address_of, alive
 from tests.engine.exchanging import join, record, refusal_of, table
-from trio_gossip.addresses import Address
-from trio_gossip.codec.frames import REFUSAL_TEXT_MAX, SERVICE_BYTES_MAX
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.errors import LocalProtocolError, PeerUnreachableError
+from trio_gossip._model.failures import DialFailure, RefusalReason
+from trio_gossip.codec._native.frames import REFUSAL_TEXT_MAX, SERVICE_BYTES_MAX
 from trio_gossip.codec.messages import (
     Alive,
     Dead,
@@ -19,11 +22,8 @@ from trio_gossip.codec.messages import (
     StreamAck,
     Suspect,
 )
-from trio_gossip.config import Config
 from trio_gossip.engine import CloseExchange, Engine
-from trio_gossip.engine.streams.requests import NEWS_OVERHEAD, REQUESTS_MAX
-from trio_gossip.errors import LocalProtocolError, PeerUnreachableError
-from trio_gossip.failures import DialFailure, RefusalReason
+from trio_gossip.engine._streams.requests import NEWS_OVERHEAD, REQUESTS_MAX
 from trio_gossip.services.base import RequestRefusedError, Service
 
 ECHO = 7

@@ -5,7 +5,17 @@ import pytest
 
 from tests.engine.bench import CODEC, UNPROBED, Bench, address_of, alive
 from tests.engine.exchanging import closes, join, record, refusal_of, table
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.errors import LocalProtocolError, PeerUnreachableError, RemoteProtocolError
+from trio_gossip._model.events import (
+    MemberFailed,
+    MemberJoined,
+    MemberLeft,
+    MemberSuspected,
+    Reason,
+)
+from trio_gossip._model.failures import DialFailure, RefusalReason
+from trio_gossip._model.members import Member, MemberState, Versions
 from trio_gossip.codec.messages import (
     Alive,
     Dead,
@@ -17,11 +27,7 @@ from trio_gossip.codec.messages import (
     SyncOpen,
 )
 from trio_gossip.engine import CloseExchange
-from trio_gossip.engine.core import COMMANDS_MAX
-from trio_gossip.errors import LocalProtocolError, PeerUnreachableError, RemoteProtocolError
-from trio_gossip.events import MemberFailed, MemberJoined, MemberLeft, MemberSuspected, Reason
-from trio_gossip.failures import DialFailure, RefusalReason
-from trio_gossip.members import Member, MemberState, Versions
+from trio_gossip.engine._core import COMMANDS_MAX
 
 # -- exchanges that we begin ------------------------------------------------------------
 

@@ -7,15 +7,15 @@ from tests.fuzz.sealed import KEYS
 from tests.fuzz.steps import read_steps, timed
 from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec.messages import ServiceAnswer, ServiceRequest
-from trio_gossip.services.keys.service import KEYS_SERVICE, KeyCommand, Keys
-from trio_gossip.services.keys.wire import (
+from trio_gossip.services._keys.service import KEYS_SERVICE, KeyCommand, Keys
+from trio_gossip.services._keys.wire import (
     KeyOperation,
     decode_answer_untrusted,
     decode_request_untrusted,
     encode_request,
 )
-from trio_gossip_transports.keyring import KEYS_MAX, Keyring
-from trio_gossip_transports.keyring_store import KeyringStore
+from trio_gossip_transports._keyring.keyring import KEYS_MAX, Keyring
+from trio_gossip_transports._keyring.store import KeyringStore
 
 CODEC = NativeCodec()
 CHANGE = 7

@@ -7,16 +7,18 @@ import random
 import tempfile
 
 from tests.fuzz.steps import read_steps, timed
-from trio_gossip.addresses import Address, parse_address
+from trio_gossip._model.addresses import Address, parse_address
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.failures import DialFailure
+from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.cli.control.wire import FRAME_BYTES_MAX as CONTROL_BYTES_MAX
 from trio_gossip.cli.control.wire import ControlWireError, Frames, rows_of, tree_from
 from trio_gossip.codec import DecodeError, NativeCodec
-from trio_gossip.codec.frames import FRAME_BYTES_MAX, FRAMES_PER_FEED_MAX, frame_header
-from trio_gossip.codec.memberlist import MemberlistCodec
-from trio_gossip.codec.memberlist.codec import PACKET_PARTS_MAX
-from trio_gossip.codec.memberlist.streams import VALUE_BYTES_MAX
+from trio_gossip.codec._memberlist import MemberlistCodec
+from trio_gossip.codec._memberlist.codec import PACKET_PARTS_MAX
+from trio_gossip.codec._memberlist.streams import VALUE_BYTES_MAX
+from trio_gossip.codec._native.frames import FRAME_BYTES_MAX, FRAMES_PER_FEED_MAX, frame_header
 from trio_gossip.codec.messages import Alive, Unknown
-from trio_gossip.config import Config
 from trio_gossip.engine import (
     CloseExchange,
     Complete,
@@ -26,9 +28,7 @@ from trio_gossip.engine import (
     SendFrame,
     SendPacket,
 )
-from trio_gossip.failures import DialFailure
-from trio_gossip.members import VERSIONS_DEFAULT
-from trio_gossip_transports.keyring import KEYS_MAX, Keyring, KeyringError
+from trio_gossip_transports._keyring.keyring import KEYS_MAX, Keyring, KeyringError
 
 CODEC = NativeCodec()
 GO_CODEC = MemberlistCodec("me", 300)

@@ -8,21 +8,19 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from tests.fuzz.plain import packet
 from tests.fuzz.steps import Entropy, read_steps, timed
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.codec import DecodeError, NativeCodec
-from trio_gossip_transports.keyring import Keyring, KeyringError
-from trio_gossip_transports.keys import Key
-from trio_gossip_transports.sealing.memberlist import MemberlistSealer
-from trio_gossip_transports.sealing.memberlist_cipher import label_header
-from trio_gossip_transports.sealing.memberlist_streams import (
+from trio_gossip_transports._encrypted.sealing.memberlist import MemberlistSealer
+from trio_gossip_transports._encrypted.sealing.memberlist_cipher import label_header
+from trio_gossip_transports._encrypted.sealing.memberlist_streams import (
     FRAME,
     MemberlistStreamSealer,
     PlainStreamError,
 )
-from trio_gossip_transports.sealing.memberlist_streams import (
+from trio_gossip_transports._encrypted.sealing.memberlist_streams import (
     FRAME_BYTES_MAX as MEMBERLIST_BYTES_MAX,
 )
-from trio_gossip_transports.sealing.native import (
+from trio_gossip_transports._encrypted.sealing.native import (
     BODY_BYTES,
     DATA,
     HELLO,
@@ -30,12 +28,14 @@ from trio_gossip_transports.sealing.native import (
     WELCOME,
     NativeSealer,
 )
-from trio_gossip_transports.sealing.streams import (
+from trio_gossip_transports._encrypted.sealing.streams import (
     RECORD_BYTES_MAX,
     NewKeyringError,
     SealedStreamError,
     StreamSealer,
 )
+from trio_gossip_transports._keyring.key import Key
+from trio_gossip_transports._keyring.keyring import Keyring, KeyringError
 
 KEYS = [Key(bytes([number]) * size) for number, size in ((1, 32), (2, 16), (3, 24))]
 US, PEER = Address("10.0.0.1", 1), Address("10.0.0.2", 1)

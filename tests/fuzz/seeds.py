@@ -15,15 +15,15 @@ from tests.fuzz.sealed import KEYS, LABEL
 from tests.fuzz.steps import step
 from tests.fuzz.targets import CORPUS, TARGETS
 from tests.project.files import ROOT
-from tests.services.test_serf_hostile import MESSAGES as SERF_MESSAGES
-from tests.services.test_serf_hostile import STATE as SERF_STATE
-from trio_gossip.addresses import Address
+from tests.services.serf.test_hostile import MESSAGES as SERF_MESSAGES
+from tests.services.serf.test_hostile import STATE as SERF_STATE
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.cli.control.wire import DONE, ERROR, ROW, pack, rows_of
 from trio_gossip.codec import messages as wire
-from trio_gossip.members import VERSIONS_DEFAULT
-from trio_gossip.services.keys.wire import encode_answer
-from trio_gossip.services.serf.wire import KEY_RESPONSE, write_map
-from trio_gossip_transports.sealing.memberlist_cipher import label_header
+from trio_gossip.services._keys.wire import encode_answer
+from trio_gossip.services._serf.wire import KEY_RESPONSE, write_map
+from trio_gossip_transports._encrypted.sealing.memberlist_cipher import label_header
 
 MESSAGES = [
     wire.Ping(7, "me", "a", A, b"\x01" * 8),

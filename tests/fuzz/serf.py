@@ -5,13 +5,13 @@ import math
 from tests.fuzz.sealed import KEYS
 from tests.fuzz.steps import read_steps, timed
 from tests.services.hosts import Hosts
-from trio_gossip.services.keys.service import KeyCommand
-from trio_gossip.services.keys.wire import KeyOperation
-from trio_gossip.services.serf.keys import SerfKeys
-from trio_gossip.services.serf.service import Serf
-from trio_gossip.services.serf.wire import RESPONSE, read_untrusted, write_map
-from trio_gossip_transports.keyring import KEYS_MAX, Keyring
-from trio_gossip_transports.keyring_store import KeyringStore
+from trio_gossip.services._keys.service import KeyCommand
+from trio_gossip.services._keys.wire import KeyOperation
+from trio_gossip.services._serf.keys import SerfKeys
+from trio_gossip.services._serf.service import Serf
+from trio_gossip.services._serf.wire import RESPONSE, read_untrusted, write_map
+from trio_gossip_transports._keyring.keyring import KEYS_MAX, Keyring
+from trio_gossip_transports._keyring.store import KeyringStore
 
 ME, OTHER = "127.0.0.1", "127.0.0.2"
 

@@ -3,15 +3,15 @@
 import attrs
 
 from tests.mutants.catalogue import mutant
+from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Dead
-from trio_gossip.engine.claims.refutation import Refutation
-from trio_gossip.engine.claims.returns import Returns
-from trio_gossip.engine.claims.rules import Claims
-from trio_gossip.engine.claims.takeover import Takeover
-from trio_gossip.engine.core import Engine
-from trio_gossip.engine.membership.table import Membership
-from trio_gossip.engine.membership.verdicts import VERDICTS, Verdict
-from trio_gossip.members import MemberState
+from trio_gossip.engine._claims.conflicts import Takeover
+from trio_gossip.engine._claims.refutation import Refutation
+from trio_gossip.engine._claims.revival import RevivalCheck
+from trio_gossip.engine._claims.rules import Claims
+from trio_gossip.engine._core import Engine
+from trio_gossip.engine.membership._table import Membership
+from trio_gossip.engine.membership._transitions import VERDICTS, Verdict
 
 # -- incarnations -----------------------------------------------------------------------
 
@@ -114,7 +114,7 @@ def an_older_life_is_not_outbid(patch):
 )
 def a_stale_alive_is_not_answered(patch):
     """A member that returns with a low incarnation is not told of the accusation, and stays out."""
-    patch.returns(Returns, "held_against")
+    patch.returns(RevivalCheck, "held_against")
 
 
 @mutant("memberlist 311, for members whose row is gone and whose tombstone is left", point=3)

@@ -1,15 +1,15 @@
 """Bugs of the failure detector that weighs evidence."""
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.engine.claims import rows
-from trio_gossip.engine.detector import suspicion
-from trio_gossip.engine.detector.inquiry import Inquiry
-from trio_gossip.engine.detector.lifelines import Lifelines
-from trio_gossip.engine.detector.quick_look import QuickLook
-from trio_gossip.engine.detector.scanner import Scanner
-from trio_gossip.engine.detector.suspicion import GradedSuspicion
-from trio_gossip.engine.turn.health import Guard
-from trio_gossip.failures import Evidence
+from trio_gossip._model.failures import Evidence
+from trio_gossip.engine._claims import writer
+from trio_gossip.engine._detector import suspicion
+from trio_gossip.engine._detector.fast_probe import FastProbe
+from trio_gossip.engine._detector.lifelines import Lifelines
+from trio_gossip.engine._detector.scheduler import ProbeScheduler
+from trio_gossip.engine._detector.suspicion import GradedSuspicion
+from trio_gossip.engine._detector.tracker import SuspicionTracker
+from trio_gossip.engine._turn.health import Guard
 
 # -- loops, stages, helpers -------------------------------------------------------------
 
@@ -17,7 +17,7 @@ from trio_gossip.failures import Evidence
 @mutant("slip: one of two loops is started and never ticks")
 def the_ring_does_not_turn(patch):
     """Nobody asks the member behind it: the wait for the first suspicion has no bound."""
-    patch.returns(Scanner, "_near", False)
+    patch.returns(ProbeScheduler, "_near", False)
 
 
 @mutant("foca 26: the next round is only scheduled when one begins")
@@ -30,7 +30,7 @@ def a_long_attempt_ends_its_loop(patch):
         if busy:
             self._node.timers.cancel(("probe_tick", 0))
 
-    patch.wrap(Scanner, "tick", tick)
+    patch.wrap(ProbeScheduler, "tick", tick)
 
 
 # -- what becomes of a suspect ----------------------------------------------------------
@@ -56,7 +56,7 @@ def a_stalled_process_is_a_silent_one(patch):
 @mutant("detector study, rule P4: an entry kept through a refutation made others declare at once")
 def any_age_is_believed(patch):
     """An accusation may say that it is ten minutes old."""
-    patch.wrap(Inquiry, "_age", lambda original, self, claim: claim.age / 1000)
+    patch.wrap(SuspicionTracker, "_age", lambda original, self, claim: claim.age / 1000)
 
 
 @mutant("slip: the time is over, so what is there to ask")
@@ -66,7 +66,7 @@ def there_is_no_last_ping(patch):
     def ask_finally(original, self, name, suspicion):
         self._declare(name, suspicion)
 
-    patch.wrap(Inquiry, "_ask_finally", ask_finally)
+    patch.wrap(SuspicionTracker, "_ask_finally", ask_finally)
 
 
 @mutant("slip: the guard counts and nobody asks it")
@@ -86,7 +86,7 @@ def nothing_is_private(patch):
         if suspicion is not None and suspicion.private:
             self.publish(name, suspicion)
 
-    patch.wrap(Inquiry, "accuse", accuse)
+    patch.wrap(SuspicionTracker, "accuse", accuse)
 
 
 @mutant("slip: every accusation is news, also one that says nothing new")
@@ -103,7 +103,7 @@ def testimony_is_told_for_ever(patch):
 @mutant("detector study, rule S0: a deaf member that all hold dead goes on accusing")
 def the_dead_accuse(patch):
     """Every accuser is believed, whatever is held of it."""
-    patch.wrap(Inquiry, "admitted", lambda original, self, claim, origin: claim)
+    patch.wrap(SuspicionTracker, "admitted", lambda original, self, claim, origin: claim)
 
 
 # -- lifelines --------------------------------------------------------------------------
@@ -131,10 +131,10 @@ def a_broken_lifeline_is_a_verdict(patch):
             look.findings[self._node.name] = Evidence.REFUSED
             look._finish(is_gone=True)
 
-    patch.wrap(QuickLook, "begin", begin)
+    patch.wrap(FastProbe, "begin", begin)
 
 
 @mutant("memberlist: a restart before anybody noticed is no event, and its state is taken for held")
 def a_new_life_is_a_refutation(patch):
     """A process that is back before the end of the former one was noticed is taken for that one."""
-    patch.returns(rows, "is_another_life", False)
+    patch.returns(writer, "is_another_life", False)

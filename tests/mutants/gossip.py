@@ -1,12 +1,12 @@
 """Bugs in what is told to whom, how often and how soon, and in what is dropped."""
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.engine.gossip import Gossiper
-from trio_gossip.engine.membership.table import Membership
-from trio_gossip.engine.queue import pace
-from trio_gossip.engine.queue.lanes import Lane, Share
-from trio_gossip.engine.queue.pace import Pace
-from trio_gossip.members import MemberState
+from trio_gossip._model.members import MemberState
+from trio_gossip.engine._gossip import Gossiper
+from trio_gossip.engine._queue import pace
+from trio_gossip.engine._queue.lanes import Lane, Share
+from trio_gossip.engine._queue.pace import Pace
+from trio_gossip.engine.membership._table import Membership
 
 
 @mutant("slip: the limit is computed when the engine starts, with one member")

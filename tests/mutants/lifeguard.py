@@ -1,12 +1,12 @@
 """Bugs of the failure detector of memberlist: its probes, and how long a suspect has."""
 
 from tests.mutants.catalogue import mutant
+from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Dead
-from trio_gossip.engine.claims.rules import Claims
-from trio_gossip.engine.detector import memberlist
-from trio_gossip.engine.node import Node
-from trio_gossip.engine.turn.outbox import Outbox
-from trio_gossip.members import MemberState
+from trio_gossip.engine._claims.rules import Claims
+from trio_gossip.engine._context import Context
+from trio_gossip.engine._detector import lifeguard
+from trio_gossip.engine._turn.outbox import Outbox
 
 # -- probes -----------------------------------------------------------------------------
 
@@ -31,7 +31,7 @@ def suspicion_ignores_the_size_of_the_cluster(patch):
     def minimum(original, mult, n, interval):
         return original(mult, 1, interval)
 
-    patch.wrap(memberlist, "suspicion_minimum", minimum)
+    patch.wrap(lifeguard, "suspicion_minimum", minimum)
 
 
 @mutant(
@@ -40,7 +40,7 @@ def suspicion_ignores_the_size_of_the_cluster(patch):
 )
 def one_observer_is_enough(patch):
     """No confirmation is waited for, so that each suspicion has the shortest time."""
-    patch.returns(memberlist, "confirmations_wanted", 0)
+    patch.returns(lifeguard, "confirmations_wanted", 0)
 
 
 @mutant(
@@ -66,4 +66,4 @@ def verdicts_stay_private(patch):
         if type(claim) is not Dead:
             original(self, claim)
 
-    patch.wrap(Node, "tell", tell)
+    patch.wrap(Context, "tell", tell)

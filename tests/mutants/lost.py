@@ -1,16 +1,16 @@
 """Bugs in finding again who was lost, and in what is done about the buried that live."""
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.engine.claims.returns import Returns
-from trio_gossip.engine.repair.exchange import Sync
-from trio_gossip.engine.repair.rejoin import Rejoin
-from trio_gossip.engine.streams.exchanges import Streams
+from trio_gossip.engine._anti_entropy.push_pull import PushPull
+from trio_gossip.engine._anti_entropy.rejoin import Rejoin
+from trio_gossip.engine._claims.revival import RevivalCheck
+from trio_gossip.engine._streams.exchanges import Streams
 
 
 @mutant("slip: the timer of the next exchange is set by the start alone")
 def periodic_exchanges_stop(patch):
     """A member exchanges its table once in its life, when it has not joined others."""
-    patch.returns(Sync, "schedule")
+    patch.returns(PushPull, "schedule")
 
 
 @mutant("al8n/memberlist 166: half-open streams stayed for ever")
@@ -52,13 +52,13 @@ def only_seeds_are_tried(patch):
 @mutant("slip: what a peer's table says of a buried member is old news and dropped", point=5)
 def the_buried_are_not_asked(patch):
     """After a partition nobody asks the members of the other side whether they are there."""
-    patch.returns(Returns, "_begin")
+    patch.returns(RevivalCheck, "_begin")
 
 
 @mutant("atomix 962 and the notes of quickwit/chitchat: a push/pull brought removed members back")
 def hearsay_of_the_reaped_is_believed(patch):
     """A member that was away for long brings back members that all others have reaped."""
-    patch.returns(Returns, "must_verify", False)
+    patch.returns(RevivalCheck, "must_verify", False)
 
 
 @mutant("weaviate 8246: after a restart of all members nobody knew where to look")

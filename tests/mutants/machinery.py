@@ -3,10 +3,10 @@
 import random
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.engine.membership.table import Membership
-from trio_gossip.engine.turn.clock import StallClock
-from trio_gossip.engine.turn.health import Awareness
-from trio_gossip.engine.turn.timers import Timers
+from trio_gossip.engine._turn.clock import StallClock
+from trio_gossip.engine._turn.health import Awareness
+from trio_gossip.engine._turn.timers import Timers
+from trio_gossip.engine.membership._table import Membership
 
 
 @mutant("memberlist lets Go's timers fire late and declares deaths on them", point=9)

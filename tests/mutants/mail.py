@@ -3,14 +3,14 @@
 import math
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.codec import wire
+from trio_gossip.codec._native import codec
 from trio_gossip.codec.messages import Broadcast
-from trio_gossip.engine.mail.in_order import InOrder
-from trio_gossip.engine.mail.messages import Mail
-from trio_gossip.engine.mail.missed import Missed
-from trio_gossip.engine.mail.numbers import Seen
-from trio_gossip.engine.turn.outbox import Outbox
-from trio_gossip.services.fetching import Fetcher
+from trio_gossip.engine._messaging.gaps import GapRecovery
+from trio_gossip.engine._messaging.messages import Messaging
+from trio_gossip.engine._messaging.ordering import InOrder
+from trio_gossip.engine._messaging.sequence import Seen
+from trio_gossip.engine._turn.outbox import Outbox
+from trio_gossip.services._fetching import Fetcher
 
 
 @mutant("scalecube, GossipDelayTest: gossip that was delayed beyond the sweep was delivered twice")
@@ -36,7 +36,7 @@ def broadcasts_are_not_passed_on(patch):
         if message.origin == self._node.name:
             original(self, message, key)
 
-    patch.wrap(Mail, "_queue", queue)
+    patch.wrap(Messaging, "_queue", queue)
 
 
 @mutant("slip: the setting is looked at where messages are given up, not where they come")
@@ -52,15 +52,15 @@ def what_overtakes_is_not_held_back(patch):
 @mutant("memberlist leaves it to chance whether a broadcast reaches everybody")
 def what_was_missed_is_not_asked_for(patch):
     """A member that knows by their numbers that it lacks a broadcast lets it be."""
-    patch.returns(Missed, "_ask")
+    patch.returns(GapRecovery, "_ask")
 
 
 @mutant("al8n/memberlist 90: messages of the application arrived truncated")
 def long_broadcasts_are_cut(patch):
     """Of a payload of more than 64 bytes the first 64 arrive."""
-    encode = wire._ENCODERS[Broadcast]
+    encode = codec._ENCODERS[Broadcast]
     patch.item(
-        wire._ENCODERS,
+        codec._ENCODERS,
         Broadcast,
         lambda m: encode(Broadcast(m.origin, m.epoch, m.counter, m.payload[:64])),
     )

@@ -25,7 +25,14 @@ from hypothesis import Phase, settings
 from tests.mutants import CATALOGUE
 
 NOTICED = Path(__file__).with_name("noticed.json")
-TESTS = ("tests/engine", "tests/services", "tests/codec", "tests/simulation")
+TESTS = (
+    "tests/engine",
+    "tests/services",
+    "tests/codec",
+    "tests/model",
+    "tests/util",
+    *(f"tests/testing/{each}" for each in ("simulation", "checkers", "scenarios")),
+)
 SECONDS = 100
 """A test that goes on for longer hangs because of the bug."""
 

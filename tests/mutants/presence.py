@@ -1,11 +1,11 @@
 """Bugs in what a member announces, in passing announcements on, in leaving and coming back."""
 
 from tests.mutants.catalogue import mutant
+from trio_gossip._model.members import Member
 from trio_gossip.codec.messages import Alive
-from trio_gossip.engine.claims.leaving import Goodbye, Leaving
-from trio_gossip.engine.node import Node
-from trio_gossip.engine.presence import Presence
-from trio_gossip.members import Member
+from trio_gossip.engine._claims.leave import Goodbye, Leaving
+from trio_gossip.engine._context import Context
+from trio_gossip.engine._lifecycle import Lifecycle
 
 
 @mutant("slip: what was learned is entered and not queued as news")
@@ -16,7 +16,7 @@ def newcomers_are_not_passed_on(patch):
         if type(claim) is not Alive or claim.name == self.name:
             original(self, claim)
 
-    patch.wrap(Node, "tell", tell)
+    patch.wrap(Context, "tell", tell)
 
 
 @mutant("slip: only a refutation raises the incarnation")
@@ -27,7 +27,7 @@ def new_metadata_keeps_the_incarnation(patch):
         me = self._node.me.member
         return Member(me.name, me.address, me.state, me.incarnation, meta, me.versions)
 
-    patch.wrap(Presence, "_with_meta", with_meta)
+    patch.wrap(Lifecycle, "_with_meta", with_meta)
 
 
 @mutant(
@@ -60,7 +60,7 @@ def a_newcomer_tells_only_its_seed(patch):
     def introduce(original, self):
         self._node.queue.membership.discard(self._node.name)
 
-    patch.wrap(Presence, "introduce", introduce)
+    patch.wrap(Lifecycle, "introduce", introduce)
 
 
 @mutant("slip: a leave that nobody needs to acknowledge ends before it was told")

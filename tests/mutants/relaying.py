@@ -1,12 +1,12 @@
 """Bugs in the answers of the failure detector: acks, nacks, and pings on behalf of others."""
 
 from tests.mutants.catalogue import mutant
+from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Ack
-from trio_gossip.engine.asking import Askings
-from trio_gossip.engine.detector import relay
-from trio_gossip.engine.detector.relay import Relay
-from trio_gossip.engine.node import Node
-from trio_gossip.members import MemberState
+from trio_gossip.engine._context import Context
+from trio_gossip.engine._detector import responder
+from trio_gossip.engine._detector.responder import PingResponder
+from trio_gossip.engine._probe import ProbeTable
 
 
 @mutant("al8n/memberlist 175: two names with one address counted as two helpers")
@@ -21,7 +21,7 @@ def two_names_are_two_helpers(patch):
 
         return self.table.pick(count, wanted, self.rng)
 
-    patch.wrap(Node, "peers", peers)
+    patch.wrap(Context, "peers", peers)
 
 
 @mutant(
@@ -31,7 +31,7 @@ def two_names_are_two_helpers(patch):
 )
 def the_nack_comes_too_late(patch):
     """A helper sends its nack when the asker has given up, and the asker blames itself."""
-    patch.value(relay, "NACK_FRACTION", 1.25)
+    patch.value(responder, "NACK_FRACTION", 1.25)
 
 
 @mutant("al8n/memberlist, tests of its core: nacks of one peer hid that all others were silent")
@@ -45,7 +45,7 @@ def anybody_may_nack(patch):
                 nack.sequence = sequence
         original(self, nack)
 
-    patch.wrap(Askings, "on_nack", on_nack)
+    patch.wrap(ProbeTable, "on_nack", on_nack)
 
 
 @mutant("icgood/swim-protocol: any ack, also a late or repeated one, ended the present probe")
@@ -57,7 +57,7 @@ def a_late_ack_counts_for_the_next_probe(patch):
             ack = Ack(next(iter(self._numbers)))
         return original(self, ack, source)
 
-    patch.wrap(Askings, "on_ack", on_ack)
+    patch.wrap(ProbeTable, "on_ack", on_ack)
 
 
 @mutant(
@@ -70,4 +70,4 @@ def answers_pings_for_others(patch):
         message.target = self._node.name
         original(self, message, source)
 
-    patch.wrap(Relay, "ping", ping)
+    patch.wrap(PingResponder, "ping", ping)

@@ -1,15 +1,10 @@
 """Bugs in what the application is told: events, their order and their words."""
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.engine.claims.rules import Claims
-from trio_gossip.engine.membership.table import Membership
-from trio_gossip.engine.turn.outbox import Outbox
-from trio_gossip.events import (
-    MemberFailed,
-    MemberLeft,
-    MemberUpdated,
-    NameConflict,
-)
+from trio_gossip._model.events import MemberFailed, MemberLeft, MemberUpdated, NameConflict
+from trio_gossip.engine._claims.rules import Claims
+from trio_gossip.engine._turn.outbox import Outbox
+from trio_gossip.engine.membership._table import Membership
 
 
 def _without(patch, kind):

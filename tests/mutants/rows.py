@@ -1,11 +1,11 @@
 """Bugs in the life of a row: it appears, it is reaped, its tombstone stays."""
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.engine.claims.rules import Claims
-from trio_gossip.engine.membership.records import claimed_member, with_state
-from trio_gossip.engine.membership.table import Membership
-from trio_gossip.engine.turn.timers import Timers
-from trio_gossip.members import MemberState
+from trio_gossip._model.members import MemberState
+from trio_gossip.engine._claims.rules import Claims
+from trio_gossip.engine._turn.timers import Timers
+from trio_gossip.engine.membership._records import claimed_member, with_state
+from trio_gossip.engine.membership._table import Membership
 
 
 @mutant(

@@ -8,13 +8,13 @@ import sys
 import pytest
 
 from tests.mutants import CATALOGUE, POINTS, THEMES, Mutant, Patch, PatchError
-from trio_gossip.codec import frames, wire
-from trio_gossip.engine.claims.rows import Rows
-from trio_gossip.engine.claims.rules import Claims
-from trio_gossip.engine.claims.takeover import Takeover
-from trio_gossip.engine.detector.memberlist import Suspicion
-from trio_gossip.engine.membership.table import Membership
-from trio_gossip.engine.turn.health import Awareness
+from trio_gossip.codec._native import codec, frames
+from trio_gossip.engine._claims.conflicts import Takeover
+from trio_gossip.engine._claims.rules import Claims
+from trio_gossip.engine._claims.writer import TableWriter
+from trio_gossip.engine._detector.lifeguard import Suspicion
+from trio_gossip.engine._turn.health import Awareness
+from trio_gossip.engine.membership._table import Membership
 
 KEBAB = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*")
 BY_NAME = {mutant.name: mutant for mutant in CATALOGUE}
@@ -37,7 +37,7 @@ def inventory() -> dict[tuple[str, str], object]:
                     ((f"{name}.{key}", attribute), stored)
                     for attribute, stored in vars(value).items()
                 )
-    for table in (wire._ENCODERS, frames.FRAME_CODERS):
+    for table in (codec._ENCODERS, frames.FRAME_CODERS):
         found.update(((str(id(table)), str(key)), value) for key, value in table.items())
     return found
 
@@ -104,10 +104,10 @@ def test_a_bug_that_cannot_be_planted_whole_is_not_planted_at_all() -> None:
     ("owner", "name", "wrapper", "text"),
     [
         (Claims, "renamed", lambda original, self: None, "no renamed of its own"),
-        (Rows, "reap", lambda original, self, member: None, "takes"),
-        (Rows, "reap", lambda original, self: None, "takes"),
+        (TableWriter, "reap", lambda original, self, member: None, "takes"),
+        (TableWriter, "reap", lambda original, self: None, "takes"),
         (Membership, "__slots__", lambda original: None, "is no function"),
-        (wire, "PARTS_MAX", lambda original: None, "is no function"),
+        (codec, "PARTS_MAX", lambda original: None, "is no function"),
     ],
 )
 def test_a_patch_of_what_is_not_there_or_looks_otherwise_fails(owner, name, wrapper, text) -> None:

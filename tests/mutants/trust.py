@@ -3,13 +3,13 @@
 import attrs
 
 from tests.mutants.catalogue import mutant
-from trio_gossip import config
-from trio_gossip.engine.claims.admission import Admission
-from trio_gossip.engine.claims.rules import Claims
-from trio_gossip.engine.core import Engine
-from trio_gossip.engine.detector.relay import Relay
-from trio_gossip.engine.node import Node
-from trio_gossip.errors import LocalProtocolError
+from trio_gossip._model.config import settings as config
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip.engine._claims.admission import Admission
+from trio_gossip.engine._claims.rules import Claims
+from trio_gossip.engine._context import Context
+from trio_gossip.engine._core import Engine
+from trio_gossip.engine._detector.responder import PingResponder
 
 
 @mutant(
@@ -34,13 +34,13 @@ def helps_strangers(patch):
         original(self, message, source)
         del table._addresses[source]
 
-    patch.wrap(Relay, "request", request)
+    patch.wrap(PingResponder, "request", request)
 
 
 @mutant("slip: a forged source is answered with more bytes than came")
 def strangers_get_more_than_they_send(patch):
     """Answers to an unknown address have no allowance."""
-    patch.returns(Node, "spend_allowance", True)
+    patch.returns(Context, "spend_allowance", True)
 
 
 @mutant(

@@ -1,12 +1,13 @@
 """Bugs in the bytes: sizes, counts, limits, and what a bad packet does."""
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.codec import fields, frames, wire
-from trio_gossip.codec.base import DecodeError
+from trio_gossip.codec._base import DecodeError
+from trio_gossip.codec._native import codec as wire
+from trio_gossip.codec._native import fields, frames
+from trio_gossip.codec._native.codec import NativeCodec, PacketRoom
 from trio_gossip.codec.messages import Broadcast
-from trio_gossip.codec.wire import NativeCodec, PacketRoom
-from trio_gossip.engine.mail import messages
-from trio_gossip.engine.node import Node
+from trio_gossip.engine._context import Context
+from trio_gossip.engine._messaging import messages
 
 
 @mutant("quickwit/chitchat 170: the size was computed for another head than the one that was sent")
@@ -26,7 +27,7 @@ def the_limit_of_the_link_is_ignored(patch):
     def init(original, self, config, me, codec, rng, packet_limit, *, table=None):
         original(self, config, me, codec, rng, 8 * packet_limit, table=table)
 
-    patch.wrap(Node, "__init__", init)
+    patch.wrap(Context, "__init__", init)
 
 
 @mutant("foca 35: custom broadcasts behind small messages made packets that nobody could read")

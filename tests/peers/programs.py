@@ -20,7 +20,7 @@ import pytest
 import trio
 
 from trio_gossip import Config, Versions
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 
 PATIENCE = 60
 """Seconds after which what a test waits for has failed; never part of a result."""

@@ -20,7 +20,7 @@ import yaml
 from tests.cli.processes import agent, command
 from tests.peers.programs import until
 from tests.project.files import ROOT
-from trio_gossip.loop_lag import LoopLag
+from trio_gossip._runtime.loop_lag import LoopLag
 from trio_gossip.metrics import PREFIX, ClusterCollector
 
 RULES = ROOT / "docs" / "deploy" / "alerts.yaml"
@@ -144,7 +144,7 @@ def series_of(cluster, changes):
 async def test_each_goes_off_for_its_own_reason_only(
     gossip_network, tmp_path, monkeypatch, happen, changes, fired
 ):
-    monkeypatch.setattr("trio_gossip.loop_lag.Lag.snapshot", lambda _: LoopLag())
+    monkeypatch.setattr("trio_gossip._runtime.loop_lag.Lag.snapshot", lambda _: LoopLag())
     async with gossip_network.clusters(*"abcd", cluster="shop") as started:
         clusters = dict(zip("abcd", started, strict=True))
         await happen(gossip_network, clusters)

@@ -25,11 +25,11 @@ import trio_gossip.testing
 import trio_gossip_transports
 from tests.project.files import ROOT, project_files
 from trio_gossip import Address, Config
+from trio_gossip._model.failures import RefusalReason
 from trio_gossip.cli.commands import commands
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Alive, IndirectPing, Nack, Ping
 from trio_gossip.engine import Engine, Notify, SendPacket
-from trio_gossip.failures import RefusalReason
 
 DOCS = ROOT / "docs"
 PACKAGES = (trio_gossip, trio_gossip_transports, trio_gossip.testing)
@@ -318,7 +318,7 @@ def test_every_bound_in_the_pages_exists_in_the_code():
 
 def test_a_bound_that_is_gone_is_noticed():
     with pytest.raises(LookupError):
-        bounds.bound("trio_gossip.engine.detector.relay.NO_SUCH_MAX")
+        bounds.bound("trio_gossip.engine._detector.responder.NO_SUCH_MAX")
     with pytest.raises(LookupError):
         bounds.bound("Config.no_such_field")
     assert not bounds.is_counter("no_such_counter")

@@ -12,7 +12,7 @@ import click
 import pytest
 
 from trio_gossip.cli.commands import commands
-from trio_gossip.web.site import Site
+from trio_gossip.web._app import Site
 
 TEXT = Path(__file__).with_name("public_names.txt").read_text().replace("\n    ", " ")
 """What the pages of earlier versions name: paths of the web address, options of each command, and

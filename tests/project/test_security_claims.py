@@ -16,12 +16,12 @@ import pytest
 import trio
 import trio.testing
 
-from tests.driver.wrapping import WrappedTransport
+from tests.runtime.wrapping import WrappedTransport
 from tests.transports.encrypted_helpers import K1, K2
 from tests.transports.tls_helpers import OTHER_CA, contexts
 from trio_gossip import Address, Transport
 from trio_gossip_transports import EncryptedTransport, Keyring, MemoryNetwork
-from trio_gossip_transports.tls import TLSTransport
+from trio_gossip_transports._tls.transport import TLSTransport
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "security.rst").read_text()
 TABLE = PAGE[PAGE.index("* - mode") : PAGE.index("*Floods* are")]

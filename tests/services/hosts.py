@@ -6,15 +6,15 @@ from collections import Counter, deque
 
 import attrs
 
-from trio_gossip.addresses import Address
-from trio_gossip.codec.frames import SERVICE_BYTES_MAX
-from trio_gossip.errors import (
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.errors import (
     GossipError,
     LocalProtocolError,
     PeerUnreachableError,
     RemoteProtocolError,
 )
-from trio_gossip.members import VERSIONS_DEFAULT, Member, MemberState
+from trio_gossip._model.members import VERSIONS_DEFAULT, Member, MemberState
+from trio_gossip.codec._native.frames import SERVICE_BYTES_MAX
 from trio_gossip.services.base import RequestRefusedError
 
 

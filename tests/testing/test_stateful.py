@@ -12,9 +12,9 @@ import pytest
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import invariant, run_state_machine_as_test
 
-from trio_gossip.engine.presence import Presence
-from trio_gossip.events import MemberFailed
-from trio_gossip.members import Member
+from trio_gossip._model.events import MemberFailed
+from trio_gossip._model.members import Member
+from trio_gossip.engine._lifecycle import Lifecycle
 from trio_gossip.testing import ClusterMachine, Scenario, ScenarioError, play
 from trio_gossip.testing.checkers.incarnations import OneContent
 from trio_gossip.testing.scenarios.kinds import GENTLE
@@ -50,10 +50,10 @@ class Narrow(ClusterMachine):
 def test_a_planted_bug_is_found_shrunk_and_told_as_a_scenario(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def with_meta_alone(self: Presence, meta: bytes) -> Member:
+    def with_meta_alone(self: Lifecycle, meta: bytes) -> Member:
         return attrs.evolve(self._node.me.member, meta=meta)
 
-    monkeypatch.setattr(Presence, "_with_meta", with_meta_alone)
+    monkeypatch.setattr(Lifecycle, "_with_meta", with_meta_alone)
     with pytest.raises(AssertionError) as caught:
         run_state_machine_as_test(Narrow, settings=settings(MORE, stateful_step_count=6))
     text = str(caught.value)

@@ -6,7 +6,7 @@ import trio
 
 from trio_gossip import Address
 from trio_gossip_transports import EncryptedTransport, Keyring
-from trio_gossip_transports.sealing.native import NativeSealer
+from trio_gossip_transports._encrypted.sealing.native import NativeSealer
 
 K1, K2, K3 = (bytes([number]) * 32 for number in (1, 2, 3))
 

@@ -12,8 +12,8 @@ if TYPE_CHECKING:
 
     from trio.abc import Stream
 
-    from trio_gossip.addresses import Address
-    from trio_gossip.services.keys.store import KeyStore
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.keystore import KeyStore
 
 
 class BlocklistTransport(Transport):

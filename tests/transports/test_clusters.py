@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 import trio
 
-from tests.driver.world import soon, until
+from tests.runtime.world import soon, until
 from tests.transports.encrypted_helpers import K1, K2, K3, rotated, sealing
 from tests.transports.sockets.helpers import LOOPBACK
 from tests.transports.tls_helpers import OTHER_CA, contexts, named, over
@@ -19,8 +19,8 @@ from trio_gossip_transports import (
     MemoryNetwork,
     TLSTransport,
     open_socket_transport,
-    tls_packets,
 )
+from trio_gossip_transports._tls.packets import pool
 
 
 def sealed(inner, name):
@@ -70,7 +70,7 @@ async def talk(made):
 async def test_a_cluster_lives_and_notices_who_dies_and_who_is_back(
     wrap, monkeypatch, autojump_clock
 ):
-    monkeypatch.setattr(tls_packets, "LIFE_SECONDS", 10.0)
+    monkeypatch.setattr(pool, "LIFE_SECONDS", 10.0)
     async with town() as made:
         inner = {}
 

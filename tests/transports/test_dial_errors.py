@@ -6,7 +6,7 @@ import socket
 import pytest
 import trio
 
-from trio_gossip.failures import DialFailure
+from trio_gossip._model.failures import DialFailure
 from trio_gossip.transport import DialError, classify_dial_error
 
 

@@ -1,6 +1,7 @@
 """Floods of strangers against a sealed cluster: junk, streams that hold places, joins.
 
-What one sealer does with each of these is in ``tests/transports/sealing``; here three members run.
+What one sealer does with each of these is in ``tests/transports/encrypted``;
+here three members run.
 """
 
 import random
@@ -10,14 +11,14 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from tests.driver.talking import FAR, encoded, read_all, record, table
-from tests.driver.world import address_of, host_of
-from tests.driver.wrapping import WrappedTransport
+from tests.runtime.talking import FAR, encoded, read_all, record, table
+from tests.runtime.world import address_of, host_of
+from tests.runtime.wrapping import WrappedTransport
 from tests.transports.encrypted_helpers import K1
 from tests.transports.town import town
-from trio_gossip.conduits import INBOUND_PER_HOST_MAX
+from trio_gossip._runtime.streams import INBOUND_PER_HOST_MAX
 from trio_gossip_transports import EncryptedTransport, Keyring
-from trio_gossip_transports.sealing.native import DATA
+from trio_gossip_transports._encrypted.sealing.native import DATA
 
 A = address_of("a")
 

@@ -11,10 +11,12 @@ from pathlib import Path
 import pytest
 import trustme
 
-from trio_gossip_transports import Key, Keyring, accepting, key_file, open_socket_transport
-from trio_gossip_transports.key_file import read_key_file
-from trio_gossip_transports.tls_contexts import tls_contexts
-from trio_gossip_transports.tls_stream import names_of
+from trio_gossip_transports import Key, Keyring, open_socket_transport
+from trio_gossip_transports._keyring import file
+from trio_gossip_transports._keyring.file import read_key_file
+from trio_gossip_transports._sockets import accept as accepting
+from trio_gossip_transports._tls.contexts import tls_contexts
+from trio_gossip_transports._tls.stream import names_of
 
 
 def shake_hands(server, client):
@@ -129,8 +131,8 @@ def test_a_secret_that_kubernetes_gives_to_our_group_is_read(
         status[4:6] = [owner, os.getegid()]
         return os.stat_result(status)
 
-    monkeypatch.setattr(key_file.os, "fstat", fstat)
-    monkeypatch.setattr(key_file.os, "geteuid", lambda: 1000)
+    monkeypatch.setattr(file.os, "fstat", fstat)
+    monkeypatch.setattr(file.os, "geteuid", lambda: 1000)
     if is_read:
         assert len(read_key_file(path).keys) == 1
     else:
@@ -166,6 +168,6 @@ def test_a_folder_that_cannot_be_synced_does_not_make_the_file_unwritten(tmp_pat
             raise OSError(errno.EACCES, "Permission denied")
         return real(path, flags, *arguments)
 
-    monkeypatch.setattr(key_file.os, "open", refuse)
+    monkeypatch.setattr(file.os, "open", refuse)
     Keyring([Key.generate()]).save(tmp_path / "keys")
     assert (tmp_path / "keys").exists()

@@ -24,11 +24,12 @@ from tests.transports.encrypted_helpers import (
 from tests.transports.tls_helpers import Street, connection, hello, received
 from trio_gossip import Address, Config, MessageReceived, serve_cluster
 from trio_gossip.codec.messages import MessageChunk, MessageOpen
-from trio_gossip_transports import Key, Keyring, MemoryNetwork, tls_packets
-from trio_gossip_transports.sealing.native import COUNTER_MAX
-from trio_gossip_transports.sealing.senders import BOOT_BYTES
-from trio_gossip_transports.sealing.window import WINDOW
-from trio_gossip_transports.tls_packet_link import frame
+from trio_gossip_transports import Key, Keyring, MemoryNetwork
+from trio_gossip_transports._encrypted.sealing.native import COUNTER_MAX
+from trio_gossip_transports._encrypted.sealing.senders import BOOT_BYTES
+from trio_gossip_transports._encrypted.sealing.window import WINDOW
+from trio_gossip_transports._tls.packets import pool
+from trio_gossip_transports._tls.packets.link import frame
 
 
 async def test_in_plain_a_stranger_joins_and_reads_the_table(autojump_clock):
@@ -162,7 +163,7 @@ async def test_a_connection_for_packets_that_its_maker_keeps_ends_with_its_hour(
                 await stream.send_all(frame(b"still here"))
                 await received(b)
                 await trio.sleep(20)
-        life = tls_packets.LIFE_SECONDS + tls_packets.GRACE_SECONDS
+        life = pool.LIFE_SECONDS + pool.GRACE_SECONDS
         assert life - 1 < trio.current_time() - began < life + 21
 
 

@@ -9,7 +9,7 @@ import trio.testing
 from tests.transports.encrypted_helpers import K1
 from tests.transports.example_wrapper import BlocklistTransport
 from tests.transports.tls_helpers import named, over
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.testing.kit.wire import Wire
 from trio_gossip.testing.trace import Trace
 from trio_gossip.transport import Refused

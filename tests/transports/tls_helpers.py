@@ -10,9 +10,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip_transports import MemoryNetwork, TLSTransport
-from trio_gossip_transports.tls_packet_link import frame
+from trio_gossip_transports._tls.packets.link import frame
 
 CA = trustme.CA()
 OTHER_CA = trustme.CA()

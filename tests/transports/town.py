@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from tests.driver.world import World
+from tests.runtime.world import World
 from trio_gossip import MemberFailed, MemberSuspected, MessageReceived
 
 

@@ -9,13 +9,13 @@ import pytest
 import trio
 
 from tests.cli.processes import PATIENCE, agent, run
-from tests.testing.browser import Browser, find_browser
+from tests.testing.page.browser import Browser, find_browser
 from trio_gossip import Config, ContactLost, serve_cluster
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.web import serve_page
-from trio_gossip.web.guard import Guard
-from trio_gossip.web.serving import Web
-from trio_gossip.web.site import STREAMS_MAX, Site
+from trio_gossip.web._app import STREAMS_MAX, Site
+from trio_gossip.web._auth import Guard
+from trio_gossip.web._serve import Web
 from trio_gossip_transports import MemoryNetwork
 
 PROGRAM = find_browser()
@@ -304,7 +304,7 @@ async def test_a_person_on_call_sees_who_died_and_that_the_member_is_cut_off(bro
                 "find('group').value = 'zone'; find('group').dispatchEvent(new Event('change'))"
             )
             await shown("zone=x: 2 of 2 are here", "#rows")
-            monkeypatch.setattr("trio_gossip.engine.turn.health.Guard.isolated", True)
+            monkeypatch.setattr("trio_gossip.engine._turn.health.Guard.isolated", True)
             members[0]._driver.publish(ContactLost())
             await shown("is cut off: nobody answers", "#trouble")
             await shown("cut off", "#link")

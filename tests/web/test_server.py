@@ -8,8 +8,8 @@ import pytest
 import trio
 from starlette.responses import PlainTextResponse
 
-from trio_gossip.web import server
-from trio_gossip.web.server import CONNECTIONS_MAX, PATIENCE_SECONDS, Server
+from trio_gossip.web import _http as server
+from trio_gossip.web._http import CONNECTIONS_MAX, PATIENCE_SECONDS, Server
 
 pytestmark = pytest.mark.sockets
 

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from trio_gossip.web import serve_page
-from trio_gossip.web.serving import TAKEN_SECONDS
+from trio_gossip.web._serve import TAKEN_SECONDS
 from trio_gossip_transports import open_member, start_member
 
 HERE = "127.0.0.1:0"

@@ -10,6 +10,7 @@ from typing import Any, Final, NoReturn
 import click
 import trio
 
+from trio_gossip._model.errors import ConfigError
 from trio_gossip.cli.agent.command import LOG_LEVELS, agent, profile_option
 from trio_gossip.cli.agent.security import keygen
 from trio_gossip.cli.control.client import info, keys, leave, reload
@@ -31,7 +32,6 @@ from trio_gossip.cli.terminal import (
     in_one_line,
     installed_version,
 )
-from trio_gossip.errors import ConfigError
 
 _CONTEXT: Final = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
+from trio_gossip._model.as_json import Record, member_record
+from trio_gossip._model.members import Member
 from trio_gossip.cli.terminal import visible
-from trio_gossip.members import Member
-from trio_gossip.records import Record, member_record
 
 
 def started_record(

@@ -16,7 +16,7 @@ from weakref import WeakSet
 
 import trio
 
-from trio_gossip.unwrapping import raise_unwrapped
+from trio_gossip._runtime.exceptions import raise_unwrapped
 
 EXIT_DONE: Final = 0
 EXIT_FAILED: Final = 1

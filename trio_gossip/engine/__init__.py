@@ -1,6 +1,7 @@
 """The sans-IO protocol engine. Imports no trio, no clock, no socket, no global randomness."""
 
-from trio_gossip.engine.core import Engine
+from trio_gossip.engine._core import Engine
+from trio_gossip.engine._turn.statistics import EngineStatistics
 from trio_gossip.engine.outputs import (
     CloseExchange,
     Complete,
@@ -16,7 +17,6 @@ from trio_gossip.engine.outputs import (
     Token,
     WatchExchange,
 )
-from trio_gossip.engine.turn.statistics import EngineStatistics
 
 __all__ = [
     "CloseExchange",

@@ -8,23 +8,23 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
-from trio_gossip.services.keys.service import Keys
+from trio_gossip.services._keys.service import Keys
 from trio_gossip.testing.simulation.sealing import Fed
-from trio_gossip_transports.keyring import GRACE_SECONDS, Keyring, KeyringError
-from trio_gossip_transports.keyring_store import KeyringStore
-from trio_gossip_transports.keys import Key
-from trio_gossip_transports.sealing.native import DATA, NativeSealer
-from trio_gossip_transports.sealing.streams import (
+from trio_gossip_transports._encrypted.sealing.native import DATA, NativeSealer
+from trio_gossip_transports._encrypted.sealing.streams import (
     NewKeyringError,
     SealedStreamError,
     StreamSealer,
 )
+from trio_gossip_transports._keyring.key import Key
+from trio_gossip_transports._keyring.keyring import GRACE_SECONDS, Keyring, KeyringError
+from trio_gossip_transports._keyring.store import KeyringStore
 
 if TYPE_CHECKING:
     from collections import Counter
     from collections.abc import Callable, Iterable, Sequence
 
-    from trio_gossip.addresses import Address
+    from trio_gossip._model.addresses import Address
 
 
 def key_of(seed: int, number: int = 0) -> Key:

@@ -31,7 +31,7 @@ from trio_gossip.testing.simulation.observers import Observer
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from trio_gossip.events import Event
+    from trio_gossip._model.events import Event
     from trio_gossip.testing.checkers.base import Checker
     from trio_gossip.testing.scenarios.kind import Kind, Span
     from trio_gossip.testing.simulation.process import Process

@@ -11,21 +11,21 @@ from collections import deque
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from trio_gossip.codec import DecodeError
-from trio_gossip.codec.wires import reader_of
-from trio_gossip.events import (
+from trio_gossip._model.events import (
     ContactLost,
     ContactRegained,
     Lagged,
     MessageReceived,
     NameConflict,
 )
+from trio_gossip.codec import DecodeError
+from trio_gossip.codec._registry import reader_of
 from trio_gossip.testing.wording import message_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from trio_gossip.events import Event
+    from trio_gossip._model.events import Event
 
 RECORDS_MAX: Final = 1_000_000
 """Records that a trace keeps; beyond it the oldest are dropped and counted, but digested."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from trio_gossip.codec.base import DecodeError
+from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec.messages import (
     Ack,
     Alive,
@@ -20,7 +20,7 @@ from trio_gossip.codec.messages import (
     Suspect,
     UserMessage,
 )
-from trio_gossip.services.serf.wire import (
+from trio_gossip.services._serf.wire import (
     Intent,
     Query,
     Relayed,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 try:
-    from trio_gossip.web.serving import serve_page
+    from trio_gossip.web._serve import serve_page
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(
         f"{error.name} is not installed: the live page needs the extra web of trio-gossip",

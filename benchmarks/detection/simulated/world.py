@@ -12,7 +12,7 @@ import attrs
 from detection.profiles import changes_of
 from detection.simulated.tally import Tally
 from trio_gossip import MemberFailed, MemberSuspected
-from trio_gossip.events import Event
+from trio_gossip._model.events import Event
 from trio_gossip.testing import Observer, Process, Simulation
 
 LATENCY = (0.0001, 0.001)

@@ -4,7 +4,7 @@ import asyncio
 import os
 import socket
 
-from trio_gossip_transports import open_member
+from trio_gossip import open_member
 
 
 async def main() -> None:

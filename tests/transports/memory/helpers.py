@@ -2,9 +2,9 @@
 
 import trio
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip_transports import MemoryNetwork
-from trio_gossip_transports.links import STREAM_BUFFER_BYTES
+from trio_gossip_transports._memory.links import STREAM_BUFFER_BYTES
 
 NOBODY = Address("nobody", 7946)
 

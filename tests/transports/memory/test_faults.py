@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.transports.memory.helpers import NOBODY, drain, hosts
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip_transports import MemoryNetwork
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")

@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from tests.transports.memory.helpers import NOBODY, hosts
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.transport import Packet, Refused
 from trio_gossip_transports import MemoryNetwork
 

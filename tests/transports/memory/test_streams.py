@@ -8,9 +8,9 @@ import trio
 import trio.testing
 
 from tests.transports.memory.helpers import NOBODY, connect, connected, fill, hangs, hosts
-from trio_gossip.failures import DialFailure
+from trio_gossip._model.failures import DialFailure
 from trio_gossip.transport import classify_dial_error, watch_stream
-from trio_gossip_transports.links import STREAM_BUFFER_BYTES, Faults, Path
+from trio_gossip_transports._memory.links import STREAM_BUFFER_BYTES, Faults, Path
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import trio
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.transport import Packet, Transport
 
 if TYPE_CHECKING:

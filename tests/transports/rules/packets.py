@@ -7,7 +7,7 @@ from contextlib import suppress
 import trio
 import trio.testing
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.transport import Packet
 
 from .base import Outcome, Rules, raises, raises_async

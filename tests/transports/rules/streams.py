@@ -5,8 +5,8 @@ import contextlib
 import trio
 import trio.testing
 
-from trio_gossip.addresses import Address
-from trio_gossip.failures import DialFailure
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.failures import DialFailure
 from trio_gossip.transport import Packet, abort_stream, classify_dial_error, watch_stream
 
 from .base import Outcome, Rules, raises_async

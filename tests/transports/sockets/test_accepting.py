@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from trio_gossip_transports import open_socket_transport
-from trio_gossip_transports.accepting import IN_A_ROW
+from trio_gossip_transports._sockets.accept import IN_A_ROW
 
 
 @pytest.mark.sockets

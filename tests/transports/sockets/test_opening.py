@@ -11,8 +11,11 @@ import trio
 import trio.testing
 
 from tests.transports.sockets.helpers import LOOPBACK, connect, needs_ipv6, receive
-from trio_gossip.addresses import Address
-from trio_gossip_transports import advertising, binding, open_socket_transport, sockets
+from trio_gossip._model.addresses import Address
+from trio_gossip_transports import open_socket_transport
+from trio_gossip_transports._sockets import advertise
+from trio_gossip_transports._sockets import bind as binding
+from trio_gossip_transports._sockets import transport as sockets
 
 
 async def test_udp_and_tcp_get_the_same_port(here):
@@ -195,15 +198,15 @@ async def test_all_interfaces_of_both_families_tell_ipv4_first():
 
 
 def test_without_a_route_others_are_told_the_address_of_an_interface(monkeypatch):
-    monkeypatch.setattr(advertising, "_source_towards", lambda *_: None)
-    monkeypatch.setattr(advertising, "_on_interfaces", lambda _: iter(["192.168.0.3", "10.0.0.1"]))
-    found = advertising.find_advertised(Address("0.0.0.0", 5), is_dual=False)
+    monkeypatch.setattr(advertise, "_source_towards", lambda *_: None)
+    monkeypatch.setattr(advertise, "_on_interfaces", lambda _: iter(["192.168.0.3", "10.0.0.1"]))
+    found = advertise.find_advertised(Address("0.0.0.0", 5), is_dual=False)
     assert found == Address("192.168.0.3", 5)
 
 
 async def test_without_any_address_loopback_is_told_with_a_warning(monkeypatch, caplog):
-    monkeypatch.setattr(advertising, "_source_towards", lambda *_: None)
-    monkeypatch.setattr(advertising, "_on_interfaces", lambda _: iter(()))
+    monkeypatch.setattr(advertise, "_source_towards", lambda *_: None)
+    monkeypatch.setattr(advertise, "_on_interfaces", lambda _: iter(()))
     with caplog.at_level(logging.WARNING):
         async with await open_socket_transport("0.0.0.0", 0) as transport:
             assert transport.advertise_address.host == LOOPBACK

@@ -10,8 +10,9 @@ import trio
 import trio.testing
 
 from tests.transports.sockets.helpers import LOOPBACK, connect, make_flaky, needs_ipv6, receive
-from trio_gossip.addresses import Address
-from trio_gossip_transports import open_socket_transport, socket_addresses
+from trio_gossip._model.addresses import Address
+from trio_gossip_transports import open_socket_transport
+from trio_gossip_transports._sockets import addresses
 
 
 async def test_a_packet_over_the_limit_of_the_receiver_still_arrives_whole(here):
@@ -133,7 +134,7 @@ async def test_addresses_that_cannot_be_sent_to_are_counted_and_look_nothing_up(
 
 
 async def test_the_caches_of_addresses_are_bounded(here, monkeypatch):
-    monkeypatch.setattr(socket_addresses, "_CACHED_ADDRESSES_MAX", 10)
+    monkeypatch.setattr(addresses, "_CACHED_ADDRESSES_MAX", 10)
     for port in range(50_000, 50_035):
         here.send_packet(b"x", Address(LOOPBACK, port))
         with closing(socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as peer:

@@ -10,9 +10,10 @@ import pytest
 import trio
 
 from tests.transports.sockets.helpers import LOOPBACK, make_flaky, needs_ipv6, needs_linux, receive
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.transport import Refused
-from trio_gossip_transports import open_socket_transport, refusals
+from trio_gossip_transports import open_socket_transport
+from trio_gossip_transports._sockets import icmp
 
 
 async def nobody_at(host):
@@ -85,7 +86,7 @@ def error(number, origin):
 
 @needs_linux
 def test_what_is_no_refusal_or_finds_no_room_is_counted_and_refuses_nobody(monkeypatch):
-    monkeypatch.setattr(refusals, "REFUSALS_MAX", 2)
+    monkeypatch.setattr(icmp, "REFUSALS_MAX", 2)
     level, kind, refused = socket.IPPROTO_IP, 11, error(errno.ECONNREFUSED, 2)
     targets = [(f"192.0.2.{number}", 7946) for number in range(3)]
     errors = [
@@ -105,7 +106,7 @@ def test_what_is_no_refusal_or_finds_no_room_is_counted_and_refuses_nobody(monke
             return b"", [tuple(ancillary)], 0, target
 
     with closing(socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as udp:
-        queue = refusals.ErrorQueue(udp)
+        queue = icmp.ErrorQueue(udp)
     assert queue.is_open
     queue._udp = Made()
     assert queue.read() == 9
@@ -128,7 +129,7 @@ async def test_a_system_without_an_error_queue_tells_of_no_refusals(monkeypatch,
 async def test_a_kernel_that_refuses_the_option_is_no_fault(monkeypatch):
     class Old(socket.socket):
         def setsockopt(self, *arguments):
-            if arguments[1] in (refusals._IP_RECVERR, refusals._IPV6_RECVERR):
+            if arguments[1] in (icmp._IP_RECVERR, icmp._IPV6_RECVERR):
                 raise OSError(errno.ENOPROTOOPT, "made up")
             super().setsockopt(*arguments)
 

@@ -8,10 +8,12 @@ import trio
 import trio.testing
 
 from tests.transports.sockets.helpers import LOOPBACK, connect, make_flaky, needs_linux
-from trio_gossip.addresses import Address
-from trio_gossip.failures import DialFailure
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.failures import DialFailure
 from trio_gossip.transport import abort_stream, classify_dial_error, watch_stream
-from trio_gossip_transports import binding, dialling, open_socket_transport, sockets
+from trio_gossip_transports import open_socket_transport
+from trio_gossip_transports._sockets import bind, transport
+from trio_gossip_transports._sockets import dial as dialling
 
 SOMEWHERE = Address("somewhere.example", 7946)
 
@@ -143,7 +145,7 @@ async def test_a_dial_that_waits_is_woken_by_closing(here, monkeypatch):
     async def hang(*_):
         await trio.sleep_forever()
 
-    monkeypatch.setattr(sockets, "dial", hang)
+    monkeypatch.setattr(transport, "dial", hang)
     with trio.fail_after(5):
         async with trio.open_nursery() as nursery:
 
@@ -165,7 +167,7 @@ async def test_a_dial_that_ends_as_the_transport_closes_leaks_nothing(here, monk
         made.append(trio.SocketStream(trio.socket.socket()))
         return made[0]
 
-    monkeypatch.setattr(sockets, "dial", finish_in_the_last_moment)
+    monkeypatch.setattr(transport, "dial", finish_in_the_last_moment)
     with pytest.raises(trio.ClosedResourceError):
         await here.open_stream(SOMEWHERE)
     assert made[0].socket.fileno() == -1
@@ -183,7 +185,7 @@ async def test_the_backlog_holds_more_than_256_streams(here, there):
 
 @needs_linux
 async def test_a_full_backlog_answers_nothing(here, monkeypatch):
-    monkeypatch.setattr(binding, "_BACKLOG", 0)
+    monkeypatch.setattr(bind, "_BACKLOG", 0)
     connected = []
     async with await open_socket_transport(LOOPBACK, 0) as stopped:
         waiting = await here.open_stream(stopped.local_address)  # one more than asked

@@ -10,8 +10,9 @@ import trio.testing
 from tests.transports.sockets.helpers import LOOPBACK
 from tests.transports.tls_helpers import OTHER_CA, Pair, contexts, expired, named
 from trio_gossip.transport import DialError
-from trio_gossip_transports import MemoryNetwork, TLSTransport, open_socket_transport, tls_accepting
-from trio_gossip_transports.tls_stream import FAREWELL_SECONDS
+from trio_gossip_transports import MemoryNetwork, TLSTransport, open_socket_transport
+from trio_gossip_transports._tls import accept as tls_accepting
+from trio_gossip_transports._tls.stream import FAREWELL_SECONDS
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import (
 
 from tests.transports.tls_helpers import CA, OTHER_CA, Pair, contexts, named
 from trio_gossip_transports import MemoryNetwork, TLSTransport, tls_contexts
-from trio_gossip_transports.tls_stream import names_of
+from trio_gossip_transports._tls.stream import names_of
 
 
 def write(folder, *names, ca=CA):

@@ -7,8 +7,9 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
 from tests.transports.tls_helpers import CA, Pair, days, latin, named
-from trio_gossip_transports import tls_contexts, tls_expiry
-from trio_gossip_transports.tls_expiry import read_ends
+from trio_gossip_transports import tls_contexts
+from trio_gossip_transports._tls import expiry
+from trio_gossip_transports._tls.expiry import read_ends
 
 DAY = 86_400.0
 
@@ -26,7 +27,7 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch):
     made = Clock(days(0).timestamp())
-    monkeypatch.setattr(tls_expiry, "time", made)
+    monkeypatch.setattr(expiry, "time", made)
     return made
 
 

@@ -25,11 +25,11 @@ from tests.transports.tls_helpers import (
 )
 from trio_gossip.transport import Packet
 from trio_gossip_transports import TLSTransport, open_socket_transport
-from trio_gossip_transports import tls_packet_inbox as inbox
-from trio_gossip_transports import tls_packet_link as link
-from trio_gossip_transports import tls_packet_table as table
-from trio_gossip_transports import tls_packets as packets
-from trio_gossip_transports.tls_packet_link import FrameReader, frame
+from trio_gossip_transports._tls.packets import inbox as inbox
+from trio_gossip_transports._tls.packets import link as link
+from trio_gossip_transports._tls.packets import pool as packets
+from trio_gossip_transports._tls.packets import table as table
+from trio_gossip_transports._tls.packets.link import FrameReader, frame
 
 in_virtual_time = pytest.mark.usefixtures("autojump_clock")
 

@@ -4,14 +4,14 @@ import pytest
 import trio
 import trio.testing
 
-from tests.driver.wrapping import WrappedTransport
+from tests.runtime.wrapping import WrappedTransport
 from tests.transports.tls_helpers import at, contexts, heard, over, pool, received
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.transport import DialError, Packet, Refused
 from trio_gossip_transports import EncryptedTransport, Key, Keyring, MemoryNetwork, TLSTransport
-from trio_gossip_transports import tls_packet_link as link
-from trio_gossip_transports import tls_packet_table as table
-from trio_gossip_transports import tls_packets as packets
+from trio_gossip_transports._tls.packets import link as link
+from trio_gossip_transports._tls.packets import pool as packets
+from trio_gossip_transports._tls.packets import table as table
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 

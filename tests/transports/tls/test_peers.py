@@ -20,7 +20,7 @@ from tests.transports.tls_helpers import (
     not_yet_valid,
     signed_anew,
 )
-from trio_gossip.failures import DialFailure
+from trio_gossip._model.failures import DialFailure
 from trio_gossip.transport import DialError
 from trio_gossip_transports import MemoryNetwork, TLSTransport
 
@@ -274,7 +274,7 @@ async def test_garbage_from_acceptors_is_an_error_of_that_dial():
 
 
 async def test_one_line_a_minute_for_each_kind_of_fault(caplog):
-    caplog.set_level(logging.WARNING, "trio_gossip_transports.tls")
+    caplog.set_level(logging.WARNING, "trio_gossip_transports._tls.transport")
     async with Pair(expired("a"), named("b")) as pair:
         for _ in range(5):
             with pytest.raises(DialError):

@@ -15,7 +15,11 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 import trio
 
-from trio_gossip.addresses import Address, parse_address
+from trio_gossip._api.cluster import Cluster, serve_cluster
+from trio_gossip._model.addresses import Address, parse_address
+from trio_gossip._model.as_json import event_record
+from trio_gossip._model.errors import BroadcastRateError, JoinError, LocalProtocolError
+from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip.cli.agent.hooks import (
     ANSWERED_AT_ONCE,
     answer_by,
@@ -38,19 +42,15 @@ from trio_gossip.cli.terminal import (
     in_one_line,
     read_lines,
 )
-from trio_gossip.cluster import Cluster, serve_cluster
-from trio_gossip.errors import BroadcastRateError, JoinError, LocalProtocolError
-from trio_gossip.records import event_record
-from trio_gossip.unwrapping import raise_unwrapped
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterable, AsyncIterator
 
+    from trio_gossip._model.config.settings import Config
+    from trio_gossip._model.events import Event, JoinResult
     from trio_gossip.cli.agent.snapshot import Snapshot
-    from trio_gossip.config import Config
-    from trio_gossip.events import Event, JoinResult
     from trio_gossip.transport import Transport
-    from trio_gossip.web.serving import Web
+    from trio_gossip.web._serve import Web
 
 QUEUED_BROADCASTS_MAX: Final = 256
 """Standard input is read no further while so many messages wait to be gossiped to somebody: a
@@ -149,7 +149,7 @@ def web_at(wanted: Address) -> Web:
         BadInputError: it cannot be served, or what serves it is not installed.
     """
     try:
-        from trio_gossip.web.serving import Web
+        from trio_gossip.web._serve import Web
 
         return Web(wanted)
     except ModuleNotFoundError as error:

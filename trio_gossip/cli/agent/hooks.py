@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import trio
 
+from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip.cli.terminal import describe_os_error, in_one_line
-from trio_gossip.unwrapping import raise_unwrapped
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterable, Mapping, Sequence
 
-    from trio_gossip.answering import Question
+    from trio_gossip._runtime.rpc.server import Question
 
 HANDLER_SECONDS: Final = 30.0
 """Seconds for which a command may take care of one event or question; then it is killed."""

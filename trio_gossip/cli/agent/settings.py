@@ -10,7 +10,7 @@ from typing import Any, Final
 import attrs
 import click
 
-from trio_gossip.config import Config
+from trio_gossip._model.config.settings import Config
 
 OPTIONS: Final = {
     "name": "name",

@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.events import MessageReceived
+from trio_gossip._model.members import Member, MemberState, name_fault
+from trio_gossip._runtime.join import parse_seed
 from trio_gossip.cli.agent.config_file import read_text
 from trio_gossip.cli.terminal import BadInputError, describe_os_error
-from trio_gossip.errors import LocalProtocolError
-from trio_gossip.events import MessageReceived
-from trio_gossip.joining import parse_seed
-from trio_gossip.members import Member, MemberState, name_fault
 
 if TYPE_CHECKING:
-    from trio_gossip.addresses import Address
-    from trio_gossip.cluster import Cluster
+    from trio_gossip._api.cluster import Cluster
+    from trio_gossip._model.addresses import Address
 
 HEAD: Final = "# trio-gossip snapshot 1: an address and a name in each line"
 

@@ -12,6 +12,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from trio_gossip._api.statistics import tree_of
+from trio_gossip._model.as_json import event_record, member_record
+from trio_gossip._model.errors import GossipError, JoinError
+from trio_gossip._model.members import MemberState
 from trio_gossip.cli.control.asking import ask_members, tell_in_pieces
 from trio_gossip.cli.control.server import ControlServer, RequestError
 from trio_gossip.cli.control.wire import (
@@ -25,23 +29,19 @@ from trio_gossip.cli.terminal import (
     installed_version,
     visible,
 )
-from trio_gossip.cluster_statistics import tree_of
-from trio_gossip.errors import GossipError, JoinError
-from trio_gossip.members import MemberState
-from trio_gossip.records import event_record, member_record
-from trio_gossip.services.keys.report import KeyChangeError
+from trio_gossip.services._keys.report import KeyChangeError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from trio_gossip._api.cluster import Cluster
+    from trio_gossip._api.state import StateItem
+    from trio_gossip._model.members import Member
     from trio_gossip.cli.agent.security import Security
     from trio_gossip.cli.control.places import Place
     from trio_gossip.cli.control.server import Telling
     from trio_gossip.cli.control.wire import Row, Tell
-    from trio_gossip.cluster import Cluster
-    from trio_gossip.cluster_state import StateItem
-    from trio_gossip.members import Member
-    from trio_gossip.services.keys.report import KeyReport
+    from trio_gossip.services._keys.report import KeyReport
 
 KEYS_SHOWN_MAX: Final = 16
 """Ids of keys of one member that an answer has; of more, the first ones. A ring has eight."""

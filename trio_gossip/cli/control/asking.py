@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from trio_gossip.errors import GossipError
+from trio_gossip._model.errors import GossipError
 
 if TYPE_CHECKING:
+    from trio_gossip._api.cluster import Cluster
+    from trio_gossip._runtime.rpc.replies import Replies
     from trio_gossip.cli.control.wire import Tell
-    from trio_gossip.cluster import Cluster
-    from trio_gossip.replies import Replies
 
 _PIECE_BYTES: Final = 65_536
 

@@ -17,8 +17,8 @@ import cbor2
 import trio
 
 from trio_gossip.cli.terminal import BadInputError
-from trio_gossip.codec.base import DecodeError
-from trio_gossip.codec.cbor import load_arrays_untrusted
+from trio_gossip.codec._base import DecodeError
+from trio_gossip.codec._native.cbor import load_arrays_untrusted
 
 VERSION: Final = 1
 """Of this protocol. Another one is refused in words, on both sides."""

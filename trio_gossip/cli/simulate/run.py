@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from trio_gossip.config import Config
+from trio_gossip._model.config.settings import Config
 from trio_gossip.testing.checkers.base import Findings
 from trio_gossip.testing.checkers.catalogue import attach
 from trio_gossip.testing.page.spread import STATE_OF_EVENT, Spread
@@ -18,7 +18,7 @@ from trio_gossip.testing.simulation.simulation import Simulation
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from trio_gossip.events import Event
+    from trio_gossip._model.events import Event
     from trio_gossip.testing.page.spread import Rumour
     from trio_gossip.testing.simulation.process import Process
     from trio_gossip.testing.trace import Trace

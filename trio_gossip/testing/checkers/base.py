@@ -13,9 +13,9 @@ from trio_gossip.testing.simulation.observers import Observer
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from trio_gossip.addresses import Address
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.members import Member
     from trio_gossip.codec.messages import IndirectPing, Message
-    from trio_gossip.members import Member
     from trio_gossip.testing.simulation.process import Process
     from trio_gossip.testing.simulation.simulation import Simulation
 

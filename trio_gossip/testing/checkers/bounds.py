@@ -6,14 +6,14 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final
 
+from trio_gossip._model.events import Event, MessageReceived
+from trio_gossip._model.members import MemberState
 from trio_gossip.engine import Complete, OpenExchange
-from trio_gossip.engine.detector.relay import RELAYS_EACH_MAX
-from trio_gossip.engine.mail.messages import HELD_MESSAGES
-from trio_gossip.engine.membership.table import TOMBSTONES_MAX
-from trio_gossip.engine.repair.exchange import HELD_TABLES
-from trio_gossip.engine.streams.exchanges import LIFETIME_FACTOR
-from trio_gossip.events import Event, MessageReceived
-from trio_gossip.members import MemberState
+from trio_gossip.engine._anti_entropy.push_pull import HELD_TABLES
+from trio_gossip.engine._detector.responder import RELAYS_EACH_MAX
+from trio_gossip.engine._messaging.messages import HELD_MESSAGES
+from trio_gossip.engine._streams.exchanges import LIFETIME_FACTOR
+from trio_gossip.engine.membership._table import TOMBSTONES_MAX
 from trio_gossip.testing.checkers.base import AfterFaults, Checker, Looking
 from trio_gossip.testing.checkers.inside import (
     accusations_to_tell,
@@ -29,8 +29,8 @@ from trio_gossip.testing.checkers.inside import (
 )
 
 if TYPE_CHECKING:
+    from trio_gossip.engine._turn.timers import Key
     from trio_gossip.engine.outputs import Output
-    from trio_gossip.engine.turn.timers import Key
     from trio_gossip.testing.simulation.process import Process
 
 SINGLE_TIMERS: Final = 16

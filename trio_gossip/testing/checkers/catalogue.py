@@ -29,7 +29,7 @@ from trio_gossip.testing.simulation.observers import Observer
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from trio_gossip.addresses import Address
+    from trio_gossip._model.addresses import Address
     from trio_gossip.engine.outputs import Output
     from trio_gossip.testing.checkers.base import Findings
     from trio_gossip.testing.simulation.process import Process

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias
 
 import attrs
 
+from trio_gossip._model.events import Delivery, Event, MessageReceived
 from trio_gossip.codec.messages import Announce, Broadcast
-from trio_gossip.events import Delivery, Event, MessageReceived
 from trio_gossip.testing.checkers.base import Checker, News
 from trio_gossip.testing.checkers.expected import TRANSMISSIONS
 from trio_gossip.testing.checkers.inside import (
@@ -21,7 +21,7 @@ from trio_gossip.testing.checkers.inside import (
 )
 
 if TYPE_CHECKING:
-    from trio_gossip.addresses import Address
+    from trio_gossip._model.addresses import Address
     from trio_gossip.engine import Complete
     from trio_gossip.testing.simulation.process import Process
 

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
+from trio_gossip._model.events import Event, MemberFailed
+from trio_gossip._model.failures import Evidence
+from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Alive, IndirectPing
-from trio_gossip.events import Event, MemberFailed
-from trio_gossip.failures import Evidence
-from trio_gossip.members import MemberState
 from trio_gossip.testing.checkers.base import Checker, News, Row
 from trio_gossip.testing.checkers.expected import (
     TRANSMISSIONS,
@@ -32,9 +32,9 @@ from trio_gossip.testing.checkers.inside import (
 )
 
 if TYPE_CHECKING:
-    from trio_gossip.addresses import Address
-    from trio_gossip.config import Config
-    from trio_gossip.testing.simulation.befallen import Blow
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.config.settings import Config
+    from trio_gossip.testing.simulation.fault_log import FaultRecord
     from trio_gossip.testing.simulation.process import Process
     from trio_gossip.testing.simulation.simulation import Simulation
 
@@ -218,9 +218,9 @@ class OutagesForgiven(_Wronged):
             self.ok()
 
 
-def _single(blows: list[Blow], now: float) -> Blow | None:
+def _single(blows: list[FaultRecord], now: float) -> FaultRecord | None:
     """The one outage of a single member that all of it amounts to, the longest one; or None."""
-    found: list[Blow] = []
+    found: list[FaultRecord] = []
     for blow in sorted(blows, key=lambda blow: blow.began):
         if blow.what not in OUTAGES or (found and found[0].name != blow.name):
             return None

@@ -14,7 +14,7 @@ import attrs
 from trio_gossip.testing.checkers.inside import active_of, node_of, weighs
 
 if TYPE_CHECKING:
-    from trio_gossip.config import Config
+    from trio_gossip._model.config.settings import Config
     from trio_gossip.testing.simulation.process import Process
     from trio_gossip.testing.simulation.simulation import Simulation
 

@@ -7,13 +7,8 @@ from typing import TYPE_CHECKING, TypeAlias
 
 import attrs
 
+from trio_gossip._model.members import INCARNATION_JUMP_MAX, INCARNATION_MAX, Member, MemberState
 from trio_gossip.codec.messages import Dead, Leave, Suspect
-from trio_gossip.members import (
-    INCARNATION_JUMP_MAX,
-    INCARNATION_MAX,
-    Member,
-    MemberState,
-)
 from trio_gossip.testing.checkers.base import Checker, News, Row
 from trio_gossip.testing.checkers.inside import (
     evidence_of,
@@ -22,7 +17,7 @@ from trio_gossip.testing.checkers.inside import (
 )
 
 if TYPE_CHECKING:
-    from trio_gossip.addresses import Address
+    from trio_gossip._model.addresses import Address
     from trio_gossip.testing.simulation.process import Process
 
 Content: TypeAlias = "tuple[Address, bytes, bytes]"

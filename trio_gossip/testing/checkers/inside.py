@@ -10,6 +10,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip.codec import DecodeError
+from trio_gossip.codec._registry import reader_of
 from trio_gossip.codec.messages import (
     Alive,
     Announce,
@@ -22,17 +23,16 @@ from trio_gossip.codec.messages import (
     ServiceNews,
     Suspect,
 )
-from trio_gossip.codec.wires import reader_of
-from trio_gossip.engine.detector.inquiry import Inquiry
-from trio_gossip.engine.detector.memberlist import Suspicion
-from trio_gossip.engine.detector.quick_look import Look
-from trio_gossip.engine.detector.scanner import Scanner
+from trio_gossip.engine._detector.fast_probe import Look
+from trio_gossip.engine._detector.lifeguard import Suspicion
+from trio_gossip.engine._detector.scheduler import ProbeScheduler
+from trio_gossip.engine._detector.tracker import SuspicionTracker
 
 if TYPE_CHECKING:
-    from trio_gossip.addresses import Address
-    from trio_gossip.engine.asking import Asking
-    from trio_gossip.engine.claims.judging import Case
-    from trio_gossip.engine.node import Node
+    from trio_gossip._model.addresses import Address
+    from trio_gossip.engine._claims.policy import BaseSuspicion
+    from trio_gossip.engine._context import Context
+    from trio_gossip.engine._probe import Probe
     from trio_gossip.testing.simulation.process import Process
     from trio_gossip.testing.simulation.simulation import Simulation
 
@@ -110,7 +110,7 @@ def names_ever(simulation: Simulation) -> set[str]:
     return {process.name for process in all_lives(simulation)}
 
 
-def node_of(process: Process) -> Node:
+def node_of(process: Process) -> Context:
     """What the parts of an engine share, to be read only."""
     return process.engine._node
 
@@ -137,7 +137,7 @@ def weighs(process: Process) -> bool:
     return process.config.detector == "evidence"
 
 
-def cases_of(process: Process) -> dict[str, Case]:
+def cases_of(process: Process) -> dict[str, BaseSuspicion]:
     """The suspicions that an engine keeps, by suspect, whatever its rules."""
     return process.engine._parts.claims.suspicions
 
@@ -151,13 +151,13 @@ def suspicions_of(process: Process) -> dict[str, Suspicion]:
 def is_rechecked(process: Process, name: str) -> bool:
     """True while helpers are asked about a suspect that nobody was told of."""
     judge = process.engine._parts.claims.judge
-    return isinstance(judge, Inquiry) and judge._interviews[name].recheck is not None
+    return isinstance(judge, SuspicionTracker) and judge._interviews[name].recheck is not None
 
 
-def askings_with_timers(process: Process) -> list[Asking]:
+def askings_with_timers(process: Process) -> list[Probe]:
     """What must not end by an answer alone: attempts, and the interviews of those it accuses."""
     scanner = process.engine._parts.detector
-    if not isinstance(scanner, Scanner):
+    if not isinstance(scanner, ProbeScheduler):
         return []
     interviews = scanner.inquiry._interviews.values()
     return [

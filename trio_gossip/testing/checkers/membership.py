@@ -7,9 +7,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 import attrs
 
-from trio_gossip.codec.messages import Ack, Dead, Leave
-from trio_gossip.engine import Complete, OpenExchange
-from trio_gossip.events import (
+from trio_gossip._model.events import (
     Event,
     MemberEvent,
     MemberFailed,
@@ -21,7 +19,9 @@ from trio_gossip.events import (
     MemberUpdated,
     Reason,
 )
-from trio_gossip.members import INCARNATION_JUMP_MAX, Member, MemberState
+from trio_gossip._model.members import INCARNATION_JUMP_MAX, Member, MemberState
+from trio_gossip.codec.messages import Ack, Dead, Leave
+from trio_gossip.engine import Complete, OpenExchange
 from trio_gossip.testing.checkers.base import Checker, Looking, News, Row
 from trio_gossip.testing.checkers.incarnations import HeldAgainst, content_of
 from trio_gossip.testing.checkers.inside import (
@@ -33,7 +33,7 @@ from trio_gossip.testing.checkers.inside import (
 )
 
 if TYPE_CHECKING:
-    from trio_gossip.addresses import Address
+    from trio_gossip._model.addresses import Address
     from trio_gossip.engine.outputs import Output
     from trio_gossip.testing.simulation.process import Process
 

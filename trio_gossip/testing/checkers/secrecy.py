@@ -6,15 +6,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip.codec import DecodeError
-from trio_gossip.codec.frames import FrameDecoder
-from trio_gossip.services.keys.report import KeyChangeError, KeyReport
+from trio_gossip.codec._native.frames import FrameDecoder
+from trio_gossip.services._keys.report import KeyChangeError, KeyReport
 from trio_gossip.testing.checkers.base import Checker
 from trio_gossip.testing.checkers.inside import all_lives, is_well_formed
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from trio_gossip.addresses import Address
+    from trio_gossip._model.addresses import Address
     from trio_gossip.engine import Complete
     from trio_gossip.testing.simulation.process import Process
 

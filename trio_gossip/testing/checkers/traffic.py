@@ -21,7 +21,7 @@ from trio_gossip.codec.messages import (
     Unknown,
 )
 from trio_gossip.engine import Complete, OpenExchange
-from trio_gossip.services.state.records import Scope
+from trio_gossip.services._state.records import Scope
 from trio_gossip.testing.checkers.base import Checker, News, Row
 from trio_gossip.testing.checkers.convergence import Settling
 from trio_gossip.testing.checkers.expected import (
@@ -42,9 +42,9 @@ from trio_gossip.testing.checkers.inside import (
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from trio_gossip.addresses import Address
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.members import MemberState
     from trio_gossip.engine.outputs import Output
-    from trio_gossip.members import MemberState
     from trio_gossip.testing.simulation.process import Process
 
 PLAIN_SAMPLE: Final = 16

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias, cast
 import attrs
 import trio
 
-from trio_gossip.addresses import PORT_DEFAULT, Address
-from trio_gossip.cluster import Cluster
+from trio_gossip._api.cluster import Cluster
+from trio_gossip._model.addresses import PORT_DEFAULT, Address
 from trio_gossip.testing.simulation.arguments import check_seed
 from trio_gossip.testing.trace import Trace
 from trio_gossip_transports import MemoryNetwork, MemoryStatistics, MemoryTransport
-from trio_gossip_transports.links import Faults
+from trio_gossip_transports._memory.links import Faults
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -59,7 +59,7 @@ class Disturbance:
 
     Attributes:
         directions: what it concerns.
-        changes: settings of :class:`~trio_gossip_transports.links.Faults`; None: it is a cut.
+        changes: settings of a link; None: it is a cut.
     """
 
     directions: frozenset[Direction]

@@ -13,20 +13,20 @@ import attrs
 import trio
 from trio.testing import MockClock
 
-from trio_gossip.addresses import Address, parse_address
-from trio_gossip.cluster import Cluster
-from trio_gossip.config import Config
-from trio_gossip.members import MemberState
+from trio_gossip._api.cluster import Cluster
+from trio_gossip._model.addresses import Address, parse_address
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.members import MemberState
+from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip.testing.kit.faults import Fault, FaultyNetwork, Place
 from trio_gossip.testing.kit.processes import Process
 from trio_gossip.testing.kit.report import waiting_places
 from trio_gossip.testing.scheduling import make_scheduling_repeatable, repeatable_scheduling
-from trio_gossip.unwrapping import raise_unwrapped
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Mapping
 
-    from trio_gossip.members import Member
+    from trio_gossip._model.members import Member
 
     ConfigSource: TypeAlias = Callable[..., Config] | Config
 

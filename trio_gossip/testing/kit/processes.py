@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING, Final
 import attrs
 import trio
 
-from trio_gossip.addresses import PORT_DEFAULT, Address, is_ip
-from trio_gossip.cluster import Cluster, serve_cluster
-from trio_gossip.driver import HOST_CLOCK, VIRTUAL_WALL
-from trio_gossip.events import MemberJoined
+from trio_gossip._api.cluster import Cluster, serve_cluster
+from trio_gossip._model.addresses import PORT_DEFAULT, Address, is_ip
+from trio_gossip._model.events import MemberJoined
+from trio_gossip._runtime.driver import HOST_CLOCK, VIRTUAL_WALL
+from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip.testing.kit.wire import Wire
 from trio_gossip.testing.trace import event_text
-from trio_gossip.unwrapping import raise_unwrapped
 
 if TYPE_CHECKING:
-    from trio_gossip.config import Config
-    from trio_gossip.subscription import Subscription
+    from trio_gossip._model.config.settings import Config
+    from trio_gossip._runtime.subscription import Subscription
     from trio_gossip.testing.trace import Trace
     from trio_gossip_transports import MemoryTransport
 

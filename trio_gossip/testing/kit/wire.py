@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 from trio.abc import HalfCloseableStream
 
-from trio_gossip.addresses import PORT_DEFAULT, Address
+from trio_gossip._model.addresses import PORT_DEFAULT, Address
 from trio_gossip.transport import Packet, Refused, Transport, abort_stream
 
 if TYPE_CHECKING:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import attrs
 
 from trio_gossip.codec import Codec, DecodeError
+from trio_gossip.codec._registry import reader_of
 from trio_gossip.codec.messages import (
     Ack,
     Alive,
@@ -20,7 +21,6 @@ from trio_gossip.codec.messages import (
     Ping,
     Suspect,
 )
-from trio_gossip.codec.wires import reader_of
 from trio_gossip.testing.page.spread import Belief, Spread, read_belief
 
 if TYPE_CHECKING:

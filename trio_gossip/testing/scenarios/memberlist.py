@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from trio_gossip.config import ON_MEMBERLIST
+from trio_gossip._model.config.settings import ON_MEMBERLIST
 from trio_gossip.testing.scenarios.kinds import hostile, keys, refused, work
 from trio_gossip.testing.scenarios.scenario import AUTOMATIC
 

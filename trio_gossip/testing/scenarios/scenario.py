@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import attrs
 
-from trio_gossip.config import Config
-from trio_gossip.engine.queue.pace import suspicion_minimum
-from trio_gossip.errors import ConfigError, GossipError
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.errors import ConfigError, GossipError
+from trio_gossip.engine._queue.pace import suspicion_minimum
 from trio_gossip.testing.checkers.expected import (
     attempt_seconds,
     graded_longest,

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import attrs
 
-from trio_gossip.members import MemberState
+from trio_gossip._model.members import MemberState
 from trio_gossip.testing.simulation.observers import Observer
 from trio_gossip.testing.simulation.simulation import WALL_CLOCK, address_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from trio_gossip.addresses import Address
-    from trio_gossip.config import Config
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.config.settings import Config
     from trio_gossip.testing.simulation.links import LinkFaults, Links
     from trio_gossip.testing.simulation.process import Process
     from trio_gossip.testing.simulation.simulation import Simulation

@@ -8,11 +8,11 @@ import math
 import reprlib
 from typing import TYPE_CHECKING, Final
 
-from trio_gossip.addresses import Address
-from trio_gossip.failures import DialFailure
-from trio_gossip.services.keys.service import KeyCommand
-from trio_gossip.services.keys.store import KEY_ID_BYTES
-from trio_gossip.services.keys.wire import KeyOperation
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.failures import DialFailure
+from trio_gossip._model.keystore import KEY_ID_BYTES
+from trio_gossip.services._keys.service import KeyCommand
+from trio_gossip.services._keys.wire import KeyOperation
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Callable, Iterable
 
-    from trio_gossip.addresses import Address
+    from trio_gossip._model.addresses import Address
     from trio_gossip.testing.simulation.process import Process
 
 TAIL_SECONDS: Final = 3.0

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from trio_gossip.engine.membership.table import Membership
+from trio_gossip.engine.membership._table import Membership
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Callable, Sequence
 
-    from trio_gossip.addresses import Address
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.events import Event
+    from trio_gossip._model.members import Member
     from trio_gossip.engine import Complete
-    from trio_gossip.engine.membership.table import Entry
+    from trio_gossip.engine.membership._table import Entry
     from trio_gossip.engine.outputs import Output
-    from trio_gossip.events import Event
-    from trio_gossip.members import Member
     from trio_gossip.testing.simulation.process import Process
 
 

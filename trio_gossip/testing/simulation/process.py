@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
-from trio_gossip.inbox import Inbox
+from trio_gossip._util.inbox import Inbox
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import TypeAlias
 
-    from trio_gossip.addresses import Address
-    from trio_gossip.config import Config
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.config.settings import Config
+    from trio_gossip._model.events import Event
     from trio_gossip.engine import Complete, Engine
     from trio_gossip.engine.outputs import Output
-    from trio_gossip.events import Event
-    from trio_gossip.services.state.service import State
+    from trio_gossip.services._state.service import State
     from trio_gossip.testing.simulation.sealing import NodeSeal
 
     Input: TypeAlias = Callable[..., list[Output] | None]

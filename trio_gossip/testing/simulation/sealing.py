@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Callable, Sequence
 
-    from trio_gossip.addresses import Address
+    from trio_gossip._model.addresses import Address
     from trio_gossip.services.base import Service
 
 

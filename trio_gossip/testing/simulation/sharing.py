@@ -12,19 +12,19 @@ from typing import TYPE_CHECKING, NoReturn
 
 import attrs
 
+from trio_gossip._model.members import MemberState
 from trio_gossip.codec import NativeCodec
-from trio_gossip.codec.frames import FrameDecoder
-from trio_gossip.engine.membership.digest import Tally
-from trio_gossip.engine.membership.table import Entry, Membership
-from trio_gossip.members import MemberState
+from trio_gossip.codec._native.frames import FrameDecoder
+from trio_gossip.engine.membership._digest import Tally
+from trio_gossip.engine.membership._table import Entry, Membership
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from trio_gossip.addresses import Address
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.members import Member
     from trio_gossip.codec.messages import Frame, Message
-    from trio_gossip.members import Member
 
 
 class SharedEntry(Entry):
@@ -50,7 +50,7 @@ class TableBase:
         rows: the same by name.
         names: the member at each address.
         digest, buckets: the sums over all of them, see
-            :class:`~trio_gossip.engine.membership.digest.Tally`.
+            :class:`~trio_gossip.engine.membership._digest.Tally`.
     """
 
     entries: tuple[SharedEntry, ...]

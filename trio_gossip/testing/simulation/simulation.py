@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
-from trio_gossip.addresses import PORT_DEFAULT, Address
+from trio_gossip._model.addresses import PORT_DEFAULT, Address
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.failures import DialFailure
+from trio_gossip._model.members import Member, MemberState
 from trio_gossip.codec import NativeCodec
-from trio_gossip.config import Config
 from trio_gossip.engine import Engine
-from trio_gossip.errors import LocalProtocolError
-from trio_gossip.failures import DialFailure
-from trio_gossip.members import Member, MemberState
-from trio_gossip.services.keys.service import KEYS_SERVICE
-from trio_gossip.services.serf.service import Serf
-from trio_gossip.services.state.records import Scope
-from trio_gossip.services.state.service import STATE_SERVICE, State, StateWrite
+from trio_gossip.services._keys.service import KEYS_SERVICE
+from trio_gossip.services._serf.service import Serf
+from trio_gossip.services._state.records import Scope
+from trio_gossip.services._state.service import STATE_SERVICE, State, StateWrite
 from trio_gossip.testing.simulation.arguments import (
     CALLS,
     COMMANDS,
@@ -31,7 +31,7 @@ from trio_gossip.testing.simulation.arguments import (
     check_seed,
     key_command,
 )
-from trio_gossip.testing.simulation.befallen import Befallen, Excuses
+from trio_gossip.testing.simulation.fault_log import Excuses, FaultLog
 from trio_gossip.testing.simulation.links import LinkFaults, Links
 from trio_gossip.testing.simulation.observers import Hooks, Observer, WatchedTable
 from trio_gossip.testing.simulation.process import Process, Schedule
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from trio_gossip.codec import Codec
-    from trio_gossip.engine.membership.table import Membership
+    from trio_gossip.engine.membership._table import Membership
     from trio_gossip.engine.outputs import Output
     from trio_gossip.testing.simulation.sealing import NodeSeal, Sealing
 
@@ -96,7 +96,7 @@ class Simulation:
         self.schedule = Schedule()
         self.links = Links(random.Random(f"{seed} links"), LinkFaults(**faults))
         self.excuses = Excuses(self.schedule)
-        self.befallen = Befallen(self.schedule)
+        self.befallen = FaultLog(self.schedule)
         self.hooks = Hooks()
         self._clocks_ahead: dict[str, float] = {}
         self.wall_offset = 0.0

@@ -8,8 +8,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.failures import Evidence
+from trio_gossip._model.members import INCARNATION_JUMP_MAX, INCARNATION_MAX, MemberState
 from trio_gossip.codec import DecodeError, NativeCodec
+from trio_gossip.codec._native.codec import PACKET_BYTES_MAX
 from trio_gossip.codec.messages import (
     ACCUSERS_MAX,
     AGE_MS_MAX,
@@ -21,13 +24,6 @@ from trio_gossip.codec.messages import (
     Ping,
     Suspect,
 )
-from trio_gossip.codec.wire import PACKET_BYTES_MAX
-from trio_gossip.failures import Evidence
-from trio_gossip.members import (
-    INCARNATION_JUMP_MAX,
-    INCARNATION_MAX,
-    MemberState,
-)
 from trio_gossip.testing.scenarios.kind import Excused, Theme
 from trio_gossip.testing.scenarios.step import SkipStep, Stage
 
@@ -35,8 +31,8 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Callable
 
+    from trio_gossip._model.members import Member
     from trio_gossip.codec.messages import Claim, Message
-    from trio_gossip.members import Member
     from trio_gossip.testing.scenarios.step import Step
     from trio_gossip.testing.simulation.process import Process
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING, Final
 
-from trio_gossip.services.keys.report import KeyReport
+from trio_gossip.services._keys.report import KeyReport
 from trio_gossip.testing.scenarios.kind import NOTHING, Excused, Theme
 from trio_gossip.testing.scenarios.kinds.links import both_ways
 from trio_gossip.testing.scenarios.kinds.processes import pause

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
 from trio_gossip.testing.scenarios.kind import ANY_NUMBER, Excused, Theme
 from trio_gossip.testing.scenarios.kinds.links import isolate
 from trio_gossip.testing.scenarios.step import STORM_SECONDS, SkipStep, Stage, is_staying

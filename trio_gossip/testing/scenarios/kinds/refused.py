@@ -9,9 +9,11 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from trio_gossip.addresses import Address
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.failures import DialFailure
+from trio_gossip._model.members import Versions
 from trio_gossip.codec import NativeCodec
-from trio_gossip.codec.frames import FRAME_BYTES_MAX, RECORDS_MAX, frame_header
+from trio_gossip.codec._native.frames import FRAME_BYTES_MAX, RECORDS_MAX, frame_header
 from trio_gossip.codec.messages import (
     Alive,
     Broadcast,
@@ -27,8 +29,6 @@ from trio_gossip.codec.messages import (
     SyncMembers,
     SyncOpen,
 )
-from trio_gossip.failures import DialFailure
-from trio_gossip.members import Versions
 from trio_gossip.testing.checkers.delivery import sealed
 from trio_gossip.testing.scenarios.kind import Theme
 from trio_gossip.testing.scenarios.kinds.hostile import STRANGER, pack, repeated

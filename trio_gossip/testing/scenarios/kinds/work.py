@@ -6,9 +6,9 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from trio_gossip.addresses import Address
-from trio_gossip.errors import BroadcastRateError, LocalProtocolError
-from trio_gossip.members import META_BYTES_MAX, Versions
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.errors import BroadcastRateError, LocalProtocolError
+from trio_gossip._model.members import META_BYTES_MAX, Versions
 from trio_gossip.testing.checkers.delivery import sealed
 from trio_gossip.testing.checkers.inside import packet_limit_of
 from trio_gossip.testing.scenarios.kind import ANY_NUMBER, Theme

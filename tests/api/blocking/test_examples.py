@@ -1,0 +1,74 @@
+"""The examples of the page for programs that do not run on trio, beside a member on loopback."""
+
+import asyncio
+import runpy
+
+import pytest
+
+import trio_gossip
+from tests.project.files import ROOT
+from trio_gossip_transports import open_member, start_member
+
+pytestmark = pytest.mark.sockets
+
+HERE = "127.0.0.1:0"
+SOON = 30
+
+
+@pytest.fixture
+def run(monkeypatch):
+    """Runs an example. It names hosts that are not here: it joins ``a`` instead."""
+    with start_member("a", HERE) as a:
+        for opener in (open_member, start_member):
+
+            def here(name, *, join, opener=opener, **more):
+                assert join == ["10.0.0.2"]
+                return opener(name, HERE, join=[a.local.address], **more)
+
+            monkeypatch.setattr(trio_gossip, opener.__name__, here)
+        a.answers("shorten")(lambda question: question.payload[-5:])
+        a.update_tags({"role": "worker"})
+        yield a.within(SOON), lambda name: runpy.run_path(str(ROOT / "docs" / "examples" / name))
+
+
+def names(a):
+    return {member.name for member in a.members()}
+
+
+def test_a_worker_of_fastapi_is_a_member_while_it_serves(run):
+    pytest.importorskip("fastapi")
+    a, run_example = run
+
+    async def serve():
+        example = run_example("web_fastapi.py")
+        async with example["app"].router.lifespan_context(example["app"]):
+            assert {*await example["members"]()} == names(a)
+            assert len(names(a)) == 2
+            assert await example["shorten"]("a long text") == " text"
+            return (names(a) - {"a"}).pop()
+
+    name = asyncio.run(asyncio.wait_for(serve(), SOON))
+    a.wait_member(name, state="left")
+
+
+def test_a_worker_of_flask_is_a_member_from_its_first_request_on(run):
+    pytest.importorskip("flask")
+    a, run_example = run
+    example = run_example("web_flask.py")
+    assert names(a) == {"a"}
+    with example["cluster"]():
+        for _ in range(2):
+            found = example["app"].test_client().get("/members").json
+            assert {*found} == names(a)
+            assert len(found) == 2
+
+
+def test_a_script_with_threads_does_all_that_it_says(run, capsys):
+    _, run_example = run
+    run_example("script_threads.py")
+    printed = capsys.readouterr().out.splitlines()
+    assert printed[0] == "b'a lon'"
+    assert printed[1] in {"b'for t'", "b' busy'"}
+    assert {"worker-1 b'for a'", "a b' them'"} <= {*printed}
+    assert printed.index("worker-1 writes the report") < printed.index("written")
+    assert "MemberLeft" in printed

@@ -1,0 +1,86 @@
+"""Two clusters on one network stay two."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from tests.runtime.world import host_of, names_of, seed_of, soon
+from trio_gossip import JoinError
+
+
+@pytest.mark.parametrize("restarts", ["at once", "later"])
+async def test_the_address_of_a_dead_member_leads_to_no_other_cluster(world, restarts):
+    """A cluster manager gives it to the next pod, whosever that is."""
+    a, b, _ = await world.cluster_of("abc")
+    x, y = await world.cluster_of("xy")
+    await world.kill("c")
+    await soon(a.wait_member, "c", state="failed" if restarts == "at once" else "reaped")
+    z = await world.start("z", host=host_of("c"))
+    await z.join([seed_of("x")])
+    await trio.sleep(300)
+    assert names_of(a) == names_of(b) == ["a", "b"]
+    assert names_of(x) == names_of(y) == names_of(z) == ["x", "y", "z"]
+
+
+async def test_a_member_that_is_still_alone_at_such_an_address_is_left_alone(world):
+    a, _ = await world.cluster_of("ab")
+    await world.kill("b")
+    await soon(a.wait_member, "b", state="failed")
+    z = await world.start("z", host=host_of("b"))
+    await trio.sleep(300)
+    assert names_of(a) == ["a"]
+    assert names_of(z) == ["z"]
+
+
+async def test_a_person_makes_two_clusters_one(world):
+    a, _ = await world.cluster_of("ab")
+    x, _ = await world.cluster_of("xy")
+    await x.join([seed_of("a")])
+    await soon(a.wait_member, "y")
+    assert names_of(a) == ["a", "b", "x", "y"]
+
+
+async def test_members_of_clusters_with_two_names_never_meet(world, caplog):
+    a, b = await world.cluster_of("ab", cluster="shop")
+    x, y = await world.cluster_of("xy", cluster="bank")
+    with pytest.raises(JoinError, match="a belongs to the cluster 'shop', and x to another one"):
+        await x.join([seed_of("a")])
+    await trio.sleep(600)
+    assert names_of(a) == names_of(b) == ["a", "b"]
+    assert names_of(x) == names_of(y) == ["x", "y"]
+    told = [text for text in caplog.messages if "belongs to the cluster 'shop'" in text]
+    assert told, "and its own log says so as well"
+
+
+async def test_a_member_of_the_same_name_in_another_cluster_is_not_taken_for_the_dead_one(world):
+    a, b, _ = await world.cluster_of("abc", cluster="shop")
+    await world.kill("c")
+    other = await world.start("c", cluster="bank")
+    await soon(a.wait_member, "c", state="failed")
+    await trio.sleep(600)
+    assert names_of(a) == names_of(b) == ["a", "b"]
+    assert names_of(other) == ["c"]
+
+
+async def test_a_cluster_gets_its_name_one_member_after_the_other(world):
+    await world.cluster_of("ab")
+    for name in "ab":
+        await world.kill(name)
+        named = await world.start(name, cluster="shop", incarnation=2000)
+        await named.join([seed_of("b" if name == "a" else "a")])
+        await trio.sleep(60)
+        assert names_of(named) == ["a", "b"]
+
+
+async def test_a_member_without_a_name_leads_no_two_clusters_into_each_other(world):
+    """A monitor that was given a seed of each."""
+    a, b = await world.cluster_of("ab", cluster="shop")
+    x, y = await world.cluster_of("xy", cluster="bank")
+    monitor = await world.start("m")
+    await monitor.join([seed_of("a")])
+    with pytest.raises(JoinError, match="another one"):
+        await monitor.join([seed_of("x")])
+    await trio.sleep(300)
+    assert names_of(a) == names_of(b) == names_of(monitor) == ["a", "b", "m"]
+    assert names_of(x) == names_of(y) == ["x", "y"]

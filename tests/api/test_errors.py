@@ -1,0 +1,383 @@
+"""Errors arrive as themselves, whoever raised them, and nothing goes on after them."""
+
+import contextlib
+import errno
+from threading import Thread
+
+import pytest
+import trio
+import trio.testing
+
+from tests.runtime.world import catching, config_of, seed_of, soon
+from tests.runtime.wrapping import WrappedTransport
+from trio_gossip import GossipError, JoinError, LocalProtocolError, open_cluster, serve_cluster
+
+
+class Dying(WrappedTransport):
+    """Works until it is told to die: then the next call of one method raises."""
+
+    def __init__(self, inner, method):
+        super().__init__(inner)
+        self.method = method
+        self.error = OSError(errno.EIO, "the network card caught fire")
+        self.is_dead = trio.Event()
+
+    def _check(self, method):
+        if self.is_dead.is_set() and method == self.method:
+            raise self.error
+
+    async def _until_dead(self, method, call):
+        result = []
+        async with trio.open_nursery() as nursery:
+
+            @nursery.start_soon
+            async def work():
+                result.append(await call())
+                nursery.cancel_scope.cancel()
+
+            if method == self.method:
+                await self.is_dead.wait()
+                nursery.cancel_scope.cancel()
+        if not result:
+            raise self.error
+        return result[0]
+
+    async def receive_packets(self):
+        return await self._until_dead("receive_packets", self.inner.receive_packets)
+
+    async def accept_stream(self):
+        return await self._until_dead("accept_stream", self.inner.accept_stream)
+
+    def send_packet(self, *arguments):
+        self._check("send_packet")
+        self.inner.send_packet(*arguments)
+
+    def receive_packets_nowait(self):
+        self._check("receive_packets_nowait")
+        return self.inner.receive_packets_nowait()
+
+    def refusals_nowait(self):
+        self._check("refusals_nowait")
+        return self.inner.refusals_nowait()
+
+
+# -- the body of open_cluster ----------------------------------------------------------------------
+
+
+class Custom(BaseException):
+    """Not even an Exception."""
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        KeyError("x"),
+        StopIteration(),
+        StopAsyncIteration(),
+        RuntimeError(),
+        Custom(),
+        KeyboardInterrupt(),
+        SystemExit(3),
+        ExceptionGroup("two", [KeyError(), ValueError()]),
+        ExceptionGroup("one", [KeyError()]),
+        JoinError("none", [OSError()]),
+    ],
+    ids=lambda error: type(error).__name__,
+)
+async def test_an_error_of_the_block_arrives_as_itself(world, error):
+    context = OSError("the reason")
+    async with world.network.transport("10.0.0.1") as transport:
+        with catching() as caught:
+            async with open_cluster(config_of("a"), transport):
+                try:
+                    raise context
+                except OSError:
+                    raise error  # noqa: B904 - the context is what is tested
+    if isinstance(error, BaseExceptionGroup):  # trio makes a copy of groups on their way
+        assert type(caught[0]) is type(error)
+        assert caught[0].exceptions == error.exceptions
+        assert caught[0].message == error.message
+    else:
+        assert caught == [error]
+    assert caught[0].__context__ is context
+
+
+async def test_two_real_errors_stay_a_group(world):
+    transport = Dying(world.network.transport("10.0.0.1"), "receive_packets")
+    async with transport:
+        with pytest.RaisesGroup(OSError, KeyError) as caught:
+            async with open_cluster(config_of("a"), transport):
+                transport.is_dead.set()
+                try:
+                    await trio.sleep_forever()
+                finally:
+                    raise KeyError
+    assert transport.error in caught.value.exceptions
+
+
+async def test_a_cancellation_from_outside_is_clean(world):
+    async with world.network.transport("10.0.0.1") as transport:
+        with trio.move_on_after(3) as scope:
+            async with open_cluster(config_of("a"), transport):
+                await trio.sleep_forever()
+        assert scope.cancelled_caught
+        assert trio.lowlevel.current_statistics().tasks_living > 0
+
+
+async def test_a_cancellation_inside_of_the_block_is_the_block_s_own(world):
+    async with world.network.transport("10.0.0.1") as transport:
+        async with open_cluster(config_of("a"), transport) as cluster:
+            with trio.move_on_after(1):
+                await trio.sleep_forever()
+        assert cluster.local.state == "left"
+
+
+async def test_an_error_during_a_cancellation_from_outside_arrives_as_itself(world):
+    """The tasks that were cancelled beside it made it a group of one."""
+    error = KeyError("x")
+    async with world.network.transport("10.0.0.1") as transport:
+        with catching() as caught, trio.move_on_after(3):
+            async with open_cluster(config_of("a"), transport):
+                try:
+                    await trio.sleep_forever()
+                finally:
+                    raise error
+    assert caught == [error]
+
+
+# -- the transport ---------------------------------------------------------------------------------
+
+
+METHODS = [
+    "receive_packets",
+    "accept_stream",
+    "send_packet",
+    "receive_packets_nowait",
+    "refusals_nowait",
+]
+
+
+@pytest.mark.parametrize("method", METHODS)
+async def test_the_error_of_a_dying_transport_ends_the_block_as_itself(world, method):
+    await world.start("b")
+    async with Dying(world.network.transport("10.0.0.1"), method) as transport:
+        with catching() as caught:
+            async with open_cluster(config_of("a"), transport) as a:
+                await a.join([seed_of("b")])
+                transport.is_dead.set()
+                await soon(trio.sleep_forever)
+    assert caught == [transport.error]
+
+
+@pytest.mark.parametrize("method", METHODS)
+async def test_the_error_of_a_dying_transport_ends_a_served_cluster_as_itself(world, method):
+    await world.start("b")
+    transport = Dying(world.network.transport("10.0.0.1"), method)
+
+    async def serve(*, task_status):
+        with catching() as caught:
+            await serve_cluster(config_of("a"), transport, task_status=task_status)
+        assert caught == [transport.error]
+
+    async with transport, trio.open_nursery() as nursery:
+        a = await nursery.start(serve)
+        await a.join([seed_of("b")])
+        with a.events() as events:
+            transport.is_dead.set()
+            assert [event async for event in events] == []
+    with pytest.raises(GossipError, match="has stopped"):
+        a.broadcast(b"")
+
+
+async def test_a_transport_that_is_closed_during_a_dial_ends_the_block_with_one_error(world):
+    """Each stream that was being opened said so too, and it was a group."""
+    world.network.partition("10.0.0.1", "10.0.0.2")
+    transport = world.network.transport("10.0.0.1")
+
+    async def close_it():
+        async with open_cluster(config_of("a"), transport) as a, trio.open_nursery() as nursery:
+            for _ in range(3):
+                nursery.start_soon(a.join, [seed_of("b")])
+            await trio.sleep(1)
+            await transport.aclose()
+            await trio.sleep(1)
+
+    with pytest.raises(trio.ClosedResourceError):
+        await close_it()
+
+
+@pytest.mark.parametrize("number", range(8))  # trio runs tasks in any order
+async def test_a_call_that_waits_when_the_transport_is_closed_adds_no_error(world, number):
+    """It said that the cluster has stopped before the block was told why."""
+    await world.start("b")
+    transport = world.network.transport("10.0.0.1")
+
+    async def close_it():
+        async with open_cluster(config_of("a"), transport) as a, trio.open_nursery() as nursery:
+            await a.join([seed_of("b")])
+            world.network.partition("10.0.0.1", "10.0.0.2")
+            nursery.start_soon(a.ping, "b")
+            await trio.sleep(0.01 * (1 + number))
+            await transport.aclose()
+
+    with pytest.raises(trio.ClosedResourceError):
+        await close_it()
+
+
+async def test_a_second_cluster_on_one_transport_ends_with_one_error(world):
+    """It was a group of two, one for packets and one for streams."""
+    a, b = await world.cluster_of("ab")
+    with pytest.raises(trio.BusyResourceError):
+        async with open_cluster(config_of("c"), world.lives["a"].transport):
+            await trio.sleep(1)
+    assert await a.ping("b") + await b.ping("a") > 0
+
+
+async def test_a_call_from_a_thread_is_refused_and_the_cluster_lives_on(world):
+    a, b = await world.cluster_of("ab")
+    errors = []
+
+    def work():
+        for call in (lambda: a.state.set("progress", b"1"), lambda: a.broadcast(b"done")):
+            try:
+                call()
+            except RuntimeError as error:  # trio's: must be called from async context
+                errors.append(type(error))
+
+    thread = Thread(target=work)
+    thread.start()
+    thread.join()
+    assert errors == [RuntimeError] * 2
+    a.update_meta(b"alive")
+    await trio.sleep(60)
+    assert [member.meta for member in b.members() if member.name == "a"] == [b"alive"]
+    await soon(a.leave)
+
+
+async def test_a_call_that_was_broken_off_ends_the_cluster_and_no_call_hangs(world, monkeypatch):
+    """As by a Ctrl-C in the middle of a call, which the block catches."""
+    transport = world.network.transport("10.0.0.1")
+
+    def interrupted(*_, **__):
+        raise KeyboardInterrupt
+
+    async def call_on():
+        async with transport, open_cluster(config_of("a"), transport) as a:
+            monkeypatch.setattr(type(a._driver.engine), "update_meta", interrupted)
+            with pytest.raises(KeyboardInterrupt):
+                a.update_meta(b"new")
+            with pytest.raises(GossipError, match="has stopped"):
+                await soon(a.ping, "a")
+
+    with pytest.raises(GossipError, match="has stopped"):
+        await call_on()
+
+
+# -- what stops a cluster from inside, and who waits when it stops ---------------------------------
+
+
+async def outcome_of(world, admit):
+    """Let c and then b join a cluster with that hook; returns what came out of its block."""
+    outcome = []
+
+    async def live(*, task_status):
+        async with world.network.transport("10.0.0.1") as transport:
+            with catching() as caught:
+                async with open_cluster(config_of("a", admit=admit), transport):
+                    task_status.started()
+                    await trio.sleep(60)
+            outcome.extend(caught)
+
+    b, _ = await world.cluster_of("bc")
+    async with trio.open_nursery() as nursery:
+        await nursery.start(live)
+        with contextlib.suppress(JoinError):
+            await b.join([seed_of("a")])
+    return outcome
+
+
+ERRORS = [
+    *(KeyError("x"), OSError("full"), trio.BrokenResourceError(), trio.ClosedResourceError()),
+    KeyboardInterrupt(),  # it was lost, and the program went on without its cluster
+]
+
+
+@pytest.mark.parametrize("error", ERRORS, ids=lambda error: type(error).__name__)
+@pytest.mark.parametrize("about", ["b", "c"])
+async def test_what_the_hook_raises_stops_the_cluster(world, error, about):
+    """About a third member it was raised while a stream was written to, and an OSError passed
+    for an error of that stream."""
+
+    raised = []
+
+    def admit(member):
+        if member.name == about:
+            raised.append(trio.current_time())
+            raise error
+        return True
+
+    assert await outcome_of(world, admit) == [error]
+    assert len(raised) == 1  # the first time, and nothing went on after it
+
+
+# -- calls that wait when the cluster stops --------------------------------------------------------
+
+
+@pytest.mark.parametrize("call", ["join", "leave", "ping", "send_reliable", "wait_member"])
+async def test_a_call_that_waits_when_the_cluster_stops_ends_with_an_error(world, call):
+    """It waited for ever: nobody was left to complete it."""
+    a, _ = await world.cluster_of("ab")
+    world.network.partition("10.0.0.1", "10.0.0.2")
+    arguments = {
+        "join": ([seed_of("b")],),
+        "leave": (),
+        "ping": ("b",),
+        "send_reliable": ("b", b"x"),
+        "wait_member": ("nobody",),
+    }
+    ended = trio.Event()
+    async with trio.open_nursery() as nursery:
+
+        @nursery.start_soon
+        async def wait():
+            with pytest.raises(GossipError, match="stopped"):
+                await soon(getattr(a, call), *arguments[call])
+            ended.set()
+
+        await trio.testing.wait_all_tasks_blocked()
+        await world.kill("a")
+        await trio.testing.wait_all_tasks_blocked()
+        assert ended.is_set()
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_config_that_does_not_fit_the_transport_is_told_as_such(world):
+    small = WrappedTransport(world.network.transport("10.0.0.1"))
+    async with small:
+        with pytest.raises(GossipError, match="do not fit a packet"):
+            async with open_cluster(
+                config_of("a" * 255, meta=bytes(512), packet_bytes_max=900), Small(small)
+            ):
+                pytest.fail("opened")
+
+
+class Small(WrappedTransport):
+    @property
+    def packet_limit(self):
+        return 500
+
+
+async def test_a_join_of_several_seeds_ends_with_one_error_when_the_cluster_stops(world):
+    """It was a group with the same error for each seed, which no ``except GossipError`` takes."""
+    a = await world.start("a")
+    await world.cluster_of("bc")
+    world.network.partition("10.0.0.1", ["10.0.0.2", "10.0.0.3"])
+    async with trio.open_nursery() as nursery:
+
+        @nursery.start_soon
+        async def wait():
+            with pytest.raises(LocalProtocolError, match="the cluster has stopped"):
+                await soon(a.join, [seed_of("b"), seed_of("c")])
+
+        await trio.testing.wait_all_tasks_blocked()
+        await world.kill("a")

@@ -1,0 +1,89 @@
+"""What people do wrong on their first day is said in words that help."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import pytest
+import trio
+
+from tests.runtime.world import address_of, seed_of, soon
+from trio_gossip import (
+    Config,
+    ConfigError,
+    JoinError,
+    LocalProtocolError,
+    PeerUnreachableError,
+    open_cluster,
+)
+from trio_gossip.engine import Engine
+from trio_gossip_transports import MemoryNetwork, open_member, open_socket_transport
+
+
+def test_under_asyncio_it_says_what_it_needs():
+    async def cluster():
+        async with open_cluster(Config.lan(name="a"), MemoryNetwork().transport("a")):
+            raise AssertionError("it ran")
+
+    async def transport():
+        await open_socket_transport("127.0.0.1", 0)
+
+    for main in (cluster, transport):
+        with pytest.raises(RuntimeError, match=r"needs trio\.run"):
+            asyncio.run(main())
+
+
+async def test_a_port_in_the_host_is_named():
+    with pytest.raises(ValueError, match="give the port as the second argument"):
+        await open_socket_transport("127.0.0.1:7990")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "part"),
+    [
+        ({"bind": ("127.0.0.1", 0)}, r"a text like 'HOST:PORT', not \('127"),
+        ({"bind": "127.0.0.1:0", "keyring": b"0123456789abcdef"}, "in a Keyring, not in bytes"),
+    ],
+)
+async def test_arguments_of_another_type_are_named(arguments, part):
+    with pytest.raises(TypeError, match=part):
+        async with open_member("a", **arguments):
+            raise AssertionError("it ran")
+
+
+def test_packets_too_small_for_a_ping_are_refused():
+    with pytest.raises(ConfigError, match=r"cannot hold a ping|do not fit a packet"):
+        Engine(Config.lan(name="a"), address_of("a"), rng=random.Random(1), packet_limit=20)
+
+
+async def test_a_full_table_says_so(world):
+    await world.cluster_of("ab", members_max=2)
+    c = await world.start("c")
+    with pytest.raises(JoinError, match="a has no room for more than 2 members"):
+        await c.join([seed_of("a")])
+
+
+async def test_a_subscription_that_nobody_reads_is_named_where_it_is(world, caplog):
+    a, b = await world.cluster_of("ab")
+    with b.events(limit=1):
+        b.update_meta(b"full")
+        await trio.sleep(1)
+        with pytest.raises(PeerUnreachableError):
+            await soon(a.send_reliable, "b", b"hello")
+        await trio.sleep(30)
+    assert "a subscription to events is full, and not read" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("seed", "text"),
+    [
+        ("300.1.1.1:7946", "is no IP address"),
+        ("10.0.0.256", "is no IP address"),
+        ("fe80::1", "needs its interface, like fe80::1%eth0"),
+    ],
+)
+async def test_what_can_never_be_a_host_is_not_looked_up_again_and_again(world, seed, text):
+    a = await world.start("a")
+    with pytest.raises(LocalProtocolError, match=text):
+        await a.join([seed])

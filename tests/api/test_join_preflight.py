@@ -1,0 +1,113 @@
+"""On memberlist's wire nobody can refuse a table: members look first, and say why they stop."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from trio_gossip import JoinError
+from trio_gossip.codec._memberlist import MemberlistCodec
+from trio_gossip.codec.messages import MessageOpen, Record, Refusal, SyncEnd, SyncMembers, SyncOpen
+from trio_gossip.engine._streams import exchanges
+from trio_gossip.testing import Simulation
+
+CODEC = MemberlistCodec("go", 300)
+VERSIONS = bytes((1, 5, 2, 0, 0, 0))
+
+
+async def refusal(cluster, seed):
+    """Why a join fails."""
+    with pytest.raises(JoinError) as error:
+        await cluster.join([seed])
+    return str(error.value)
+
+
+async def test_who_is_not_taken_hears_so_and_believes_nothing(gossip_network):
+    async with (
+        gossip_network.clusters(
+            "a", "b", wire="memberlist", admit=lambda who: who.name != "c"
+        ) as clusters,
+        gossip_network.cluster("c", wire="memberlist") as alone,
+    ):
+        assert "does not take us: the rules there" in await refusal(
+            alone, gossip_network.address("a")
+        )
+        assert len(alone.members()) == 1
+        assert all(len(cluster.members()) == 2 for cluster in clusters)
+
+
+async def test_a_name_comes_to_a_new_address_once_the_old_one_is_forgotten(gossip_network):
+    async with gossip_network.clusters("a", "b", "c", wire="memberlist") as (one, *_):
+        await gossip_network.crash("b")
+        with pytest.raises(JoinError, match="stays there for half a minute"):
+            await gossip_network.restart("b", port=8000)
+        assert one.member("b").address.port == 7946
+        await gossip_network.run_for(120)
+        assert one.member("b").address.port == 8000
+        await gossip_network.wait_agreed()
+
+
+def test_two_clusters_stay_two_when_one_gets_an_address_of_the_other():
+    simulation = Simulation()
+    for name, seed in (("a", "a"), ("b", "a"), ("c", "a")):
+        simulation.start(name, wire="memberlist")
+        simulation.join(name, simulation.processes[seed].address)
+    assert simulation.run_until(simulation.agree, 30.0)
+    there = simulation.crash("b").address
+    simulation.run(60.0)
+    simulation.start("x", address=there, wire="memberlist")
+    simulation.start("y", wire="memberlist")
+    simulation.join("y", there)
+    simulation.run(600.0)
+    one, stranger = (simulation.processes[name].engine for name in "ax")
+    assert one.statistics().counters["look_refused"]
+    assert {member.name for member in one.members()} == {"a", "c"}
+    assert {member.name for member in stranger.members()} == {"x", "y"}
+
+
+async def test_a_table_that_is_too_large_is_not_taken(gossip_network):
+    async with (
+        gossip_network.clusters("a", "b", "c", wire="memberlist"),
+        gossip_network.cluster("d", wire="memberlist", members_max=2) as small,
+    ):
+        assert "too many members" in await refusal(small, gossip_network.address("a"))
+
+
+async def test_a_table_that_is_too_long_to_be_told_is_an_error(gossip_network, monkeypatch):
+    async with (
+        gossip_network.clusters("a", "b", wire="memberlist"),
+        gossip_network.cluster("c", wire="memberlist", meta=b"x" * 500) as long,
+    ):
+        monkeypatch.setattr(exchanges, "UNSENT_MAX", 400)
+        text = await refusal(long, gossip_network.address("a"))
+        assert "more to say than a peer would read" in text
+        assert long.statistics().engine.counters["exchange_too_long"]
+
+
+async def answer(endpoint, answers):
+    """A member that says the same to whoever comes, once for each answer, and then is gone."""
+    for data in answers:
+        stream, _ = await endpoint.accept_stream()
+        async with stream:
+            await stream.receive_some()
+            await stream.send_all(data)
+    await endpoint.aclose()
+
+
+def table(endpoint):
+    record = Record("go", endpoint.local_address, b"", VERSIONS, 1, 0)
+    frames = SyncOpen("", record.address, joining=False, count=1), SyncMembers([record])
+    return b"".join(map(CODEC.encode_frame, (*frames, SyncEnd(1))))
+
+
+async def test_who_breaks_off_or_says_something_else_is_no_member(gossip_network):
+    async with gossip_network.cluster("a", wire="memberlist") as cluster, trio.open_nursery() as n:
+        other = gossip_network.transport("10.0.0.8")
+        said = MessageOpen("", "a", 3), Refusal(0, "not today")
+        n.start_soon(answer, other, map(CODEC.encode_frame, said))
+        assert "no member answers there" in await refusal(cluster, "10.0.0.8:7946")
+        assert "refused us (unknown): not today" in await refusal(cluster, "10.0.0.8:7946")
+        gone = gossip_network.transport("10.0.0.9")
+        n.start_soon(answer, gone, [table(gone)])
+        assert "10.0.0.9:7946" in await refusal(cluster, "10.0.0.9:7946")
+        assert len(cluster.members()) == 1

@@ -1,0 +1,250 @@
+"""Whose job it is, in virtual time: the same answer everywhere, and work that follows it."""
+
+from collections import Counter
+from contextlib import suppress
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from trio_gossip import LocalProtocolError
+from trio_gossip._runtime.ownership import Ranking
+
+NAMES = tuple(sorted(f"worker-{number}" for number in range(100)))
+KEYS = [f"key-{number}" for number in range(10_000)]
+
+
+class Work:
+    """Knows from outside at which members a job runs, and how often it was begun there."""
+
+    def __init__(self):
+        self.at = []
+        self.begun = Counter()
+        self.most = 0
+
+    async def follow(self, member, options):
+        """Do the job while it is this member's, until the member is gone."""
+        with suppress(LocalProtocolError):
+            await member.run_while_owner("job", self.run, member.local.name, **options)
+
+    async def run(self, name):
+        self.at.append(name)
+        self.begun[name] += 1
+        self.most = max(self.most, len(self.at))
+        try:
+            await trio.sleep_forever()
+        finally:
+            self.at.remove(name)
+
+
+@pytest.fixture
+async def five(gossip_network):
+    """Five members that see each other."""
+    async with gossip_network.clusters(*"abcde") as members:
+        yield members
+
+
+def names_of(members):
+    return [member.name for member in members]
+
+
+async def play(nursery, members, **options):
+    """Have a job done by one of some members."""
+    work = Work()
+    for member in members:
+        nursery.start_soon(work.follow, member, options)
+    await wait_all_tasks_blocked()
+    assert work.at == names_of(members[0].owners("job", tag=options.get("tag")))
+    return work
+
+
+def test_who_owns_a_key_never_changes():
+    """Members of different versions must agree, so these are the same for ever."""
+    ranking = Ranking(("a", "b", "c", "d", "é"))
+    found = {key: "".join(ranking.owners(key, 5)) for key in ("", "nightly-report", "ключ", "7")}
+    assert found == {"": "éabdc", "nightly-report": "dbcéa", "ключ": "cabéd", "7": "bcdaé"}
+
+
+def test_the_first_owner_is_the_same_for_every_count():
+    ranking = Ranking(NAMES)
+    assert all(ranking.owners(key, 1) == ranking.owners(key, 3)[:1] for key in KEYS)
+
+
+def test_a_death_moves_the_keys_of_the_dead_and_no_other():
+    before, after = Ranking(NAMES), Ranking(NAMES[:40] + NAMES[41:])
+    heirs = Counter()
+    for key in KEYS:
+        first, second = before.owners(key, 2)
+        heir = second if first == NAMES[40] else first
+        assert after.owners(key, 1) == [heir]
+        heirs[heir] += first == NAMES[40]
+    assert 70 <= heirs.total() <= 130
+    assert max(heirs.values()) <= 7
+
+
+def test_each_member_has_its_share():
+    ranking = Ranking(NAMES)
+    shares = Counter(ranking.owners(key, 1)[0] for key in KEYS)
+    assert len(shares) == 100
+    assert min(shares.values()) >= 65
+    assert max(shares.values()) <= 135
+
+
+async def test_all_members_name_the_same_owners(five):
+    for key in KEYS[:100]:
+        owners = five[0].owners(key, 3)
+        assert len(set(owners)) == 3
+        assert all(names_of(member.owners(key, 3)) == names_of(owners) for member in five)
+    assert len(five[0].owners("job", 9)) == 5
+
+
+async def test_a_job_goes_to_the_next_owner_when_the_first_one_dies(gossip_network, five, nursery):
+    first, second = names_of(five[0].owners("job", 2))
+    work = await play(nursery, five)
+    await gossip_network.crash(first)
+    await gossip_network.run_for(30)
+    assert work.at == [second]
+    assert work.begun == {first: 1, second: 1}
+
+
+async def test_a_suspect_keeps_its_job(gossip_network, five, nursery):
+    first, second = names_of(five[0].owners("job", 2))
+    work = await play(nursery, five)
+    with gossip_network.isolate(first):
+        await gossip_network.cluster_of(second).wait_member(first, state="suspect")
+        assert names_of(gossip_network.cluster_of(second).owners("job")) == [first]
+    await gossip_network.run_for(60)
+    assert work.begun == {first: 1}
+
+
+@pytest.mark.parametrize("majority_of", [None, 5])
+async def test_only_the_majority_goes_on_if_that_is_wanted(
+    gossip_network, five, nursery, majority_of
+):
+    order = names_of(five[0].owners("job", 5))
+    work = await play(nursery, five, majority_of=majority_of)
+    with gossip_network.partitioned(set(order[:2]), set(order[2:])):
+        await gossip_network.run_for(120)
+        assert work.at == ([order[0], order[2]] if majority_of is None else [order[2]])
+    await gossip_network.run_for(120)
+    assert work.at == [order[0]]
+
+
+async def test_a_suspect_is_no_part_of_a_majority(gossip_network, five, nursery):
+    """A member cut off with others must not wait until it has declared the rest failed."""
+    *_, last = order = names_of(five[0].owners("job", 5))
+    work = await play(nursery, five, majority_of=9)
+    with gossip_network.isolate(last):
+        await gossip_network.cluster_of(order[0]).wait_member(last, state="suspect")
+        await wait_all_tasks_blocked()
+        assert work.at == []
+
+
+async def test_a_cluster_that_has_outgrown_its_size_is_told_of(five, nursery, caplog):
+    await play(nursery, five, majority_of=4)
+    assert "5 members are alive, more than majority_of=4" in caplog.text
+
+
+async def test_who_is_alone_stops_before_others_begin(gossip_network, five, nursery):
+    first, second = names_of(five[0].owners("job", 2))
+    work = await play(nursery, five, majority_of=5)
+    with gossip_network.isolate(first):
+        await gossip_network.run_for(120)
+        assert work.at == [second]
+    assert work.most == 1
+
+
+async def test_a_paused_owner_shares_its_job_until_it_is_back(gossip_network, five, nursery):
+    first, second = names_of(five[0].owners("job", 2))
+    work = await play(nursery, five, majority_of=5)
+    with gossip_network.pause(first):
+        await gossip_network.run_for(60)
+        assert work.at == [first, second]
+    await gossip_network.run_for(60)
+    assert work.at == [first]
+    assert work.begun == {first: 1, second: 1}
+
+
+async def test_who_leaves_hands_over_at_once_and_may_come_back(gossip_network, five, nursery):
+    first, second = names_of(five[0].owners("job", 2))
+    work = await play(nursery, five)
+    leaver = gossip_network.cluster_of(first)
+    await leaver.leave()
+    await gossip_network.run_for(0.5)
+    assert work.at == [second]
+    await leaver.join([])
+    await gossip_network.run_for(1)
+    assert work.at == [first]
+
+
+async def test_only_members_with_the_tag_own_a_job(gossip_network, five, nursery):
+    assert five[0].owners("job", tag="role=worker") == []
+    a, b, *_ = five
+    for member in (a, b):
+        member.update_tags({"role": "worker"})
+    await gossip_network.run_for(1)
+    first, second = names_of(a.owners("job", 5, tag="role=worker"))
+    assert {first, second} == {"a", "b"}
+    assert names_of(five[4].owners("job", tag={"role": "worker"})) == [first]
+    work = await play(nursery, five, tag="role=worker")
+    gossip_network.cluster_of(first).update_tags({"role": "idle"})
+    await gossip_network.run_for(1)
+    assert work.at == [second]
+
+
+async def test_a_job_that_comes_back_waits_for_the_end_of_its_last_run(
+    gossip_network, five, nursery
+):
+    first = gossip_network.cluster_of(five[0].owners("job")[0].name)
+    notes = []
+
+    async def slow_to_stop():
+        notes.append("begins")
+        try:
+            await trio.sleep_forever()
+        finally:
+            with trio.CancelScope(shield=True):
+                await trio.sleep(10)
+            notes.append("ends")
+
+    nursery.start_soon(first.run_while_owner, "job", slow_to_stop)
+    await wait_all_tasks_blocked()
+    await first.leave()
+    await first.join([])
+    await gossip_network.run_for(5)
+    assert notes == ["begins"]
+    await gossip_network.run_for(6)
+    assert notes == ["begins", "ends", "begins"]
+
+
+async def test_what_the_function_returns_or_raises_comes_out(gossip_network, five):
+    first = gossip_network.cluster_of(five[0].owners("job")[0].name)
+
+    async def divide(a, b):
+        return a / b
+
+    assert await first.run_while_owner("job", divide, 6, 3) == 2
+    with pytest.raises(ZeroDivisionError):
+        await first.run_while_owner("job", divide, 6, 0)
+
+
+async def test_the_end_of_the_cluster_ends_the_job(gossip_network, five, nursery):
+    work = Work()
+    first = gossip_network.cluster_of(five[0].owners("job")[0].name)
+    nursery.start_soon(gossip_network.crash, first.local.name)
+    with pytest.raises(LocalProtocolError, match="the cluster has stopped"):
+        await first.run_while_owner("job", work.run, "first")
+    assert work.at == []
+
+
+async def test_bad_arguments_are_told_at_once(five):
+    a = five[0]
+    for arguments, options in (((b"job",), {}), (("job",), {"tag": 5})):
+        with pytest.raises(TypeError):
+            a.owners(*arguments, **options)
+    with pytest.raises(LocalProtocolError, match="count=0 must be at least 1"):
+        a.owners("job", 0)
+    with pytest.raises(TypeError, match="expected an async function"):
+        await a.run_while_owner("job", None)
+    with pytest.raises(LocalProtocolError, match="majority_of=0 must be at least 1"):
+        await a.run_while_owner("job", trio.sleep_forever, majority_of=0)

@@ -1,0 +1,233 @@
+"""Clusters on Serf's wire, in virtual time. Members have addresses for names."""
+
+import pytest
+import trio
+
+from trio_gossip import (
+    BroadcastRateError,
+    LocalProtocolError,
+    MessageReceived,
+    PeerUnreachableError,
+    QuestionRefusedError,
+)
+from trio_gossip._runtime.rpc.serf import _Call, _Round
+from trio_gossip.codec._memberlist.serf import SERF_SERVICE
+from trio_gossip.services._serf.wire import LEAVE, write_map
+
+NAMES = [f"10.0.0.{number}" for number in range(1, 5)]
+
+
+@pytest.fixture
+async def clusters(gossip_network):
+    async with gossip_network.clusters(*NAMES, wire="serf") as clusters:
+        yield clusters
+
+
+async def answer(question):
+    return question.payload + question.sender.encode()[-1:]
+
+
+async def test_a_member_looks_like_an_agent(clusters):
+    assert clusters[0].member(NAMES[1]).versions == bytes((1, 5, 2, 2, 5, 4))
+    assert clusters[0].member(NAMES[1]).meta == b"\xff\x80", "no tags, and no empty role"
+    clusters[1].update_tags({"role": "web"})
+    clusters[1].update_tags({"role": None})
+    assert clusters[1].local.meta == b"\xff\x80"
+
+
+async def test_events_reach_every_other_member_once(gossip_network, clusters):
+    with clusters[1].events() as events, clusters[0].events() as own:
+        clusters[0].broadcast(b"now", name="deploy")
+        clusters[0].broadcast(b"plain")
+        await gossip_network.run_for(30)
+        clusters[1].broadcast(b"last")
+        found = [await anext(events) for _ in range(2)]
+        assert found == [MessageReceived("", b"now", name="deploy"), MessageReceived("", b"plain")]
+        assert await anext(own) == MessageReceived("", b"last")
+
+
+async def test_a_trace_says_what_serf_says(gossip_network, clusters):
+    clusters[1].answers("load")(answer)
+    clusters[0].broadcast(b"now", name="deploy")
+    await clusters[0].ask(NAMES[1], "load")
+    await clusters[1].leave()
+    trace = "\n".join(gossip_network.trace.lines())
+    for words in (
+        "joins at",
+        "leaves at",
+        "event deploy at 1",
+        "query load of",
+        "receipt of",
+        "answer of",
+    ):
+        assert words in trace
+
+
+async def test_one_some_and_all_answer(clusters):
+    for cluster in clusters[:3]:
+        cluster.answers("load")(answer)
+    clusters[1].update_tags({"role": "web"})
+    one = clusters[0]
+    assert await one.ask(NAMES[1], "load", b"a") == b"a1"
+    assert await one.ask(NAMES[0], "load", b"b") == b"b1"
+    async with one.ask_all({}, "load", b"c") as replies:
+        assert sorted([reply async for reply in replies]) == [(name, b"c1") for name in NAMES[:3]]
+    assert list(replies.missing) == [NAMES[3]]
+    while not clusters[0].members(tag="role=web"):
+        await trio.sleep(0.1)
+    assert await one.ask_any("role=web", "load", b"d", wait=True) == b"d1"
+
+
+async def test_calls_that_ask_the_same_in_one_moment_share_one_question(clusters):
+    clusters[0].answers("load")(answer)
+    clock = clusters[1]._driver.engine._parts.requests.find(SERF_SERVICE).questions._clock
+    before = clock.time
+    async with clusters[1].ask_all({}, "load") as replies:
+        assert await anext(replies)
+    assert clock.time == before + 1
+
+
+async def test_answers_arrive_where_datagrams_get_lost(gossip_network, clusters):
+    clusters[1].answers("load")(answer)
+    gossip_network.set_faults(loss=0.05)
+    for _ in range(100):
+        assert await clusters[0].ask(NAMES[1], "load", b"a") == b"a1"
+
+
+def test_a_receipt_that_comes_after_the_answer_changes_nothing():
+    asked, call = _Round(), _Call()
+    asked.calls["a"] = call
+    asked.heard("a", b"answer")
+    asked.heard("a", None)
+    assert call.answer == b"answer"
+
+
+async def test_a_question_takes_as_long_as_its_caller_waits(gossip_network, clusters):
+    @clusters[1].answers("slow")
+    async def slow(question):
+        await trio.sleep(20)
+        return b"done"
+
+    with pytest.raises(PeerUnreachableError, match="has got the question"):
+        await clusters[0].ask(NAMES[1], "slow")
+    with trio.fail_after(30):
+        assert await clusters[0].ask(NAMES[1], "slow") == b"done"
+
+
+async def test_a_function_that_raises_is_called_again_and_has_its_places_back(clusters, caplog):
+    @clusters[1].answers("load", limit=1)
+    async def broken(question):
+        raise OSError("no disk")
+
+    for _ in range(2):
+        with pytest.raises(PeerUnreachableError):
+            await clusters[0].ask(NAMES[1], "load")
+    assert clusters[1].statistics().engine.counters["asked_raised"] == 2
+    assert "no disk" in caplog.text
+
+
+async def test_who_waits_for_a_member_that_fails_hears_of_it(gossip_network, clusters):
+    with trio.fail_after(3000):
+        async with trio.open_nursery() as nursery:
+
+            @nursery.start_soon
+            async def crash():
+                await trio.sleep(1)
+                await gossip_network.crash(NAMES[1])
+
+            with pytest.raises(PeerUnreachableError, match="failed"):
+                await clusters[0].ask(NAMES[1], "nothing")
+
+
+async def test_who_gives_up_leaves_nothing_behind(clusters):
+    with trio.move_on_after(0.5):
+        await clusters[0].ask(NAMES[1], "nothing")
+    await trio.sleep(0.1)
+    driver = clusters[0]._driver
+    assert not driver.questions._calls
+    assert not driver.questions._rounds
+    assert not driver.engine._node.outbox.commands
+
+
+async def test_a_question_waits_while_too_much_was_told_and_may_be_given_up_meanwhile(clusters):
+    clusters[1].answers("load")(answer)
+    for number in range(128):
+        clusters[0].broadcast(b"%d" % number)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(clusters[0].ask, NAMES[1], "load", b"a")
+        await trio.testing.wait_all_tasks_blocked()
+        nursery.cancel_scope.cancel()
+    assert await clusters[0].ask(NAMES[1], "load", b"a") == b"a1"
+
+
+async def test_nobody_is_flooded_with_events(clusters):
+    for number in range(128):
+        clusters[0].broadcast(b"%d" % number)
+    with pytest.raises(BroadcastRateError) as caught:
+        clusters[0].broadcast(b"one more")
+    await trio.sleep(caught.value.retry_after)
+    clusters[0].broadcast(b"again")
+
+
+async def test_what_serf_has_no_room_for_says_so_at_the_call(clusters):
+    one = clusters[0]
+    with pytest.raises(LocalProtocolError, match="serf's wire has no state"):
+        one.state  # noqa: B018
+    with pytest.raises(LocalProtocolError, match="serf's wire has no shared state"):
+        one.shared  # noqa: B018
+    with pytest.raises(LocalProtocolError, match="no plain messages"):
+        one.send(NAMES[1], b"a")
+    with pytest.raises(LocalProtocolError, match="no plain messages"):
+        await one.send_reliable(NAMES[1], b"a")
+    with pytest.raises(LocalProtocolError, match="512"):
+        one.broadcast(bytes(512))
+    with pytest.raises(LocalProtocolError, match="1024"):
+        await one.ask(NAMES[1], "a", bytes(1024))
+    with pytest.raises(QuestionRefusedError):
+        await one.ask_any("role=none", "a")
+
+
+async def test_a_member_leaves_returns_and_leaves(gossip_network, clusters):
+    for _ in range(2):
+        assert await clusters[1].leave() == 3
+        assert clusters[0].member(NAMES[1]).state == "left"
+        await clusters[1].join([NAMES[0]])
+        await gossip_network.wait_agreed()
+
+
+async def test_who_joins_instead_of_leaving_stays(gossip_network, clusters):
+    with trio.move_on_after(0.1):
+        await clusters[1].leave()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(clusters[1].leave)
+        nursery.start_soon(clusters[1].leave)
+        await trio.sleep(0.1)
+        await clusters[1].join([NAMES[0]])
+    await gossip_network.run_for(60)
+    assert clusters[0].member(NAMES[1]).state == "alive"
+
+
+async def test_who_buries_a_live_member_hears_of_it_also_where_there_is_nobody_else(gossip_network):
+    async with gossip_network.clusters(*NAMES[:2], wire="serf") as (one, other):
+        driver = one._driver
+        leave = write_map(LEAVE, LTime=30, Node=NAMES[0], Prune=False)
+        driver.turn(driver.engine.receive_packet, b"\x08" + leave, other.local.address)
+        await gossip_network.run_for(0.05)  # before tables are exchanged again
+        serf = other._driver.engine._parts.requests.find(SERF_SERVICE)
+        assert serf._statuses[NAMES[0]] == 31
+
+
+async def test_members_that_missed_an_event_hear_of_it_later(gossip_network, clusters):
+    with clusters[1].events() as events:
+        with gossip_network.pause(NAMES[1]):
+            clusters[0].broadcast(b"now", name="deploy")
+            await gossip_network.run_for(3)
+        await gossip_network.run_for(300)
+        clusters[0].broadcast(b"", name="end")
+        names = []
+        async for event in events:
+            if isinstance(event, MessageReceived):
+                names.append(event.name)
+                if event.name == "end":
+                    break
+    assert names == ["deploy", "end"]

@@ -1,0 +1,84 @@
+"""Tags: metadata that people can read and ask for."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from trio_gossip import Config, ConfigError, LocalProtocolError, MemberUpdated
+from trio_gossip._model.tags import has_tags, pack_tags, unpack_tags
+
+TEXTS = st.text(st.characters(exclude_categories=["Cs"]), max_size=8)
+
+
+@given(st.dictionaries(TEXTS.filter(bool), TEXTS))
+def test_tags_come_back_as_they_were(tags):
+    assert unpack_tags(pack_tags(tags)) == tags
+
+
+def test_tags_are_text_that_a_person_can_read():
+    assert pack_tags({"zone": "a", "role": "köln & co"}) == "?role=köln %26 co&zone=a".encode()
+    assert pack_tags({}) == b""
+
+
+@given(st.binary(max_size=12) | st.text("?&=%a", max_size=9).map(str.encode))
+def test_metadata_of_another_kind_has_no_tags(meta):
+    tags = unpack_tags(meta)
+    assert not tags or meta.startswith(b"?")
+
+
+@pytest.mark.parametrize("meta", [b"", b"?", b"?a", b"?=a", b"?a=b=c", b"?a=%", b"a=b", b"\xff"])
+def test_what_only_looks_like_tags_is_none(meta):
+    assert unpack_tags(meta) == {}
+
+
+async def test_members_are_found_by_their_tags(gossip_network):
+    async with (
+        gossip_network.clusters("a", tags={"role": "worker", "zone": "x"}) as (a,),
+        gossip_network.clusters("b", tags={"role": "worker"}) as (b,),
+        gossip_network.clusters("c", meta=b"role=worker") as (c,),
+    ):
+        for each in (b, c):
+            await each.join(["a"])
+        assert b.local.tags == {"role": "worker"}
+        assert c.local.tags == {}
+
+        def names(tag):
+            return {member.name for member in a.members(tag=tag)}
+
+        assert names("role=worker") == names("role") == names({"role": "worker"}) == {"a", "b"}
+        assert names({"role": "worker", "zone": "x"}) == {"a"}
+        assert not names("role=idle")
+        with a.events() as events:
+            b.update_tags({"role": "idle", "load": "0.5"})
+            b.update_tags({"load": None})
+            async for event in events:
+                if isinstance(event, MemberUpdated) and event.member.tags == {"role": "idle"}:
+                    break
+        assert names("role=idle") == {"b"}
+        with pytest.raises(LocalProtocolError, match="metadata of another kind"):
+            c.update_tags({"role": "idle"})
+        with pytest.raises(LocalProtocolError, match="512"):
+            b.update_tags({"role": "x" * 600})
+        assert b.local.tags == {"role": "idle"}
+
+
+@pytest.mark.parametrize(
+    ("settings", "text"),
+    [
+        ({"tags": {"a": 1}}, "1 is int"),
+        ({"tags": {"": "x"}}, "empty name"),
+        ({"tags": {"a": "x" * 512}}, "at most 512"),
+        ({"tags": "role=worker"}, "like {'role': 'worker'}"),
+        ({"tags": {"a": "b"}, "meta": b"x"}, "give one of them"),
+        ({"tags": {"a": "\ud800"}}, "valid Unicode"),
+    ],
+)
+def test_tags_that_cannot_be_are_refused_with_a_reason(settings, text):
+    with pytest.raises(ConfigError, match=text):
+        Config(name="a", **settings)
+
+
+def test_a_tag_to_look_for_is_a_text_or_a_mapping():
+    assert has_tags(pack_tags({"role": "web"}), {"role": "web"})
+    with pytest.raises(TypeError, match="a text or a mapping, and not int"):
+        has_tags(b"", 5)

@@ -1,0 +1,21 @@
+"""What an editor and a type checker know of the public names."""
+
+import attrs
+
+from trio_gossip import Config, StateChange
+from trio_gossip._model.config.changes import ConfigChanges
+
+
+def test_the_profiles_take_every_setting_with_its_type():
+    fields = {field.name: field.type for field in attrs.fields(Config)}
+    assert fields.pop("name") == "str"
+    assert {
+        name: each.__forward_arg__ for name, each in ConfigChanges.__annotations__.items()
+    } == fields
+
+
+def test_a_change_shows_its_value_shortened():
+    assert (
+        repr(StateChange("a", "load", b"0.5")) == "StateChange(owner='a', key='load', value=b'0.5')"
+    )
+    assert len(repr(StateChange("a", "load", b"x" * 60_000))) < 90

@@ -1,0 +1,114 @@
+"""Several processes of one host, none of which was told a port."""
+
+from functools import partial
+
+import pytest
+import trio
+
+from tests.transports.sockets.helpers import needs_ipv6
+from trio_gossip import Config, JoinError, NameTakenError
+from trio_gossip._bootstrap import ports
+from trio_gossip._model.addresses import Address, parse_address
+from trio_gossip_transports import Key, Keyring, open_member
+
+pytestmark = pytest.mark.sockets
+
+HERE = "127.0.0.1"
+
+
+@pytest.fixture
+def usual(monkeypatch):
+    """Make the port of somebody the usual one, and others the next ones."""
+
+    def make_usual(port, *following):
+        monkeypatch.setattr(ports, "parse_address", partial(parse_address, default_port=port))
+        monkeypatch.setattr(ports, "NEXT_PORTS", following)
+
+    return make_usual
+
+
+@pytest.fixture
+async def a(usual):
+    async with open_member("a", f"{HERE}:0", cluster="shop") as a:
+        usual(a.local.address.port)
+        yield a
+
+
+async def test_they_find_each_other(a):
+    async with open_member("b", HERE, cluster="shop") as b:
+        assert {member.name for member in b.members()} == {"a", "b"}
+        with trio.fail_after(30):
+            await a.wait_member("b")
+
+
+@pytest.mark.parametrize("bind", ["0.0.0.0", pytest.param("[::]", marks=needs_ipv6)])
+async def test_other_hosts_are_not_told_loopback(bind, usual):
+    async with open_member("a", f"{bind}:0") as a:
+        usual(a.local.address.port)
+        async with open_member("b", bind) as b:
+            assert b.local.address.host == a.local.address.host
+            assert len(b.members()) == 2
+
+
+async def test_another_cluster_is_left_alone(a, caplog):
+    async with open_member("b", HERE, cluster="bank") as b:
+        assert [member.name for member in b.members()] == ["b"]
+    assert "a belongs to the cluster 'shop'" in caplog.text
+
+
+async def test_the_second_application_of_a_host_finds_its_own(a, usual):
+    async with open_member("b", f"{HERE}:0", cluster="bank") as b:
+        usual(a.local.address.port, b.local.address.port)
+        async with open_member("c", HERE, cluster="bank") as c:
+            assert {member.name for member in c.members()} == {"b", "c"}
+
+
+async def test_who_gets_the_usual_port_finds_those_that_came_before(a, usual):
+    with trio.socket.socket() as free:
+        await free.bind((HERE, 0))
+        usual(free.getsockname()[1], a.local.address.port)
+    async with open_member("b", HERE, cluster="shop") as b:
+        assert {member.name for member in b.members()} == {"a", "b"}
+
+
+async def test_keys_are_no_reason_not_to_start(a, caplog):
+    async with open_member("b", HERE, cluster="shop", keyring=Keyring([Key.generate()])) as b:
+        assert [member.name for member in b.members()] == ["b"]
+    assert "no other process of this host is of this cluster" in caplog.text
+
+
+async def test_some_other_server_is_left_alone(usual, caplog, nursery):
+    listeners = await trio.open_tcp_listeners(0, host=HERE)
+    usual(listeners[0].socket.getsockname()[1])
+
+    async def serve(stream):
+        await stream.receive_some()
+        await stream.send_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+
+    nursery.start_soon(trio.serve_listeners, serve, listeners)
+    async with open_member("b", HERE):
+        pass
+    assert "no member answers there" in caplog.text
+
+
+async def test_a_name_that_the_neighbour_has_is_an_error(a):
+    with pytest.raises(JoinError, match="the name a is taken") as caught:
+        async with open_member("a", HERE, cluster="shop"):
+            raise AssertionError("it went on")
+    assert isinstance(caught.value.exceptions[0], NameTakenError)
+
+
+async def test_a_refusal_by_a_seed_stays_an_error(a):
+    async with open_member("x", f"{HERE}:0", cluster="bank") as x:
+        with pytest.raises(JoinError, match="belongs to the cluster 'bank'"):
+            async with open_member("b", HERE, cluster="shop", join=[x.local.address]):
+                raise AssertionError("it went on")
+
+
+async def test_a_port_that_somebody_chose_is_not_changed(a):
+    port = a.local.address.port
+    told = Config.lan(name="b", advertise=Address("192.0.2.1", port))
+    for settings in ({"bind": f"{HERE}:{port}"}, {"bind": HERE, "config": told}):
+        with pytest.raises(OSError, match="in use"):
+            async with open_member("b", cluster="shop", **settings):
+                raise AssertionError("it went on")

@@ -1,0 +1,122 @@
+"""Commands that are run for events and questions: whatever one does, the next one is run."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+
+import pytest
+import trio
+
+from tests.cli.processes import no_files_left
+from trio_gossip._runtime.rpc.server import Question
+from trio_gossip.cli.agent import hooks
+from trio_gossip.cli.agent.hooks import (
+    answer_by,
+    notify_systemd,
+    passing_on,
+    run_for_each,
+)
+
+pytestmark = pytest.mark.sockets
+
+
+async def run(command, *records):
+    async def told():
+        for record in records:
+            await trio.lowlevel.checkpoint()
+            yield record
+
+    with trio.fail_after(60):
+        async with passing_on() as output:
+            await run_for_each(command, told(), output)
+
+
+async def answer(*command, payload=b"", sender="ann", bytes_max=1000):
+    """What a command answers."""
+    with trio.fail_after(60):
+        async with passing_on() as errors:
+            return await answer_by(command, "disk", bytes_max, errors, Question(sender, payload))
+
+
+async def test_a_command_gets_each_event_and_prints_to_standard_error(capsys):
+    records = [{"event": "one"}, {"event": "two"}]
+    await run(["cat"], *records)
+    lines = capsys.readouterr().err.splitlines()
+    assert [json.loads(line) for line in lines] == records
+
+
+async def test_a_command_that_leaves_something_in_the_background_is_not_waited_for(capsys):
+    """It may go on printing."""
+    await run(["sh", "-c", "sleep 600 & echo $!"], {"event": "one"}, {"event": "two"})
+    left = [int(line) for line in capsys.readouterr().err.splitlines()]
+    assert len(left) == 2
+    for each in left:
+        os.kill(each, signal.SIGKILL)  # fails if it did not live
+
+
+async def test_a_command_that_hangs_is_killed(caplog, monkeypatch):
+    monkeypatch.setattr(hooks, "HANDLER_SECONDS", 0.1)
+    await run(["sleep", "600"], {"event": "one"}, {"event": "two"})
+    assert caplog.text.count("took over 0.1 s, and was killed") == 2
+
+
+@pytest.mark.parametrize(
+    ("command", "why"),
+    [
+        (["true", "x" * 200_000], "argument list too long"),
+        (["/no/such/command"], "no such file or directory"),
+        (["sh", "-c", "exit 3"], "sh ended with 3 (one)"),
+    ],
+)
+async def test_a_command_that_cannot_run_is_a_line_in_the_log(command, why, caplog):
+    await run(command, {"event": "one"}, {"event": "one"})
+    assert caplog.text.count(why) == 2
+
+
+async def test_an_answer_is_all_that_a_command_prints(capsys):
+    """It knows who asks for what, and may leave something in the background."""
+    told = "echo $TRIO_GOSSIP_ASKER $TRIO_GOSSIP_QUESTION; cat; echo noise >&2; sleep 600 & echo $!"
+    found = await answer("sh", "-c", told, payload=b"\xff /\n", sender="änn")
+    *lines, left = found.splitlines()
+    os.kill(int(left), signal.SIGKILL)
+    assert lines == ["änn disk".encode(), b"\xff /"]
+    assert capsys.readouterr().err == "noise\n"
+
+
+async def test_an_answer_may_be_as_long_as_a_message():
+    payload = bytes(300_000)
+    assert await answer("cat", payload=payload, bytes_max=300_000) == payload
+
+
+@pytest.mark.parametrize(
+    ("command", "why"),
+    [
+        (["yes"], "yes printed more than 1000 bytes"),
+        (["sh", "-c", "yes & head -c 2000 /dev/zero"], "sh printed more than 1000 bytes"),
+        (["/no/such/command"], "/no/such/command: no such file or directory"),
+        (["sh", "-c", "echo half; exit 3"], "sh ended with 3"),
+    ],
+)
+async def test_who_asks_a_command_that_fails_reads_why(command, why):
+    with pytest.raises(ChildProcessError, match=f"^{why}$"):
+        await answer(*command)
+
+
+async def test_a_command_that_hangs_ends_with_all_that_it_has_started(monkeypatch, tmp_path):
+    monkeypatch.setattr(hooks, "HANDLER_SECONDS", 0.5)
+    os.mkfifo(pipe := tmp_path / "pipe")
+    reading = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
+    async with trio.lowlevel.FdStream(reading) as held:
+        with pytest.raises(ChildProcessError, match=r"^sh took over 0\.5 s, and was killed$"):
+            await answer("sh", "-c", f"sleep 600 > {pipe}; echo")
+        with trio.fail_after(60):
+            assert await held.receive_some() == b""  # nobody has it open any more
+
+
+def test_an_agent_without_files_cannot_tell_systemd_and_goes_on(monkeypatch, caplog):
+    monkeypatch.setenv("NOTIFY_SOCKET", "/no/such/socket")
+    with no_files_left():
+        notify_systemd(stopping=1)
+    assert caplog.messages == ["systemd cannot hear STOPPING=1: too many open files"]

@@ -1,0 +1,166 @@
+"""Questions from the command line: real members over a network in memory, and what is printed."""
+
+from __future__ import annotations
+
+import json
+from contextlib import AsyncExitStack
+from functools import partial
+
+import pytest
+import trio
+
+from tests.cli.control.control_helpers import connect, serving
+from tests.cli.processes import refusal, run
+from trio_gossip import Config, open_cluster
+from trio_gossip.cli.control.asking import ask_members
+from trio_gossip.cli.control.wire import pack
+from trio_gossip_transports import MemoryNetwork
+
+pytestmark = pytest.mark.sockets
+
+WORKERS = {"web-1": "web", "web-2": "web", "db": "db"}
+
+
+@pytest.fixture
+async def cluster():
+    """The last of three members that know each other."""
+    network = MemoryNetwork()
+    async with AsyncExitStack() as stack:
+        for name, tag in WORKERS.items():
+            transport = await stack.enter_async_context(network.transport(name))
+            config = Config.local(name=name, tags={"role": tag})
+            cluster = await stack.enter_async_context(open_cluster(config, transport))
+            if name != "web-1":
+                await cluster.join(["web-1"])
+            answer(cluster)
+        with trio.fail_after(60):
+            while len(cluster.members()) < len(WORKERS):
+                await trio.lowlevel.checkpoint()
+        yield cluster
+
+
+@pytest.fixture
+async def asked(tmp_path, cluster):
+    """Runs the command, which asks through that member."""
+    path = tmp_path / "a.sock"
+
+    async def agent(_, arguments):
+        await trio.lowlevel.checkpoint()
+        return partial(ask_members, cluster, arguments)
+
+    async def ask(*options, **more):
+        call = partial(run, "ask", *options, "--control", path, **more)
+        return await trio.to_thread.run_sync(call)
+
+    async with serving(path, agent):
+        yield ask
+
+
+def answer(cluster):
+    """Let a member answer in several ways."""
+
+    @cluster.answers("echo")
+    async def echo(question):
+        await trio.lowlevel.checkpoint()
+        return question.payload
+
+    @cluster.answers("fail on 2")
+    async def fail(_):
+        await trio.lowlevel.checkpoint()
+        if cluster.local.name == "web-2":
+            raise ValueError("no \x1b way")
+        return b"fine"
+
+    @cluster.answers("hang")
+    async def hang(_):
+        await trio.sleep_forever()
+
+
+async def test_the_answer_of_one_member_is_exact_for_another_program(asked):
+    result = await asked("web-1", "echo", "-", given="\x1b[2J\r\n" * 20_000)
+    assert result.exit_code == 2
+    result = await asked("web-1", "echo", "-", given="\x1b[2J\r\n" * 9_000)
+    assert (result.exit_code, result.stdout_bytes) == (0, b"\x1b[2J\r\n" * 9_000)
+
+
+async def test_all_with_a_tag_answer_line_by_line_and_none_can_act_on_a_terminal(asked):
+    result = await asked("--tag", "role=web", "echo", "one\x1b[2J\n\ttwo\rweb-3: false")
+    lines = ["one\\x1b[2J", "        two", "web-3: false"]
+    assert sorted(result.stdout.splitlines()) == sorted(
+        f"{name}: {line}" for name in ("web-1", "web-2") for line in lines
+    )
+    assert result.exit_code == 0
+
+
+async def test_who_did_not_answer_is_told_at_last(asked):
+    why = "trio-gossip: web-2: ValueError: no \\x1b way\n"
+    result = await asked("--tag", "role=web", "fail on 2")
+    assert (result.exit_code, result.stdout, result.stderr) == (1, "web-1: fine\n", why)
+    result = await asked("web-2", "fail on 2")
+    assert (result.exit_code, result.stdout, result.stderr) == (1, "", why)
+
+
+@pytest.mark.parametrize("whom", [(True, "role=db"), (False, "db")])
+async def test_nobody_is_waited_for_longer_than_wanted(cluster, autojump_clock, whom):
+    told = []
+
+    async def tell(row):
+        await trio.lowlevel.checkpoint()
+        told.append(row)
+
+    before = trio.current_time()
+    await ask_members(cluster, [*whom, "hang", b"", 7], tell)
+    assert told == [("db", "db: no answer within 7 s")]
+    assert trio.current_time() == before + 7
+
+
+async def test_json_has_whole_answers_and_reasons(asked):
+    result = await asked("--tag", "role=web", "fail on 2", "--json")
+    found = [json.loads(line) for line in result.stdout.splitlines()]
+    assert found == [
+        {"name": "web-1", "answer": "fine"},
+        {"name": "web-2", "error": "web-2: ValueError: no \x1b way"},
+    ]
+    assert (result.exit_code, result.stderr) == (1, "")
+
+
+@pytest.mark.parametrize(
+    ("options", "why"),
+    [
+        (["web-9", "echo"], "'web-9' is no alive or suspect member"),
+        (["--tag", "role=cat", "echo"], "no live member has the tag 'role=cat'"),
+        (["web-1", "what\x1b"], "'what\\x1b' is no name of a question"),
+        (["web-1", "what"], "web-1: nothing answers 'what'"),
+    ],
+)
+async def test_a_question_that_nobody_can_answer_is_one_line(asked, options, why):
+    result = await asked(*options)
+    assert (result.exit_code, result.stdout, result.stderr.count("\n")) == (1, "", 1)
+    assert why in result.stderr
+
+
+def test_too_few_words_are_refused():
+    assert "ask NAME QUESTION" in refusal("ask", "web-1", "--control", "/nowhere")
+
+
+async def test_a_client_that_hangs_up_withdraws_its_question(tmp_path):
+    begun, ended = trio.Event(), trio.Event()
+
+    async def telling(_):
+        begun.set()
+        try:
+            await trio.sleep_forever()
+        finally:
+            ended.set()
+
+    async def agent(_, __):
+        await trio.lowlevel.checkpoint()
+        return telling
+
+    async with serving(tmp_path / "a.sock", agent) as server:
+        with trio.fail_after(60):
+            async with await connect(tmp_path / "a.sock") as stream:
+                await stream.send_all(pack("ask"))
+                await begun.wait()
+            await ended.wait()
+        assert server.statistics.control_failed == 0

@@ -1,0 +1,370 @@
+"""The commands that ask an agent: what they print, and one line where no agent answers."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import socket
+from contextlib import contextmanager
+from functools import partial
+
+import pytest
+import trio
+
+from tests.cli.control.control_helpers import impostor, serving
+from tests.cli.processes import refusal, run
+from trio_gossip._model.as_json import text_fields
+from trio_gossip.cli.control import client as module
+from trio_gossip.cli.control.server import RequestError
+from trio_gossip.cli.control.wire import DONE, ERROR, ROW, pack, rows_of
+from trio_gossip_transports import Key
+
+pytestmark = pytest.mark.sockets
+
+
+def record(name, address, state, incarnation, meta):
+    fields = {"name": name, "address": address, "state": state, "incarnation": incarnation}
+    return fields | text_fields("meta", meta)
+
+
+MEMBERS = [
+    ("bob", "10.0.0.2:7946", "failed", 8, b""),
+    ("ann", "10.0.0.1:7946", "alive", 7, b"rack \x1b 1"),
+    ("cat", "10.0.0.3:7946", "suspect", 9, b"\xff"),
+]
+KEYS = [("bob", True, "", "11111111", "22222222"), ("ann", False, "no answer")]
+BOB_KEYS = {"name": "bob", "ok": True, "error": "", "keys": ["11111111", "22222222"]}
+INFO = {
+    "member": {"name": "ann", "address": "10.0.0.1:7946", "state": "alive", "incarnation": 7},
+    "bound": "0.0.0.0:7946",
+    "profile": "lan",
+    "version": "1.2",
+    "pid": 77,
+    "uptime": 7200.0,
+    "health_score": 1,
+    "members": {"active": 2, "known": 3},
+    "security": {"sealed": False, "tls": False},
+    "statistics": {"engine": {"counters": {"stalled": 3}, "active": 2}, "streams": 0},
+    "control": {"control_requests": 1},
+}
+
+
+class Made:
+    """An agent that gives one answer and remembers what it was asked."""
+
+    def __init__(self, rows=(), error=None):
+        self.rows = rows
+        self.error = error
+        self.asked = []
+
+    async def answer(self, command, arguments):
+        await trio.lowlevel.checkpoint()
+        self.asked.append([command, *arguments])
+        if self.error is not None:
+            raise RequestError(self.error, self.rows)
+        return self.rows
+
+    async def run(self, path, *words, **more):
+        """Run a command against it; ``--control`` is added."""
+        words = [*words, "--control", str(path)]
+        async with serving(path, self.answer):
+            with trio.fail_after(60):
+                return await trio.to_thread.run_sync(partial(run, *words, **more))
+
+
+@pytest.fixture
+def path(tmp_path):
+    return tmp_path / "a.sock"
+
+
+PRINTED = [
+    (
+        "members",
+        MEMBERS,
+        [
+            "name  address        state    meta",
+            "ann   10.0.0.1:7946  alive    rack \\x1b 1",
+            "cat   10.0.0.3:7946  suspect  \\xff",
+            "bob   10.0.0.2:7946  failed",
+            "",
+            "2 of 3 members are here; 1 suspect; 1 failed",
+        ],
+        {"members": [record(*row) for row in MEMBERS]},
+    ),
+    (
+        "info",
+        [*rows_of(INFO)],
+        [
+            "name          ann, alive",
+            "address       10.0.0.1:7946, listens at 0.0.0.0:7946",
+            "reached       unknown",
+            "members       2 of 3 are here",
+            "health score  1",
+            "up for        2.0 h",
+            "process       77, trio-gossip 1.2",
+            "profile       lan",
+            "sealing       none",
+            "TLS           none",
+            "",
+            "engine.counters.stalled  3",
+            "engine.active            2",
+            "control_requests         1",
+        ],
+        INFO,
+    ),
+    ("leave", [("acked", 2)], ["goodbye acknowledged by 2 of the others"], {"acked": 2}),
+    ("reload", [("until", "x")], ["certificates reloaded; good until x"], {"until": "x"}),
+    (
+        "keys list",
+        KEYS[:1],
+        ["name  ok   keys", "bob   yes  11111111 22222222"],
+        {"operation": "list", "error": None, "members": [BOB_KEYS]},
+    ),
+]
+
+
+@pytest.mark.parametrize(("command", "rows", "lines", "found"), PRINTED)
+async def test_an_answer_is_lines_or_an_object(path, command, rows, lines, found):
+    agent, words = Made(rows), command.split()
+    result = await agent.run(path, *words)
+    assert result.stdout.splitlines() == lines
+    assert (result.exit_code, result.stderr) == (0, "")
+    assert json.loads((await agent.run(path, *words, "--json")).stdout) == found
+    assert agent.asked == 2 * [["members", "gone"] if command == "members" else words]
+
+
+@pytest.mark.parametrize(
+    ("charset", "name"),
+    [("utf-8", "mün東"), ("latin-1", r"mün\u6771"), ("ascii", r"m\xfcn\u6771")],
+)
+async def test_a_letter_that_the_terminal_lacks_is_spelled_out(path, charset, name):
+    member = ("mün東", "a:1", "alive", 1, b"")
+    result = await Made([member]).run(path, "members", charset=charset)
+    assert (result.exit_code, result.stdout.splitlines()[1]) == (0, f"{name}  a:1      alive")
+    result = await Made(error="no mün東").run(path, "members", charset=charset)
+    assert (result.exit_code, result.stderr) == (1, f"trio-gossip: no {name}\n")
+
+
+@pytest.mark.parametrize(
+    ("security", "sealing", "tls"),
+    [
+        (
+            {"sealed": True, "tls": True, "keys": ["aa", "bb", "cc"], "label": "prod"},
+            "with key aa; bb cc open as well; label prod",
+            "streams; certificate of ? until None",
+        ),
+        (
+            {
+                "sealed": True,
+                "tls": True,
+                "keys": ["aa"],
+                "label": "",
+                "send_plain": True,
+                "accept_plain": True,
+                "tls_packets": True,
+                "certificate_names": ["a", "a.example"],
+                "certificate_until": "2030",
+                "certificate_warnings": ["it ends"],
+            },
+            "with key aa; sends in plain; takes what is plain",
+            "packets and streams; certificate of a a.example until 2030\nwarning       it ends",
+        ),
+    ],
+)
+async def test_info_tells_what_protects_it(path, security, sealing, tls):
+    result = await Made(list(rows_of({"security": security}))).run(path, "info")
+    assert "up for        ?" in result.stdout, "it need not tell more"
+    assert f"sealing       {sealing}\n" in result.stdout
+    assert f"TLS           {tls}\n" in result.stdout
+
+
+@pytest.mark.parametrize(
+    ("reached", "engine", "line"),
+    [
+        ("no", {"reach_trouble": "let UDP through"}, "no: let UDP through"),
+        ("unknown", {"isolated": True}, "unknown: nobody answers this member any more"),
+    ],
+)
+async def test_info_tells_how_others_reach_it_and_what_to_do(path, reached, engine, line):
+    told = {"reached": reached, "statistics": {"engine": engine}}
+    result = await Made(list(rows_of(told))).run(path, "info")
+    assert f"reached       {line}\n" in result.stdout
+
+
+async def test_keys_are_a_table_and_one_that_did_not_answer_is_a_failure(path):
+    result = await Made(KEYS).run(path, "keys", "list")
+    assert result.stdout.splitlines() == [
+        "name  ok   keys               error",
+        "ann   no   ?                  no answer",
+        "bob   yes  11111111 22222222",
+    ]
+    assert result.exit_code == 1
+
+
+async def test_a_change_that_is_refused_shows_who_and_why(path):
+    result = await Made(KEYS, "refused: ann").run(path, "keys", "use", "11111111")
+    assert "no answer" in result.stdout
+    assert (result.exit_code, result.stderr) == (1, "trio-gossip: refused: ann\n")
+    result = await Made(KEYS, "refused: ann").run(path, "keys", "use", "11111111", "--json")
+    found = json.loads(result.stdout)
+    assert (found["operation"], found["error"]) == ("use", "refused: ann")
+    assert found["members"][1] == {"name": "ann", "ok": False, "error": "no answer", "keys": []}
+    assert result.exit_code == 1
+
+
+async def test_an_error_without_anything_to_show_is_one_line(path):
+    for words in (["members"], ["info"], ["leave"], ["reload"], ["keys", "list"]):
+        result = await Made(error="not\x1b now").run(path, *words)
+        assert result.stdout == ""
+        assert (result.exit_code, result.stderr) == (1, "trio-gossip: not\\x1b now\n")
+
+
+async def test_a_new_key_comes_from_a_file_or_standard_input(path, tmp_path):
+    key, file = Key.generate(), tmp_path / "new"
+    file.write_text(key.text)
+    file.chmod(0o600)
+    agent = Made(KEYS[:1])
+    results = [
+        await agent.run(path, "keys", "install", str(file)),
+        await agent.run(path, "keys", "install", "-", given=key.text),
+    ]
+    assert agent.asked == [["keys", "install", key.secret]] * 2
+    for result in results:
+        assert result.exit_code == 0
+        assert key.text not in result.output
+
+
+async def test_keys_are_named_by_their_ids(path):
+    agent = Made(KEYS[:1])
+    await agent.run(path, "keys", "use", "ABCDEF01")
+    await agent.run(path, "keys", "remove", "abcdef01")
+    await agent.run(path, "keys", "remove", "--leaked", "abcdef01")
+    assert agent.asked == [
+        ["keys", "use", "abcdef01"],
+        ["keys", "remove", "abcdef01", False],
+        ["keys", "remove", "abcdef01", True],
+    ]
+
+
+@pytest.mark.parametrize("operation", ["use", "remove"])
+def test_a_key_as_an_argument_is_refused_and_not_repeated(path, operation):
+    key = Key.generate().text
+    line = refusal("keys", operation, key, "--control", path)
+    assert "eight hexadecimal digits" in line
+    assert key not in line
+
+
+# -- where no agent answers, or something that is none -----------------------------------
+
+
+def run_alone(path, *words):
+    line = refusal(*(words or ["members"]), "--control", path)
+    assert line.startswith("trio-gossip: --control ")
+    return line
+
+
+@contextmanager
+def listening(path):
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(path))
+        listener.listen()
+        yield listener
+
+
+def test_where_nobody_listens_is_one_line(path):
+    assert "there is no such socket; was the agent started with --control?" in run_alone(path)
+    with listening(path):
+        pass
+    assert "no agent listens there any more" in run_alone(path)
+
+
+@pytest.mark.parametrize("name", ["x" * 200, "a\0b", ""])
+def test_a_path_that_cannot_be_is_one_line(tmp_path, name):
+    run_alone(f"{tmp_path}/{name}")
+
+
+def test_a_file_that_is_no_socket_is_one_line(path):
+    path.write_text("precious")
+    run_alone(path)
+    assert path.read_text() == "precious"
+
+
+def test_no_permission_is_one_line(path, monkeypatch):
+    def forbidden(*_):
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+
+    monkeypatch.setattr(module.socket.socket, "connect", forbidden)
+    assert "this user may not open it" in run_alone(path)
+
+
+def test_an_agent_that_does_not_answer_is_one_line(path, monkeypatch):
+    monkeypatch.setattr(module, "ANSWER_SECONDS", 0.01)
+    with listening(path):
+        assert "the agent does not answer" in run_alone(path)
+
+
+def test_an_agent_that_refuses_before_it_was_asked_is_heard(path, monkeypatch):
+    with listening(path) as listener:
+
+        def refuse(*_):
+            connection, _address = listener.accept()
+            connection.sendall(pack(ERROR, "too many connections"))
+            connection.close()
+
+        monkeypatch.setattr(module, "peer_uid", refuse)
+        assert module.ask(str(path), "members").error == "too many connections"
+
+
+@pytest.mark.parametrize(
+    ("reply", "part"),
+    [
+        (
+            pack(ERROR, "unknown").replace(b"\x83\x01", b"\x83\x02"),
+            "a.sock: the agent speaks version 2 of the control protocol, this command version 1",
+        ),
+        (b"", "the agent ended before it had answered"),
+        (pack(ROW, 1)[:3], "the agent ended before it had answered"),
+        (b"HTTP/1.1 400 Bad Request\r\n\r\n", "does not speak as an agent does"),
+        (pack(), "an array that has no place in an answer"),
+        (pack("wat"), "an array that has no place in an answer"),
+        (pack(DONE, 1), "an array that has no place in an answer"),
+        (pack(ERROR, 1), "an array that has no place in an answer"),
+    ],
+)
+def test_an_answer_that_makes_no_sense_is_one_line(path, reply, part):
+    with impostor(path, reply):
+        assert part in run_alone(path)
+
+
+@pytest.mark.parametrize(
+    ("words", "row"),
+    [
+        (["members"], ["only a name"]),
+        (["info"], ["value", 9, "a"]),
+        (["leave"], []),
+        (["keys", "list"], ["ann", "yes"]),
+        (["keys", "list"], ["ann", True, "", 7]),
+    ],
+)
+def test_rows_of_another_kind_are_one_line(path, words, row):
+    with impostor(path, pack(ROW, *row) + pack(DONE)):
+        assert "the agent's answer makes no sense" in run_alone(path, *words)
+
+
+def test_more_rows_than_any_cluster_has_are_refused(path, monkeypatch):
+    monkeypatch.setattr(module, "ROWS_MAX", 3)
+    with impostor(path, pack(ROW, 1) * 4 + pack(DONE)):
+        assert "no place in an answer" in run_alone(path)
+
+
+def test_another_user_who_listens_there_gets_no_key(path, tmp_path, monkeypatch):
+    """A folder that others can write to may have a socket of theirs under the name of ours."""
+    file = tmp_path / "new"
+    file.write_text(Key.generate().text)
+    file.chmod(0o600)
+    monkeypatch.setattr(module, "peer_uid", lambda _: 4711)
+    monkeypatch.setattr(module.os, "geteuid", lambda: 4712)
+    monkeypatch.setattr(module, "pack", lambda *_: pytest.fail("it was asked all the same"))
+    with listening(path):
+        assert "another user listens there" in run_alone(path, "keys", "install", str(file))

@@ -1,0 +1,171 @@
+"""An agent is found by the commands of its user, whatever happens to folders and variables."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.cli.control.control_helpers import serving
+from trio_gossip.cli.control import places as module
+from trio_gossip.cli.control.listening import listen, listens
+from trio_gossip.cli.control.places import find, listening_places
+from trio_gossip.cli.terminal import BadInputError
+
+pytestmark = pytest.mark.sockets
+
+LONG = "x" * 100
+"""The name of a folder in which no path is short enough for a socket."""
+
+
+class Machine:
+    """Folders as a machine has them, with one user who is not logged in."""
+
+    def __init__(self, root, monkeypatch):
+        self.root = root
+        self._patch = monkeypatch
+        for name in ("shm", "tmp", "run", "job", LONG):
+            (root / name).mkdir()
+        monkeypatch.setattr(module, "SHARED", (str(root / "shm"), str(root / "tmp")))
+        monkeypatch.setattr(module, "SESSIONS", str(root / "run"))
+        self.environment()
+
+    def environment(self, **variables):
+        """Of the agents and commands that are started next."""
+        for name in ("XDG_RUNTIME_DIR", "TMPDIR", "HOME"):
+            self._patch.delenv(name, raising=False)
+        for name, folder in variables.items():
+            self._patch.setenv(name, str(self.root / folder))
+
+    def log_in(self):
+        folder = self.root / "run" / str(os.geteuid())
+        folder.mkdir(mode=0o700)
+        return folder
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    return Machine(tmp_path, monkeypatch)
+
+
+def refusal():
+    with pytest.raises(BadInputError) as caught:
+        find()
+    assert "\n" not in str(caught.value)
+    return str(caught.value)
+
+
+@pytest.mark.parametrize("lost", ["nothing", "shm", "tmp", "job", "run"])
+@pytest.mark.parametrize(
+    ("of_agent", "of_command"),
+    [
+        ({}, {"XDG_RUNTIME_DIR": "run/0", "TMPDIR": "job", "HOME": "job"}),
+        ({"TMPDIR": "job"}, {}),
+        ({"XDG_RUNTIME_DIR": "job"}, {"TMPDIR": "tmp"}),
+        ({"XDG_RUNTIME_DIR": LONG}, {"TMPDIR": LONG}),
+    ],
+)
+def test_an_agent_is_found_with_other_variables(machine, of_agent, of_command, lost):
+    if lost != "nothing":
+        shutil.rmtree(machine.root / lost)
+    machine.environment(**of_agent)
+    with listening_places(None, "a"):
+        machine.environment(**of_command)
+        assert find().endswith("/a.sock")
+    assert "no agent of " in refusal()
+
+
+def test_commands_of_older_versions_find_it_after_a_login(machine):
+    with listening_places(None, "a") as places:
+        folder = machine.log_in() / "trio-gossip"
+        for place in places:
+            place.look()
+        assert [each.name for each in folder.iterdir()] == ["a.sock"]
+
+
+def test_two_agents_of_one_name_can_be_told_apart(machine):
+    with listening_places(None, "a"), listening_places(None, "a"):
+        assert "2 agents run here (a, a-2); say which with --control " in refusal()
+
+
+def test_an_agent_takes_the_place_of_one_that_was_killed(machine):
+    folder = machine.root / "shm" / f"trio-gossip-{os.geteuid()}"
+    folder.mkdir(mode=0o700)
+    with socket.socket(socket.AF_UNIX) as killed:
+        killed.bind(str(folder / "a.sock"))
+    assert "no agent of " in refusal()
+    with listening_places(None, "a"):
+        assert find() == str(folder / "a.sock")
+
+
+def test_sockets_of_agents_that_were_killed_do_not_pile_up(machine):
+    """Jobs may have another name each time."""
+    with listening_places(None, "lives"):
+        folder = Path(find()).parent
+        for name, age in (("killed", 100), ("starting", 0), ("lives", 100)):
+            path = folder / f"{name}.sock"
+            if name != "lives":
+                with closing(socket.socket(socket.AF_UNIX)) as left:
+                    left.bind(str(path))
+            os.utime(path, (time.time() - age,) * 2)
+        with listening_places(None, "next"):
+            names = {path.stem for path in folder.iterdir()}
+    assert names == {"lives", "starting", "next"}
+
+
+def test_a_folder_that_others_can_write_to_is_not_used(machine):
+    folder = machine.root / "shm" / f"trio-gossip-{os.geteuid()}"
+    folder.mkdir()
+    folder.chmod(0o777)
+    with listening_places(None, "a") as places:
+        assert places[0].fault == f"{folder}: others can write there"
+        assert find().startswith(str(machine.root / "tmp"))
+        assert os.listdir(folder) == []
+    assert f"; not looked for in {folder}: others can write there" in refusal()
+
+
+def test_root_with_the_variables_of_another_user_is_not_in_their_way(machine, monkeypatch):
+    """After "sudo -E": that user's next agent could not use a folder of root."""
+    folder = machine.log_in()
+    machine.environment(XDG_RUNTIME_DIR=folder)
+    monkeypatch.setattr(module.os, "geteuid", lambda: folder.stat().st_uid + 1)
+    with listening_places(None, "a") as places:
+        assert places[0].fault == f"{folder}/trio-gossip: it is in a folder of another user"
+    assert os.listdir(folder) == []
+
+
+def test_root_is_told_where_the_agent_of_another_user_listens(machine):
+    folder = machine.root / "tmp" / "trio-gossip-4711"
+    folder.mkdir()
+    (folder / f"{LONG}.sock").touch()
+    with closing(listen(str(folder / "a.sock"))):
+        assert f"or say --control {folder}/a.sock" in refusal()
+
+
+async def test_an_agent_listens_anew_when_its_file_is_gone(tmp_path, autojump_clock, caplog):
+    folder = tmp_path / "run"
+    folder.mkdir()
+    path = folder / "a.sock"
+
+    async def until(is_so):
+        with trio.fail_after(10_000):
+            while not is_so():
+                await trio.sleep(1)
+
+    async with serving(path):
+        path.unlink()
+        await until(lambda: listens(path))
+        assert caplog.text == ""
+        shutil.rmtree(folder)
+        await until(lambda: caplog.records)
+        folder.mkdir()
+        await until(lambda: listens(path))
+    (record,) = caplog.records
+    assert record.getMessage().endswith(f"(--control {path}: no such file or directory)")
+    assert os.listdir(folder) == []

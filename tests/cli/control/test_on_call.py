@@ -1,0 +1,182 @@
+"""The commands of a person on call: ``members``, ``explain``, ``forget``, ``monitor``, ``join``."""
+
+import json
+import tempfile
+import time
+
+import pytest
+import trio
+
+from tests.cli.control.control_helpers import connect, serving
+from tests.cli.processes import PATIENCE, agent, command, running
+from trio_gossip.cli.control.answers import MONITORS_MAX
+from trio_gossip.cli.control.client import info_lines
+from trio_gossip.cli.control.members import LEFT_SHOWN, member_lines, shortened
+from trio_gossip.cli.control.server import RequestError
+from trio_gossip.cli.control.wire import pack
+
+POD = "payments-checkout-service-production-eu-west-1-7d9f8b6c5d-"
+WHY = "its host says that the process is gone"
+
+
+@pytest.fixture(autouse=True)
+def folder(monkeypatch):
+    """No other test's agents are found, and no terminal is assumed. A socket's path is short."""
+    monkeypatch.delenv("COLUMNS", raising=False)
+    with tempfile.TemporaryDirectory() as made:
+        monkeypatch.setenv("XDG_RUNTIME_DIR", made)
+        yield made
+
+
+def member(name, state="alive", why=WHY, age=150, **tags):
+    found = {"name": name, "address": "10.200.100.100:7946", "state": state, "meta": ""}
+    end = {"since": time.time() - age, "why": why} if state in ("failed", "left") else {}
+    return found | end | ({"tags": tags} if tags else {})
+
+
+async def told(*options, code=0):
+    done = await command(*options)
+    assert done.exit_code == code, done.output
+    return done.output
+
+
+# -- as lines ---------------------------------------------------------------------------
+
+
+def test_names_of_pods_fit_a_terminal_and_can_be_told_apart():
+    why = f"{WHY}; suspected by {POD}aaaaa, confirmed by {POD}bbbbb"
+    pods = [member(POD + "aaaaa", role="web" * 30), member(POD + "bbbbb")]
+    lines = list(member_lines({"members": [member(POD + "ccccc", "failed", why), *pods]}, width=80))
+    assert max(map(len, lines)) <= 80
+    assert [line.split()[0][-5:] for line in lines[1:4]] == ["aaaaa", "bbbbb", "ccccc"]
+    text = " ".join(each.strip() for each in lines[4:-2])
+    assert text.startswith("failed since ")
+    assert f"(2 min ago): {WHY}; suspected by {lines[1].split()[0]}, confirmed by" in text
+    assert lines[-1] == "2 of 3 members are here; 1 failed"
+
+
+def test_in_a_pipe_each_member_has_one_line_and_its_whole_name():
+    _, line, _, _ = member_lines({"members": [member(POD + "a", "failed")]})
+    assert line.startswith(f"{POD}a  ")
+    assert line.endswith(WHY)
+
+
+def test_names_that_differ_only_in_the_middle_stay_different():
+    near = [f"shop-payments-{zone}-{POD}0" for zone in "ab"]
+    assert {len(each) for each in set(shortened(near, 28).values())} == {28}
+    assert len(set(shortened(near, 28).values())) == 2
+    far = [f"{POD}{zone}-{POD}" for zone in "ab"]
+    assert list(shortened(far, 28).values()) == far
+
+
+def test_wide_letters_take_two_columns():
+    _, narrow, wide, _, _ = member_lines({"members": [member("abcd"), member("東京")]})
+    assert narrow.index("10.") == wide.index("10.") + 2
+
+
+def test_members_are_grouped_by_a_tag():
+    found = [member("a", zone="b"), member("b", "failed", zone="a"), member("c", zone="a")]
+    lines = member_lines({"members": [*found, member("d")]}, group="zone")
+    assert [line if "here" in line else line[:1] for line in lines if line][1:] == [
+        *("without zone: 1 of 1 members are here", "d"),
+        *("zone=a: 1 of 2 members are here; 1 failed", "c", "b"),
+        *("zone=b: 1 of 1 members are here", "a"),
+        "3 of 4 members are here; 1 failed",
+    ]
+
+
+def test_of_many_that_left_the_latest_are_shown_and_none_is_missed():
+    left = [member(f"p{age}", "left", age=age) for age in range(LEFT_SHOWN + 3)]
+    lines = list(member_lines({"members": [member("a"), *left]}))
+    assert [line.split()[0] for line in lines[2:-3]] == [f"p{n}" for n in range(LEFT_SHOWN)][::-1]
+    assert lines[-2] == f"1 of 1 members are here; {LEFT_SHOWN + 3} left"
+    assert lines[-1].startswith("3 that left earlier are not shown")
+
+
+def test_cut_off_is_the_first_thing_that_is_said():
+    trouble = {"trouble": {"kind": "cut off", "text": "nobody answers"}}
+    for lines in (member_lines({"members": [member("a")], **trouble}), info_lines(trouble)):
+        first, *rest = lines
+        assert "CUT OFF: nobody answers" in first
+        assert "are here" not in "".join(rest)
+
+
+# -- with agents ------------------------------------------------------------------------
+
+
+@pytest.mark.sockets
+async def test_an_agent_of_an_earlier_version_is_listed_too(tmp_path):
+    async def earlier(request, arguments):
+        await trio.lowlevel.checkpoint()
+        if arguments:
+            raise RequestError(f"this agent knows no request {request!r} of this form")
+        return [("b", "10.0.0.2:7946", "failed", 1, b"")]
+
+    async with serving(tmp_path / "a.sock", earlier):
+        assert "10.0.0.2:7946  failed" in await told("members", "--control", tmp_path / "a.sock")
+
+
+@pytest.mark.sockets
+async def test_a_death_is_seen_explained_and_forgotten():
+    a, b, c = (POD + each for each in "abc")
+    reaping = ("--set", "reap_time=0.1", "--set", "gossip-to-dead-time=0.1")
+    async with agent(a, *reaping) as (first, at), agent(b) as (second, _):
+        assert f"joined through {at}" in await told("join", at, "--control", b)
+        assert "not through" in await told("join", "127.0.0.1:1", "--control", b, code=1)
+        async with agent(c, "--join", at) as (third, _):
+            for each in (first, second):
+                await each.member_event("member_joined", c)
+            third.process.kill()
+            await second.member_event("member_failed", c)
+            await first.member_event("member_reaped", c)
+        assert "2 agents run here" in await told("members", code=2)
+        assert f"no such agent runs here, only {a}" in await told("info", "--control", "x", code=2)
+        ours = ("--control", "...-a")
+        found = json.loads(await told("members", "--json", *ours))["members"][-1]
+        assert (found["name"], found["state"]) == (c, "failed")
+        assert found["why"].startswith(WHY)
+        assert "2 of 3 are here" in await told("info", *ours)
+        assert f"{c} failed: {WHY}" in await told("explain", *ours)
+        assert (await told("explain", "pay...-c", "-v", *ours)).rstrip().endswith(")")
+        assert "may be" in await told("forget", "pay...", *ours, code=2)
+        assert "is here" in await told("forget", b, *ours, code=1)
+        assert await told("forget", "...-c", *ours) == f"{c} is forgotten by 2 members\n"
+        assert c not in await told("members", "--control", b)
+        assert "no member that answered lists" in await told("forget", c, *ours, code=1)
+
+
+@pytest.mark.sockets
+async def test_monitor_prints_the_events_of_an_agent_until_it_ends():
+    async with agent("a") as (a, at), running("monitor", "--json") as monitor:
+        async with trio.open_nursery() as nursery:
+
+            async def change():  # nothing tells when the command has begun to follow
+                for number in range(10**6):
+                    await told("tags", f"n={number}")
+
+            nursery.start_soon(change)
+            await monitor.event("member_updated")
+            nursery.cancel_scope.cancel()
+        async with agent("b", "--no-control", "--join", at) as (b, _):
+            assert (await monitor.member_event("member_joined", "b"))["why"]
+            await b.type("ü".encode() * 30_000 + b"\n")  # more than a row takes
+            assert (await monitor.event("message_received"))["payload"] == "ü" * 30_000
+        a.process.terminate()
+        await monitor.member_event("member_left", "a")
+        assert await monitor.end() == 0
+
+
+@pytest.mark.sockets
+async def test_monitors_leave_room_for_other_commands(folder):
+    async with agent("a"):
+        streams = [await connect(f"{folder}/trio-gossip/a.sock") for _ in range(MONITORS_MAX)]
+        for stream in streams:
+            await stream.send_all(pack("monitor"))
+        with trio.fail_after(PATIENCE):
+            while True:
+                found = json.loads(await told("info", "--json"))
+                if found["statistics"]["subscriptions"] > MONITORS_MAX:
+                    break
+        assert "follow this agent already" in await told("monitor", code=1)
+        for stream in streams:
+            await stream.aclose()

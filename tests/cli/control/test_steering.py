@@ -1,0 +1,128 @@
+"""Commands that read and write through an agent, as people type them: a real agent, no option of
+where it listens.
+"""
+
+import json
+import os
+from contextlib import AsyncExitStack
+from functools import partial
+
+import pytest
+import trio
+
+from tests.cli.control.control_helpers import connect
+from tests.cli.processes import agent, command, run, run_to_end, running
+from trio_gossip.cli.agent.hooks import ANSWERED_AT_ONCE
+from trio_gossip.cli.control.wire import pack
+
+pytestmark = pytest.mark.sockets
+
+
+@pytest.fixture(autouse=True)
+def of_this_test(tmp_path, monkeypatch):
+    """No other test's agents are found."""
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+
+
+async def told(*options, code=0):
+    """What a command prints, without its last line end."""
+    done = await command(*options)
+    assert (done.exit_code, done.stderr) == (code, "")
+    return done.stdout.removesuffix("\n")
+
+
+async def test_a_cluster_is_seen_and_steered_without_saying_where():
+    async with AsyncExitStack() as agents:
+        first, address = await agents.enter_async_context(agent("web/1", "--tag", "role=web"))
+        joining = agent("b", "--no-control", "--join", address)
+        second, _ = await agents.enter_async_context(joining)
+        await first.member_event("member_joined", "b")
+        assert "role=web" in await told("members", "--tag", "role")
+        assert "b  " not in await told("members", "--tag", "role=web")
+        await told("state", "set", "load", "ü 0.5")
+        assert await told("state", "get", "load") == "ü 0.5"
+        assert await told("state", "get", "load", "--member", "b", code=1) == ""
+        await told("shared", "set", "leader", "b")
+        found = json.loads(await told("shared", "list", "--json"))
+        assert found == {"items": [{"key": "leader", "owner": "web/1", "value": "b"}]}
+        await told("shared", "delete", "leader")
+        await told("shared", "delete", "leader", code=1)
+        await told("broadcast", "hello")
+        assert (await second.event("message_received"))["payload"] == "hello"
+        assert await told("tags", "zone=a", "--remove", "role") == "zone=a"
+        assert (await second.event("member_updated"))["member"]["tags"] == {"zone": "a"}
+        assert "b joined" in await told("explain", "b")
+        assert await told("owners", "job", "--tag", "zone=a") == "web/1"
+        found = json.loads(await told("owners", "job", "--count", "3", "--json"))
+        assert found["key"] == "job"
+        assert [each["name"] for each in found["owners"]] == ["web/1", "b"]
+        assert await told("owners", "job", "--tag", "role", code=1) == ""
+
+
+async def test_an_event_of_serf_goes_out_by_its_name():
+    async with AsyncExitStack() as agents:
+        first, address = await agents.enter_async_context(agent("a", "--wire", "serf"))
+        joining = agent("b", "--no-control", "--wire", "serf", "--join", address)
+        second, _ = await agents.enter_async_context(joining)
+        await first.member_event("member_joined", "b")
+        await told("broadcast", "v2", "--event", "deploy")
+        event = await second.event("message_received")
+        assert (event["name"], event["payload"]) == ("deploy", "v2")
+
+
+async def test_agents_answer_by_commands_and_are_busy_when_these_are(tmp_path):
+    busy = trio.Event()
+
+    async def wait():
+        async with await connect(tmp_path / "trio-gossip/a.sock") as stream:
+            await stream.send_all(pack("ask", False, "b", "wait", b"", 600))
+            assert b"b: busy with 'wait'" in await stream.receive_some()
+            busy.set()
+
+    options = ["--tag", "role=web", "--answer", "echo=cat", "--answer", "wait=sleep 600"]
+    async with AsyncExitStack() as stack:
+        first, address = await stack.enter_async_context(agent("a", *options))
+        await stack.enter_async_context(agent("b", "--no-control", *options, "--join", address))
+        waiting = await stack.enter_async_context(trio.open_nursery())
+        await first.member_event("member_joined", "b")
+        assert await told("ask", "b", "echo", "ü") == "ü"
+        found = await told("ask", "--tag", "role=web", "echo", "one\ntwo")
+        assert sorted(found.splitlines()) == ["a: one", "a: two", "b: one", "b: two"]
+        shown, terminal = os.openpty()
+        on_terminal = partial(run_to_end, capture_output=False, stdout=terminal)
+        await trio.to_thread.run_sync(on_terminal, "ask", "b", "echo", "\x1b[2J")
+        assert os.read(shown, 1000) == b"\\x1b[2J\r\n"
+        os.close(shown)
+        os.close(terminal)
+        for _ in range(ANSWERED_AT_ONCE + 1):
+            waiting.start_soon(wait)
+        with trio.fail_after(60):
+            await busy.wait()
+        waiting.cancel_scope.cancel()
+
+
+async def test_changes_are_shown_as_they_come():
+    async with agent("a"), running("shared", "watch", "--json") as watch:
+        for value in (b"1", b"2"):
+            await told("shared", "set", "key", value.decode())
+            assert json.loads(await watch.line())["value"] == value.decode()
+        await told("shared", "delete", "key")
+        assert json.loads(await watch.line())["value"] is None
+
+
+async def test_of_several_agents_one_has_to_be_named(tmp_path):
+    async with agent("a"), agent("b"):
+        result = run("members")
+        assert result.exit_code == 2
+        assert "2 agents run here (a, b); say which with --control " in result.stderr
+        assert run("members", "--control", tmp_path / "trio-gossip/b.sock").exit_code == 0
+
+
+def test_a_value_that_is_too_long_is_refused_whole():
+    result = run("shared", "set", "key", "x" * 65_537, "--control", "/nowhere")
+    assert "more than 65536 bytes" in result.stderr
+
+
+def test_a_key_has_no_more_owners_than_an_answer_has_rows():
+    result = run("owners", "job", "--count", 10**30, "--control", "/nowhere")
+    assert (result.exit_code, "is not in the range" in result.stderr) == (2, True)

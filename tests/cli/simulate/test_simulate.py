@@ -1,0 +1,233 @@
+"""``trio-gossip simulate``: the same run from the same options, and a report that is true of it."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import textwrap
+from functools import partial
+from pathlib import Path
+
+import attrs
+import pytest
+
+from tests.cli.processes import environment, run, run_to_end
+from trio_gossip._model.events import MemberFailed, MemberJoined, MemberSuspected
+from trio_gossip.cli.simulate import command as module
+from trio_gossip.cli.simulate.report import tell_plan
+from trio_gossip.cli.simulate.run import Plan, Scene
+from trio_gossip.testing import Trace
+from trio_gossip.testing.page.spread import State
+
+SMALL = ("--nodes", "6", "--kill", "2", "--loss", "0.05", "--seed", "7")
+SAMPLE = "simulate --nodes 100 --kill 3 --loss 0.05 --seed 7 --html out.html"
+PLAN = Plan(nodes=12, kill=3, loss=0.1, seed=11, profile="lan", seconds=300.0)
+
+
+simulate = partial(run, "simulate")
+
+
+# -- the same run -----------------------------------------------------------------------
+
+
+@pytest.mark.sockets
+def test_the_digest_is_the_same_in_two_processes_under_two_hash_seeds():
+    first, second = (
+        run_to_end("simulate", *SMALL, "--trace", "-", env=environment() | {"PYTHONHASHSEED": seed})
+        for seed in ("1", "2")
+    )
+    assert first.returncode == second.returncode == 0, first.stderr
+    assert first.stdout == second.stdout
+    assert re.fullmatch(r"digest: [0-9a-f]{32}", first.stdout.splitlines()[-1])
+
+
+def test_recording_and_slices_of_time_do_not_change_the_run(monkeypatch):
+    plain = Scene(PLAN).play()
+    kept = Scene(PLAN, Trace(), lambda phase, share: None).play()
+    assert plain.digest == kept.digest
+    monkeypatch.setattr("trio_gossip.cli.simulate.run.SLICE_SECONDS", 0.013)
+    finer = Scene(attrs.evolve(PLAN, kill=0, seconds=3.0)).play()
+    monkeypatch.undo()
+    assert finer.digest == Scene(attrs.evolve(PLAN, kill=0, seconds=3.0)).play().digest
+
+
+def test_another_seed_is_another_run_in_which_others_die():
+    runs = [Scene(attrs.evolve(PLAN, seed=seed, kill=1)).play() for seed in range(4)]
+    assert len({outcome.digest for outcome in runs}) == 4
+    assert len({rumour.subject for outcome in runs for rumour in outcome.deaths}) > 1
+
+
+# -- the report -------------------------------------------------------------------------
+
+
+def test_the_figures_are_those_of_the_events():
+    """Each against what the applications of the processes were told, and in plain words."""
+    scene = Scene(PLAN)
+    outcome = scene.play()
+    processes = [*scene.simulation.graves, *scene.simulation.processes.values()]
+    events = [
+        (time, process.name, event) for process in processes for time, event in process.events
+    ]
+    victims = {process.name: process.ended_at for process in scene.simulation.graves}
+    assert len(outcome.deaths) == len(victims) == 3
+    for rumour in outcome.deaths:
+        assert rumour.ended_at == victims[rumour.subject]
+        heard = {
+            kind: [
+                time
+                for time, _, event in events
+                if isinstance(event, kind) and event.member.name == rumour.subject
+            ]
+            for kind in (MemberSuspected, MemberFailed)
+        }
+        assert rumour.suspected_at == min(heard[MemberSuspected]) > rumour.ended_at
+        assert rumour.failed_at == min(heard[MemberFailed]) >= rumour.suspected_at
+        survivors = set(scene.simulation.processes)
+        told = {
+            name: time
+            for time, name, event in events
+            if isinstance(event, MemberFailed) and event.member.name == rumour.subject
+        }
+        assert survivors <= set(told)
+        assert rumour.known_at == max(told.values()), "with those who were killed later"
+        for name in survivors:
+            assert scene.watch.spread.view(name, rumour.subject) is State.FAILED
+    # It ends after some calm seconds, and not before the last one knew.
+    assert outcome.seconds >= max(rumour.known_at for rumour in outcome.deaths) + 5.0
+    joins = [time for time, _, event in events if isinstance(event, MemberJoined)]
+    assert outcome.formed_at == max(joins)
+    assert outcome.started_at == max(process.started_at for process in processes)
+    wrong = [
+        event
+        for time, _, event in events
+        if isinstance(event, MemberSuspected) and time < victims.get(event.member.name, 1e9)
+    ]
+    assert outcome.suspicions == len(wrong)
+
+
+def test_traffic_is_that_of_the_trace():
+    trace = Trace()
+    outcome = Scene(PLAN, trace).play()
+    sent = [len(data) for _, kind, _, _, data in trace if kind == "send"]
+    assert (outcome.packets, outcome.bytes) == (len(sent), sum(sent))
+    assert outcome.lost == sum(kind == "lose" and data == "loss" for _, kind, _, _, data in trace)
+    assert 0.05 < outcome.lost / outcome.packets < 0.15
+    assert outcome.seconds * 9 < outcome.node_seconds < outcome.seconds * 12
+
+
+def test_text_and_json_say_the_same():
+    outcome = Scene(PLAN).play()
+    told = tell_plan(outcome)
+    text, record = "\n".join(told.lines()), told.record
+    assert record["digest"] in text
+    for rumour, crash in zip(outcome.deaths, record["crashes"], strict=True):
+        assert crash["member"] == rumour.subject
+        assert crash["failed_after"] == pytest.approx(rumour.failed_at - rumour.ended_at, abs=1e-6)
+        row = next(line for line in text.splitlines() if line.startswith(f"{crash['member']} "))
+        assert f"+{crash['suspected_after']:.3f} s" in row
+        assert f"+{crash['failed_after']:.3f} s" in row
+        assert f"+{crash['known_to_all_after']:.3f} s" in row
+    assert f"all agreed after {record['agreed_after']:.2f} s" in text
+    assert f"{record['packets_per_member_second']:.2f} packets" in text
+
+
+@pytest.mark.parametrize(
+    ("options", "killed", "verdict"),
+    [
+        (("--nodes", 3, "--kill", 0), 0, "all survivors see the 3 members that run, and no other"),
+        (("--nodes", 2), 1, "the survivor sees itself alone"),
+        (("--nodes", 2, "--profile", "wan"), 1, "the survivor sees itself alone"),
+        (("--nodes", 2, "--profile", "local"), 1, "the survivor sees itself alone"),
+        (("--nodes", 3), 2, "the survivor sees itself alone"),
+        (("--nodes", 4), 3, "the survivor sees itself alone"),
+        (("--nodes", 6), 3, "all survivors see the 3 members that run, and no other"),
+    ],
+)
+def test_three_die_unless_it_is_said_or_all_but_one(options, killed, verdict):
+    result = simulate(*options, "--no-check")
+    assert result.exit_code == 0, result.output
+    assert f"kill {killed}," in result.stdout
+    assert ("crashed at" in result.stdout) == (killed > 0)
+    assert f"\npassed: {verdict}\n" in result.stdout
+
+
+@pytest.mark.parametrize(
+    ("seconds", "kill", "parts"),
+    [
+        (0.01, 0, ["never: not all agreed within 0.0 s", "do not agree who runs"]),
+        (2.101, 1, ["  never  ", "do not agree who runs"]),
+        # Nobody is missing yet, so that all agree.
+        (1, 1, ["only 0 of 1 members had crashed"]),
+    ],
+)
+def test_a_run_that_ends_too_early_does_not_pass(seconds, kill, parts):
+    result = simulate("--nodes", 3, "--kill", kill, "--seconds", seconds)
+    assert result.exit_code == 1
+    assert all(part in result.stdout for part in parts)
+    assert result.stdout.splitlines()[-2].startswith("failed: after")
+
+
+def test_json_is_one_object_with_the_digest_and_no_real_time():
+    result = simulate(*SMALL, "--json")
+    assert result.exit_code == 0
+    record = json.loads(result.stdout)
+    assert record["passed"] is True
+    assert (record["nodes"], record["kill"], record["seed"]) == (6, 2, 7)
+    assert "real time" in result.stderr
+    assert simulate(*SMALL, "--json").stdout == result.stdout
+
+
+# -- files ------------------------------------------------------------------------------
+
+
+def test_a_file_that_was_only_tried_is_not_left_behind(tmp_path: Path):
+    page = tmp_path / "out.html"
+    assert simulate("--kill", 200, "--html", page).exit_code == 2
+    assert not page.exists()
+    page.write_text("before")
+    assert simulate("--kill", 200, "--html", page).exit_code == 2
+    assert page.read_text() == "before"
+
+
+@pytest.mark.parametrize("option", ["--html", "--trace"])
+def test_a_full_disk_costs_the_file_and_not_the_report(option):
+    result = simulate(*SMALL, option, "/dev/full")
+    assert result.exit_code == 2
+    assert result.stdout.splitlines()[-1].startswith("digest: ")
+    assert result.stderr == "trio-gossip: cannot write /dev/full: no space left on device\n"
+
+
+@pytest.mark.sockets
+@pytest.mark.parametrize("options", [(), ("--trace", "-"), ("--json",)])
+def test_a_full_standard_output_is_named(options):
+    with Path("/dev/full").open("wb") as full:
+        streams = {"capture_output": False, "stdout": full, "stderr": subprocess.PIPE}
+        done = run_to_end("simulate", *SMALL, *options, **streams)
+    assert done.returncode == 2
+    assert done.stderr == "trio-gossip: cannot write standard output: no space left on device\n"
+
+
+def test_records_that_were_not_kept_are_told(monkeypatch):
+    monkeypatch.setattr("trio_gossip.testing.trace.RECORDS_MAX", 100)
+    result = simulate(*SMALL, "--trace", "-")
+    assert re.search(r"the first \d+ records of the trace were not kept", result.stderr)
+
+
+def test_a_bar_is_drawn_on_a_terminal_only(monkeypatch, capsys):
+    monkeypatch.setattr(module.sys.stderr, "isatty", lambda: True, raising=False)
+    with module._progress_bar() as progress:
+        progress("joining", 0.5)
+    assert "joining" in capsys.readouterr().err
+    monkeypatch.setattr(module.sys.stderr, "isatty", lambda: False, raising=False)
+    with module._progress_bar() as progress:
+        progress("joining", 0.5)
+    assert capsys.readouterr().err == ""
+
+
+def test_the_sample_in_the_pages_is_what_is_printed():
+    """Nothing in it depends on the machine: rules, members and digest are those of the version."""
+    page = (Path(__file__).parents[3] / "docs" / "cli.rst").read_text()
+    shown = page.partition(f"$ trio-gossip {SAMPLE}\n")[2].partition("\n\n``--nodes")[0]
+    printed = simulate(*SAMPLE.replace(" --html out.html", "").split()[1:]).stdout
+    assert textwrap.dedent(shown).rstrip() == printed.rstrip()

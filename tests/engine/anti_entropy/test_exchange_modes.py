@@ -1,0 +1,262 @@
+"""Periodic exchanges: of both tables, of changes, of one table, or left out."""
+
+import cbor2
+import pytest
+
+from tests.engine.bench import CODEC, NEVER, UNPROBED, Bench, alive
+from tests.engine.exchanging import closes, join, record, refusal_of, table
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.errors import ConfigError
+from trio_gossip._model.failures import RefusalReason
+from trio_gossip._model.members import EXCHANGE_MODES, MemberState
+from trio_gossip.codec._base import DecodeError
+from trio_gossip.codec._native.frames import frame_header
+from trio_gossip.codec._native.summary import EQUAL, EXPLAINED, pack_sums
+from trio_gossip.codec._native.version import WIRE_VERSION
+from trio_gossip.codec.messages import Ack, Ping, SyncMembers, SyncOpen
+from trio_gossip.engine._anti_entropy.push_pull import PUSH_WHOLE, SKIPPED_MAX
+from trio_gossip.engine._anti_entropy.summaries import AGREEMENTS
+from trio_gossip.engine._turn.health import Paths
+from trio_gossip.services._changelog import Changes, push_rounds
+from trio_gossip.services._state.records import Scope
+from trio_gossip.testing import Simulation
+
+PUSH_PULL, PUSH, PULL = range(3)
+QUIET = {**UNPROBED, "rejoin_interval": NEVER}
+
+
+def bench_in(mode, *names):
+    bench = Bench(**QUIET, push_pull_interval=10.0, exchange=mode)
+    bench.know(*names)
+    bench.clear()
+    return bench
+
+
+def names_in(frames):
+    return [
+        each.name for frame in frames if isinstance(frame, SyncMembers) for each in frame.records
+    ]
+
+
+def next_exchange(bench, *answer, mode):
+    """Let the periodic exchange come, answered with these members; returns what was sent."""
+    before = len(bench.opened())
+    bench.wait(10.0)
+    opened = bench.opened()[before]
+    bench.do("exchange_opened", opened.exchange)
+    sent = bench.frames_sent(opened.exchange)
+    peer = opened.address.host.removeprefix("h-")
+    opening, *rest = table(record(peer), *map(record, answer), source=peer)
+    opening.mode = mode
+    bench.frames(opened.exchange, opening, *rest)
+    return sent
+
+
+def answered(bench, *names, mode):
+    """An exchange that a peer opens; returns our answer."""
+    exchange = bench.accept("b")
+    opening, *rest = table(*map(record, names), source="b")
+    opening.mode = mode
+    bench.frames(exchange, opening, *rest)
+    return bench.frames_sent(exchange)
+
+
+def test_a_push_brings_the_whole_table_at_first_and_then_what_changed():
+    bench = bench_in("push", "a", "b")
+    first = next_exchange(bench, mode=PUSH)
+    assert first[0].mode == PUSH
+    assert sorted(names_in(first)) == ["a", "b", "me"]
+    sizes = []
+    for _ in range(push_rounds(3) + 1):
+        sizes.append(len(names_in(next_exchange(bench, mode=PUSH))))
+    bench.receive("a", alive("a", 2))
+    bench.receive("c", alive("c"))
+    assert sizes[-1] == 1, "by then everybody knows"
+    assert names_in(next_exchange(bench, mode=PUSH)) == ["me", "a", "c"]
+
+
+def test_a_change_is_pushed_in_as_many_rounds_as_it_needs_to_reach_all():
+    bench = bench_in("push", "a", "b")
+    for _ in range(PUSH_WHOLE):
+        next_exchange(bench, mode=PUSH)
+    bench.receive("a", alive("a", 2))
+    pushed = sum("a" in names_in(next_exchange(bench, mode=PUSH)) for _ in range(8))
+    assert push_rounds(3) == 4
+    assert pushed == 4 + 1  # of which one was whole anyway, and another one later
+
+
+def test_a_pull_tells_only_who_asks_and_brings_the_table_of_the_other():
+    bench = bench_in("pull", "a", "b")
+    sent = next_exchange(bench, "x", mode=PULL)
+    assert sent[0].mode == PULL
+    assert names_in(sent) == ["me"]
+    assert bench.state("x") is MemberState.ALIVE
+
+
+def test_a_push_is_answered_by_who_we_are_alone_and_is_believed():
+    bench = bench_in("push-pull", "a", "b")
+    answer = answered(bench, "b", "x", mode=PUSH)
+    assert answer[0] == SyncOpen("me", bench.engine._node.me.member.address, False, PUSH)
+    assert names_in(answer) == ["me"]
+    assert bench.state("x") is MemberState.ALIVE
+
+
+@pytest.mark.parametrize("mode", EXCHANGE_MODES)
+def test_who_joins_and_who_looks_for_lost_members_does_both(mode):
+    bench = bench_in(mode, "a", "b")
+    exchange = join(bench, "seed")
+    sent = bench.frames_sent(exchange)
+    assert sent[0].mode == PUSH_PULL
+    assert sorted(names_in(sent)) == ["a", "b", "me"]
+
+
+def test_an_answer_in_another_mode_is_refused():
+    bench = bench_in("pull", "a")
+    next_exchange(bench, "x", mode=PUSH)
+    exchange = bench.opened()[-1].exchange
+    assert refusal_of(bench, exchange).reason == RefusalReason.MALFORMED
+    assert bench.engine.member("x") is None
+    assert closes(bench, exchange)
+
+
+@pytest.mark.parametrize("mode", [0, 3, -1, 2**40, "1", None, 1.0])
+def test_a_mode_that_nobody_knows_ends_the_stream(mode):
+    def decoded(mode):
+        body = cbor2.dumps([WIRE_VERSION, SyncOpen.code, "b", b"\n\0\0\2\x1f\n", mode])
+        return CODEC.stream_decoder(accepted=True).feed_untrusted(frame_header(len(body)) + body)
+
+    assert decoded(2)[0].mode == PULL
+    with pytest.raises(DecodeError, match="field"):
+        decoded(mode)
+
+
+def test_the_mode_takes_no_byte_more_and_comes_through():
+    sizes = set()
+    for mode in (PUSH_PULL, PUSH, PULL):
+        data = CODEC.encode_frame(SyncOpen("b", alive("b").address, False, mode))
+        sizes.add(len(data))
+        assert CODEC.stream_decoder(accepted=True).feed_untrusted(data)[0].mode == mode
+    assert len(sizes) == 1
+
+
+def test_changes_to_push_are_bounded_and_the_oldest_goes():
+    changes = Changes(2)
+    assert [changes.note(name, 1) for name in ("a", "b", "a", "c")] == [True, True, True, False]
+    assert len(changes) == 2
+    assert changes.take() == ["a", "c"]
+    assert changes.take() == []
+
+
+@pytest.mark.parametrize("mode", ["", "both", 1, None, ["push"]])
+def test_other_modes_are_no_setting(mode):
+    with pytest.raises(ConfigError, match="exchange"):
+        Config.lan(name="a", exchange=mode)
+
+
+@pytest.mark.parametrize("mode", EXCHANGE_MODES)
+def test_exchanges_alone_bring_a_change_to_everybody(mode):
+    world = Simulation(3, loss=1.0)
+    names = [f"n{number:02}" for number in range(30)]
+    world.start_converged(names, exchange=mode, push_pull_interval=1.0, **QUIET)
+    world.run(5.0)
+    world.do("n07", "update_meta", b"new")
+
+    def known():
+        return all(
+            process.engine.member("n07").meta == b"new" for process in world.processes.values()
+        )
+
+    assert world.run_until(known, 60.0)
+
+
+@pytest.mark.parametrize("mode", EXCHANGE_MODES)
+def test_without_summaries_state_follows_the_exchanges_of_tables(mode, monkeypatch):
+    monkeypatch.setattr(Paths, "answered", lambda *_, **__: None)  # else gossip goes by stream
+    world = Simulation(4, loss=1.0)
+    names = [f"n{number:02}" for number in range(30)]
+    world.start_converged(names, exchange=mode, summaries=False, push_pull_interval=1.0, **QUIET)
+    world.run(5.0)
+    world.write("n07", "long", b"x" * 5000)
+    world.write("n08", "short", b"x")
+    slots = [("n07", "long"), ("n08", "short")]
+
+    def known():
+        replicas = [process.state.replica(Scope.STATE) for process in world.processes.values()]
+        return all(replica.get(slot) for replica in replicas for slot in slots)
+
+    assert world.run_until(known, 60.0)
+
+
+@pytest.mark.parametrize("holder", ["seed", "newcomer"])
+@pytest.mark.parametrize("scopes", [(), (Scope.STATE,), (Scope.SHARED,), tuple(Scope)])
+def test_a_join_compares_only_state_that_one_of_the_two_has(holder, scopes):
+    world = Simulation(1)
+    members = [world.start(name) for name in ("seed", "newcomer")]
+    for scope in scopes:
+        world.write(holder, "k", b"v", shared=scope is Scope.SHARED)
+    world.join("newcomer", "seed")
+    world.run(0.5)
+    assert world.agree()
+    assert members[1].engine.statistics().counters.get("state_exchanged", 0) == len(scopes)
+    for member in members:
+        assert tuple(scope for scope in Scope if member.state.replica(scope).items()) == scopes
+
+
+# -- left out while pings say that there is nothing to exchange -------------------------
+
+
+OLD = 20
+
+
+def bench_of(*names, **changes):
+    made = Bench(push_pull_interval=30.0, rejoin_interval=1e6, **changes)
+    made.know(*names)
+    made.clear()
+    return made
+
+
+def probe(bench, summary):
+    """Wait for a probe and have it answered so; says how many exchanges were begun meanwhile."""
+    bench.clear()
+    sent, ping = bench.wait_for(Ping)
+    bench.receive(sent.address, Ack(ping.sequence, b"", summary))
+    return len(bench.opened())
+
+
+def agrees(bench):
+    return bench.engine._parts.repair.agrees()
+
+
+def test_some_equal_sums_in_a_row_are_agreement_and_one_difference_ends_it():
+    bench = bench_of("a", "b", "c")
+    different = pack_sums(OLD, {0: 12345})
+    for summary in (different, EXPLAINED):
+        for _ in range(AGREEMENTS):
+            assert not agrees(bench)
+            probe(bench, EQUAL)
+        assert agrees(bench)
+        probe(bench, b"")
+        assert agrees(bench), "a member without sums says nothing"
+        probe(bench, summary)
+        assert not agrees(bench)
+
+
+def test_while_sums_agree_most_exchanges_are_left_out_and_now_and_then_one_is_not():
+    bench = bench_of("a", "b", "c")
+    while not agrees(bench):
+        probe(bench, EQUAL)
+    before = bench.count("sync_skipped")
+    end = bench.now + 2 * (SKIPPED_MAX + 1) * 30.0
+    opened = 0
+    while bench.now < end:
+        opened += probe(bench, EQUAL)
+    assert opened == 2
+    assert bench.count("sync_skipped") - before == 2 * SKIPPED_MAX
+
+
+def test_a_cluster_at_rest_hardly_exchanges_tables():
+    world = Simulation(1)
+    world.start_converged(["a", "b", "c"])
+    world.run(1200.0)
+    counts = [process.engine.statistics().counters for process in world.processes.values()]
+    assert 6 <= sum(each["sync_done"] for each in counts) <= 15

@@ -1,0 +1,417 @@
+"""Sums on pings and acks: what is answered, told, begun, and let be."""
+
+from itertools import pairwise
+from typing import ClassVar
+
+import pytest
+
+from tests.engine.bench import Bench, address_of, alive, settled
+from tests.engine.detecting import (
+    OTHERS,
+    accuse,
+    accusing,
+    helpers_of,
+    is_suspected,
+    look,
+    watching,
+)
+from trio_gossip._model.addresses import Address
+from trio_gossip.codec._native.summary import EQUAL, EXPLAINED, pack_sum, pack_sums, unpack_sums
+from trio_gossip.codec.messages import (
+    Ack,
+    Alive,
+    BucketRows,
+    BucketSums,
+    Dead,
+    IndirectPing,
+    Leave,
+    Ping,
+    Suspect,
+    UserMessage,
+)
+from trio_gossip.engine._anti_entropy.summaries import (
+    INTRODUCTIONS,
+    INTRODUCTIONS_PER_SECOND,
+    LET_BE_SECONDS,
+    TRIES,
+)
+from trio_gossip.engine.membership._digest import term_of
+from trio_gossip.services._plane import SUM_MASK, total_of
+
+OLD = 20
+"""An age of nine minutes."""
+YOUNG = 3
+ODD = 0x123456789ABCDEF
+
+
+def digest(made):
+    return made.engine._node.table.tally.digest
+
+
+def term(made, name):
+    return term_of(made.member(name))
+
+
+def ask(made, name, less):
+    """A member whose sum is ours ``less`` this pings us; returns what it is sent."""
+    made.clear()
+    total = total_of(made.engine._parts.planes)
+    made.receive(name, Ping(7, "me", name, None, pack_sum((total - less) & SUM_MASK)))
+    return [message for sent in made.sent for message in sent.messages]
+
+
+def probe(made, less, age=OLD, summary=None):
+    """Wait for a probe and have it answered by a member whose sum is ours ``less`` this."""
+    sent, ping = made.wait_for(Ping)
+    made.clear()
+    if summary is None:
+        summary = pack_sums(age, {0: (digest(made) - less) & SUM_MASK}) if less else EQUAL
+    made.receive(sent.address, Ack(ping.sequence, b"", summary))
+    return ping.target
+
+
+class State:
+    """A plane of a service."""
+
+    code: ClassVar[int] = 5
+
+    def __init__(self):
+        self.digest = 99
+        self.changed_at = 0.0
+        self.known = {}
+        self.asked = []
+
+    def explain(self, difference):
+        return [self.known[difference]] if difference in self.known else []
+
+    def reconcile(self, peer, ended):
+        self.asked.append(peer)
+
+
+def with_state(made):
+    plane = State()
+    made.engine._parts.planes.append(plane)
+    return plane
+
+
+# -- who pings us -------------------------------------------------------------------------------
+
+
+def test_who_knows_the_same_gets_one_byte():
+    assert ask(settled("a", "b"), "a", 0) == [Ack(7, b"", EQUAL)]
+
+
+def test_who_has_missed_somebody_hears_of_him_with_the_ack():
+    made = settled("a", "b")
+    assert ask(made, "a", term(made, "b")) == [Ack(7, b"", EXPLAINED), alive("b")]
+    assert made.count("repair_explained") == made.count("repair_told") == 1
+
+
+def test_who_has_missed_a_failure_a_goodbye_or_a_suspicion_hears_of_it():
+    made = settled("a", "b", "c", "d")
+    lost = term(made, "b")
+    made.receive("b", Leave(1, 1, "b"))
+    assert ask(made, "a", -lost) == [Ack(7, b"", EXPLAINED), Dead(1, "b", "b")]
+    lost = term(made, "c")
+    made.receive("a", Dead(1, "c", "a"))
+    assert ask(made, "a", -lost) == [Ack(7, b"", EXPLAINED), Dead(1, "c", "me")]
+    before = term(made, "d")
+    made.receive("a", Suspect(2, "d", "a"))
+    told = ask(made, "a", term(made, "d") - before)
+    assert told == [Ack(7, b"", EXPLAINED), Suspect(2, "d", "a")]
+
+
+def test_a_failure_of_some_time_ago_is_told_as_a_suspicion():
+    # The peer may have been cut off together with that member.
+    made = settled("a", "b")
+    lost = term(made, "b")
+    made.receive("a", Dead(1, "b", "a"))
+    made.answer("a")
+    made.wait(9.0)
+    assert ask(made, "a", -lost)[1] == Dead(1, "b", "me")
+    made.wait(2.0)
+    assert ask(made, "a", -lost)[1] == Suspect(1, "b", "me")
+    made.wait(30.0)
+    assert made.engine.member("b") is None
+    made.wait(LET_BE_SECONDS)
+    assert ask(made, "a", -lost)[1] == Suspect(1, "b", "me")
+
+
+def test_of_who_is_forgotten_altogether_nothing_is_told():
+    made = settled("a", "b", tombstone_time=30.0)
+    lost = term(made, "b")
+    made.receive("a", Dead(1, "b", "a"))
+    made.answer("a")
+    made.wait(70.0)
+    assert [type(message) for message in ask(made, "a", -lost)] == [Ack]
+
+
+def test_what_no_log_explains_is_answered_with_the_sums_and_their_age():
+    made = settled("a", "b")
+    (ack,) = ask(made, "a", ODD)
+    age, sums = unpack_sums(ack.summary)
+    assert sums == {0: digest(made)}
+    assert age == 13  # 4,096 to 8,191 milliseconds since the members came
+    made.know("c")
+    (ack, *_) = ask(made, "a", ODD)
+    assert unpack_sums(ack.summary)[0] == 0
+
+
+def test_many_records_take_several_packets():
+    made = settled("a")
+    known = digest(made)
+    for number in range(20):
+        made.receive(f"n{number}", alive(f"n{number}", meta=bytes(200)))
+    told = ask(made, "a", digest(made) - known)
+    assert told[0] == Ack(7, b"", EXPLAINED)
+    assert [message.name for message in told[1:]] == [f"n{number}" for number in range(20)]
+    assert len(made.sent) == 4
+    assert max(sent.size for sent in made.sent) <= 1400
+
+
+def test_a_record_that_fits_no_packet_of_ours_is_not_told():
+    made = settled("a", packet_limit=900)
+    name = "n" * 250
+    where = Address("h" * 250, 1)
+    made.receive("a", alive(name, address=where, meta=bytes(500)))
+    assert made.member(name).address == where
+    before = made.count("message_too_large")
+    assert ask(made, "a", term(made, name)) == [Ack(7, b"", EXPLAINED)]
+    while probe(made, term(made, name)) != "a":
+        pass
+    assert not made.sent
+    assert made.count("message_too_large") - before >= 2
+
+
+def test_strangers_and_the_dead_and_others_elsewhere_are_told_nothing():
+    made = settled("a", "b")
+    difference = term(made, "b")
+    summary = pack_sum((digest(made) - difference) & SUM_MASK)
+
+    def told(name, source):
+        made.clear()
+        made.receive(source, Ping(7, "me", name, None, summary))
+        assert not made.messages(Alive)
+        return [ack.summary for ack in made.messages(Ack)]
+
+    assert told("stranger", "stranger") == [b""]
+    assert told("a", "elsewhere") == [b""]
+    assert told("a", "b") == [b""]
+    assert told("me", "a") == [b""]
+    # Whose answer is to go elsewhere is not repaired there.
+    made.clear()
+    made.receive("a", Ping(7, "me", "a", address_of("b"), summary))
+    assert [sent.messages for sent in made.sent] == [[Ack(7)]]
+    made.receive("b", Dead(1, "a", "b"))
+    assert told("a", "a") == [b""]
+
+
+def test_who_leaves_repairs_nothing():
+    made = settled("a", "b")
+    made.do("leave", token=1)
+    (ack,) = [each for each in ask(made, "a", ODD) if isinstance(each, Ack)]
+    assert ack.summary == b""
+
+
+# -- whom we ping -------------------------------------------------------------------------------
+
+
+def test_a_probe_says_all_that_we_know_in_eight_bytes():
+    made = settled("a")
+    with_state(made)
+    _, ping = made.wait_for(Ping)
+    assert ping.summary == pack_sum((digest(made) + 99) & SUM_MASK)
+
+
+def test_who_answers_to_a_helper_hears_from_it_what_it_lacks():
+    """Others may have no way to it."""
+    made = settled("a", "b", "c")
+    made.receive("a", IndirectPing(5, "b", address_of("b"), "a", 500))
+    [ping] = made.messages(Ping, to="b")
+    assert ping.summary == pack_sum(total_of(made.engine._parts.planes))
+    made.clear()
+    sums = pack_sums(OLD, {0: (digest(made) - term(made, "c")) & SUM_MASK})
+    made.receive("b", Ack(ping.sequence, b"", sums))
+    assert made.messages(Ack, to="a") == [Ack(5)]
+    assert [claim.name for claim in made.messages(Alive, to="b")] == ["c"]
+
+
+def test_a_quiet_difference_is_looked_into_at_once():
+    made = settled("a")
+    probe(made, ODD)
+    (sums,) = made.messages(BucketSums)
+    assert sums.source == "me"
+    assert made.count("repair_started") == made.count("repair_unexplained") == 1
+
+
+@pytest.mark.parametrize("mine", [True, False])
+def test_while_something_changes_on_either_side_gossip_has_its_time(mine):
+    made = settled("a")
+    for count in range(1, 4):
+        if mine:
+            made.wait(0.5)
+            made.receive("a", alive("b", 1 + count))
+        probe(made, ODD + count, OLD if mine else YOUNG)
+        assert made.count("repair_unexplained") == count
+        assert len(made.messages(BucketSums)) == (count == 3)
+
+
+def test_an_equal_answer_ends_the_suspicion():
+    made = settled("a")
+    for less in (ODD, ODD, 0, ODD, ODD):
+        probe(made, less, YOUNG)
+        assert not made.messages(BucketSums)
+    probe(made, ODD, YOUNG)
+    assert made.messages(BucketSums)
+
+
+def test_comparisons_begin_at_most_once_a_second():
+    made = settled("a", scan_interval=0.3)
+    began = []
+    for number in range(20):
+        probe(made, ODD + number)
+        began += [made.now] * len(made.messages(BucketSums))
+    assert len(began) > 3
+    for one, other in pairwise(began):
+        assert 0.75 <= other - one <= 1.25 + 0.6
+
+
+def test_comparisons_in_vain_become_rare_until_one_finds_something():
+    made = settled("a", awareness_max=1)
+    for wait in (2.0, 4.0, 8.0, 16.0, 30.0, 30.0):
+        while not made.messages(BucketSums):
+            probe(made, int(ODD + made.now * 1000))
+        (sums,) = made.messages(BucketSums)
+        made.receive("a", BucketRows(sums.sequence, "a", 0, b""))
+        assert made.engine._parts.repair._hold == wait
+    assert made.count("repair_vain") == 6
+    while not made.messages(BucketSums):
+        probe(made, int(ODD + made.now * 1000))
+    (sums,) = made.messages(BucketSums)
+    made.receive("a", BucketRows(sums.sequence, "a", 2**64 - 1, bytes(7)))
+    assert made.engine._parts.repair._hold == 1.0
+
+
+def test_a_record_that_a_peer_refuses_is_not_told_it_for_ever():
+    made = settled("a", "b")
+    refused = term(made, "b")
+    for _ in range(TRIES):
+        assert len(ask(made, "a", refused)) == 2
+    for _ in range(3):
+        assert [type(message) for message in ask(made, "a", refused)] == [Ack]
+    assert made.count("repair_held") == 3
+    assert len(ask(made, "b", refused)) == 2  # another peer may just have missed it
+    made.answer("a", "b")
+    for wait in (LET_BE_SECONDS, 2 * LET_BE_SECONDS, 4 * LET_BE_SECONDS):
+        made.wait(wait - 1.0)
+        assert len(ask(made, "a", refused)) == 1
+        made.wait(2.0)
+        assert len(ask(made, "a", refused)) == 2
+
+
+def test_a_difference_that_stays_after_comparing_is_let_be_for_a_while():
+    made = settled("a")
+    for _ in range(10):
+        probe(made, ODD)
+    assert made.count("repair_started") == TRIES
+    assert made.count("repair_held") > 0
+
+
+def test_answers_that_nobody_waits_for_begin_nothing():
+    made = settled("a")
+    odd = pack_sums(OLD, {0: ODD})
+    made.receive("a", Ack(12345, b"", odd))
+    probe(made, 0, summary=b"")
+    _, ping = made.wait_for(Ping)
+    made.receive("elsewhere", Ack(ping.sequence ^ 1, b"", odd))
+    assert made.count("repair_unexplained") == 0
+
+
+# -- planes ---------------------------------------------------------------------------------------
+
+
+def test_each_plane_is_compared_with_its_own_kind():
+    made = settled("a", "b")
+    state = with_state(made)
+    state.known[7] = UserMessage("me", b"record")
+    assert ask(made, "a", 7) == [Ack(7, b"", EXPLAINED), UserMessage("me", b"record")]
+    (ack,) = ask(made, "a", ODD)
+    assert unpack_sums(ack.summary)[1] == {0: digest(made), 5: 99}
+    # Members and state differ, and both are known.
+    sums = {0: (digest(made) - term(made, "b")) & SUM_MASK, 5: 92}
+    probe(made, 1, summary=pack_sums(OLD, sums))
+    assert [each for sent in made.sent for each in sent.messages] == [
+        alive("b"),
+        UserMessage("me", b"record"),
+    ]
+    # State differs, and is not known.
+    target = probe(made, 1, summary=pack_sums(OLD, {0: digest(made), 5: 1}))
+    assert state.asked == [target]
+    assert not made.messages(BucketSums)
+
+
+def test_planes_that_only_one_side_has_make_no_difference():
+    made = settled("a")
+    for sums in ({0: digest(made), 9: 5}, {9: 5}):
+        probe(made, 1, summary=pack_sums(OLD, sums))
+    assert made.count("repair_unexplained") == 0
+    with_state(made)
+    probe(made, 1, summary=pack_sums(OLD, {0: digest(made)}))
+    assert made.count("repair_unexplained") == 0
+
+
+# -- who answers as if it did not know us hears who we are ------------------------------
+
+
+def probed(made):
+    """Wait for a probe and have it answered without a summary; returns what that brings."""
+    sent, ping = made.wait_for(Ping)
+    made.clear()
+    made.receive(sent.address, Ack(ping.sequence))
+    return made.messages(Alive, to=sent.address)
+
+
+def test_who_does_not_know_us_hears_of_us_now_and_then():
+    """Or it does without summaries, and need not hear it with every ping."""
+    made = Bench()
+    made.know("a")
+    began = made.now
+    told = [probed(made) for _ in range(30)]
+    most = INTRODUCTIONS + INTRODUCTIONS_PER_SECOND * (made.now - began)
+    introductions = [messages for messages in told if messages]
+    assert introductions == [[made.engine._node.own_claim()]] * len(introductions)
+    assert told[0]
+    assert most - 1 <= len(introductions) <= most
+
+
+def test_without_summaries_an_answer_that_says_nothing_is_none_of_a_stranger():
+    made = Bench(summaries=False)
+    made.know("a")
+    assert probed(made) == []
+
+
+def test_who_answers_for_another_one_knows_us():
+    """A helper passes the answer on, which says nothing of what we know."""
+    made = watching("x", *OTHERS, summaries=True)
+    ping = look(made)
+    helper = helpers_of(made, ping.sequence)[0].address
+    made.receive(helper, Ack(ping.sequence))
+    assert not made.messages(Alive, to=helper)
+
+
+def test_a_suspect_that_came_back_and_knows_nobody_can_refute():
+    accuser = accusing(summaries=True, scan_interval=1.0)
+    reborn = Bench(name="x", meta=b"longer than what a stranger is answered" * 5)
+    while not accuser.messages(Alive, to="x"):
+        ping, _ = accuser.wait_for(Ping)
+        reborn.clear()
+        if ping.address == address_of("x"):
+            reborn.receive("me", *ping.messages)
+            assert not reborn.messages(Alive), "it was accused in the same packet"
+            accuser.receive("x", *reborn.messages(Ack))
+    assert is_suspected(accuser, "x")
+    reborn.receive("me", *accuser.messages(Alive, to="x"))
+    reborn.clear()
+    reborn.receive("me", accuse("x", "me"))
+    accuser.receive("x", *reborn.messages(Alive, to="me"))
+    assert not is_suspected(accuser, "x")

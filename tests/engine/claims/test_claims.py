@@ -1,0 +1,427 @@
+"""What an alive, a suspect or a dead message changes, and what a member says of itself."""
+
+import pytest
+
+from tests.engine.bench import UNPROBED, Bench, address_of, alive
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.events import (
+    MemberFailed,
+    MemberJoined,
+    MemberLeft,
+    MemberReaped,
+    MemberRecovered,
+    MemberSuspected,
+    MemberUpdated,
+    NameConflict,
+    Reason,
+)
+from trio_gossip._model.members import INCARNATION_JUMP_MAX, INCARNATION_MAX, MemberState
+from trio_gossip.codec.messages import Ack, Alive, Conflict, Dead, Ping, Suspect
+
+
+def bench_with(*names, **changes):
+    bench = Bench(**changes)
+    bench.know(*names)
+    bench.answer(*names)
+    bench.clear()
+    return bench
+
+
+def test_an_unknown_member_joins_and_is_told_on():
+    bench = Bench()
+    bench.receive("a", alive("a", 5, meta=b"m"))
+    [event] = bench.seen(MemberJoined)[1:]
+    assert event.member == bench.member("a")
+    assert (event.member.incarnation, event.member.meta, event.reason) == (5, b"m", "announced")
+    bench.know("b")
+    bench.wait(1.0)
+    assert bench.messages(Alive, to="b")
+
+
+def test_the_same_alive_again_changes_nothing():
+    bench = bench_with("a")
+    bench.receive("a", alive("a"))
+    assert not bench.events
+    assert not bench.sent, "an echo is not answered"
+
+
+@pytest.mark.parametrize(
+    "other", [{"address": Address("elsewhere", 7946)}, {"meta": b"other"}], ids=["address", "meta"]
+)
+def test_two_views_of_one_incarnation_are_brought_before_the_member_itself(other):
+    # Two members held one at two addresses, both at incarnation 7, and neither could ever win.
+    bench = bench_with("a", "b")
+    claim = alive("a", 1, **other)
+    bench.receive("b", claim)
+    assert bench.messages(Alive, to="a") == [claim], "it has to outbid both"
+    assert not bench.messages(Alive, to="b")
+    assert not bench.events
+    bench.clear()
+    bench.receive("b", Suspect(1, "a", "b"), Suspect(1, "a", "me"), Dead(1, "a", "b"), claim)
+    assert not bench.messages(Alive, to="a"), "a failed one is told what is held against it"
+
+
+@pytest.mark.parametrize(
+    "changes", [{}, {"meta": b"new"}, {"versions": bytes((1, 2, 1, 0, 0, 0))}], ids=str
+)
+def test_a_higher_incarnation_is_an_update_only_where_something_has_changed(changes):
+    bench = bench_with("a")
+    bench.receive("a", alive("a", 2, **changes))
+    assert bench.member("a").incarnation == 2
+    assert [event.previous.meta for event in bench.seen(MemberUpdated)] == [b""] * len(changes)
+    assert len(bench.events) == len(changes)
+
+
+def test_an_equal_incarnation_does_not_clear_a_suspicion_and_a_higher_one_does():
+    bench = bench_with("a", "b")
+    bench.receive("b", Suspect(1, "a", "b"))
+    bench.receive("a", alive("a", 1))
+    assert bench.state("a") is MemberState.SUSPECT
+    bench.receive("a", alive("a", 2, meta=b"x"))
+    assert bench.state("a") is MemberState.ALIVE
+    [event] = bench.seen(MemberRecovered)
+    assert (event.reason, event.accusers) == (Reason.REFUTED, ("b",))
+    assert len(bench.seen(MemberUpdated)) == 1, "recovered, and with another meta"
+    bench.wait(60.0 - 35.0)
+    assert not bench.seen(MemberFailed)
+
+
+def test_an_accusation_of_an_unknown_member_is_counted_and_dropped():
+    bench = bench_with("a")
+    bench.receive("a", Suspect(1, "ghost", "a"), Dead(1, "ghost", "a"))
+    assert bench.engine.member("ghost") is None
+    assert (bench.count("suspect_unknown"), bench.count("dead_unknown")) == (1, 1)
+
+
+def test_an_old_accusation_is_ignored_and_the_accuser_told():
+    bench = bench_with("b")
+    bench.know("a", incarnation=7)
+    bench.clear()
+    bench.receive("b", Suspect(6, "a", "b"))
+    bench.receive("b", Dead(6, "a", "b"))
+    assert bench.state("a") is MemberState.ALIVE
+    told = [message for message in bench.messages(Alive, to="b") if message.name == "a"]
+    assert [message.incarnation for message in told][:2] == [7, 7]
+    assert bench.count("accusation_stale") == 2
+
+
+def test_an_old_accusation_passed_on_by_another_is_not_answered():
+    bench = bench_with("b", "c")
+    bench.know("a", incarnation=7)
+    bench.clear()
+    bench.receive("c", Suspect(6, "a", "b"))
+    assert not bench.messages(Alive, to="c")
+    bench.receive("c", Suspect(6, "a", "nobody"))
+    assert not bench.sent
+
+
+def test_a_member_that_accuses_itself_is_no_accuser():
+    bench = bench_with("a")
+    bench.receive("a", Suspect(1, "a", "a"))
+    assert bench.state("a") is MemberState.ALIVE
+    assert bench.count("suspect_of_itself") == 1
+
+
+def test_dead_twice_does_not_renew_the_time_of_death():
+    bench = bench_with("a", "b")
+    bench.receive("b", Dead(1, "a", "b"))
+    bench.wait(20.0)
+    bench.know("c")
+    bench.receive("c", Dead(1, "a", "c"), Dead(2, "a", "c"))
+    bench.wait(bench.config.reap_time - 20.0 + 0.1)
+    assert any(event.member.name == "a" for event in bench.seen(MemberReaped))
+
+
+def test_a_dead_member_returns_with_a_higher_incarnation():
+    bench = bench_with("a", "b")
+    bench.receive("b", Dead(1, "a", "b"))
+    bench.receive("a", alive("a", 1))
+    assert bench.state("a") is MemberState.FAILED
+    bench.receive("a", alive("a", 2))
+    assert bench.state("a") is MemberState.ALIVE
+    assert len(bench.seen(MemberJoined)) == 1
+    bench.wait(bench.config.reap_time + 1.0)
+    assert not bench.seen(MemberReaped), "a timer of the former death went off"
+
+
+@pytest.mark.parametrize("first", ["failed", "left"])
+def test_only_the_member_itself_says_that_it_left(first):
+    """In memberlist the message that comes first wins."""
+    bench = bench_with("a", "b")
+    goodbye, death = Dead(1, "a", "a"), Dead(1, "a", "b")
+    bench.receive("b", *((death, goodbye) if first == "failed" else (goodbye, death)))
+    assert bench.state("a") is MemberState.LEFT
+    assert len(bench.seen(MemberLeft)) == 1
+
+
+def test_a_claim_about_a_failed_member_with_a_higher_incarnation_is_remembered():
+    bench = bench_with("a", "b")
+    bench.receive("b", Dead(1, "a", "b"))
+    bench.receive("b", Suspect(9, "a", "b"))
+    bench.receive("a", alive("a", 8))
+    assert bench.state("a") is MemberState.FAILED
+    bench.receive("a", alive("a", 10))
+    assert bench.state("a") is MemberState.ALIVE
+
+
+def test_an_accusation_at_a_higher_incarnation_starts_the_suspicion_anew():
+    bench = Bench(**UNPROBED)
+    bench.know("a", "b", "c", "d", "e")
+    bench.receive("b", Suspect(1, "a", "b"))
+    bench.wait(3.0)
+    bench.receive("c", Suspect(2, "a", "c"))
+    assert len(bench.seen(MemberSuspected)) == 1
+    bench.receive("d", Suspect(2, "a", "d"))
+    bench.receive("e", Suspect(2, "a", "e"))
+    bench.wait(3.9)
+    assert bench.state("a") is MemberState.SUSPECT, "four seconds from the new accusation"
+    bench.wait(0.8)  # who does not accuse it leaves the verdict to the others for a moment
+    assert bench.state("a") is MemberState.FAILED
+
+
+def test_a_claim_far_above_what_is_known_counts_for_a_part_of_it():
+    far = 7 * INCARNATION_JUMP_MAX
+    bench = bench_with("a", "b")
+    bench.receive("b", Suspect(far, "a", "b"))
+    assert bench.state("a") is MemberState.SUSPECT
+    assert bench.member("a").incarnation == 1 + INCARNATION_JUMP_MAX
+    bench.receive("b", alive("a", far))
+    assert bench.member("a").incarnation == 1 + 2 * INCARNATION_JUMP_MAX, "which refutes it"
+    assert bench.state("a") is MemberState.ALIVE
+    bench.receive("b", Dead(far, "a", "b"))
+    assert bench.member("a").incarnation == 1 + 3 * INCARNATION_JUMP_MAX
+    assert {opened.address for opened in bench.opened()} == {address_of("a")}, "it is asked itself"
+    bench.receive("x", alive("x", far))
+    assert bench.member("x").incarnation == INCARNATION_JUMP_MAX
+    assert bench.count("incarnation_far") == 4
+
+
+def test_a_reaped_member_is_not_brought_back_by_old_news():
+    """Zombies: alive entries of members that missed a death circulate for hours."""
+    bench = bench_with("a", "b")
+    bench.receive("b", Dead(5, "a", "b"))
+    bench.wait(bench.config.reap_time + 0.1)
+    bench.know("b", incarnation=50)
+    bench.clear()
+    bench.receive("b", alive("a", 5))
+    assert bench.engine.member("a") is None
+    assert not bench.messages(Dead), "who only passes it on is not answered"
+    bench.receive("a", alive("a", 5))
+    assert [(m.incarnation, m.accuser) for m in bench.messages(Dead, to="a")] == [(5, "me")]
+    bench.receive("a", alive("a", 6))
+    assert bench.state("a") is MemberState.ALIVE
+
+
+def test_a_reaped_member_that_had_left_is_told_that_it_left():
+    bench = bench_with("a", "b")
+    bench.receive("a", Dead(5, "a", "a"))
+    bench.wait(bench.config.reap_time + 0.1)
+    bench.clear()
+    bench.receive("a", alive("a", 5))
+    assert [message.accuser for message in bench.messages(Dead, to="a")] == ["a"]
+
+
+@pytest.mark.parametrize(
+    ("claims", "kind"),
+    [
+        ([Suspect(3, "a", "b")], Suspect),
+        ([Dead(3, "a", "b")], Dead),
+        ([Dead(3, "a", "a")], Dead),
+        ([Alive(3, "a", Address("h-o", 7946), b"", b"\1\1\1\0\0\0", "b")], Alive),
+    ],
+)
+def test_a_restarted_member_hears_what_is_held_against_it(claims, kind):
+    """Black hole after a mass restart: dead@100 never reaches the member restarted at 1."""
+    bench = bench_with("a", "b")
+    bench.receive("b", *claims)
+    bench.clear()
+    bench.receive("a", alive("a", 2))
+    answers = [message for message in bench.messages(kind, to="a") if message.name == "a"]
+    assert answers[0].incarnation == 3
+
+
+def test_the_answer_to_a_stranger_is_no_longer_than_its_packet():
+    bench = bench_with("b")
+    long_name = "a" * 200
+    bench.receive("b", alive(long_name, 9, meta=b"x" * 500, address=address_of("a")))
+    bench.clear()
+    stranger = Address("h-stranger", 9)
+    bench.receive(stranger, alive(long_name, 8, address=stranger))
+    assert not [sent for sent in bench.sent if sent.address == stranger]
+    assert bench.count("answer_withheld") == 1
+
+
+def test_a_confirmation_that_ends_a_suspicion_at_once_is_no_stall():
+    """The shorter deadline was set in the past, which looked like a wake-up that came late: the
+    node's time stood still for as long, so that it probed nobody, and its health went down."""
+    bench = Bench(**UNPROBED)
+    bench.know("a", "b", "c", "d", "e")
+    bench.receive("b", Suspect(1, "a", "b"))
+    bench.wait(9.0)
+    assert bench.state("a") is MemberState.SUSPECT
+    bench.receive("c", Suspect(1, "a", "c"))
+    bench.receive("d", Suspect(1, "a", "d"))
+    assert bench.engine.next_deadline >= bench.now
+    bench.wait(0.5)  # for an answer to the final ping
+    assert bench.state("a") is MemberState.FAILED
+    statistics = bench.engine.statistics()
+    assert statistics.stalls == 0
+    assert bench.count("stalled") == 0
+
+
+def test_a_member_held_failed_that_pings_from_another_port_is_told_too():
+    bench = Bench()
+    bench.know("a", "b")
+    bench.receive("b", Dead(1, "a", "b"))
+    bench.clear()
+    ping = Ping(7, "me", "a")
+    bench.receive(Address("h-a", 7999), ping)
+    [accusation] = bench.messages(Dead)
+    assert (accusation.name, accusation.incarnation) == ("a", 1)
+    assert bench.count("answer_withheld") == 1, "a stranger gets no more bytes than it sent"
+
+
+# -- claims about ourselves -------------------------------------------------------------
+
+
+def test_an_accusation_is_refuted_with_the_next_incarnation():
+    bench = Bench()
+    bench.know("a")
+    bench.clear()
+    for number, claim in enumerate((Suspect(10, "me", "a"), Dead(11, "me", "a"))):
+        bench.receive("a", claim)
+        assert bench.engine.local.incarnation == 11 + number
+        told = [message for message in bench.messages(Alive, to="a") if message.name == "me"]
+        assert told[-1].incarnation == 11 + number
+    assert bench.engine.health_score == 1, "once between two probes"
+    assert bench.count("refuted") == 2
+
+
+def test_those_who_would_declare_us_failed_hear_the_refutation_from_us():
+    bench = Bench()
+    names = [f"n{number}" for number in range(9)]
+    bench.know("a", *names)
+    bench.receive("a", Dead(1, "n1", "a"))
+    bench.clear()
+    others = (("a", 0), ("n1", 0), *((name, 0) for name in names[2:6]))
+    bench.receive("a", Suspect(10, "me", names[0], 0, 0, others))
+    told = [sent.address for sent in bench.sent if alive("me", 11, life=10) in sent.messages]
+    assert told == [address_of(name) for name in ("a", "n0", "n2")], (
+        "the one that told us, and of the first four accusers those who are there"
+    )
+
+
+def test_an_old_accusation_is_answered_and_costs_no_health():
+    bench = Bench()
+    bench.know("a")
+    bench.clear()
+    bench.receive("a", Suspect(9, "me", "a"))
+    assert bench.engine.local.incarnation == 10
+    assert bench.engine.health_score == 0
+    assert bench.messages(Alive, to="a")[0].incarnation == 10
+
+
+def test_what_others_hold_far_above_is_outbid_in_steps():
+    """One lie does not take a member to the last incarnation there is."""
+    bench = Bench()
+    bench.know("a")
+    held = Dead(10 + 3 * INCARNATION_JUMP_MAX, "me", "a")
+    start = bench.engine.local.incarnation
+    for step in range(1, 4):
+        bench.receive("a", held)
+        assert bench.engine.local.incarnation - start <= step * (INCARNATION_JUMP_MAX + 1)
+    bench.receive("a", held)
+    assert bench.engine.local.incarnation == held.incarnation + 1
+
+
+def test_a_former_life_with_another_meta_or_address_is_outbid():
+    bench = Bench()
+    bench.know("a")
+    bench.receive("a", alive("me", 10, meta=b"former"))
+    assert bench.engine.local.incarnation == 11
+    bench.receive("a", alive("me", 20, address=address_of("old")))
+    assert bench.engine.local.incarnation == 11, "not in a hurry"
+    bench.wait(0.2)
+    bench.receive("a", alive("me", 20, address=address_of("old")))
+    assert bench.engine.local.incarnation == 21
+    assert bench.engine.local.address == address_of("me")
+    assert bench.engine.local.meta == b""
+
+
+def test_the_last_incarnation_is_never_passed():
+    step = INCARNATION_JUMP_MAX - 1
+    bench = Bench(incarnation=INCARNATION_MAX - step)
+    bench.know("a")
+    bench.receive("a", alive("me", INCARNATION_MAX, meta=b"x"))
+    assert bench.engine.local.incarnation == INCARNATION_MAX - step
+    assert bench.count("incarnation_exhausted") == 1
+
+
+def test_a_leaving_member_refutes_nothing():
+    bench = Bench()
+    bench.know("a")
+    bench.do("leave", token=1)
+    bench.receive("a", Suspect(10, "me", "a"), alive("me", 10, meta=b"x"), Dead(10, "me", "a"))
+    assert bench.engine.local.incarnation == 10
+
+
+def test_a_conflict_is_reported_once_for_each_claimant():
+    bench = Bench()
+    bench.know("a")
+    mine, other = address_of("me"), Address("h-twin", 7)
+    bench.receive("a", Conflict("me", mine, other), Conflict("me", mine, other))
+    bench.receive("a", Conflict("me", other, mine))
+    [event] = bench.seen(NameConflict)
+    assert (event.existing.name, event.other) == ("me", other)
+    bench.wait(61.0)
+    bench.know("a", incarnation=100)
+    bench.receive("a", Conflict("me", other, mine))
+    assert len(bench.seen(NameConflict)) == 2
+
+
+def test_a_conflict_that_makes_no_sense_is_counted():
+    bench = Bench()
+    bench.know("a")
+    mine, other = address_of("me"), Address("h-twin", 7)
+    bench.receive(Address("h-stranger", 1), Conflict("me", mine, other))
+    bench.receive("a", Conflict("you", mine, other))
+    bench.receive("a", Conflict("me", mine, mine))
+    assert not bench.seen(NameConflict)
+    assert bench.count("conflict_ignored") == 2
+
+
+def test_conflicts_are_reported_so_often_and_no_more():
+    """Fifty packets with invented claimants made six thousand events."""
+    bench = Bench()
+    bench.know("a")
+    for port in range(1, 200):
+        bench.receive("a", Conflict("me", address_of("me"), Address("h-twin", port)))
+    assert len(bench.seen(NameConflict)) == 64
+    assert bench.count("conflict_ignored") == 135
+    bench.answer("a")
+    bench.wait(61.0)
+    bench.receive("a", Conflict("me", address_of("me"), Address("h-twin", 500)))
+    assert len(bench.seen(NameConflict)) == 65
+
+
+@pytest.mark.parametrize("left", [False, True])
+def test_a_reaped_member_that_asks_from_elsewhere_hears_what_is_held_against_it(left):
+    """Its claims were old news, the answer went to its former address, and its pings were only
+    acknowledged: it stayed unknown for as long as its tombstone lasted, a day."""
+    bench = Bench()
+    bench.know("a", "b", incarnation=7)
+    bench.answer("b")
+    bench.receive("b", Dead(7, "a", "a" if left else "b"))
+    bench.wait(40.0)
+    assert bench.engine.member("a") is None
+    bench.clear()
+    elsewhere = Address("h-elsewhere", 7946)
+    bench.receive(elsewhere, Ping(1, "me", "a", None))
+    (told,) = bench.messages(Dead, to=elsewhere)
+    assert (told.incarnation, told.name, told.is_goodbye) == (7, "a", left)
+    bench.receive(elsewhere, alive("a", 8, address=elsewhere))
+    assert bench.member("a").address == elsewhere
+    bench.clear()
+    bench.receive(elsewhere, Ping(2, "me", "a", None))
+    assert not bench.messages(Dead)
+    assert bench.messages(Ack, to=elsewhere)

@@ -1,0 +1,422 @@
+"""A name that turns up at a new address, and names that are stolen."""
+
+import pytest
+
+from tests.engine.bench import Bench, address_of, alive
+from tests.engine.burying import QUIET, told
+from tests.engine.clusters import STRANGER, cluster, forge
+from tests.engine.exchanging import record, table
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.events import MemberJoined, MemberUpdated, NameConflict, Reason
+from trio_gossip._model.members import INCARNATION_JUMP_MAX, MemberState
+from trio_gossip.codec.messages import Ack, Alive, Conflict, Dead, Ping, StreamAck
+from trio_gossip.engine._claims.conflicts import PENDING_MAX
+from trio_gossip.engine._probe import QUESTIONS_MAX, RESERVED
+
+NEW = Address("h-new-place", 9)
+
+
+def claimed(incarnation=5, **changes):
+    """A bench that has just heard of "a" at a new address."""
+    bench = Bench(**changes)
+    bench.know("a", "b")
+    bench.clear()
+    bench.receive("b", alive("a", incarnation, address=NEW))
+    return bench
+
+
+def test_the_old_address_is_asked_by_three_pings_and_a_stream():
+    bench = claimed()
+    bench.wait(0.45)
+    pings = [p for p in bench.messages(Ping, to="a") if p.target == "a"]
+    assert len(pings) >= 3
+    assert [opened.address for opened in bench.opened()][:1] == [address_of("a")]
+    assert bench.member("a").address == address_of("a")
+
+
+def test_silence_gives_the_name_to_the_new_address():
+    bench = claimed()
+    bench.wait(0.51)
+    assert bench.member("a").address == NEW
+    [event] = bench.seen(MemberUpdated)
+    assert event.reason is Reason.TAKEOVER
+    assert event.previous.address == address_of("a")
+    assert bench.count("takeover_accepted") == 1
+
+
+def test_the_news_of_a_takeover_says_who_checked():
+    bench = claimed()
+    bench.clear()
+    bench.wait(1.0)
+    news = [m for m in bench.messages(Alive, to="b") if m.name == "a" and m.address == NEW]
+    assert news
+    assert all(message.vouched_by == "me" for message in news)
+
+
+def test_an_answer_keeps_the_name_where_it_is_and_tells_both():
+    bench = Bench()
+    bench.know("a", "b")
+    bench.clear()
+    bench.receive(NEW, alive("a", 5, address=NEW, meta=b"some meta to make it longer"))
+    ping = bench.messages(Ping, to="a")[-1]
+    bench.receive("a", Ack(ping.sequence))
+    assert bench.member("a").address == address_of("a")
+    [event] = bench.seen(NameConflict)
+    assert (event.existing.name, event.other) == ("a", NEW)
+    assert bench.messages(Conflict, to="a") == [Conflict("a", address_of("a"), NEW)]
+    assert bench.messages(Conflict, to=NEW) == [Conflict("a", address_of("a"), NEW)]
+    bench.wait(2.0)
+    assert bench.member("a").address == address_of("a")
+
+
+def test_a_claimant_that_others_told_us_of_gets_no_packet():
+    bench = claimed()
+    bench.receive("a", Ack(bench.messages(Ping, to="a")[-1].sequence))
+    assert not [sent for sent in bench.sent if sent.address == NEW]
+
+
+def test_a_claimant_that_has_a_stream_with_us_is_told():
+    bench = Bench()
+    bench.know("a", "b")
+    exchange = bench.accept("twin")
+    twin = Address("h-twin", 8)
+    bench.frames(exchange, *table(record("a", 5, address=twin), source="a"))
+    bench.frames_sent(exchange)
+    bench.receive("a", Ack(bench.messages(Ping, to="a")[-1].sequence))
+    assert bench.messages(Conflict, to=twin)
+
+
+def test_an_answer_by_stream_counts_too():
+    bench = claimed()
+    exchange = bench.opened()[0].exchange
+    bench.do("exchange_opened", exchange)
+    [question] = bench.frames_sent(exchange)
+    bench.frames(exchange, StreamAck(question.sequence))
+    assert len(bench.seen(NameConflict)) == 1
+    bench.wait(1.0)
+    assert bench.member("a").address == address_of("a")
+
+
+def test_a_verdict_holds_for_a_while():
+    bench = claimed()
+    bench.receive("a", Ack(bench.messages(Ping, to="a")[-1].sequence))
+    bench.clear()
+    bench.receive("b", alive("a", 6, address=NEW))
+    assert not bench.messages(Ping, to="a")
+    assert bench.count("takeover_refused") == 2
+    bench.answer("a", "b")
+    bench.wait(10.1)
+    bench.clear()
+    bench.answering.clear()
+    bench.receive("b", alive("a", 7, address=NEW))
+    assert bench.messages(Ping, to="a")
+
+
+def test_the_highest_claim_heard_meanwhile_counts():
+    bench = claimed()
+    bench.receive("b", alive("a", 4, address=NEW), alive("a", 7, address=NEW))
+    bench.wait(0.51)
+    assert bench.member("a").incarnation == 7
+
+
+def test_a_failed_or_left_member_moves_without_a_question():
+    bench = Bench()
+    bench.know("a", "b", "c")
+    bench.receive("c", Dead(1, "a", "c"), Dead(1, "b", "b"))
+    bench.clear()
+    bench.receive("c", alive("a", 5, address=NEW), alive("b", 5, address=Address("h-x", 1)))
+    assert bench.member("a").address == NEW
+    assert [event.reason for event in bench.seen(MemberJoined)] == [Reason.TAKEOVER] * 2
+    assert not bench.messages(Ping)
+
+
+def test_the_admission_rule_is_asked_before_the_name_moves():
+    bench = claimed(admit=lambda member: member.address != NEW)
+    bench.wait(0.6)
+    assert bench.member("a").address == address_of("a")
+    assert bench.count("refused_by_hook") == 1
+
+
+def test_a_member_reaped_meanwhile_is_forgotten_here_too():
+    bench = Bench(reap_time=30.0)
+    bench.know("a", "b")
+    bench.wait(0.0)
+    bench.receive("b", Dead(1, "a", "b"))
+    bench.wait(29.9)
+    takeover = bench.engine._parts.takeover
+    entry = bench.engine._node.table.get("a")
+    from trio_gossip.engine._claims.origin import OWN
+
+    takeover.verify(alive("a", 5, address=NEW), entry, OWN)
+    bench.wait(0.2)
+    assert bench.engine.member("a") is None
+    bench.wait(1.0)
+    assert not takeover._pending
+
+
+def test_the_number_of_names_being_verified_is_bounded():
+    bench = Bench()
+    names = [f"n{number}" for number in range(PENDING_MAX + 5)]
+    bench.know("b", *names)
+    for name in names:
+        bench.receive("b", alive(name, 5, address=Address(f"h-new-{name}", 1)))
+    assert bench.count("takeover_full") == 5
+
+
+def test_the_memory_of_verdicts_is_bounded():
+    bench = Bench()
+    bench.know("a", "b")
+    for port in range(1, PENDING_MAX + 20):
+        bench.receive("b", alive("a", 5, address=Address("h-x", port)))
+        bench.receive("a", Ack(bench.messages(Ping, to="a")[-1].sequence))
+    assert len(bench.engine._parts.takeover._verdicts) == PENDING_MAX
+
+
+def test_a_leave_ends_what_is_being_verified():
+    bench = claimed()
+    bench.do("leave", token=1)
+    bench.wait(2.0)
+    assert bench.member("a").address == address_of("a")
+
+
+def test_alive_messages_that_move_a_name_carry_who_checked():
+    bench = Bench()
+    bench.know("a", "b")
+    bench.receive("b", alive("a", 9, address=Address("h-new", 1), vouched_by="b"))
+    assert bench.member("a").address == Address("h-new", 1)
+    bench.receive("b", alive("b", 9, address=Address("h-new", 2), vouched_by="b"))
+    assert bench.member("b").address == address_of("b"), "nobody vouches for itself"
+    bench.receive("a", alive("b", 9, address=Address("h-new", 2), vouched_by="ghost"))
+    assert bench.member("b").address == address_of("b")
+    assert isinstance(bench.sent[-1].messages[0], Ping | Alive)
+
+
+def test_without_stream_pings_only_pings_are_sent():
+    bench = claimed(stream_pings=False)
+    assert not bench.opened()
+    bench.wait(0.51)
+    assert bench.member("a").address == NEW
+
+
+# -- when the row moves while its old address is asked ---------------------------------------
+
+THIRD = Address("h-third-place", 9)
+
+
+def moved_meanwhile(incarnation=3, address=THIRD):
+    """We ask where "a" was, as it may be at NEW; then c, that has asked, says where it is."""
+    bench = Bench()
+    bench.know("a", "b", "c")
+    bench.clear()
+    bench.receive("b", alive("a", 5, address=NEW))
+    bench.receive("c", alive("a", incarnation, address=address, vouched_by="c"))
+    assert bench.member("a").address == address
+    bench.clear()
+    return bench
+
+
+def asked_there(bench, place=THIRD):
+    return len([ping for ping in bench.messages(Ping, to=place) if ping.target == "a"])
+
+
+def test_silence_of_the_address_before_says_nothing_of_the_present_one():
+    bench = moved_meanwhile()
+    bench.wait(0.51)
+    assert bench.member("a").address == THIRD
+    bench.wait(0.51)
+    assert asked_there(bench) >= 3
+    assert bench.member("a").address == NEW
+
+
+def test_an_answer_of_the_address_before_says_nothing_of_the_present_one():
+    bench = Bench()
+    bench.know("a", "b", "c")
+    bench.receive("b", alive("a", 5, address=NEW))
+    ping = [ping for ping in bench.messages(Ping, to="a") if ping.target == "a"][-1]
+    bench.receive("c", alive("a", 3, address=THIRD, vouched_by="c"))
+    bench.clear()
+    bench.receive("a", Ack(ping.sequence))
+    assert not bench.seen(NameConflict)
+    assert asked_there(bench) == 1
+    bench.receive(THIRD, Ack(bench.messages(Ping, to=THIRD)[-1].sequence))
+    [event] = bench.seen(NameConflict)
+    assert (event.existing.address, event.other) == (THIRD, NEW)
+
+
+def test_a_further_claim_has_the_present_address_asked_at_once():
+    bench = moved_meanwhile()
+    bench.receive("b", alive("a", 6, address=NEW))
+    assert asked_there(bench) == 1
+    bench.wait(0.3)
+    assert bench.member("a").address == THIRD
+    bench.wait(0.3)
+    assert bench.member("a").address == NEW
+    assert bench.member("a").incarnation == 6
+
+
+def test_one_that_was_moved_where_it_is_said_to_be_is_asked_no_further():
+    bench = moved_meanwhile(4, NEW)
+    bench.wait(0.51)
+    assert bench.member("a").address == NEW
+    assert bench.member("a").incarnation == 5
+    bench = Bench()
+    bench.know("a", "b", "c")
+    bench.receive("b", alive("a", 5, address=NEW))
+    ping = [ping for ping in bench.messages(Ping, to="a") if ping.target == "a"][-1]
+    bench.receive("c", alive("a", 4, address=NEW, vouched_by="c"))
+    bench.receive("a", Ack(ping.sequence))
+    assert not bench.seen(NameConflict)
+    assert len(bench.engine._parts.takeover._pending) == 0
+
+
+# -- one forged packet must not do more than its victim can mend ------------------------
+
+
+THIEF = Address("h-thief", 7946)
+
+
+def test_incarnations_that_add_up_in_one_packet_exile_nobody():
+    """Each was as far above the last as a member itself may go: it was dead for a day."""
+    world = cluster("x", "y", "v")
+    start = world.processes["v"].engine.local.incarnation
+    far = start + 2 * INCARNATION_JUMP_MAX
+    steps = (alive("v", start + INCARNATION_JUMP_MAX), alive("v", far), Dead(far, "v", "z"))
+    for name in ("x", "y"):
+        forge(world, name, *steps, source=address_of("v"))
+    assert world.run_until(world.agree, 60.0)
+
+
+def test_one_accusation_hides_a_member_from_no_newcomer():
+    """It refuted, and was then so high that whoever came later never believed in it."""
+    world = cluster("x", "y", "v")
+    start = world.processes["v"].engine.local.incarnation
+    forge(world, "v", Dead(start + INCARNATION_JUMP_MAX // 2, "v", "z"))
+    world.run(5.0)
+    assert world.processes["v"].engine.local.incarnation > INCARNATION_JUMP_MAX // 2
+    world.start("new")
+    world.join("new", "x")
+    assert world.run_until(world.agree, 60.0)
+
+
+@pytest.mark.parametrize("way", ["by a voucher", "by a death"])
+def test_who_is_said_to_be_elsewhere_takes_its_name_back(way):
+    """The thief answered, so it was a conflict, and the thief held the name: for as long as it
+    liked.
+    """
+    bench = Bench(**QUIET)
+    bench.know("v", "liar")
+    if way == "by a death":
+        bench.receive("liar", Dead(1, "v", "liar"), alive("v", 2, address=THIEF))
+    else:
+        bench.receive("liar", alive("v", 2, address=THIEF, vouched_by="liar"))
+    assert bench.member("v").address == THIEF
+    bench.receive("v", alive("v", 3))
+    assert bench.member("v").address == address_of("v")
+    bench.receive(THIEF, alive("v", 4, address=THIEF))
+    assert bench.member("v").address == address_of("v"), "now it is asked"
+
+
+def test_a_name_that_has_moved_for_good_is_not_taken_back_unasked():
+    """A machine that was suspended while its member was replaced."""
+    bench = Bench(**QUIET)
+    bench.know("v", "a")
+    bench.receive("a", Dead(1, "v", "a"), alive("v", 2, address=THIEF))
+    bench.wait(11.0)
+    bench.receive("v", alive("v", 3))
+    assert bench.member("v").address == THIEF
+    (ping,) = (sent for sent in bench.sent[-1:] if isinstance(sent.messages[0], Ping))
+    assert ping.address == THIEF
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_a_paused_member_that_was_replaced_is_at_one_place_for_all(seed):
+    """Members that had asked the old address stayed with the new one, and all others went back."""
+    world = cluster("v", "x", "y", "z", "u", seed=seed)
+    world.pause("v")
+    world.run(1.0)
+    paused = world.processes.pop("v")
+    world.start("v", address=THIEF)
+    world.join("v", "x")
+    world.run(5.0)
+    world._runtime.resume(paused)
+    world.run(60.0)
+    assert len({world.processes[name].engine.member("v").address for name in "xyzu"}) == 1
+
+
+def test_whoever_asks_thousands_leaves_room_for_probes(monkeypatch):
+    """4,096 invented names stopped all probing for a minute."""
+    monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", RESERVED)
+    assert QUESTIONS_MAX > 2 * RESERVED
+    bench = Bench(**(QUIET | {"scan_interval": 1.0}))
+    bench.know("a", "b")
+    bench.answer("b")
+    bench.receive("b", Dead(1, "a", "b"))
+    bench.wait(10.0)
+    assert bench.engine.member("a") is None
+    bench.clear()
+    told(bench, record("a"))
+    bench.wait(3.0)
+    assert {sent.address for sent in bench.sent if type(sent.messages[0]) is Ping} == {
+        address_of("b")
+    }
+    assert bench.count("questions_full")
+
+
+def test_one_packet_does_not_ask_a_member_a_hundred_times_for_its_claim():
+    bench = Bench(**QUIET)
+    bench.know("a")
+    bench.clear()
+    bench.receive(STRANGER, *(alive("a", 2**50 + 2**41 * number) for number in range(45)))
+    assert 0 < len(bench.opened()) <= 8
+    assert bench.member("a").state is MemberState.ALIVE
+
+
+def test_who_has_climbed_far_is_believed_by_stream():
+    """Some have heard of no step between."""
+    bench = Bench(**QUIET)
+    bench.know("v")
+    far = 3 * INCARNATION_JUMP_MAX
+    bench.receive("v", alive("v", far))
+    assert bench.member("v").incarnation == 1 + INCARNATION_JUMP_MAX, "anybody can send a packet"
+    (opened,) = bench.opened()
+    assert opened.address == address_of("v")
+    bench.do("exchange_opened", opened.exchange)
+    bench.frames(opened.exchange, *table(record("v", far), source="v"))
+    bench.wait(0.01)
+    assert bench.member("v").incarnation == far
+
+
+LIFE = 1_800_000_000_000_000
+
+
+def moved_within_its_host(bench):
+    """The process that is said to be elsewhere answers where it was too."""
+    bench.receive("a", alive("a", life=LIFE))
+    bench.clear()
+    bench.receive(NEW, alive("a", 2, address=NEW, life=LIFE))
+    (ping,) = bench.messages(Ping, to="a")
+    dialled = len(bench.opened())
+    bench.receive("a", Ack(ping.sequence))
+    return bench.opened()[dialled:]
+
+
+def test_one_process_at_two_addresses_of_its_host_says_itself_which_one_counts():
+    """It was a conflict, and the others stayed with the old one."""
+    bench = Bench(**QUIET)
+    (opened,) = moved_within_its_host(bench)
+    assert opened.address == address_of("a")
+    bench.do("exchange_opened", opened.exchange)
+    there = record("a", 2, address=NEW, life=LIFE)
+    bench.frames(opened.exchange, *table(there, source="a"))
+    bench.wait(0.01)
+    assert bench.member("a").address == NEW
+    assert not bench.seen(NameConflict)
+
+
+def test_who_copies_the_life_of_a_member_does_not_move_it():
+    bench = Bench(**QUIET)
+    (opened,) = moved_within_its_host(bench)
+    bench.do("exchange_opened", opened.exchange)
+    bench.frames(opened.exchange, *table(record("a", 1, life=LIFE), source="a"))
+    bench.wait(1.0)
+    assert bench.member("a").address == address_of("a")

@@ -1,0 +1,298 @@
+"""What the detectors rest on: times of answers, losses, trust in oneself, loops."""
+
+from itertools import pairwise
+
+import pytest
+
+from tests.engine.bench import Bench
+from tests.engine.detecting import CALM, asking, doubt, last_ping, look, watching
+from trio_gossip._model.config.settings import Config
+from trio_gossip.codec.messages import Ack, Broadcast, Dead, Ping, Suspect
+from trio_gossip.engine._detector.probe_round import ProbeRound
+from trio_gossip.engine._queue.pace import pace_for
+from trio_gossip.engine._turn.health import LOSSY, WEIGHT, Guard, Losses
+from trio_gossip.engine._turn.rtt import RoundTrips
+from trio_gossip.testing import Simulation
+
+# -- how long to wait -------------------------------------------------------------------
+
+
+def times(**changes):
+    return RoundTrips(Config.lan(name="me", **changes))
+
+
+def test_a_member_is_given_four_times_its_usual_time_within_bounds():
+    for rtt, timeout in ((0.0, 0.1), (0.001, 0.1), (0.05, 0.2), (0.1, 0.4), (0.4, 0.5), (9.0, 0.5)):
+        found = times()
+        for _ in range(50):
+            found.note("a", rtt)
+        assert found.timeout("a", 0) == pytest.approx(timeout, abs=0.01)
+
+
+def test_a_member_with_jitter_is_given_more():
+    steady, jumpy = times(), times()
+    for number in range(100):
+        steady.note("a", 0.04)
+        jumpy.note("a", 0.04 + 0.03 * (-1) ** number)
+    assert jumpy.timeout("a", 0) > steady.timeout("a", 0) + 0.05
+
+
+def test_one_slow_answer_in_thirty_does_not_slow_down_strangers():
+    found = times()
+    for number in range(60):
+        found.note(f"n{number}", 0.5 if number == 7 else 0.01)
+    assert found.timeout("unknown", 0) == pytest.approx(0.1)
+
+
+@pytest.mark.parametrize(("former", "latest"), [(0.1, 0.05), (0.05, 0.1)])
+def test_the_timeout_for_strangers_follows_the_last_answers_alone(former, latest):
+    found = times()
+    for seconds in [former] * 1300 + [latest] * 64:
+        found.note("a", seconds)
+    assert found.timeout("unknown", 0) == pytest.approx(4 * latest)
+
+
+def test_bad_health_stretches_a_timeout_up_to_four_times_the_longest():
+    found = times()
+    found.note("a", 0.02)
+    usual = found.timeout("a", 0)
+    assert found.timeout("a", 1) == pytest.approx(2 * usual)
+    assert found.timeout("a", 7) == pytest.approx(8 * usual)
+    assert found.timeout("a", 1000) == 2.0
+
+
+def test_of_so_many_members_the_one_measured_longest_ago_is_forgotten(monkeypatch):
+    monkeypatch.setattr("trio_gossip.engine._turn.rtt.PEERS_MAX", 2)
+    found = times()
+    for name, rtt in (("a", 0.1), ("b", 0.1), ("a", 0.1), ("c", 0.001)):
+        found.note(name, rtt)
+    assert set(found._peers) == {"a", "c"}
+    found.forget("a")
+    found.forget("a")
+    assert set(found._peers) == {"c"}
+
+
+def test_a_member_that_is_reaped_is_forgotten():
+    bench = watching("x", "a", reap_time=0.1, gossip_to_dead_time=0.1)
+    ping = doubt(bench, wide=False)
+    bench.receive("x", Ack(ping.sequence))
+    peers = bench.engine._node.round_trips._peers
+    assert "x" in peers
+    bench.receive("a", Dead(1, "x", "a"))
+    bench.wait(1.0)
+    assert "x" not in peers
+
+
+# -- the guard --------------------------------------------------------------------------
+
+
+def test_so_many_silent_rounds_in_a_row_mean_that_we_are_cut_off():
+    guard = Guard(Config.lan(name="me", isolate_after=3))
+    for at in (1.0, 2.0):
+        guard.silent(at)
+        assert not guard.isolated
+        assert guard.trusted_at < 0.0
+    guard.silent(3.0)
+    assert guard.isolated
+    assert guard.isolated_since == 1.0
+    assert guard.trusted_at == 1.0 + 24.0
+    guard.heard()
+    assert not guard.isolated
+    guard.silent(4.0)
+    assert not guard.isolated, "it counts from the beginning again"
+
+
+def test_a_stall_holds_verdicts_back_for_its_own_length_within_bounds():
+    guard = Guard(Config.lan(name="me"))
+    for seconds, until in ((0.2, -1.0), (0.21, 10.3), (0.5, 10.5), (0.8, 10.8), (60.0, 11.0)):
+        guard.hold = -1.0
+        guard.stalled(seconds, 10.0)
+        assert guard.hold == pytest.approx(until)
+    guard.stalled(0.3, 10.1)
+    assert guard.hold == 11.0, "a shorter one does not end a longer one"
+
+
+# -- the loops --------------------------------------------------------------------------
+
+
+def test_ring_and_scan_ask_once_a_second_each():
+    bench = Bench(**(CALM | {"ring_interval": 1.0}))
+    names = [f"n{number}" for number in range(10)]
+    bench.know(*names)
+    bench.answer(*names)
+    bench.wait(5.0)
+    bench.clear()
+    bench.wait(20.0)
+    asked = [ping.target for ping in bench.messages(Ping)]
+    assert len(asked) == 40
+    usual = max(set(asked), key=asked.count)
+    assert asked.count(usual) == 20, "the next one in the ring each time, and never by the scan"
+
+
+def test_ring_and_scan_wake_a_member_up_once_for_both():
+    bench = Bench(**(CALM | {"ring_interval": 1.0}))
+    _waits_between_pings(bench, "a", "b", "c", expected=(0.0, 1.0))
+
+
+def test_where_both_can_only_ask_the_same_member_they_take_turns():
+    bench = Bench(**(CALM | {"ring_interval": 1.0}))
+    _waits_between_pings(bench, "a", expected=(0.5, 0.5))
+    _waits_between_pings(bench, "b", "c", expected=(0.0, 1.0))
+
+
+def _waits_between_pings(bench, *names, expected):
+    """Seconds from each ping to the next, which come in pairs."""
+    bench.know(*names)
+    bench.answer(*names)
+    bench.wait(3.0)
+    times = []
+    while len(times) < 9:
+        bench.clear()
+        bench.wait(0.01)
+        times += [bench.now] * len(bench.messages(Ping))
+    waits = [after - before for before, after in pairwise(times)]
+    for pair in pairwise(waits):
+        assert sorted(pair) == pytest.approx(expected, abs=0.02)
+
+
+def next_of(bench):
+    """Whom the ring would ask now."""
+    near = bench.engine._parts.detector._near
+    return bench.engine._node.successors(bench.now, near)[0].member.name
+
+
+def test_the_ring_goes_on_to_the_next_one_behind_who_is_suspected_or_asked():
+    bench = watching(*[f"n{number}" for number in range(20)])
+    first = next_of(bench)
+    look(bench, first)
+    second = next_of(bench)
+    assert second != first
+    bench.receive(first, Ack(last_ping(bench, first).sequence))
+    accuser = next(name for name in ("n0", "n1", "n2") if name not in (first, second))
+    bench.receive(accuser, Suspect(1, first, accuser))
+    assert next_of(bench) == second
+    bench.receive(accuser, Dead(1, first, accuser))
+    assert next_of(bench) == second
+
+
+def test_a_loop_whose_last_attempt_goes_on_is_left_out_and_counted():
+    bench = Bench(**(CALM | {"rto_ceil": 2.0}))
+    bench.know("a", "b", "c", "d", "e", "f")
+    bench.wait(10.0)
+    assert bench.count("probe_skipped") >= 5
+    assert len(asking(bench, ProbeRound)) == 1
+
+
+def test_after_a_stall_each_loop_asks_once_and_does_not_catch_up():
+    bench = Bench(**(CALM | {"ring_interval": 1.0}))
+    names = [f"n{number}" for number in range(10)]
+    bench.know(*names)
+    bench.answer(*names)
+    bench.wait(5.0)
+    bench.clear()
+    bench.now += 100.0
+    bench.wait(0.001)
+    assert len(bench.messages(Ping)) <= 2
+    bench.wait(10.0)
+    assert len(bench.messages(Ping)) <= 22
+
+
+def test_a_far_member_among_near_ones_gets_a_timeout_of_its_own_from_late_answers():
+    trips = RoundTrips(Config.lan(name="a"))
+    for _ in range(64):
+        trips.note("near", 0.001)
+    assert trips.timeout("far", 0) == 0.1, "nobody knows it yet"
+    trips.note("far", 0.2, is_late=True)
+    assert trips.timeout("far", 0) == 0.5
+    assert trips.timeout("unknown", 0) == 0.1, "late answers say nothing of others"
+
+
+# -- how much is lost -------------------------------------------------------------------
+
+
+def test_the_share_of_lost_probes_is_an_average_of_the_last_ones():
+    losses = Losses()
+    assert losses.share == 0.0
+    losses.note(lost=True)
+    assert losses.share == WEIGHT
+    losses.note(lost=False)
+    assert losses.share == WEIGHT * (1 - WEIGHT)
+    for _ in range(200):
+        losses.note(lost=True)
+    assert losses.share == pytest.approx(1.0, abs=1e-3)
+
+
+def test_one_or_two_probes_without_an_answer_are_no_lossy_network():
+    losses = Losses()
+    assert not losses.note(lost=True)
+    assert not losses.note(lost=True)
+    assert not losses.is_lossy
+    changes = [losses.note(lost=True) for _ in range(4)]
+    assert changes.count(True) == 1, "the change is told once"
+    assert losses.is_lossy
+    assert losses.share > LOSSY
+
+
+@pytest.mark.parametrize(("n", "calm", "lossy"), [(5, 8, 12), (30, 8, 12), (100, 12, 12)])
+def test_small_clusters_tell_more_when_much_is_lost(n, calm, lossy):
+    config = Config.lan(name="a")
+    assert pace_for(config, n).copies == calm
+    assert pace_for(config, n, lossy=True).copies == lossy
+    rounds = Config.lan(name="a", eager_copies=0)
+    assert pace_for(rounds, n, lossy=True) == pace_for(rounds, n)
+
+
+def copies(bench):
+    bench.clear()
+    bench.do("broadcast", b"x")
+    bench.wait(5.0)
+    return len(bench.messages(Broadcast))
+
+
+def test_probes_without_an_answer_raise_the_floor_and_answers_lower_it():
+    bench = Bench(lossy_transmit_floor=12)
+    names = [f"n{number}" for number in range(20)]
+    bench.know(*names)
+    bench.answer(*names)
+    bench.wait(30.0)
+    assert copies(bench) == 8
+    bench.answering.clear()
+    bench.wait(20.0)
+    assert copies(bench) == 12
+    bench.answer(*names)
+    bench.wait(90.0)
+    assert copies(bench) == 8
+
+
+@pytest.mark.parametrize(("detector", "seconds"), [("memberlist", 20.0), ("evidence", 3.5)])
+def test_a_suspect_that_is_silent_says_nothing_of_the_network(detector, seconds):
+    bench = Bench(detector=detector, lossy_transmit_floor=12, suspicion_mult=64)
+    bench.know("a", "b")
+    bench.answer("a", "b")
+    bench.wait(10.0)
+    bench.answering.clear()
+    bench.receive("b", Suspect(1, "a", "b"))
+    bench.receive("a", Suspect(1, "b", "a"))
+    before = bench.engine._node.losses.share
+    bench.wait(seconds)
+    assert bench.engine._node.losses.share == before
+
+
+def test_a_member_that_crashes_does_not_make_the_network_lossy():
+    world = Simulation(1)
+    names = [f"n{number:02}" for number in range(10)]
+    world.start_converged(names)
+    world.run(20.0)
+    world.crash("n03")
+    for _ in range(60):
+        world.run(0.5)
+        for process in world.processes.values():
+            assert not process.engine._node.losses.is_lossy
+
+
+def test_where_a_quarter_of_all_packets_is_lost_everybody_notices():
+    world = Simulation(1, loss=0.25)
+    world.start_converged([f"n{number:02}" for number in range(10)])
+    world.run(60.0)
+    lossy = [process.engine._node.losses.is_lossy for process in world.processes.values()]
+    assert sum(lossy) >= 9

@@ -1,0 +1,320 @@
+"""Doubts that others have, nacks that come late, and pings on behalf of others."""
+
+import pytest
+
+from tests.engine.bench import Bench, address_of
+from tests.engine.burying import told
+from tests.engine.detecting import (
+    REFUSED,
+    SILENT,
+    STALLED,
+    at_rest,
+    helpers_of,
+    is_suspected,
+    last_ping,
+    look,
+    nack,
+    number_of,
+    refuse_packet,
+    stream_connects,
+    stream_fails,
+    streams_to,
+    suspicion_of,
+    watching,
+)
+from tests.engine.exchanging import record
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.failures import DialFailure
+from trio_gossip.codec.messages import Ack, Dead, IndirectPing, Nack, Ping, StreamAck, Suspect
+from trio_gossip.engine._probe import OVER_MAX
+
+# -- doubts -----------------------------------------------------------------------------
+
+
+def heard(bench, name, state, incarnation=1):
+    """A peer's table has a member in that state."""
+    told(bench, record(name, incarnation, state=state), peer="a")
+
+
+@pytest.mark.parametrize("state", [1, 2])
+def test_a_table_that_has_a_member_suspect_or_failed_is_a_reason_to_ask_it(state):
+    bench = watching("x", "a", "b")
+    heard(bench, "x", state)
+    assert last_ping(bench, "x").target == "x"
+    assert not bench.messages(IndirectPing), "without any hurry"
+    assert not is_suspected(bench, "x")
+    bench.receive("x", Ack(last_ping(bench, "x").sequence))
+    at_rest(bench)
+
+
+def test_a_member_that_does_not_answer_a_doubt_is_suspected_at_the_higher_incarnation():
+    bench = watching("x", "a", "b")
+    heard(bench, "x", 2, incarnation=4)
+    bench.wait(0.6)
+    nack(bench, last_ping(bench, "x").sequence)
+    assert suspicion_of(bench, "x").incarnation == 4
+    assert not suspicion_of(bench, "x").private, "others suspect it already"
+
+
+@pytest.mark.parametrize(
+    ("name", "state", "incarnation"),
+    [("ghost", 1, 1), ("me", 2, 99), ("x", 3, 1), ("old", 2, 1), ("x", 2, 2**50), ("gone", 2, 3)],
+)
+def test_of_others_a_table_is_weighed_as_an_accusation_would_be(name, state, incarnation):
+    bench = watching("x", "a", "gone")
+    bench.know("old", incarnation=5)
+    bench.receive("a", Dead(1, "gone", "a"))
+    bench.clear()
+    heard(bench, name, state, incarnation)
+    assert not bench.messages(Ping)
+
+
+def test_so_many_doubts_are_looked_into_at_once_and_the_others_are_told_directly():
+    names = [f"n{number}" for number in range(40)]
+    bench = watching(*names)
+    told(bench, *(record(name, state=1) for name in names), peer="n0")
+    assert bench.count("looks") == 32
+    assert bench.count("looks_full") == 8
+    accused = [message.name for message in bench.messages(Suspect)]
+    assert sorted(accused) == sorted(names), "everybody hears what is held against it"
+    assert len({ping.target for ping in bench.messages(Ping)}) == 32
+
+
+def test_who_is_asked_for_hearsay_hears_what_is_held_against_it_in_the_same_packet():
+    # It answered, and nobody had told it that others thought it dead at this incarnation.
+    bench = watching("x", "a", "b")
+    heard(bench, "x", 2)
+    (packet,) = [sent for sent in bench.sent if any(isinstance(m, Ping) for m in sent.messages)]
+    assert Suspect(1, "x", "me") in packet.messages
+
+
+def test_a_doubt_that_was_refuted_meanwhile_is_not_told_again():
+    # Its answers were lost, others passed on that it lives, and still each ping accused.
+    bench = watching("x", "a", "b")
+    heard(bench, "x", 2)
+    bench.know("x", incarnation=2)
+    bench.clear()
+    bench.wait(0.6)
+    assert len(bench.messages(Ping, to="x")) > 1, "it is asked all the same"
+    assert not bench.messages(Suspect, to="x")
+
+
+def test_who_is_being_asked_already_is_told_as_well():
+    bench = watching("x", "a", "b")
+    look(bench, "x")
+    bench.clear()
+    heard(bench, "x", 2)
+    assert bench.messages(Suspect) == [Suspect(1, "x", "me")]
+    assert not bench.messages(Ping)
+
+
+def test_who_has_left_looks_into_nothing():
+    bench = watching("x", "a", "b")
+    bench.do("leave", token=1)
+    bench.clear()
+    heard(bench, "x", 1)
+    assert not bench.messages(Ping)
+
+
+def test_an_icmp_answer_beyond_that_number_begins_nothing(monkeypatch):
+    monkeypatch.setattr("trio_gossip.engine._detector.scheduler.LOOKS_MAX", 1)
+    bench = watching("x", "y", "a")
+    look(bench, "x")
+    bench.clear()
+    refuse_packet(bench, "y")
+    assert not bench.sent
+    assert bench.count("looks_full") == 1
+
+
+# -- late nacks -------------------------------------------------------------------------
+
+
+def test_a_nack_that_comes_after_the_answer_is_late_and_not_forged():
+    bench = watching("x", "a", "b", "c")
+    ping = look(bench)
+    bench.receive("x", Ack(ping.sequence))
+    nack(bench, ping.sequence)
+    assert bench.count("nack_late") == 3
+    assert bench.count("nack_unexpected") == 0
+    bench.receive("a", Nack(ping.sequence ^ 1))
+    assert bench.count("nack_unexpected") == 1
+
+
+def test_nacks_to_questions_that_nobody_is_to_answer_with_one_are_unexpected():
+    bench = watching("x", "a", "b", "c")
+    bench.receive("a", IndirectPing(7, "x", address_of("x"), "a", 400))
+    relayed = last_ping(bench, "x").sequence
+    bench.receive("x", Nack(relayed))
+    bench.receive("x", Ack(relayed))
+    bench.receive("x", Nack(relayed))
+    assert bench.count("nack_unexpected") == 2
+    assert not bench.count("nack_late")
+
+
+def test_so_many_ended_questions_are_remembered():
+    bench = watching("x", "a")
+    sequences = []
+    for _ in range(OVER_MAX + 1):
+        ping = look(bench)
+        sequences.append(number_of(helpers_of(bench, ping.sequence)[0]))
+        bench.receive("x", Ack(ping.sequence))
+        bench.wait(0.1)
+    bench.receive("a", Nack(sequences[0]))
+    assert bench.count("nack_unexpected") == 1
+    bench.receive("a", Nack(sequences[1]))
+    assert bench.count("nack_late") == 1
+
+
+# -- helping ----------------------------------------------------------------------------
+
+
+def helping(budget=1000, **changes):
+    """A bench that was asked by "a" to try "x"."""
+    bench = watching("x", "a", "b", **changes)
+    bench.receive("a", IndirectPing(7, "x", address_of("x"), "a", budget))
+    return bench, last_ping(bench, "x")
+
+
+def test_a_helper_asks_twice_and_by_stream_before_it_says_that_it_failed():
+    bench, _ = helping()
+    bench.wait(0.39)
+    assert len(bench.messages(Ping, to="x")) == 1
+    bench.wait(0.02)
+    assert len(bench.messages(Ping, to="x")) == 2
+    assert len(streams_to(bench, "x")) == 1
+    bench.wait(0.38)
+    assert not bench.messages(Nack)
+    bench.wait(0.02)
+    assert bench.messages(Nack, to="a") == [Nack(7, SILENT)]
+    at_rest(bench)
+
+
+@pytest.mark.parametrize("heeded", [True, False])
+def test_a_helper_tells_what_the_kernel_said(heeded):
+    for failure, connects, found in (
+        (DialFailure.REFUSED, False, REFUSED),
+        (DialFailure.TIMED_OUT, False, SILENT),
+        (DialFailure.RESET, True, STALLED),
+        (None, True, STALLED),
+    ):
+        bench, _ = helping(kernel_evidence=heeded)
+        bench.wait(0.5)
+        if connects:
+            stream_connects(bench, "x")
+        if failure is not None:
+            stream_fails(bench, "x", failure)
+        if failure is DialFailure.REFUSED:
+            assert bench.messages(Nack), "there is no more to know"
+        bench.wait(0.5)
+        assert bench.messages(Nack, to="a") == [Nack(7, found if heeded else SILENT)]
+        at_rest(bench)
+
+
+def test_a_helper_passes_an_answer_by_stream_on():
+    bench, _ = helping()
+    bench.wait(0.5)
+    exchange = stream_connects(bench, "x")
+    (question,) = bench.frames_sent(exchange)
+    bench.frames(exchange, StreamAck(question.sequence))
+    assert bench.messages(Ack, to="a") == [Ack(7)]
+    at_rest(bench)
+
+
+def test_a_helper_asks_again_at_once_on_an_icmp_answer():
+    bench, _ = helping()
+    refuse_packet(bench, "b")
+    assert not streams_to(bench, "x")
+    bench.do("packet_refused", address_of("x"))
+    assert len(streams_to(bench, "x")) >= 1
+    before = len(bench.messages(Ping, to="x"))
+    bench.do("packet_refused", address_of("x"))
+    assert len(bench.messages(Ping, to="x")) == before
+
+
+def test_what_a_helper_said_is_its_own_word_for_a_minute():
+    bench, _ = helping()
+    said_of = bench.engine._parts.relay.said_of
+    assert not said_of("x")
+    bench.wait(1.0)
+    assert said_of("x")
+    bench.receive("a", Suspect(1, "x", "a", others=(("me", 0),)))
+    assert not bench.count("accuser_is_me")
+    assert list(suspicion_of(bench, "x").found) == ["a"], "it adds nothing to what we know"
+    bench.wait(60.0)
+    bench.know("later")
+    assert not said_of("x")
+
+
+def test_so_many_members_of_which_a_helper_spoke_are_remembered(monkeypatch):
+    monkeypatch.setattr("trio_gossip.engine._detector.responder.SAID_MAX", 2)
+    bench = watching("x", "y", "z", "a")
+    for number, name in enumerate(("x", "y", "x", "z")):
+        bench.receive("a", IndirectPing(number, name, address_of(name), "a", 10))
+        bench.wait(0.1)
+    relay = bench.engine._parts.relay
+    assert [relay.said_of(name) for name in ("x", "y", "z")] == [True, False, True]
+
+
+def test_a_helper_without_streams_still_answers_in_time():
+    bench, _ = helping(stream_pings=False)
+    bench.wait(0.81)
+    assert bench.messages(Nack, to="a") == [Nack(7)]
+    at_rest(bench)
+
+
+# -- with whom, how soon, and how many at once ------------------------------------------
+
+
+def relaying():
+    bench = Bench()
+    bench.know("asker", "target")
+    bench.clear()
+    request = IndirectPing(99, "target", address_of("target"), "asker", 500)
+    bench.receive("asker", request)
+    [ping] = bench.messages(Ping, to="target")
+    return bench, ping
+
+
+def test_a_relay_pings_members_at_their_own_address_only():
+    bench = Bench()
+    bench.know("asker", "target")
+    bench.clear()
+    victim = Address("h-victim", 9)
+    bench.receive("asker", IndirectPing(1, "target", address_of("target"), "asker", 500))
+    bench.receive("asker", IndirectPing(2, "nobody", victim, "asker", 500))
+    bench.receive("asker", IndirectPing(3, "me", address_of("me"), "asker", 500))
+    bench.receive(victim, IndirectPing(4, "target", address_of("target"), "asker", 500))
+    assert {sent.address for sent in bench.sent} == {address_of("target"), address_of("asker")}
+    assert bench.messages(Nack) == [Nack(2)], "nobody is nobody that we can reach"
+    assert bench.count("relay_refused") == 1, "whoever says to be the asker is answered where it is"
+
+
+@pytest.mark.parametrize("want_nack", [True, False])
+def test_a_relay_does_not_say_that_a_member_answers_at_an_address_where_it_is_not(want_nack):
+    # One member believed a forged move. Its helpers pinged the name where it really was and passed
+    # on the answers, so it never suspected what it held, and kept the wrong address for good.
+    bench = Bench()
+    bench.know("asker", "target")
+    bench.clear()
+    request = IndirectPing(1, "target", Address("h-forged", 9), "asker", 500, want_nack)
+    bench.receive("asker", request)
+    assert {sent.address for sent in bench.sent} <= {address_of("asker")}
+    assert bench.messages(Nack, to="asker") == [Nack(1)] * want_nack
+    assert bench.count("relay_elsewhere") == 1
+    bench.wait(1.0)
+    assert len(bench.messages(Nack)) == want_nack
+
+
+def test_the_number_of_relayed_pings_is_bounded():
+    bench = Bench()
+    askers = [f"asker{number}" for number in range(20)]
+    bench.know("target", *askers)
+    for asker in askers:
+        for number in range(20):
+            request = IndirectPing(number, "target", address_of("target"), asker, 600_000)
+            bench.receive(asker, request)
+    assert bench.count("relay_refused") == 400 - 256, "16 for each, 256 in all"
+    bench.answer("target", *askers)
+    bench.wait(8.1)
+    bench.receive(askers[0], IndirectPing(1, "target", address_of("target"), askers[0], 500))
+    assert bench.count("relay_refused") == 400 - 256, "no budget holds a place for minutes"

@@ -1,0 +1,358 @@
+"""Lies about who does not answer: each does no more than one member may do."""
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from tests.engine.bench import CODEC, Bench, address_of, alive
+from tests.engine.clusters import cluster, states
+from tests.engine.detecting import (
+    OTHERS,
+    REFUSED,
+    SILENT,
+    STALLED,
+    accuse,
+    at_rest,
+    helpers_of,
+    in_public,
+    is_suspected,
+    look,
+    nack,
+    suspicion_of,
+    watching,
+)
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.config.detector import FAST
+from trio_gossip._model.events import MemberFailed
+from trio_gossip._model.failures import DialFailure
+from trio_gossip._model.members import MemberState
+from trio_gossip.codec.messages import ACCUSERS_MAX, Ack, Dead, IndirectPing, Nack, Ping, Suspect
+from trio_gossip.engine._detector.probe_round import ProbeRound
+from trio_gossip.engine._detector.reprobe import Reprobe
+from trio_gossip.engine._detector.responder import RELAY_SECONDS_MIN, RELAYS_EACH_MAX
+
+GHOSTS = tuple(f"ghost{number}" for number in range(ACCUSERS_MAX - 1))
+MEMBERS = ("a", "b", "c", "d", "liar", "x")
+
+
+def tell(world, name, *lies):
+    """A packet of the liar arrives at a member."""
+    source = world.processes["liar"].engine.local.address
+    world.inject(name, CODEC.pack([CODEC.encode(lie) for lie in lies]), source)
+
+
+def keep_lying(world, seconds, period, lie):
+    """Tell a lie again and again, from now on."""
+    for number in range(int(seconds / period)):
+        world.at(number * period, lie)
+
+
+def is_failed(world, name):
+    return states(world, name) == {"failed"}
+
+
+# -- delaying ---------------------------------------------------------------------------
+
+
+def test_accusing_everybody_all_the_time_made_them_wait_for_the_dead_six_times_as_long():
+    """Each refutation lowered the health of who had to refute, and bad health gives others time."""
+    world = cluster(*MEMBERS)
+
+    def accuse():
+        for name, process in world.processes.items():
+            incarnation = process.engine.local.incarnation
+            lies = [Suspect(incarnation + number, name, "liar") for number in range(8)]
+            tell(world, name, *lies)
+
+    keep_lying(world, 20.0, 0.5, accuse)
+    world.run(5.0)
+    assert max(process.engine.health_score for process in world.processes.values()) <= 1
+    world.crash("x", host=True)
+    assert world.run_until(lambda: is_failed(world, "x"), 7.0)
+
+
+@pytest.mark.parametrize("accused", [False, True])
+def test_who_speaks_for_a_dead_member_delays_its_failure_while_it_goes_on(accused):
+    """A refutation, or an accusation that only makes sense after one, begins its time anew."""
+    world = cluster(*MEMBERS)
+    said = [world.processes["x"].engine.local.incarnation]
+    where = world.processes["x"].engine.local.address
+    honest = [world.processes[name] for name in ("a", "b", "c", "d")]
+
+    def speak():
+        said[0] += 1
+        lie = Suspect(said[0], "x", "liar") if accused else alive("x", said[0], address=where)
+        for process in honest:
+            tell(world, process.name, lie)
+
+    world.crash("x", host=True)
+    keep_lying(world, 20.0, 2.0, speak)
+    world.run(20.0)
+    assert not [process for process in honest if process.seen(MemberFailed)]
+    assert world.run_until(lambda: is_failed(world, "x"), 6.0), "and no longer"
+
+
+@pytest.mark.parametrize("lie", [Ack, None])
+def test_of_three_members_the_only_helper_keeps_a_dead_one_as_long_as_it_lies(lie):
+    bench = watching("x", "liar", scan_interval=1.0)
+    bench.answer("liar")
+
+    def help_out(seconds, answer):
+        for _ in range(int(10 * seconds)):
+            bench.clear()
+            bench.wait(0.1)
+            for request in bench.messages(IndirectPing):
+                if answer is not None:
+                    bench.receive("liar", answer(request.sequence))
+
+    help_out(60.0, lie)
+    assert bench.state("x") is not MemberState.FAILED
+    help_out(10.0, Nack)
+    assert bench.state("x") is MemberState.FAILED
+
+
+# -- a tool against others --------------------------------------------------------------
+
+
+def test_requests_to_help_without_any_time_made_us_flood_the_member_they_named():
+    """Their places were free again at once: each packet of them made 32 pings and 16 streams."""
+    bench = watching("x", *OTHERS)
+    packets = 100
+    for packet in range(packets):
+        requests = [
+            IndirectPing(packet * RELAYS_EACH_MAX + number, "x", address_of("x"), "a", 0)
+            for number in range(RELAYS_EACH_MAX)
+        ]
+        bench.receive("a", *requests)
+        bench.wait(RELAY_SECONDS_MIN / 10)
+    served = packets / 10 * RELAYS_EACH_MAX
+    assert len(bench.messages(Ping, to="x")) <= 2 * served
+    assert bench.count("relay_refused") >= packets * RELAYS_EACH_MAX - served
+
+
+# -- answers ----------------------------------------------------------------------------
+
+
+def test_a_nack_of_a_stranger_confirms_nothing():
+    bench = watching("x", *OTHERS)
+    ping = look(bench)
+    asked = {sent.address for sent in helpers_of(bench, ping.sequence)}
+    bench.receive(Address("h-stranger", 1), Nack(ping.sequence, REFUSED))
+    for name in OTHERS:
+        if address_of(name) not in asked:
+            bench.receive(name, Nack(ping.sequence, REFUSED))
+    bench.receive("x", Nack(ping.sequence, REFUSED))
+    assert bench.count("nack_unexpected") == 6
+    bench.wait(3.5)
+    assert not is_suspected(bench, "x"), "nobody who was asked has said so"
+
+
+# -- accusers ---------------------------------------------------------------------------
+
+
+def test_of_several_accusers_only_those_count_that_are_members_here():
+    bench = watching("x", *OTHERS)
+    bench.receive("b", Dead(1, "a", "b"))
+    others = (("b", 0), ("ghost", 2), ("me", 2), ("x", 2), ("c", 1))
+    bench.receive("a", Suspect(1, "x", "a", REFUSED, 0, others))
+    assert suspicion_of(bench, "x").found == {"b": SILENT, "c": STALLED}
+    for counter in ("accuser_inactive", "accuser_unknown", "accuser_is_me", "suspect_of_itself"):
+        assert bench.count(counter) == 1, counter
+
+
+def test_nobody_speaks_through_us():
+    bench = watching("x", *OTHERS)
+    bench.receive("a", accuse("x", "me"))
+    assert not is_suspected(bench, "x")
+    bench.receive("a", accuse("x", "me", "a"))
+    assert list(suspicion_of(bench, "x").found) == ["a"]
+    assert bench.count("accuser_is_me") == 2
+    bench.wait(2.0)
+    assert not bench.messages(Ping, to="x"), "it did not become an accuser"
+
+
+def test_an_accuser_that_is_not_known_may_begin_a_suspicion_and_adds_nothing_to_one():
+    """Names are free: invented ones brought a verdict within a second once."""
+    bench = watching("x", *OTHERS)
+    bench.receive("a", accuse("x", *GHOSTS, evidence=REFUSED))
+    assert suspicion_of(bench, "x").found == {GHOSTS[0]: SILENT}
+    due = suspicion_of(bench, "x").due
+    for ghost in GHOSTS:
+        bench.receive("a", accuse("x", ghost, evidence=REFUSED))
+        bench.receive("a", accuse("x", ghost, *GHOSTS, evidence=STALLED))
+    assert suspicion_of(bench, "x").found == {GHOSTS[0]: SILENT}
+    assert suspicion_of(bench, "x").due == due
+    assert bench.count("accuser_unknown") > len(GHOSTS)
+    bench.wait(24.0)
+    assert bench.state("x") is MemberState.SUSPECT, "it has the longest time there is"
+
+
+def test_of_two_members_an_invented_third_one_cannot_say_that_the_other_is_gone():
+    bench = watching("x")
+    bench.receive(Address("h-ghost", 1), accuse("x", "ghost", evidence=REFUSED))
+    assert suspicion_of(bench, "x").evidence is SILENT
+
+
+def test_an_accusation_of_us_is_refuted_whoever_is_named():
+    bench = watching("x", *OTHERS)
+    bench.receive("a", Suspect(10, "me", "ghost", 2, 600_000, (("me", 2), ("x", 2), ("x", 1))))
+    assert bench.engine.local.incarnation == 11
+    assert bench.state("me") is MemberState.ALIVE
+    assert len(bench.sent) <= 8
+
+
+def test_a_liar_who_says_stalled_delays_a_verdict_to_that_of_the_longest_class():
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", "a", "b", "c")
+    for _ in range(20):
+        bench.wait(0.4)
+        bench.receive("g", accuse("x", "g", evidence=STALLED))
+    bench.wait(2.7)
+    assert bench.state("x") is MemberState.FAILED
+
+
+# -- floods -----------------------------------------------------------------------------
+
+
+def test_a_suspect_that_only_answers_pings_stays_suspect_and_costs_little():
+    """A liar may live on that way; it gains nothing by it, and refuting would be cheaper."""
+    bench = watching("x", *OTHERS, quiet=0.0)
+    nack(bench, look(bench).sequence)
+    bench.answer("x")
+    bench.clear()
+    bench.wait(100.0)
+    assert bench.state("x") is MemberState.SUSPECT
+    assert len(bench.messages(Ping, to="x")) < 100
+    assert not bench.seen(MemberFailed)
+
+
+def test_a_flood_of_requests_to_help_is_bounded():
+    bench = watching("x", *OTHERS)
+    for number in range(100):
+        bench.receive("a", IndirectPing(number, "x", address_of("x"), "a", 600_000))
+    assert bench.count("relay_refused") == 84
+    bench.wait(8.1)
+    assert len(bench.messages(Nack, to="a")) == 16, "and none of them lasts ten minutes"
+    at_rest(bench)
+
+
+# -- anything ---------------------------------------------------------------------------
+
+everybody = st.sampled_from(["x", "y", "a", "b", "c", "me", "ghost"])
+numbers = st.integers(0, 2)
+incarnations = st.integers(1, 4)
+
+
+@st.composite
+def messages(draw):
+    kind = draw(st.sampled_from(["suspect", "suspect", "dead", "alive", "ack", "nack", "help"]))
+    name = draw(everybody)
+    if kind == "suspect":
+        others = draw(st.lists(st.tuples(everybody, numbers), max_size=8))
+        return Suspect(
+            draw(incarnations),
+            name,
+            draw(everybody),
+            draw(numbers),
+            draw(st.integers(0, 600_000)),
+            tuple(others),
+        )
+    if kind == "dead":
+        return Dead(draw(incarnations), name, draw(everybody))
+    if kind == "alive":
+        address = draw(st.sampled_from([address_of(name), address_of("a"), Address("h-new", 1)]))
+        return alive(name, draw(incarnations), address=address)
+    if kind == "help":
+        return IndirectPing(1, name, address_of(name), draw(everybody), draw(st.integers(0, 2000)))
+    return kind, draw(numbers)
+
+
+steps = st.one_of(
+    st.tuples(st.just("receive"), everybody, messages()),
+    st.tuples(st.just("refuse"), everybody, st.none()),
+    st.tuples(st.just("stream"), st.sampled_from(["open", "refuse", "reset"]), st.none()),
+    st.tuples(st.just("wait"), st.floats(0.0, 3.0), st.none()),
+    st.tuples(st.just("stall"), st.floats(0.0, 3.0), st.none()),
+    st.tuples(st.just("leave"), st.none(), st.none()),
+)
+
+
+def play(bench, kind, who, what):
+    engine = bench.engine
+    if kind == "receive" and isinstance(what, tuple):
+        answer, number = what
+        asked = sorted(engine._parts.askings._numbers)
+        sequence = asked[number % len(asked)] if asked else number
+        message = Ack(sequence) if answer == "ack" else Nack(sequence, number)
+        bench.receive(str(who), message)
+    elif kind == "receive":
+        bench.receive(str(who), what)
+    elif kind == "refuse":
+        bench.take(engine.packet_refused(address_of(str(who)), now=bench.now))
+    elif kind == "stream":
+        for exchange in list(engine._parts.streams._open)[:1]:
+            if who == "open":
+                bench.take(engine.exchange_opened(exchange, now=bench.now))
+            else:
+                failure = DialFailure.REFUSED if who == "refuse" else DialFailure.RESET
+                bench.take(engine.exchange_failed(exchange, failure, now=bench.now))
+    elif kind == "wait":
+        bench.wait(who)
+    elif kind == "stall":
+        due = min(bench.now + 5.0, engine.next_deadline)
+        bench.now = max(bench.now, due) + who
+        bench.take(engine.handle_timeout(now=bench.now))
+    else:
+        token = 2 * len(bench.outputs)
+        bench.take(engine.leave(token=token, now=bench.now))
+        bench.take(engine.join(address_of("a"), token=token + 1, now=bench.now))
+
+
+def check(bench):
+    """Each suspicion has a timer or an attempt that ends it, and nothing is left of the others."""
+    engine = bench.engine
+    parts, live = engine._parts, engine._node.timers._live
+    judge = parts.claims.judge
+    for name in parts.claims.suspicions:
+        assert bench.state(name) is MemberState.SUSPECT
+        assert ("suspicion", name) in live or judge._interviews[name].recheck
+    members = [row.member for row in engine._node.table]
+    suspects = {each.name for each in members if each.state is MemberState.SUSPECT}
+    assert suspects == set(parts.claims.suspicions)
+    for kind, name in live:
+        if kind == "suspicion":
+            assert name in parts.claims.suspicions
+    assert set(judge._interviews) == suspects
+    waiting = parts.askings.waiting
+    assert {key[1] for key in live if key[0] == "asking"} == set(waiting)
+    rechecks = {each.recheck for each in judge._interviews.values()} - {None}
+    attempts = {each for each in waiting.values() if isinstance(each, ProbeRound)}
+    assert attempts == {*parts.detector._busy.values(), *rechecks}
+    interviews = {each for each in waiting.values() if isinstance(each, Reprobe)}
+    assert interviews <= set(judge._interviews.values())
+    assert judge._private == sum(each.private for each in parts.claims.suspicions.values())
+
+
+CUT_OFF_AFTER_A_STALL = [
+    ("refuse", "x", None),
+    ("receive", "a", Suspect(3, "c", "x", 2, 154, (("y", 1), ("b", 0), ("ghost", 2)))),
+    ("stall", 2.0, None),
+    ("receive", "a", ("ack", 0)),
+]
+"""The end of the isolation was due, and by rounding still to come: asked for without an end."""
+
+
+@given(st.lists(steps, max_size=30), st.integers(0, 3))
+@example(CUT_OFF_AFTER_A_STALL, 0)
+@settings(max_examples=150, deadline=None)
+def test_whatever_comes_no_suspicion_loses_its_timer_and_all_end(played, seed):
+    bench = Bench(seed=seed, reap_time=5.0, gossip_to_dead_time=1.0, **FAST)
+    bench.know("x", "y", "a", "b", "c")
+    for step in played:
+        play(bench, *step)
+        check(bench)
+    end = bench.now + 300.0
+    while len(bench.engine.members()) > 1:
+        assert bench.now < end, "nobody has answered for five minutes"
+        bench.wait(10.0)
+        check(bench)

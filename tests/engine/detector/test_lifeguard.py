@@ -1,0 +1,323 @@
+"""memberlist's rules: direct, relayed and stream pings, nacks, health, the buddy system."""
+
+from functools import partial
+
+import pytest
+
+from tests.engine import bench as benches
+from tests.engine.bench import address_of, alive
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.events import MemberSuspected
+from trio_gossip._model.members import MemberState
+from trio_gossip.codec.messages import (
+    Ack,
+    Alive,
+    Dead,
+    IndirectPing,
+    Nack,
+    Ping,
+    StreamAck,
+    StreamPing,
+    Suspect,
+)
+
+Bench = partial(benches.Bench, detector="memberlist")
+
+
+def probing(*names, **changes):
+    """A bench just after its first probe was sent."""
+    bench = Bench(**changes)
+    bench.know(*names)
+    bench.clear()
+    _, ping = bench.wait_for(Ping)
+    return bench, ping, bench.now
+
+
+def test_every_member_is_probed_once_in_each_round():
+    bench = Bench()
+    names = [f"n{number}" for number in range(10)]
+    bench.know(*names)
+    bench.answer(*names)
+    bench.wait(10.0)  # a round that began with fewer members
+    for _ in range(3):
+        bench.clear()
+        bench.wait(10.0)
+        assert sorted(ping.target for ping in bench.messages(Ping)) == sorted(names)
+
+
+def test_after_the_timeout_helpers_and_a_stream_are_asked():
+    bench, ping, _began = probing("a", "b", "c", "d", "e")
+    bench.wait(0.49)
+    assert not bench.messages(IndirectPing)
+    bench.wait(0.02)
+    requests = bench.messages(IndirectPing)
+    assert len(requests) == 3
+    assert all(r.target == ping.target for r in requests)
+    numbers = {ping.sequence, *(r.sequence for r in requests)}
+    assert len(numbers) == 4, "who answers is known by its number"
+    assert all(r.budget == 500 for r in requests), "what is left of the round, in milliseconds"
+    helpers = {sent.address for sent in bench.sent if isinstance(sent.messages[0], IndirectPing)}
+    assert len(helpers) == 3
+    assert address_of(ping.target) not in helpers
+    [opened] = bench.opened()
+    assert (opened.address, opened.peer_name) == (address_of(ping.target), ping.target)
+
+
+def test_two_names_at_one_address_are_one_helper_and_no_alias_of_the_target():
+    bench = Bench(indirect_probes=5)
+    bench.know("a")
+    bench.receive("x", alive("x"), alive("y", address=address_of("x")))
+    bench.receive("a", alive("alias", address=address_of("a")))
+    bench.receive("a", alive("twin", address=address_of("me")))
+    bench.clear()
+    while True:
+        _, ping = bench.wait_for(Ping)
+        if ping.target == "a":
+            break
+        bench.receive(address_of(ping.target), Ack(ping.sequence))
+    bench.clear()
+    bench.wait(0.51)
+    targets = [sent.address for sent in bench.sent if isinstance(sent.messages[0], IndirectPing)]
+    assert targets == [address_of("x")]
+
+
+def test_an_alias_of_a_helper_was_taken_for_another_one():
+    bench = Bench()
+    bench.know("a", "b")
+    bench.receive("x", alive("x"), alive("y", address=address_of("x")))
+    others = bench.engine._node.peers(3, after=["x", "a"])
+    assert [entry.member.name for entry in others] == ["b"]
+    everybody = bench.engine._node.peers(3, after=["x", "a", "b"])
+    assert {entry.member.address for entry in everybody} == {address_of(n) for n in "xab"}
+
+
+def test_a_relayed_answer_ends_the_probe():
+    bench, ping, _ = probing("a", "b", "c")
+    bench.wait(0.6)
+    helper = next(s for s in bench.sent if isinstance(s.messages[0], IndirectPing))
+    bench.receive(helper.address, Ack(helper.messages[0].sequence))
+    assert bench.count("probe_acked_indirectly") == 1
+    bench.wait(0.5)
+    assert bench.state(ping.target) is MemberState.ALIVE
+
+
+def test_an_answer_by_stream_ends_the_probe():
+    bench, ping, _ = probing("a", "b")
+    bench.wait(0.6)
+    [opened] = bench.opened()
+    bench.do("exchange_opened", opened.exchange)
+    [question] = bench.frames_sent(opened.exchange)
+    assert isinstance(question, StreamPing)
+    assert question.target == ping.target
+    bench.frames(opened.exchange, StreamAck(question.sequence))
+    assert bench.count("probe_acked_by_stream") == 1
+    bench.wait(0.5)
+    assert bench.state(ping.target) is MemberState.ALIVE
+
+
+def test_a_wrong_answer_by_stream_is_none():
+    bench, ping, _ = probing("a", "b")
+    bench.wait(0.6)
+    [opened] = bench.opened()
+    bench.do("exchange_opened", opened.exchange)
+    [question] = bench.frames_sent(opened.exchange)
+    bench.frames(opened.exchange, StreamAck(question.sequence ^ 1))
+    assert bench.count("frame_unexpected") == 1
+    bench.wait(0.5)
+    assert bench.state(ping.target) is MemberState.SUSPECT
+
+
+@pytest.mark.parametrize("changes", [{"stream_pings": False}, {"stream_ping_filter": bool}])
+def test_stream_pings_can_be_switched_off_for_all_or_for_a_member(changes):
+    if "stream_ping_filter" in changes:
+        changes = {"stream_ping_filter": lambda member: member.name not in ("a", "b")}
+    bench, _, _ = probing("a", "b", **changes)
+    bench.wait(1.1)
+    assert not bench.opened()
+    [event] = bench.seen(MemberSuspected)
+    assert event.tried == ("direct", "relayed")
+
+
+def test_nacks_clear_our_own_health():
+    bench, ping, _ = probing("a", "b", "c", "d")
+    bench.wait(0.6)
+    for sent in list(bench.sent):
+        if isinstance(sent.messages[0], IndirectPing):
+            bench.receive(sent.address, Nack(sent.messages[0].sequence))
+    bench.wait(0.45)
+    assert bench.state(ping.target) is MemberState.SUSPECT
+    assert bench.engine.health_score == 0
+
+
+def test_a_missed_nack_costs_one_and_a_flood_of_nacks_from_one_helper_counts_once():
+    """A nack flood from one peer must not hide our own bad health."""
+    bench, ping, _ = probing("a", "b", "c", "d")
+    bench.wait(0.6)
+    helpers = [s for s in bench.sent if isinstance(s.messages[0], IndirectPing)]
+    for _ in range(5):
+        bench.receive(helpers[0].address, Nack(helpers[0].messages[0].sequence))
+    bench.receive(Address("h-stranger", 1), Nack(ping.sequence))
+    bench.receive(helpers[1].address, Nack(ping.sequence ^ 1))
+    assert bench.count("nack_unexpected") == 6
+    bench.wait(0.45)
+    assert bench.engine.health_score == 2
+
+
+def test_each_refutation_costs_one():
+    bench = Bench()
+    bench.know("a")
+    bench.receive("a", Suspect(10, "me", "a"), Dead(11, "me", "a"))
+    assert bench.engine.health_score == 2
+
+
+def test_bad_health_stretches_the_round_but_not_the_timeout():
+    bench, _, _ = probing("a", "b", "c")
+    bench.wait(1.01)
+    assert bench.engine.health_score == 2, "two helpers stayed silent"
+    bench.clear()
+    bench.wait(0.48)  # the next round began at once, as the first took all of its interval
+    assert not bench.messages(IndirectPing)
+    bench.wait(0.02)
+    [request] = bench.messages(IndirectPing)
+    assert request.budget == 2500, "three intervals, less the timeout"
+    bench.wait(2.4)
+    assert bench.count("probe_failed") == 1
+    bench.wait(0.2)
+    assert bench.count("probe_failed") == 2
+    assert bench.count("probe_degraded") >= 1
+
+
+def test_one_missed_tick_is_made_up_for_at_once():
+    bench, first, _ = probing("a")
+    bench.wait(1.01)
+    second = bench.messages(Ping)[-1]
+    assert second.sequence != first.sequence
+    bench.clear()
+    bench.wait(1.9)  # this round takes two intervals, in which two ticks fall
+    assert not bench.messages(Ping)
+    bench.wait(0.15)
+    assert len(bench.messages(Ping)) == 1
+
+
+def test_a_suspect_learns_of_it_from_the_very_ping():
+    bench, _ping, _ = probing("a")
+    bench.clear()
+    bench.wait(1.01)
+    sent = next(sent for sent in bench.sent if isinstance(sent.messages[0], Ping))
+    assert [type(message) for message in sent.messages] == [Ping, Suspect]
+    assert sent.messages[1].name == "a"
+
+
+def test_a_probe_started_before_a_refutation_accuses_the_old_incarnation():
+    bench, _ping, _ = probing("a")
+    bench.wait(0.9)
+    bench.receive("a", alive("a", 5))
+    bench.wait(0.2)
+    assert bench.state("a") is MemberState.ALIVE
+
+
+def test_failed_and_left_members_are_not_probed():
+    bench = Bench()
+    bench.know("a", "b", "c")
+    bench.receive("c", Dead(1, "a", "c"), Dead(1, "b", "b"))
+    bench.answer("c")
+    bench.clear()
+    bench.engine._parts.rejoin.stop()
+    bench.wait(8.0)
+    assert {ping.target for ping in bench.messages(Ping)} == {"c"}
+
+
+def test_a_ping_for_us_is_answered_to_its_source():
+    bench = Bench()
+    stranger = Address("h-stranger", 5)
+    bench.clear()
+    bench.receive(stranger, Ping(7, "me", "x"))
+    [sent] = bench.sent
+    assert (sent.address, sent.messages) == (stranger, [Ack(7)])
+
+
+def test_no_news_ride_along_to_a_stranger():
+    bench = Bench()
+    bench.know("a")
+    bench.clear()
+    bench.receive(Address("h-stranger", 5), Ping(7, "me", "x"))
+    assert [type(m) for m in bench.sent[0].messages] == [Ack]
+    bench.receive("a", Ping(8, "me", "a"))
+    assert Alive in [type(m) for m in bench.sent[1].messages]
+
+
+def test_the_reply_address_counts_when_a_member_lives_there():
+    bench = Bench()
+    bench.know("a")
+    bench.clear()
+    stranger = Address("h-stranger", 5)
+    bench.receive(stranger, Ping(7, "me", "a", reply_to=address_of("a")))
+    bench.receive(stranger, Ping(8, "me", "a", reply_to=Address("h-victim", 9)))
+    assert [sent.address for sent in bench.sent] == [address_of("a"), stranger]
+
+
+def test_a_ping_for_another_name_is_not_answered():
+    bench = Bench()
+    bench.clear()
+    bench.receive("a", Ping(7, "you", "a"))
+    assert not bench.sent
+    assert bench.count("ping_for_another") == 1
+
+
+def test_an_unexpected_ack_is_counted():
+    bench, ping, _ = probing("a")
+    bench.receive("a", Ack(ping.sequence ^ 1))
+    assert bench.count("ack_unexpected") == 1
+    bench.receive("a", Ack(ping.sequence))
+    bench.receive("a", Ack(ping.sequence))
+    assert bench.count("ack_unexpected") == 2, "a replayed ack answers nothing"
+
+
+@pytest.mark.parametrize(("interval", "timeout", "late"), [(700.0, 0.5, 0.0), (1.0, 0.95, 0.08)])
+def test_the_budget_of_a_helper_stays_within_what_the_wire_takes(interval, timeout, late):
+    """A round of 700 s, or a wake-up 80 ms late, made packets that every receiver dropped."""
+    bench = Bench(probe_interval=interval, probe_timeout=timeout)
+    bench.know("a", "b")
+    _, ping = bench.wait_for(Ping, limit=1000.0)
+    bench.wait(timeout - 0.001)
+    bench.now += late + 0.001
+    bench.do("handle_timeout")
+    [request] = bench.messages(IndirectPing)
+    assert 0 <= request.budget <= 600_000
+    assert request.target == ping.target
+
+
+@pytest.mark.parametrize(("size", "seconds"), [(10, 4.0), (1000, 12.0)])
+def test_a_suspect_has_more_time_in_a_larger_cluster(size, seconds):
+    """News takes longer there: four probe intervals times the logarithm of the members."""
+    bench = Bench(probe_interval=1.0, push_pull_interval=1e6)
+    names = [f"n{number}" for number in range(size - 1)]
+    for start in range(0, size, 20):
+        bench.know(*names[start : start + 20])
+    bench.answer(*names[1:])
+    for accuser in names[1:5]:
+        bench.receive(accuser, Suspect(1, "n0", accuser))
+    bench.wait(seconds - 0.5)
+    assert bench.state("n0") is MemberState.SUSPECT
+    bench.wait(1.0)
+    assert bench.state("n0") is MemberState.FAILED
+
+
+def test_where_nobody_can_confirm_a_suspect_has_the_shorter_time():
+    bench = Bench(probe_interval=1.0, push_pull_interval=1e6)
+    bench.know("a", "b")
+    bench.answer("b")
+    bench.receive("b", Suspect(1, "a", "b"))
+    bench.wait(3.5)
+    assert bench.state("a") is MemberState.SUSPECT
+    bench.wait(1.0)
+    assert bench.state("a") is MemberState.FAILED
+
+
+def test_an_answer_after_the_timeout_says_nothing_good_of_the_network():
+    bench, ping, _ = probing("a", "b")
+    bench.wait(0.6)
+    lost = bench.engine._node.losses.share
+    bench.receive(ping.target, Ack(ping.sequence))
+    assert bench.engine._node.losses.share == lost > 0.0
+    assert bench.count("probe_acked") == 1

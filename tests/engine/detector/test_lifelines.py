@@ -1,0 +1,384 @@
+"""Lifelines: with whom they are held, when they are let go, and what their end sets off."""
+
+import pytest
+
+from tests.engine.bench import Bench, address_of, alive
+from tests.engine.detecting import (
+    CALM,
+    helpers_of,
+    last_ping,
+    number_of,
+    streams_to,
+)
+from trio_gossip._model.events import MemberFailed, MemberSuspected, Reason
+from trio_gossip._model.failures import DialFailure, Evidence, RefusalReason
+from trio_gossip._model.members import MemberState
+from trio_gossip.codec.messages import (
+    Dead,
+    LineHeld,
+    LineOpen,
+    LineReleased,
+    Nack,
+    Ping,
+    Refusal,
+    Suspect,
+)
+from trio_gossip.engine import CloseExchange, WatchExchange
+from trio_gossip.engine._context import LIFELINE_PAUSE
+from trio_gossip.engine._detector.lifelines import (
+    CLEANING_IDLE,
+    HOLDERS_MAX,
+    PAUSE_MAX,
+    PAUSE_MIN,
+    SPARE_SECONDS,
+)
+from trio_gossip.engine.membership._digest import MARKS, mark_of
+
+OTHERS = tuple("abcdef")
+
+
+def held(*names, works=True, **changes):
+    """A bench among members that hold the other ends of all lifelines that it dials."""
+    bench = Bench(watches=True, **(CALM | {"ring_interval": 1.0} | changes))
+    bench.know(*names)
+    bench.answer(*names)
+    for _ in range(4):
+        bench.wait(1.0)
+        hold_all(bench, works=works)
+    bench.wait(20.0)
+    bench.clear()
+    return bench
+
+
+def hold_all(bench, *, works=True):
+    """Answer every stream that was dialled for a lifeline."""
+    for opened in bench.opened():
+        bench.do("exchange_opened", opened.exchange)
+        if bench.frames_sent(opened.exchange) != [LineOpen("me", opened.peer_name or "")]:
+            continue
+        bench.frames(opened.exchange, LineHeld())
+        if WatchExchange(opened.exchange, bench.config.lifeline_idle) in bench.outputs:
+            bench.do("exchange_watched", opened.exchange, works)
+    bench.outputs.clear()
+
+
+def lines(bench):
+    """The exchange of each lifeline that the bench dialled, the nearest member first."""
+    lifelines = bench.engine._parts.lifelines
+    return {name: lifelines._ours[name].exchange for name in lifelines._next}
+
+
+def broke(bench, name, failure):
+    exchange = lines(bench)[name]
+    bench.do("exchange_failed", exchange, failure)
+
+
+def ask(bench, frame, source="a"):
+    """Somebody opens a stream and begins with this frame; returns it and the answers."""
+    exchange = bench.accept(source)
+    bench.frames(exchange, frame)
+    return exchange, bench.frames_sent(exchange)
+
+
+# -- with whom ----------------------------------------------------------------------------
+
+
+def test_the_next_two_on_the_ring_are_dialled_one_after_another():
+    bench = Bench(watches=True, **CALM)
+    bench.know(*OTHERS)
+    bench.answer(*OTHERS)
+    bench.clear()
+    bench.wait(LIFELINE_PAUSE)
+    assert not bench.opened(), "who is next may change at once while members come"
+    following = bench.engine._node.successors(bench.now, lambda _: True, 2)
+    nearest = [entry.member.name for entry in following]
+    for count in (1, 2, 2):
+        bench.wait(LIFELINE_PAUSE)
+        assert [each.peer_name for each in bench.opened()] == nearest[:count]
+
+
+def test_while_it_is_held_nothing_is_sent_and_nothing_ends_it():
+    bench = held(*OTHERS)
+    bench.wait(10_000.0)
+    assert not [each for each in bench.outputs if isinstance(each, CloseExchange)]
+    assert bench.engine.statistics().lifelines == 2
+    assert bench.engine.statistics().exchanges == 0
+
+
+def test_while_hosts_look_after_who_is_next_half_of_the_pings_are_enough():
+    bench = held(*OTHERS)
+    ring = next(iter(lines(bench)))
+    bench.wait(60.0)
+    assert len(bench.messages(Ping)) == 40
+    assert len(bench.messages(Ping, to=ring)) >= 20, "its process may hang, so it is asked too"
+
+
+def test_who_has_failed_or_is_not_next_any_more_is_let_go():
+    bench = held(*OTHERS)
+    first, second = lines(bench)
+    exchange = lines(bench)[first]
+    bench.receive(second, Dead(1, first, second))
+    bench.wait(1.5)
+    assert bench.frames_sent(exchange) == [LineReleased()]
+    hold_all(bench)
+    bench.wait(3.0)
+    hold_all(bench)
+    third = next(exchange for name, exchange in lines(bench).items() if name != second)
+    bench.receive(first, alive(first, 2))
+    bench.wait(SPARE_SECONDS - 2.0)
+    assert not bench.frames_sent(third), "tables that differ for a moment are no reason"
+    bench.wait(4.0)
+    assert bench.frames_sent(third) == [LineReleased()]
+
+
+def test_who_leaves_says_so_on_each_lifeline():
+    bench = held(*OTHERS)
+    exchange, answers = ask(bench, LineOpen("a", "me"))
+    assert answers == [LineHeld()]
+    ours = list(lines(bench).values())
+    bench.do("leave", token=1)
+    for each in ours:
+        assert bench.frames_sent(each) == [LineReleased()]
+    assert bench.frames_sent(exchange) == [LineHeld(), LineReleased()]
+    assert bench.engine.statistics().lifelines == 0
+
+
+@pytest.mark.parametrize(
+    "off",
+    [
+        {"lifelines": 0},
+        {"kernel_evidence": False},
+        {"detector": "memberlist"},
+        {"watches": False},
+    ],
+    ids=str,
+)
+def test_without_them_nobody_is_dialled_and_nobody_is_let_in(off):
+    bench = Bench(**({"watches": True} | CALM | off))
+    bench.know(*OTHERS)
+    bench.answer(*OTHERS)
+    bench.wait(10.0)
+    assert not bench.opened()
+    _, [answer] = ask(bench, LineOpen("a", "me"))
+    assert isinstance(answer, Refusal)
+
+
+# -- what others want ---------------------------------------------------------------------
+
+
+def test_the_other_end_is_held_for_a_member_and_looked_after():
+    bench = held(*OTHERS)
+    exchange, answers = ask(bench, LineOpen("a", "me"))
+    assert answers == [LineHeld()]
+    assert WatchExchange(exchange, CLEANING_IDLE) in bench.outputs
+    bench.wait(1000.0)
+    assert CloseExchange(exchange) not in bench.outputs
+
+
+@pytest.mark.parametrize(
+    ("frame", "source", "reason"),
+    [
+        (LineOpen("z", "me"), "z", RefusalReason.NOT_ADMITTED),
+        (LineOpen("a", "me"), "b", RefusalReason.NOT_ADMITTED),
+        (LineOpen("a", "you"), "a", RefusalReason.WRONG_MEMBER),
+    ],
+    ids=["a stranger", "from another host", "for somebody else"],
+)
+def test_nothing_is_held_for_others(frame, source, reason):
+    bench = held(*OTHERS)
+    _, [answer] = ask(bench, frame, source)
+    assert isinstance(answer, Refusal)
+    assert answer.reason == reason
+
+
+def nearest_first(*names):
+    """Members in the order in which they come before the bench on the ring."""
+    return sorted(names, key=lambda name: (mark_of("me") - mark_of(name)) % MARKS)
+
+
+def test_a_member_holds_so_many_and_one_for_each_name():
+    names = nearest_first(*(f"n{number}" for number in range(HOLDERS_MAX + 1)))
+    bench = held(*names)
+    first, _ = ask(bench, LineOpen(names[0], "me"), names[0])
+    again, answers = ask(bench, LineOpen(names[0], "me"), names[0])
+    assert answers == [LineHeld()]
+    assert bench.frames_sent(first) == [LineHeld(), LineReleased()], "the second one replaces it"
+    for name in names[1:HOLDERS_MAX]:
+        assert ask(bench, LineOpen(name, "me"), name)[1] == [LineHeld()]
+    _, [answer] = ask(bench, LineOpen(names[-1], "me"), names[-1])
+    assert isinstance(answer, Refusal)
+    assert answer.reason == RefusalReason.BUSY
+    assert CloseExchange(again) not in bench.outputs
+
+
+def test_strangers_in_the_names_of_members_do_not_keep_out_who_is_next():
+    """They took all places for ever, and whoever came later had none."""
+    near, *names = nearest_first(*(f"n{number}" for number in range(HOLDERS_MAX + 1)))
+    bench = held(near, *names)
+    exchanges = [ask(bench, LineOpen(name, "me"), name)[0] for name in names]
+    assert ask(bench, LineOpen(near, "me"), near)[1] == [LineHeld()]
+    *others, last = exchanges
+    assert bench.frames_sent(last) == [LineHeld(), LineReleased()], "the farthest one makes room"
+    assert all(bench.frames_sent(other) == [LineHeld()] for other in others)
+
+
+# -- when they break ----------------------------------------------------------------------
+
+
+def refuse_all(bench, name):
+    """The host of a member says that it is gone, to the bench and to each helper."""
+    ping = last_ping(bench, name)
+    exchange = streams_to(bench, name)[-1]
+    bench.do("exchange_failed", exchange, DialFailure.REFUSED)
+    for sent in helpers_of(bench, ping.sequence):
+        bench.receive(sent.address, Nack(number_of(sent), int(Evidence.REFUSED)))
+    return ping
+
+
+def ended(bench, failure=DialFailure.ENDED):
+    """The host of the next member closes its lifeline; returns the name."""
+    name = next(iter(lines(bench)))
+    bench.answering.discard(address_of(name))
+    broke(bench, name, failure)
+    bench.wait(0.001)
+    return name
+
+
+def test_a_process_that_has_ended_is_failed_after_a_moment_of_silence():
+    bench = held(*OTHERS)
+    name = ended(bench)
+    refuse_all(bench, name)
+    assert bench.state(name) is MemberState.ALIVE
+    bench.wait(0.05)
+    [failed] = bench.seen(MemberFailed)
+    assert failed.member.name == name
+    assert failed.reason is Reason.ENDED
+    assert failed.evidence is Evidence.REFUSED
+    assert len(failed.accusers) >= 2
+    assert failed.accusers[0] == "me"
+    assert {"probed", "suspected"} <= dict(failed.steps).keys()
+
+
+def test_whose_lifeline_is_reset_has_the_time_of_a_suspect():
+    """A firewall that rejected everything for half a second had a member failed that lived."""
+    bench = held(*OTHERS)
+    name = ended(bench, DialFailure.RESET)
+    refuse_all(bench, name)
+    bench.wait(0.5)
+    assert bench.state(name) is MemberState.SUSPECT
+    bench.answer(name)
+    bench.receive(name, alive(name, 2))
+    bench.wait(5.0)
+    assert bench.state(name) is MemberState.ALIVE
+    assert not bench.seen(MemberFailed)
+
+
+def test_all_others_hear_of_it_in_one_packet_each_with_the_reasons():
+    bench = held(*OTHERS)
+    name = ended(bench)
+    refuse_all(bench, name)
+    bench.clear()
+    bench.wait(0.05)
+    for other in OTHERS:
+        if other != name:
+            [first, *_] = [sent for sent in bench.sent if sent.address == address_of(other)]
+            accusation, verdict = first.messages
+            assert isinstance(accusation, Suspect)
+            assert accusation.evidence == Evidence.REFUSED
+            assert verdict == Dead(1, name, "me")
+
+
+def test_who_hears_of_it_tells_the_application_why():
+    bench = held(*OTHERS)
+    accusation = Suspect(1, "a", "b", int(Evidence.REFUSED), 30, (("c", int(Evidence.REFUSED)),))
+    bench.receive("b", accusation, Dead(1, "a", "b"))
+    [failed] = bench.seen(MemberFailed)
+    assert failed.reason is Reason.REPORTED
+    assert failed.evidence is Evidence.REFUSED
+    assert dict(failed.testimony) == {"b": Evidence.REFUSED, "c": Evidence.REFUSED}
+    assert dict(failed.steps)["suspected"] == pytest.approx(0.03)
+
+
+def test_an_icmp_answer_ends_the_silence_at_once():
+    bench = held(*OTHERS)
+    name = ended(bench)
+    refuse_all(bench, name)
+    assert not bench.seen(MemberFailed)
+    bench.do("packet_refused", address_of(name))
+    assert len(bench.seen(MemberFailed)) == 1
+
+
+def test_any_answer_to_a_ping_ends_the_look():
+    bench = held(*OTHERS)
+    name = ended(bench)
+    refuse_all(bench, name)
+    bench.answer(name)
+    bench.wait(5.0)
+    assert not bench.seen(MemberSuspected)
+    assert not bench.seen(MemberFailed)
+
+
+def test_without_a_helper_that_was_refused_it_takes_the_usual_time():
+    bench = held(*OTHERS)
+    name = ended(bench)
+    exchange = streams_to(bench, name)[-1]
+    bench.do("exchange_failed", exchange, DialFailure.REFUSED)
+    bench.wait(0.5)
+    assert not bench.seen(MemberFailed)
+    assert bench.count("quick_looks_unclear") == 1
+
+
+def test_two_members_have_no_third_opinion():
+    bench = held("a")
+    assert ended(bench) == "a"
+    refuse_all(bench, "a")
+    bench.wait(0.3)
+    assert not bench.seen(MemberFailed)
+    bench.wait(2.0)
+
+
+def test_a_host_that_our_own_asks_in_vain_is_suspected_as_long_as_that_went_on():
+    bench = held(*OTHERS)
+    name = ended(bench, DialFailure.TIMED_OUT)
+    ping = last_ping(bench, name)
+    for sent in helpers_of(bench, ping.sequence):
+        bench.receive(sent.address, Nack(number_of(sent)))
+    bench.wait(0.2)
+    [suspected] = bench.seen(MemberSuspected)
+    assert suspected.evidence is Evidence.SILENT
+    assert dict(suspected.steps)["suspected"] > 1.7
+    bench.wait(1.7)
+    assert not bench.seen(MemberFailed)
+
+
+def test_one_that_breaks_again_and_again_is_dialled_more_and_more_rarely():
+    bench = held(*OTHERS)
+    name = next(iter(lines(bench)))
+    pauses = []
+    for _ in range(4):
+        broke(bench, name, DialFailure.RESET)
+        began = bench.now
+        while bench.engine.statistics().lifelines < 2:
+            bench.wait(0.5)
+            hold_all(bench)
+        pauses.append(bench.now - began)
+    assert pauses == sorted(pauses)
+    assert pauses[0] >= PAUSE_MIN
+    assert pauses[-1] >= 8 * PAUSE_MIN
+    assert not bench.seen(MemberFailed)
+
+
+def test_a_member_that_does_not_know_them_is_asked_again_after_minutes():
+    bench = Bench(watches=True, **CALM)
+    bench.know("a")
+    bench.answer("a")
+    bench.clear()
+    bench.wait(3.0)
+    [opened] = bench.opened()
+    bench.do("exchange_opened", opened.exchange)
+    bench.frames(opened.exchange, Refusal(RefusalReason.MALFORMED, "frame refused"))
+    bench.outputs.clear()
+    bench.wait(PAUSE_MAX - 5.0)
+    assert not bench.opened()
+    bench.wait(10.0)
+    assert len(bench.opened()) == 1

@@ -1,0 +1,339 @@
+"""The quiet time of a suspicion: asked again, told to nobody, then confirmed or let go."""
+
+from itertools import pairwise
+
+import pytest
+
+from tests.engine.bench import alive
+from tests.engine.detecting import (
+    OTHERS,
+    REFUSED,
+    ROUND,
+    STALLED,
+    accuse,
+    ack,
+    asking,
+    at_rest,
+    helpers_of,
+    in_private,
+    is_suspected,
+    look,
+    nack,
+    number_of,
+    rechecking,
+    recovered,
+    stream_connects,
+    stream_fails,
+    suspicion_of,
+    timers,
+    told,
+    watching,
+)
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.events import MemberFailed, MemberLeft, MemberSuspected, Reason
+from trio_gossip._model.failures import DialFailure
+from trio_gossip._model.members import MemberState
+from trio_gossip.codec.messages import Ack, Alive, Dead, Nack, Ping, Suspect
+from trio_gossip.engine._detector.probe_round import ProbeRound
+from trio_gossip.engine._detector.reprobe import Reprobe
+
+# -- asked in private -------------------------------------------------------------------
+
+
+def test_a_suspicion_is_told_to_the_application_at_once_and_to_nobody_else():
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    (event,) = bench.seen(MemberSuspected)
+    assert (event.reason, event.member.state) == (Reason.PROBE_FAILED, MemberState.SUSPECT)
+    assert [step for step, _ in event.steps] == ["probed", "suspected"]
+    bench.clear()
+    bench.wait(1.99)
+    assert bench.messages(Ping, to="x")
+    assert not bench.messages(Suspect), "not even to the suspect"
+    assert not bench.engine.statistics().membership_queue
+
+
+def test_others_see_a_private_suspect_as_alive():
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    parts = bench.engine._parts
+    assert bench.state("x") is MemberState.SUSPECT
+    assert parts.merge.shown(bench.member("x")).state is MemberState.ALIVE
+    assert parts.merge.shown(bench.member("a")) == bench.member("a")
+    claim = parts.buckets._claims_of.about("x")
+    assert isinstance(claim, Alive)
+    assert claim.incarnation == 1
+
+
+def test_a_private_suspect_is_asked_five_times_before_its_quiet_time_is_over():
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    bench.clear()
+    began = bench.now
+    asked = []
+    while bench.now < began + 1.99:
+        bench.wait(0.05)
+        asked += [round(bench.now - began, 2) for _ in bench.messages(Ping, to="x")]
+        bench.clear()
+    assert asked == pytest.approx([0.25, 0.5, 0.75, 1.25, 1.75], abs=0.051)
+
+
+def test_one_answer_ends_a_private_suspicion_without_a_trace():
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    bench.wait(0.3)
+    ack(bench, "x")
+    assert recovered(bench) == [Reason.ANSWERED]
+    assert bench.member("x").incarnation == 1
+    bench.wait(10.0)
+    assert not told(bench)
+    at_rest(bench)
+
+
+def test_neither_loop_nor_a_doubt_asks_for_a_private_suspect():
+    bench = watching("x", "a", "b", "c")
+    in_private(bench)
+    bench.answer("a", "b", "c")
+    scanner = bench.engine._parts.detector
+    node = bench.engine._node
+    for _ in range(20):
+        entry = node.table.next_in_walk(scanner._wanted, node.rng)
+        assert entry.member.name in "abc"
+    scanner.look(node.table.get("x"), 1)
+    assert not asking(bench, ProbeRound)
+
+
+# -- what makes it public at once -------------------------------------------------------
+
+
+def test_what_we_find_of_a_suspect_of_others_is_told_at_once():
+    bench = watching("x", *OTHERS)
+    ping = look(bench)
+    bench.receive("g", accuse("x", "g"))
+    names = nack(bench, ping.sequence)
+    suspicion = suspicion_of(bench, "x")
+    assert not suspicion.private
+    assert set(suspicion.found) == {"g", "me", *names}
+    assert suspicion.patience == 0.0, "we are an accuser now"
+    assert "x" in asking(bench, Reprobe)
+
+
+def test_an_accusation_by_others_makes_a_private_suspicion_public():
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    bench.wait(1.0)
+    bench.receive("g", accuse("x", "g", evidence=REFUSED))
+    suspicion = suspicion_of(bench, "x")
+    assert not suspicion.private
+    assert suspicion.found["g"] is REFUSED
+    bench.wait(0.1)
+    accusation = told(bench)[0]
+    assert accusation.accuser == "me"
+    assert 950 < accusation.age < 1150, "the quiet time was not lost"
+    assert dict(accusation.others)["g"] == REFUSED
+
+
+def test_a_higher_accusation_replaces_a_private_suspicion():
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    bench.receive("g", accuse("x", "g", incarnation=3))
+    suspicion = suspicion_of(bench, "x")
+    assert (suspicion.incarnation, list(suspicion.found)) == (3, ["g"])
+    assert not bench.engine._parts.claims.judge._private
+    assert not asking(bench, Reprobe), "we have not asked this incarnation"
+
+
+def test_a_process_that_is_gone_is_told_at_once():
+    bench = watching("x", *OTHERS)
+    ping = look(bench)
+    stream_fails(bench, "x", DialFailure.REFUSED)
+    helper = helpers_of(bench, ping.sequence)[0]
+    bench.receive(helper.address, Nack(number_of(helper), int(REFUSED)))
+    assert not suspicion_of(bench, "x").private
+    bench.wait(0.1)
+    assert {each.age for each in told(bench)} == {0}
+
+
+# -- the quiet time is over -------------------------------------------------------------
+
+
+def test_at_the_end_of_the_quiet_time_other_helpers_are_asked():
+    bench = watching("x", *OTHERS)
+    first = nack(bench, look(bench).sequence)
+    began = bench.now
+    ping = rechecking(bench)
+    assert bench.now - began == pytest.approx(2.0)
+    second = nack(bench, ping.sequence, missing=3)
+    assert len(second) == 3
+    assert not set(first) & set(second)
+
+
+def test_confirmed_again_it_is_told_with_its_age():
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    nack(bench, rechecking(bench).sequence)
+    suspicion = suspicion_of(bench, "x")
+    assert not suspicion.private
+    assert len(suspicion.found) == 5, "so many count, and two to spare"
+    bench.clear()
+    bench.wait(0.1)
+    (accusation, *_) = told(bench)
+    assert 2000 <= accusation.age < 2100
+    bench.wait(0.9)
+    assert bench.messages(Suspect, to="x"), "and the suspect hears it from us within a second"
+    began = suspicion.started
+    bench.wait(2.1)
+    (event,) = bench.seen(MemberFailed)
+    steps = dict(event.steps)
+    assert steps["suspected"] == pytest.approx(4.0), "four seconds in all"
+    assert bench.now - began >= 4.0
+    assert steps["probed"] >= steps["suspected"] > steps["told"] > steps["final_ping"] > 0
+
+
+def test_an_answer_to_the_second_round_ends_it():
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    ping = rechecking(bench)
+    bench.receive(helpers_of(bench, ping.sequence)[0].address, Ack(ping.sequence))
+    assert recovered(bench) == [Reason.ANSWERED]
+    bench.wait(10.0)
+    at_rest(bench)
+    assert not told(bench)
+
+
+def test_once_it_is_public_the_suspect_is_asked_often_again():
+    bench = watching("x", *OTHERS)
+    in_private(bench, "x", STALLED)
+    nack(bench, rechecking(bench).sequence, STALLED)
+    bench.clear()
+    bench.wait(3.4)
+    assert len(bench.messages(Ping, to="x")) == 6, "the pings in private do not count"
+
+
+def test_an_accusation_by_others_ends_the_second_round():
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    ping = rechecking(bench)
+    bench.receive("g", Suspect(1, "x", "g"))
+    assert not suspicion_of(bench, "x").private
+    nack(bench, ping.sequence)
+    assert bench.count("nack_late") == 3, "what it would find is known"
+    assert not asking(bench, ProbeRound)
+
+
+def test_unconfirmed_three_times_it_is_let_go():
+    bench = watching("x", *OTHERS, isolate_after=64)
+    in_private(bench)
+    rounds = []
+    for _ in range(3):
+        rechecking(bench)
+        rounds.append(bench.now)
+        bench.wait(3 * ROUND)
+    assert [b - a for a, b in pairwise(rounds)] == pytest.approx([4.0, 4.0], abs=1.2), (
+        "three rounds of helpers each, and a second between them"
+    )
+    bench.wait(20.0)
+    assert recovered(bench) == [Reason.UNCONFIRMED]
+    assert not told(bench)
+    at_rest(bench)
+
+
+def test_when_no_question_is_free_the_second_round_counts_as_unconfirmed(monkeypatch):
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
+    bench.wait(10.0)
+    assert recovered(bench) == [Reason.UNCONFIRMED]
+    assert bench.count("questions_full") >= 3
+    at_rest(bench)
+
+
+def test_an_age_is_never_more_than_the_quiet_time_and_one_attempt():
+    """Without this bound others declared a member failed half a second after they first heard."""
+    bench = watching("x", *OTHERS, isolate_after=64)
+    in_private(bench)
+    for _ in range(2):
+        rechecking(bench)
+        bench.wait(3 * ROUND)
+    ping = rechecking(bench)
+    assert bench.now - suspicion_of(bench, "x").started > 8.0
+    nack(bench, ping.sequence)
+    bench.clear()
+    bench.wait(0.05)
+    assert 4000 <= told(bench)[0].age < 4100, "2 s in private and four timeouts"
+
+
+def test_a_refutation_ends_a_private_suspicion_and_its_age():
+    """It went on counting once, and what was told of the next suspicion was far too old."""
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    bench.wait(1.5)
+    bench.receive("g", alive("x", 2))
+    assert recovered(bench) == [Reason.REFUTED]
+    at_rest(bench)
+    bench.wait(30.0)
+    began = bench.now
+    in_private(bench)
+    assert suspicion_of(bench, "x").started == began
+    nack(bench, rechecking(bench).sequence)
+    bench.clear()
+    bench.wait(0.05)
+    assert 2000 <= told(bench)[0].age < 2100
+
+
+# -- other ends of it -------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("rechecked", [False, True])
+@pytest.mark.parametrize("end", ["dead", "goodbye", "alive", "moved", "leave"])
+def test_whatever_ends_a_private_suspicion_leaves_nothing_behind(end, rechecked):
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    if rechecked:
+        rechecking(bench)
+    new = Address("h-new", 1)
+    if end == "dead":
+        bench.receive("g", Dead(1, "x", "g"))
+        assert bench.seen(MemberFailed)
+    elif end == "goodbye":
+        bench.receive("g", Dead(1, "x", "x"))
+        assert bench.seen(MemberLeft)
+    elif end == "alive":
+        bench.receive("x", alive("x", 2))
+        assert recovered(bench) == [Reason.REFUTED]
+    elif end == "moved":
+        bench.receive("g", alive("x", 2, address=new, vouched_by="g"))
+        assert recovered(bench) == [Reason.TAKEOVER]
+        assert bench.member("x").address == new
+    else:
+        bench.do("leave", token=1)
+        assert recovered(bench) == [Reason.UNCONFIRMED]
+        bench.wait(0.2)
+        bench.do("leave", token=2)
+        bench.wait(20.0)
+    assert not timers(bench, "suspicion")
+    assert not asking(bench, Reprobe)
+    at_rest(bench)
+    bench.wait(30.0)
+
+
+def test_after_so_many_private_suspicions_no_more_are_begun(monkeypatch):
+    monkeypatch.setattr("trio_gossip.engine._detector.tracker.PRIVATE_MAX", 1)
+    bench = watching("x", "y", *OTHERS)
+    in_private(bench, "x")
+    nack(bench, look(bench, "y").sequence)
+    assert not is_suspected(bench, "y")
+    assert bench.count("private_full") == 1
+    bench.wait(0.3)
+    ack(bench, "x")
+    in_private(bench, "y")
+
+
+def test_a_stream_that_connects_in_the_second_round_makes_it_stalled():
+    bench = watching("x", *OTHERS)
+    in_private(bench)
+    ping = rechecking(bench)
+    stream_connects(bench, "x")
+    nack(bench, ping.sequence)
+    assert suspicion_of(bench, "x").evidence is STALLED
+    assert suspicion_of(bench, "x").due == pytest.approx(suspicion_of(bench, "x").started + 10.0)

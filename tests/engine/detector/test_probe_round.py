@@ -1,0 +1,406 @@
+"""Attempts to reach a member: who is asked, what comes back, what hurries or ends them."""
+
+import pytest
+
+from tests.engine.bench import Bench, address_of
+from tests.engine.detecting import (
+    CALM,
+    REFUSED,
+    ROUND,
+    SILENT,
+    STALLED,
+    asking,
+    at_rest,
+    doubt,
+    helpers_of,
+    is_suspected,
+    look,
+    nack,
+    number_of,
+    probing,
+    refuse_packet,
+    stream_connects,
+    stream_fails,
+    streams_to,
+    suspicion_of,
+    unwell,
+    watching,
+)
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.events import MemberSuspected
+from trio_gossip._model.failures import DialFailure, RefusalReason
+from trio_gossip._model.members import INCARNATION_JUMP_MAX, MemberState
+from trio_gossip.codec.messages import (
+    Ack,
+    Dead,
+    IndirectPing,
+    Nack,
+    Ping,
+    Refusal,
+    StreamAck,
+    StreamPing,
+    Suspect,
+)
+from trio_gossip.engine._detector.probe_round import ProbeRound
+
+# -- the questions ----------------------------------------------------------------------
+
+
+def test_the_same_ping_goes_out_again_at_half_of_the_timeout():
+    bench, ping = probing("a", "b", "c")
+    bench.wait(0.24)
+    assert len(bench.messages(Ping, to=ping.target)) == 1
+    bench.wait(0.02)
+    first, second = bench.messages(Ping, to=ping.target)
+    assert first.sequence == second.sequence
+    bench.receive(ping.target, Ack(ping.sequence))
+    bench.clear()
+    bench.wait(0.4)
+    assert not bench.messages(IndirectPing), "the answer to the second one will do"
+
+
+def test_at_the_timeout_three_helpers_and_a_stream_are_asked_beside_a_third_ping():
+    bench, ping = probing("a", "b", "c", "d", "e")
+    bench.wait(0.49)
+    assert not bench.messages(IndirectPing)
+    bench.wait(0.02)
+    asked = helpers_of(bench, ping.sequence)
+    assert len(asked) == 3
+    assert address_of(ping.target) not in [sent.address for sent in asked]
+    for sent in asked:
+        (request,) = (each for each in sent.messages if isinstance(each, IndirectPing))
+        assert (request.target, request.address) == (ping.target, address_of(ping.target))
+        assert request.budget == 1000, "twice the timeout, in milliseconds"
+        assert request.want_nack
+    assert len(streams_to(bench, ping.target)) == 1
+    assert len(bench.messages(Ping, to=ping.target)) == 3
+    bench.wait(0.5)
+    assert len(bench.messages(Ping, to=ping.target)) == 4, "and again at half of the helpers' time"
+
+
+@pytest.mark.parametrize("helpers", [0, 1, 6])
+def test_as_many_helpers_are_asked_as_the_settings_say(helpers):
+    bench = watching("x", *[f"n{number}" for number in range(9)], helpers=helpers)
+    ping = look(bench)
+    assert len(helpers_of(bench, ping.sequence)) == helpers
+
+
+# -- answers ----------------------------------------------------------------------------
+
+
+def test_an_answer_through_a_helper_ends_the_attempt():
+    bench = watching("x", "a", "b")
+    ping = look(bench)
+    helper = helpers_of(bench, ping.sequence)[0]
+    bench.receive(helper.address, Ack(number_of(helper)))
+    assert bench.count("probe_acked_indirectly") == 1
+    bench.wait(30.0)
+    assert bench.state("x") is MemberState.ALIVE
+    at_rest(bench)
+
+
+def test_an_answer_by_stream_ends_the_attempt():
+    bench = watching("x", "a", "b")
+    look(bench)
+    exchange = stream_connects(bench, "x")
+    (question,) = bench.frames_sent(exchange)
+    assert isinstance(question, StreamPing)
+    bench.frames(exchange, StreamAck(question.sequence))
+    assert bench.count("probe_acked_by_stream") == 1
+    at_rest(bench)
+
+
+def test_any_answer_makes_our_health_better_and_ends_isolation():
+    bench = watching("x", "a")
+    node = bench.engine._node
+    node.awareness.apply(3)
+    for _ in range(9):
+        node.guard.silent(bench.now)
+    ping = look(bench)
+    bench.receive("x", Ack(ping.sequence))
+    assert bench.engine.health_score == 2
+    assert not node.guard.isolated
+
+
+def test_only_answers_to_the_first_questions_are_measured():
+    bench = watching("x", "a")
+    ping = look(bench)
+    bench.wait(0.3)
+    bench.receive("x", Ack(ping.sequence))
+    times = bench.engine._node.round_trips
+    assert times.timeout("x", 0) == times.timeout("nobody", 0) == 0.5, "that may be anything"
+    bench, ping = probing("x")
+    bench.wait(0.01)
+    bench.receive("x", Ack(ping.sequence))
+    assert bench.engine._node.round_trips.timeout("x", 0) == pytest.approx(0.1)
+
+
+def test_a_member_that_answers_late_slows_down_nobody_else():
+    bench = watching("x", "a")
+    ping = look(bench)
+    bench.wait(0.03)
+    bench.receive("x", Ack(ping.sequence))
+    times = bench.engine._node.round_trips
+    assert times.timeout("x", 0) == pytest.approx(0.18), "it may have answered any of the pings"
+    assert times.timeout("nobody", 0) == 0.5, "of others this says nothing"
+
+
+def test_one_stream_is_tried_in_an_attempt_while_it_may_still_be_answered():
+    bench = watching("x", "a", "b", "c")
+    look(bench)
+    bench.wait(0.5)
+    stream_connects(bench, "x")
+    bench.wait(0.7)
+    assert bench.count("probe_unverified") == 1
+    assert len(streams_to(bench, "x")) == 1
+    assert bench.engine.statistics().exchanges == 1
+
+
+# -- silence ----------------------------------------------------------------------------
+
+
+def test_an_attempt_ends_as_soon_as_two_paths_say_that_the_process_is_gone():
+    bench = watching("x", "a", "b", "c", "d")
+    ping = look(bench)
+    stream_fails(bench, "x", DialFailure.REFUSED)
+    assert not is_suspected(bench, "x"), "one path alone may be a firewall"
+    helper = helpers_of(bench, ping.sequence)[0]
+    bench.receive(helper.address, Nack(number_of(helper), int(REFUSED)))
+    assert suspicion_of(bench, "x").evidence is REFUSED
+    bench = watching("x", "a", "b", "c", "d")
+    ping = look(bench)
+    helper = helpers_of(bench, ping.sequence)[0]
+    bench.receive(helper.address, Nack(number_of(helper), int(REFUSED)))
+    stream_fails(bench, "x", DialFailure.REFUSED)
+    assert suspicion_of(bench, "x").evidence is REFUSED, "in either order"
+
+
+@pytest.mark.parametrize(
+    ("failure", "connected", "found"),
+    [
+        (DialFailure.REFUSED, False, REFUSED),
+        (DialFailure.TIMED_OUT, False, SILENT),
+        (DialFailure.UNREACHABLE, False, SILENT),
+        (DialFailure.RESET, True, STALLED),
+        (None, True, STALLED),
+        (None, False, SILENT),
+    ],
+)
+def test_what_the_kernel_says_tells_gone_from_stalled_from_silent(failure, connected, found):
+    for heeded in (True, False):
+        bench = watching("x", "a", "b", "c", kernel_evidence=heeded)
+        ping = doubt(bench)
+        if connected:
+            stream_connects(bench, "x")
+        if failure is not None:
+            stream_fails(bench, "x", failure)
+        nack(bench, ping.sequence)
+        expected = found if heeded else SILENT
+        assert suspicion_of(bench, "x").found["me"] is expected
+
+
+def test_what_helpers_found_counts_as_well_unless_the_kernel_is_not_to_be_heard():
+    for heeded in (True, False):
+        bench = watching("x", "a", "b", "c", kernel_evidence=heeded)
+        names = nack(bench, doubt(bench).sequence, REFUSED, STALLED, SILENT)
+        found = suspicion_of(bench, "x").found
+        expected = [REFUSED, STALLED, SILENT] if heeded else [SILENT] * 3
+        assert [found[name] for name in names] == expected
+
+
+def test_when_all_helpers_answer_our_health_gets_better_since_it_is_the_target_that_fails():
+    bench = watching("x", "a", "b", "c")
+    unwell(bench)
+    nack(bench, look(bench).sequence)
+    assert bench.engine.health_score == 0
+    bench = watching("x", "a", "b", "c")
+    unwell(bench)
+    nack(bench, look(bench).sequence, missing=1)
+    bench.wait(4 * ROUND)
+    assert bench.engine.health_score == 1
+
+
+def test_without_any_nack_other_helpers_are_asked_twice_before_anybody_is_accused():
+    bench = watching("x", *[f"n{number}" for number in range(9)], isolate_after=4)
+    ping = look(bench)
+    asked = []
+    for stage in range(1, 4):
+        asked.append([sent.address for sent in helpers_of(bench, ping.sequence)])
+        bench.clear()
+        bench.wait(1.011)
+        assert bench.count("probe_unverified") == min(stage, 2)
+        assert is_suspected(bench, "x") == (stage == 3), "each round was silent"
+    assert len({address for each in asked for address in each}) == 9, "always others"
+    assert bench.engine.health_score == 3, "each silent round is a sign that it is us"
+
+
+def test_a_nack_of_a_former_round_still_counts():
+    bench = watching("x", *[f"n{number}" for number in range(9)])
+    ping = look(bench)
+    late = helpers_of(bench, ping.sequence)[0]
+    bench.wait(1.3)
+    bench.receive(late.address, Nack(number_of(late)))
+    bench.wait(1.0)
+    assert set(suspicion_of(bench, "x").found) == {"me", late.address.host.removeprefix("h-")}
+
+
+def test_who_takes_itself_for_cut_off_accuses_nobody_for_a_long_time():
+    bench = watching("x", "a", "b", "c")
+    for _ in range(2):
+        bench.engine._node.guard.silent(bench.now)
+    look(bench)
+    bench.wait(15.0)
+    assert bench.engine.is_isolated
+    assert bench.state("x") is MemberState.ALIVE
+    assert not bench.seen(MemberSuspected)
+    at_rest(bench)
+    bench.wait(10.0)
+    look(bench)
+    bench.wait(30.0)
+    assert bench.seen(MemberSuspected), "after 24 s its own finding has to do"
+
+
+def test_who_was_silent_before_is_no_reason_to_take_ourselves_for_the_only_witness():
+    # The one helper was silent twice and a suspect itself by then, so that in the third
+    # stage nobody was asked. That was taken for "there is nobody else".
+    bench = watching("x", "a", isolate_after=4)
+    ping = look(bench)
+    bench.wait(2.02)
+    assert bench.count("probe_unverified") == 1
+    bench.receive("x", Suspect(1, "a", "x"))
+    bench.wait(2.03)
+    assert bench.count("probe_unverified") == 2
+    assert not helpers_of(bench, ping.sequence)[2:], "nobody is left to be asked"
+    assert bench.engine.health_score == 3, "the third stage was silent as well"
+
+
+# -- what the kernel says ---------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("reason", "evidence"),
+    [(RefusalReason.WRONG_MEMBER, REFUSED), (RefusalReason.MALFORMED, STALLED)],
+)
+def test_another_member_at_its_port_means_that_the_process_is_gone(reason, evidence):
+    bench = watching("x", "a", "b", "c")
+    ping = look(bench)
+    bench.frames(stream_connects(bench, "x"), Refusal(reason, "this is y"))
+    nack(bench, ping.sequence, REFUSED, SILENT)
+    assert suspicion_of(bench, "x").evidence is evidence
+
+
+def test_an_icmp_answer_hurries_an_attempt_that_is_under_way():
+    bench, ping = probing("x", "a", "b")
+    target = ping.target
+    refuse_packet(bench, target)
+    assert helpers_of(bench, ping.sequence)
+    bench.clear()
+    refuse_packet(bench, target)
+    assert not bench.sent, "but only once"
+
+
+def test_an_icmp_answer_of_a_stranger_is_counted_and_nothing_else():
+    bench = watching("x", "a")
+    bench.do("packet_refused", Address("h-nobody", 1))
+    bench.do("packet_refused", address_of("me"))
+    assert not bench.sent
+    assert bench.count("packet_refused_stranger") == 1
+
+
+def test_an_icmp_answer_for_a_member_that_is_failed_or_suspected_already_begins_nothing():
+    bench = watching("x", "y", "a", "b")
+    bench.receive("a", Dead(1, "x", "a"), Suspect(1, "y", "a"))
+    bench.clear()
+    for name in ("x", "y"):
+        refuse_packet(bench, name)
+    assert not bench.sent
+
+
+def test_a_flood_of_icmp_answers_begins_twenty_attempts_a_second():
+    names = [f"n{number}" for number in range(60)]
+    bench = watching(*names)
+    for name in names:
+        refuse_packet(bench, name)
+    assert bench.count("looks") == 20
+    bench.answer(*names)
+    bench.wait(1.1)
+    for name in names:
+        refuse_packet(bench, name)
+    assert bench.count("looks") <= 41
+
+
+# -- what changed meanwhile -------------------------------------------------------------
+
+
+def test_findings_about_a_member_that_failed_or_left_meanwhile_count_nothing():
+    for accuser in ("a", "x"):
+        bench = watching("x", "a", "b")
+        ping = look(bench)
+        bench.receive("a", Dead(1, "x", accuser))
+        nack(bench, ping.sequence)
+        assert bench.count("findings_outdated") == 1
+        bench.wait(5.0)
+        at_rest(bench)
+
+
+def test_a_name_that_began_anew_far_below_meanwhile_is_not_accused_of_its_former_life():
+    """It raised once: the accusation was implausible by then, and there was no suspicion of it."""
+    bench = watching("x", "a", "b", reap_time=0.0, gossip_to_dead_time=0.0, tombstone_time=0.0)
+    bench.know("x", incarnation=1000)
+    ping = doubt(bench, "x", 1000 + INCARNATION_JUMP_MAX, wide=True)
+    bench.receive("a", Dead(1000, "x", "a"))
+    bench.wait(0.1)
+    assert bench.engine.member("x") is None
+    bench.know("x", incarnation=1)
+    nack(bench, ping.sequence)
+    assert bench.count("findings_outdated") == 1
+    assert bench.state("x") is MemberState.ALIVE
+    at_rest(bench)
+
+
+def test_leaving_ends_all_attempts_and_their_streams():
+    bench = watching("x", "a", "b", "c", "d", "e")
+    for name in ("x", "a", "b"):
+        look(bench, name)
+    bench.do("leave", token=1)
+    assert not asking(bench, ProbeRound)
+    assert not bench.engine.statistics().exchanges
+    bench.clear()
+    refuse_packet(bench, "x")
+    assert not bench.messages(IndirectPing), "and none begins after that"
+    bench.wait(30.0)
+
+
+def test_who_comes_back_after_a_leave_probes_again():
+    bench = watching("x", "a", "b", scan_interval=1.0)
+    bench.do("leave", token=1)
+    bench.wait(10.0)
+    bench.clear()
+    bench.do("join", address_of("a"), token=2)
+    bench.answer("x", "a", "b")
+    bench.wait(3.0)
+    assert len(bench.messages(Ping)) >= 2
+
+
+def test_bad_health_stretches_the_timeout_and_is_counted():
+    bench = Bench(**CALM)
+    bench.know("x", "a", "b")
+    unwell(bench)
+    bench.clear()
+    _, ping = bench.wait_for(Ping)
+    bench.wait(0.95)
+    assert not helpers_of(bench, ping.sequence)
+    bench.wait(0.1)
+    assert helpers_of(bench, ping.sequence)
+    assert bench.count("probe_degraded") == 1
+
+
+def test_when_too_many_questions_are_open_nothing_is_asked(monkeypatch):
+    monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
+    bench = Bench(**CALM)
+    bench.know("x", "a")
+    refuse_packet(bench, "x")
+    bench.wait(4.0)
+    assert not bench.messages(Ping)
+    assert bench.count("questions_full") >= 3
+    assert not bench.engine._parts.detector._busy

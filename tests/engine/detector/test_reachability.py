@@ -1,0 +1,417 @@
+"""How a member is reached, and members whose packets come from elsewhere."""
+
+import pytest
+
+from tests.engine.bench import NEVER, UNPROBED, Bench, address_of, alive
+from tests.engine.detecting import (
+    helpers_of,
+    look,
+    number_of,
+    streams_to,
+    suspicion_of,
+    watching,
+)
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.failures import DialFailure, Evidence, Reached, RefusalReason
+from trio_gossip._model.members import MemberState
+from trio_gossip.codec._native.trial import Trial, pack_trial, trial_untrusted
+from trio_gossip.codec.messages import (
+    Ack,
+    Broadcast,
+    Dead,
+    IndirectPing,
+    Nack,
+    Ping,
+    Refusal,
+    ServiceAnswer,
+    ServiceRequest,
+    StreamAck,
+)
+from trio_gossip.engine._detector.reachability import TRIALS_MAX
+from trio_gossip.engine._detector.responder import RELAYS_EACH_MAX
+from trio_gossip.engine._turn.health import USUAL, Paths
+from trio_gossip.engine.outputs import Remark
+
+ELSEWHERE = Address("h-elsewhere", 7)
+BOTH = Trial(datagrams=True, streams=True)
+NEITHER = Trial(datagrams=False, streams=False)
+
+
+def reaching(*names, **changes):
+    """A bench that wonders how it is reached, and does little else."""
+    quiet = {"push_pull_interval": NEVER, "rejoin_interval": NEVER, "summaries": False}
+    bench = Bench(reach=True, **UNPROBED | quiet | changes)
+    bench.know(*names)
+    return bench
+
+
+def remarks(bench):
+    return [each.text for each in bench.outputs if isinstance(each, Remark)]
+
+
+def requests(bench):
+    """The members that were asked to try our own address, and the packets."""
+    return {
+        sent.address: message
+        for sent in bench.sent
+        for message in sent.messages
+        if isinstance(message, IndirectPing) and message.target == "me"
+    }
+
+
+def find(bench, *trials, rounds=1):
+    """Helpers say what they found, in each of so many rounds."""
+    for _ in range(rounds):
+        bench.sent.clear()
+        bench.wait_for(IndirectPing)
+        for (where, request), trial in zip(requests(bench).items(), trials, strict=True):
+            assert request.address == address_of("me")
+            bench.receive(where, Ack(request.sequence, pack_trial(trial)))
+
+
+def answer_by_stream(bench):
+    """Each member that was asked since answers, and only there."""
+    for opened in bench.opened():
+        if not bench.frames_sent(opened.exchange):
+            bench.do("exchange_opened", opened.exchange)
+            for question in bench.frames_sent(opened.exchange):
+                bench.frames(opened.exchange, StreamAck(question.sequence))
+
+
+def judge(bench):
+    """Let the next look come."""
+    bench.wait(31.0)
+    return bench.engine.reached
+
+
+# -- how we are reached -----------------------------------------------------------------
+
+
+def test_a_member_that_others_ping_asks_only_once():
+    bench = reaching("a", "b", "c")
+    find(bench, BOTH, BOTH)
+    for number in range(40):
+        bench.receive("ab"[number % 2], Ping(number, "me", "ab"[number % 2]))
+        bench.wait(2.0)
+    assert bench.count("reach_asked") == 2
+    assert bench.engine.reached is Reached.YES
+    assert not remarks(bench)
+
+
+@pytest.mark.parametrize(
+    ("trial", "verdict", "cure"),
+    [
+        (NEITHER, Reached.NO, "let UDP and TCP through to port 7946"),
+        (Trial(datagrams=True, streams=False), Reached.DATAGRAMS, "let TCP through to port 7946"),
+        (Trial(datagrams=False, streams=True), Reached.STREAMS, "let UDP through to and from"),
+    ],
+)
+def test_what_two_helpers_find_twice_makes_one_line_for_a_person(trial, verdict, cure):
+    bench = reaching("a", "b", "c", "d")
+    find(bench, trial, trial)
+    assert bench.engine.reached is Reached.UNKNOWN, "once may be chance"
+    find(bench, trial, trial, rounds=4)
+    assert bench.engine.reached is verdict
+    [text] = remarks(bench)
+    assert "at h-me:7946" in text
+    assert cure in text
+    assert bench.engine.statistics().reach_trouble == text
+    find(bench, BOTH, BOTH)
+    assert judge(bench) is Reached.YES
+    assert remarks(bench)[1:] == ["others reach this member at h-me:7946 again"]
+    assert not bench.engine.statistics().reach_trouble
+
+
+def test_helpers_that_see_where_we_speak_from_propose_that_address():
+    bench = reaching("a", "b")
+    seen = Trial(datagrams=False, streams=False, seen=Address("h-gateway", 40123))
+    find(bench, seen, seen, rounds=3)
+    assert "its packets come from h-gateway" in remarks(bench)[0]
+
+
+def test_the_only_member_on_another_host_is_believed_alone():
+    bench = reaching("a")
+    neighbour = Address("h-me", 8000)
+    bench.receive(neighbour, alive("b", address=neighbour))
+    find(bench, NEITHER, rounds=3)
+    assert bench.engine.reached is Reached.NO
+
+
+def test_no_single_member_proposes_an_address():
+    bench = reaching("a", "b", "liar", scan_interval=0.5)
+    lie = Trial(datagrams=False, streams=False, seen=ELSEWHERE)
+    for _ in range(90):
+        bench.sent.clear()
+        bench.wait(1.0)
+        for where, request in requests(bench).items():
+            if where == address_of("liar"):
+                bench.receive(where, Ack(request.sequence, pack_trial(lie)))
+        answer_by_stream(bench)
+    assert bench.engine.reached is Reached.NO
+    assert ELSEWHERE.host not in "".join(remarks(bench))
+
+
+def test_a_seed_that_is_called_at_another_address_tells_one_that_leads_nowhere():
+    """Others dialled it again and again, so that it asked for UDP alone."""
+    bench = reaching("a", "b")
+    for _ in range(4):
+        bench.do("exchange_failed", bench.accept("a"), DialFailure.OTHER)
+        find(bench, NEITHER, NEITHER)
+    assert bench.engine.reached is Reached.NO
+    assert "with advertise" in remarks(bench)[0]
+
+
+def test_a_single_liar_changes_nothing():
+    bench = reaching("a", "b", "c", "d")
+    find(bench, NEITHER, BOTH, rounds=8)
+    assert bench.engine.reached is Reached.YES
+    assert not remarks(bench)
+
+
+def test_an_older_helper_says_enough():
+    bench = reaching("a", "b")
+    for _ in range(2):
+        bench.sent.clear()
+        bench.wait_for(IndirectPing)
+        for where, request in requests(bench).items():
+            bench.receive(where, Nack(request.sequence))
+    bench.wait(7.0)
+    assert bench.engine.reached is Reached.NO
+    bench.sent.clear()
+    bench.wait_for(IndirectPing)
+    for where, request in requests(bench).items():
+        bench.receive(where, Ping(1, "me", where.host[2:]), Ack(request.sequence))
+    assert judge(bench) is Reached.YES
+
+
+def test_a_helper_that_speaks_nonsense_is_counted():
+    bench = reaching("a")
+    bench.wait_for(IndirectPing)
+    [(where, request)] = requests(bench).items()
+    bench.receive(where, Ack(request.sequence, b"rtt"))
+    assert bench.count("packet_cbor") + bench.count("packet_shape") == 1
+
+
+@pytest.mark.parametrize("comes_in", [True, False])
+def test_probes_that_only_streams_answer_tell_of_closed_ports(comes_in):
+    bench = reaching("a", "b", scan_interval=0.5)
+    for _ in range(90):
+        bench.wait(1.0)
+        if comes_in:
+            guest = bench.accept("a")
+            bench.do("exchange_failed", guest, DialFailure.OTHER)
+        answer_by_stream(bench)
+    assert bench.engine.reached is (Reached.STREAMS if comes_in else Reached.NO)
+    assert "UDP" in remarks(bench)[0]
+
+
+def test_members_that_hold_no_stream_to_us_any_more_are_a_reason_to_ask_again():
+    bench = reaching("a", "b")
+    find(bench, BOTH, BOTH)
+    held = bench.accept("a")
+    bench.do("exchange_received", held, b"")
+
+    def ping_for(seconds):
+        for number in range(int(seconds)):
+            bench.receive("ab"[number % 2], Ping(number, "me", "ab"[number % 2]))
+            bench.wait(1.0)
+
+    ping_for(40)
+    asked = bench.count("reach_asked")
+    ping_for(90)
+    assert bench.count("reach_asked") > asked
+
+
+# -- trying the address of others -------------------------------------------------------
+
+
+def own_request(name, sequence=7):
+    return IndirectPing(sequence, name, address_of(name), name, 1000)
+
+
+def trial_told(bench, to):
+    [ack] = bench.messages(Ack, to=to)
+    return trial_untrusted(ack.payload)
+
+
+def test_a_helper_tries_both_ways_and_says_from_where_the_asker_speaks():
+    bench = watching("a", "b")
+    bench.receive(ELSEWHERE, own_request("a"))
+    [ping] = bench.messages(Ping, to="a")
+    bench.receive("a", Ack(ping.sequence))
+    assert not bench.messages(Ack), "the stream is still under way"
+    [opened] = bench.opened()
+    bench.do("exchange_failed", opened.exchange, DialFailure.TIMED_OUT)
+    found = trial_told(bench, ELSEWHERE)
+    assert found == Trial(datagrams=True, streams=False, seen=ELSEWHERE)
+
+
+def test_a_helper_that_hears_nothing_says_so_in_time_and_no_stranger_gets_more_than_it_sent():
+    bench = watching("a", "b")
+    bench.receive(ELSEWHERE, own_request("a"))
+    bench.engine._node.tell(alive("b", 3))
+    bench.wait(1.0)
+    [sent] = [sent for sent in bench.sent if sent.address == ELSEWHERE]
+    [message] = sent.messages
+    assert trial_untrusted(message.payload) == Trial(False, False, ELSEWHERE)
+
+
+def test_nobody_has_a_helper_try_another_address_than_that_of_a_member():
+    names = [f"m{number}" for number in range(TRIALS_MAX + 5)]
+    bench = watching("a", *names)
+    bench.receive("a", IndirectPing(7, "a", ELSEWHERE, "a", 1000))
+    bench.receive("a", IndirectPing(7, "nobody", ELSEWHERE, "nobody", 1000))
+    assert bench.count("relay_refused") == 2
+    assert not bench.sent
+    for name in names:
+        bench.receive(name, own_request(name))
+        bench.receive(name, own_request(name, sequence=8))
+    assert len(bench.messages(Ping)) == TRIALS_MAX
+
+
+# -- whose packets come from elsewhere --------------------------------------------------
+
+
+def test_a_helper_is_known_by_its_number_wherever_it_speaks_from():
+    bench = watching("x", "a", "b", "c")
+    ping = look(bench)
+    for port, helper in enumerate(helpers_of(bench, ping.sequence)):
+        bench.receive(Address("h-nat", port), Nack(number_of(helper), int(Evidence.SILENT)))
+    assert set(suspicion_of(bench, "x").found) == {"me", "a", "b", "c"}
+
+
+def test_a_member_that_speaks_from_elsewhere_gets_help_at_its_own_address():
+    bench = watching("x", "a")
+    bench.receive(ELSEWHERE, IndirectPing(7, "x", address_of("x"), "a", 400))
+    [ping] = bench.messages(Ping, to="x")
+    bench.receive("x", Ack(ping.sequence))
+    assert bench.messages(Ack, to="a") == [Ack(7)]
+    assert all(sent.address != ELSEWHERE for sent in bench.sent)
+
+
+def test_a_member_that_nobody_reaches_hears_where_it_speaks_who_is_gone():
+    bench = watching("x", "a", "b")
+    bench.receive("b", Dead(1, "x", "b"))
+    bench.engine._node.tell(alive("b", 3))
+    bench.clear()
+    bench.receive(ELSEWHERE, IndirectPing(7, "a", address_of("a"), "x", 400))
+    bench.receive(ELSEWHERE, IndirectPing(8, "a", address_of("a"), "stranger", 400))
+    bench.wait(1.0)
+    [answer] = [sent.messages for sent in bench.sent if sent.address == ELSEWHERE]
+    assert answer == [Nack(7)]
+
+
+def test_strangers_that_ask_in_the_name_of_a_member_take_none_of_its_places():
+    bench = watching("x", "a")
+    for port in range(1, 3 * RELAYS_EACH_MAX):
+        bench.receive(Address("h-s", port), IndirectPing(port, "x", address_of("x"), "a", 400))
+    assert len(bench.messages(Ping, to="x")) == RELAYS_EACH_MAX
+    bench.clear()
+    bench.receive("a", IndirectPing(7, "x", address_of("x"), "a", 400))
+    assert bench.messages(Ping, to="x")
+
+
+def test_an_answer_shows_from_where_a_member_speaks_and_no_stranger_can_say_so():
+    bench = watching("x", "a")
+    node = bench.engine._node
+    ping = look(bench)
+    bench.receive(ELSEWHERE, Ack(ping.sequence ^ 1))
+    assert node.home(ELSEWHERE) == ELSEWHERE
+    bench.receive(ELSEWHERE, Ack(ping.sequence))
+    assert node.home(ELSEWHERE) == address_of("x")
+    bench.receive("a", alive("c", address=ELSEWHERE))
+    assert node.home(ELSEWHERE) == ELSEWHERE, "whoever tells an address has it"
+
+
+def test_a_failed_member_is_back_once_it_answers_wherever_it_speaks_from():
+    bench = watching("x", "a")
+    bench.receive("a", Dead(1, "x", "a"))
+    bench.receive(ELSEWHERE, alive("x", 2))
+    _, ping = bench.wait_for(Ping)
+    bench.receive(ELSEWHERE, Ack(ping.sequence))
+    assert bench.state("x") is MemberState.ALIVE
+
+
+# -- whom nobody can call ---------------------------------------------------------------
+
+
+def test_a_process_that_was_here_for_a_moment_has_to_answer_before_it_is_back():
+    bench = watching("a", "b")
+    bench.receive("x", alive("x", 1, life=5))
+    bench.wait(5.0)
+    bench.receive("a", Dead(1, "x", "a"))
+    bench.receive("x", alive("x", 2, life=5))
+    assert bench.state("x") is MemberState.FAILED
+    bench.wait(10.0)
+    assert any("does not answer" in text for text in remarks(bench))
+    bench.clear()
+    bench.receive("x", alive("x", 3, life=5))
+    _, ping = bench.wait_for(Ping)
+    bench.receive("x", Ack(ping.sequence))
+    assert bench.state("x") is MemberState.ALIVE
+
+
+def test_a_new_process_of_that_name_is_believed_at_once():
+    bench = watching("a", "b")
+    bench.receive("x", alive("x", 1, life=5))
+    bench.receive("a", Dead(1, "x", "a"))
+    bench.receive("x", alive("x", 2, life=6))
+    assert bench.state("x") is MemberState.ALIVE
+
+
+# -- where only streams pass ------------------------------------------------------------
+
+
+def answering_by_stream():
+    """A bench that has to tell news to ``x``, which answered its probes by stream alone."""
+    bench = watching("x", "a")
+    for _ in range(2):
+        look(bench)
+        exchange = streams_to(bench, "x")[-1]
+        bench.do("exchange_opened", exchange)
+        [question] = bench.frames_sent(exchange)
+        bench.frames(exchange, StreamAck(question.sequence))
+        bench.wait(1.0)
+    bench.clear()
+    bench.do("broadcast", b"news")
+    bench.wait(2.0)
+    return bench
+
+
+def test_gossip_goes_by_stream_to_a_member_that_answers_by_stream_alone():
+    bench = answering_by_stream()
+    assert bench.count("packet_carried")
+    assert address_of("x") not in {sent.address for sent in bench.sent}
+    assert address_of("a") in {sent.address for sent in bench.sent}
+
+
+def test_an_older_member_that_refuses_packets_by_stream_gets_datagrams():
+    bench = answering_by_stream()
+    exchange = streams_to(bench, "x")[0]
+    bench.do("exchange_opened", exchange)
+    bench.frames(exchange, Refusal(RefusalReason.INCOMPATIBLE, "no service 11"))
+    assert bench.messages(Broadcast, to="x")
+
+
+@pytest.mark.parametrize("host", ["a", "elsewhere"])
+def test_carried_gossip_counts_as_much_as_a_datagram_from_there(host):
+    bench = watching("a", "b")
+    exchange = bench.accept(host)
+    packet = bench.engine._node.codec
+    claim = packet.pack([packet.encode(alive("c", 1))])
+    bench.frames(exchange, ServiceRequest("a", "me", 11, claim))
+    assert isinstance(bench.frames_sent(exchange)[-1], ServiceAnswer)
+    assert bench.state("c") is MemberState.ALIVE
+
+
+def test_where_all_have_answered_by_stream_datagrams_are_taken_to_reach_nobody():
+    """In a large cluster it took minutes until each member had been asked twice."""
+    paths = Paths()
+    for number in range(USUAL):
+        assert not paths.may_lack_datagrams("unasked")
+        paths.answered(f"m{number}", by_stream=True)
+    assert paths.lacks_datagrams("unasked")
+    assert paths.lacks_datagrams("m0")
+    paths.answered("m1", by_stream=False)
+    assert not paths.may_lack_datagrams("unasked")
+    assert not paths.lacks_datagrams("m0")

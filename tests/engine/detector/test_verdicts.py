@@ -1,0 +1,390 @@
+"""A suspicion that everybody knows: how long it lasts, who accuses, and the verdict."""
+
+import pytest
+
+from tests.engine.bench import address_of, alive
+from tests.engine.clusters import cluster
+from tests.engine.detecting import (
+    OTHERS,
+    REFUSED,
+    ROUND,
+    SILENT,
+    STALLED,
+    accuse,
+    accusing,
+    ack,
+    at_rest,
+    fails_after,
+    in_public,
+    is_suspected,
+    look,
+    probing,
+    stream_connects,
+    stream_fails,
+    streams_to,
+    suspicion_of,
+    unwell,
+    watching,
+)
+from trio_gossip._model.events import (
+    ContactLost,
+    ContactRegained,
+    MemberFailed,
+    MemberRecovered,
+    Reason,
+)
+from trio_gossip._model.failures import DialFailure
+from trio_gossip._model.members import MemberState
+from trio_gossip.codec.messages import Alive, Dead, Ping, StreamAck, Suspect
+from trio_gossip.engine._detector.suspicion import Stage
+
+# -- how long ---------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("evidence", "accusers", "seconds"),
+    [
+        (SILENT, 1, 24.0),
+        (SILENT, 2, 24.0 - 20.0 * 0.6309),
+        (SILENT, 3, 4.0),
+        (STALLED, 1, 60.0),
+        (STALLED, 3, 10.0),
+        (REFUSED, 1, 24.0),
+        (REFUSED, 2, 1.0),
+    ],
+)
+def test_the_fewer_accuse_the_longer_it_takes(evidence, accusers, seconds):
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", *OTHERS[:accusers], evidence=evidence)
+    assert seconds + 0.3 <= fails_after(bench) <= seconds + 0.61
+
+
+def test_who_accuses_declares_it_and_others_only_step_in_later():
+    bench = accusing()
+    assert fails_after(bench) == pytest.approx(4.0, abs=0.001)
+    assert bench.messages(Dead) or bench.engine.statistics().membership_queue
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", "a", "b", "c")
+    assert 0.3 <= suspicion_of(bench, "x").patience <= 0.6
+
+
+@pytest.mark.parametrize("age", [4.001, 60.0, 600.0])
+def test_an_absurd_age_counts_no_further_than_any_can_be(age):
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", "a", "b", "c", age=age)
+    assert bench.count("suspect_age_capped") == 1
+    took = fails_after(bench)
+    assert 0.5 + 0.3 <= took <= 0.5 + 0.61, "never before it was on the air for half a second"
+
+
+def test_two_members_have_no_third_opinion():
+    for refused, seconds in ((False, 8.0), (True, 1.0)):
+        bench = watching("x", quiet=0.0, solo_factor=2.0)
+        look(bench)
+        if refused:
+            stream_fails(bench, "x", DialFailure.REFUSED)
+        bench.wait(ROUND)
+        started = suspicion_of(bench, "x").started
+        fails_after(bench)
+        assert bench.now - started == pytest.approx(seconds, abs=0.01)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_who_restarted_under_another_name_is_no_witness_that_its_former_life_waits_for(seed):
+    """Of two members one was killed and came back at its address as another: its old name stayed
+    for 24 s, and for 73 s with the WAN profile, since a third opinion was waited for."""
+    world = cluster("a", "old", seed=seed)
+    world.run(10.0)
+    world.crash("old")
+    world.start("new", address=address_of("old"))
+    world.join("new", "a")
+    assert world.run_until(world.agree, 4.0)
+
+
+def test_health_that_gets_worse_before_the_verdict_puts_it_off():
+    bench = accusing()
+    bench.wait(3.0)
+    unwell(bench)
+    assert fails_after(bench) == pytest.approx(5.0, abs=0.01)
+
+
+# -- accusers ---------------------------------------------------------------------------
+
+
+def test_each_confirmation_moves_the_verdict_forward_and_is_told():
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", "a")
+    due = [suspicion_of(bench, "x").due]
+    for name in ("b", "c"):
+        bench.wait(0.5)
+        bench.clear()
+        bench.receive(name, accuse("x", name))
+        due.append(suspicion_of(bench, "x").due)
+        bench.wait(0.1)
+        assert any(name in dict(each.others) for each in bench.messages(Suspect))
+    assert due == sorted(due, reverse=True)
+    assert due[0] > due[1] > due[2]
+    assert bench.count("suspicion_confirmed") == 2
+
+
+def test_more_accusers_than_count_are_not_told_again():
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", "a", "b", "c")
+    bench.wait(0.3)
+    due = suspicion_of(bench, "x").due
+    queued = bench.engine.statistics().membership_queue
+    before = bench.count("suspicion_confirmed")
+    bench.wait(0.5)
+    for name in ("d", "e", "f", "g"):
+        bench.receive(name, accuse("x", name))
+    assert bench.count("suspicion_confirmed") == before
+    assert bench.engine.statistics().membership_queue <= queued
+    assert suspicion_of(bench, "x").due == due
+    assert list(suspicion_of(bench, "x").found) == ["a", "b", "c", "d", "e"]
+
+
+def test_who_accuses_twice_counts_once():
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", "a")
+    due = suspicion_of(bench, "x").due
+    for _ in range(10):
+        bench.receive("a", accuse("x", "a"))
+        bench.receive("b", accuse("x", "a", "a", "a"))
+    assert suspicion_of(bench, "x").due == due
+    assert suspicion_of(bench, "x").confirmations == 0
+
+
+def test_a_process_that_turns_out_to_be_stalled_gets_more_time_from_the_beginning():
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", "a", "b", "c")
+    started = suspicion_of(bench, "x").started
+    bench.wait(3.0)
+    bench.receive("a", accuse("x", "a", evidence=STALLED))
+    suspicion = suspicion_of(bench, "x")
+    assert suspicion.evidence is STALLED
+    assert suspicion.due == pytest.approx(started + 10.0 + suspicion.patience)
+    fails_after(bench)
+    assert bench.now == pytest.approx(suspicion.due, abs=0.001)
+
+
+def test_it_gets_that_time_even_when_the_final_ping_is_under_way():
+    bench = accusing()
+    started = suspicion_of(bench, "x").started
+    while suspicion_of(bench, "x").stage is Stage.PUBLIC:
+        bench.wait(0.05)
+    bench.receive("b", accuse("x", "b", evidence=STALLED))
+    assert suspicion_of(bench, "x").stage is Stage.PUBLIC
+    fails_after(bench)
+    assert bench.now == pytest.approx(started + 10.0, abs=0.001)
+
+
+def test_a_paused_process_that_is_killed_then_dies_at_once():
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", "a", "b", "c", evidence=STALLED)
+    bench.wait(5.0)
+    bench.receive("a", accuse("x", "a", evidence=REFUSED))
+    bench.receive("b", accuse("x", "b", evidence=REFUSED))
+    assert suspicion_of(bench, "x").evidence is REFUSED
+    assert fails_after(bench) <= 0.61
+
+
+# -- the accusers go on asking ----------------------------------------------------------
+
+
+def test_an_accuser_tells_the_suspect_every_half_second():
+    bench = accusing()
+    began = bench.now
+    bench.wait(3.2)
+    pings = [
+        sent
+        for sent in bench.sent
+        if isinstance(sent.messages[0], Ping) and sent.messages[0].target == "x"
+    ]
+    assert len(pings) == 7
+    assert bench.now - began == pytest.approx(3.2)
+    for sent in pings:
+        assert isinstance(sent.messages[1], Suspect), "so that it can refute at once"
+        assert (sent.messages[1].name, sent.messages[1].incarnation) == ("x", 1)
+
+
+def test_an_accuser_tries_a_stream_each_second_time():
+    bench = accusing()
+    bench.wait(0.4)
+    assert not streams_to(bench, "x")
+    bench.wait(0.2)
+    assert len(streams_to(bench, "x")) == 1
+    bench.wait(1.0)
+    assert len(streams_to(bench, "x")) == 2
+    bench = accusing(stream_pings=False)
+    bench.wait(2.0)
+    assert not bench.opened()
+
+
+def test_one_stream_at_a_time_is_tried():
+    bench = accusing()
+    bench.wait(0.6)
+    exchange = stream_connects(bench, "x")
+    bench.engine._parts.streams.find(exchange).patience = 100.0
+    bench.engine._parts.streams._progress(bench.engine._parts.streams.find(exchange))
+    bench.wait(2.0)
+    assert len(streams_to(bench, "x")) == 1
+
+
+@pytest.mark.parametrize("heeded", [True, False])
+def test_an_accuser_learns_by_stream_that_a_silent_process_is_stalled(heeded):
+    bench = accusing(kernel_evidence=heeded)
+    bench.wait(0.6)
+    stream_connects(bench, "x")
+    bench.wait(2.0)
+    assert suspicion_of(bench, "x").evidence is (STALLED if heeded else SILENT)
+    assert len(streams_to(bench, "x")) > 1, "and tries again"
+
+
+def test_an_answer_by_stream_is_a_sign_of_life():
+    bench = accusing()
+    bench.wait(3.6)
+    exchange = stream_connects(bench, "x")
+    while suspicion_of(bench, "x").stage is Stage.PUBLIC:
+        bench.wait(0.02)
+    (question,) = bench.frames_sent(exchange)
+    bench.frames(exchange, StreamAck(question.sequence))
+    bench.wait(0.6)
+    assert is_suspected(bench, "x")
+    assert bench.count("suspicion_extended") == 1
+
+
+def test_what_we_tried_is_told_though_others_accused_it_later():
+    bench = accusing()
+    in_public(bench, "x", "f", "g")
+    fails_after(bench)
+    assert bench.seen(MemberFailed)[0].tried == ("direct", "relayed", "stream")
+
+
+# -- the final ping ---------------------------------------------------------------------
+
+
+def test_an_answer_to_the_final_ping_puts_the_verdict_off_by_a_whole_time():
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", "a", "b", "c")
+    bench.wait_for(Ping)
+    ack(bench, "x")
+    bench.wait(0.51)
+    assert bench.state("x") is MemberState.SUSPECT, "only it itself can refute"
+    assert bench.count("suspicion_extended") == 1
+    took = fails_after(bench)
+    assert 4.3 <= took <= 4.61
+
+
+def test_a_refutation_between_the_final_ping_and_the_verdict_is_in_time():
+    bench = accusing()
+    while suspicion_of(bench, "x").stage is Stage.PUBLIC:
+        bench.wait(0.05)
+    bench.receive("x", alive("x", 2))
+    (event,) = bench.seen(MemberRecovered)
+    assert event.reason is Reason.REFUTED
+    bench.wait(1.0)
+    assert bench.state("x") is MemberState.ALIVE
+    at_rest(bench)
+
+
+# -- when we should not trust ourselves -------------------------------------------------
+
+
+def test_after_a_stall_of_ours_nobody_is_declared_failed_for_a_while():
+    for stall, hold in ((0.25, 0.3), (0.7, 0.7), (5.0, 1.0)):
+        bench = accusing()
+        while suspicion_of(bench, "x").stage is Stage.PUBLIC:
+            bench.wait(0.05)
+        bench.now = bench.engine.next_deadline + stall
+        bench.do("handle_timeout")
+        node = bench.engine._node
+        assert node.guard.hold == pytest.approx(node.now + hold)
+        node.awareness.apply(-7)  # a stall makes it worse, which would put it off as well
+        assert not bench.seen(MemberFailed)
+        assert fails_after(bench) == pytest.approx(hold + 0.5), "with a last ping after it"
+
+
+def test_who_takes_itself_for_cut_off_declares_nobody_failed():
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", "a", "b", "c")
+    guard = bench.engine._node.guard
+    for _ in range(3):
+        guard.silent(bench.engine._node.now)
+    bench.wait(20.0)
+    assert bench.state("x") is MemberState.SUSPECT
+    bench.wait(6.0)
+    assert bench.state("x") is MemberState.FAILED, "after 24 s it has to do without others"
+    bench.clear()
+    bench.wait(5.0)
+    assert not bench.messages(Dead), "but tells nobody"
+    assert bench.count("gossip_withheld")
+
+
+def test_the_application_hears_once_that_contact_is_lost_and_once_that_it_is_back():
+    bench, _ = probing("x", "a", "b")
+    bench.wait(10.0)
+    assert len(bench.seen(ContactLost)) == 1
+    assert not bench.seen(ContactRegained)
+    bench.answer("x", "a", "b")
+    bench.wait(10.0)
+    assert (len(bench.seen(ContactLost)), len(bench.seen(ContactRegained))) == (1, 1)
+
+
+def test_an_answer_of_a_suspect_ends_the_isolation():
+    bench = accusing()
+    guard = bench.engine._node.guard
+    for _ in range(3):
+        guard.silent(bench.engine._node.now)
+    bench.wait(0.1)
+    assert guard.isolated
+    ack(bench, "x")
+    assert not guard.isolated
+
+
+def test_who_is_cut_off_passes_on_no_accusation_but_its_own_news_and_goodbyes():
+    bench = watching("x", "y", *OTHERS)
+    guard = bench.engine._node.guard
+    for _ in range(3):
+        guard.silent(bench.engine._node.now)
+    bench.receive("a", accuse("x", "a"), Dead(1, "y", "a"))
+    bench.clear()
+    bench.wait(1.0)
+    assert not bench.messages(Suspect)
+    assert not bench.messages(Dead)
+    bench.receive("a", Dead(1, "b", "b"), alive("new", 1))
+    bench.wait(1.0)
+    assert bench.messages(Dead)[0].is_goodbye
+    assert bench.messages(Alive)
+
+
+# -- the end ----------------------------------------------------------------------------
+
+
+def test_an_unconfirmed_verdict_is_counted():
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", "a")
+    fails_after(bench)
+    assert bench.count("suspicion_unconfirmed") == 1
+
+
+def test_the_event_of_a_failure_tells_the_class_the_evidence_and_the_steps():
+    bench = accusing(STALLED, SILENT)
+    fails_after(bench)
+    (event,) = bench.seen(MemberFailed)
+    assert event.reason is Reason.SUSPICION_EXPIRED
+    assert event.evidence is STALLED
+    assert event.accusers[0] == "me"
+    assert sorted(dict(event.testimony).values()) == [SILENT, SILENT, STALLED]
+    assert [step for step, _ in event.steps] == ["probed", "suspected", "told", "final_ping"]
+    ages = [age for _, age in event.steps]
+    assert ages == sorted(ages, reverse=True)
+
+
+def test_a_failure_that_others_declare_has_their_grounds():
+    bench = watching("x", *OTHERS)
+    in_public(bench, "x", "a", evidence=STALLED)
+    bench.receive("b", Dead(1, "x", "b"))
+    (event,) = bench.seen(MemberFailed)
+    assert (event.reason, event.accusers) == (Reason.REPORTED, ("a", "b"))
+    assert event.evidence is STALLED
+    at_rest(bench)

@@ -1,0 +1,487 @@
+"""Broadcasts that were missed are asked for, and come in order where that is wanted."""
+
+import random
+import struct
+
+import pytest
+
+from tests.engine.bench import address_of, bench_of_three
+from tests.engine.messaging.test_lazy_push import LONG, give
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.events import MessageReceived
+from trio_gossip.codec.messages import (
+    Announce,
+    Broadcast,
+    Dead,
+    Refusal,
+    ServiceNews,
+    ServiceRequest,
+)
+from trio_gossip.engine._context import ANSWERS_MAX
+from trio_gossip.engine._messaging import gaps, lazy_push, ordering
+from trio_gossip.engine._messaging.gaps import MISSED_SERVICE
+from trio_gossip.engine._queue.pace import overtaking_time
+
+QUESTION, GONE = 0, 1
+
+
+def say(bench, *counters, epoch=1, source="b"):
+    bench.receive(source, *(Broadcast("a", epoch, each, b"%d" % each) for each in counters))
+
+
+def got(bench):
+    return [event.payload for event in bench.seen(MessageReceived)]
+
+
+def word(kind, epoch, first, mask):
+    return ServiceNews(MISSED_SERVICE, struct.pack(">BQQQ", kind, epoch, first, mask))
+
+
+def words(bench, to):
+    """What was said to the service of a member."""
+    return [
+        struct.unpack(">BQQQ", message.payload)
+        for message in bench.messages(ServiceNews, to=to)
+        if message.service == MISSED_SERVICE
+    ]
+
+
+def tries(bench, count):
+    bench.wait(count * overtaking_time(bench.config) + 0.01)
+
+
+# -- who lacks them ---------------------------------------------------------------------
+
+
+def test_a_broadcast_that_later_ones_have_overtaken_is_asked_of_its_origin():
+    bench = bench_of_three()
+    say(bench, 5, 6, 8, 11)
+    assert not words(bench, "a"), "it may be on its way"
+    tries(bench, 1)
+    assert words(bench, "a") == [(QUESTION, 1, 7, 1), (QUESTION, 1, 9, 3)]
+    assert not words(bench, "b")
+    assert bench.count("broadcast_asked") == 3
+    say(bench, 7, 9, 10, source="a")
+    tries(bench, 3)
+    assert len(words(bench, "a")) == 2
+    assert sorted(got(bench), key=int) == [b"5", b"6", b"7", b"8", b"9", b"10", b"11"]
+
+
+def test_nothing_is_asked_for_that_came_a_little_later():
+    bench = bench_of_three()
+    say(bench, 1, 4)
+    bench.wait(overtaking_time(bench.config) / 2)
+    say(bench, 3, 2)
+    tries(bench, 2)
+    assert not words(bench, "a")
+    assert "service" not in str(bench.engine.statistics().next_deadline_reason)
+
+
+def test_what_never_comes_is_asked_for_a_few_times_and_given_up():
+    bench = bench_of_three()
+    say(bench, 1, 3)
+    tries(bench, gaps.TRIES + 3)
+    assert words(bench, "a") == [(QUESTION, 1, 2, 1)] * gaps.TRIES
+    assert bench.count("broadcast_missed") == 1
+
+
+def test_what_the_origin_has_not_got_any_more_is_not_asked_for_again():
+    bench = bench_of_three()
+    say(bench, 1, 5)
+    tries(bench, 1)
+    bench.receive("b", word(GONE, 1, 2, 7))  # only the origin can know
+    bench.receive("a", word(GONE, 1, 2, 5))
+    tries(bench, 1)
+    assert words(bench, "a") == [(QUESTION, 1, 2, 7), (QUESTION, 1, 2, 2)]
+
+
+def test_who_was_away_for_long_asks_for_the_last_ones_alone():
+    bench = bench_of_three()
+    say(bench, 1, 10_000)
+    tries(bench, 1)
+    asked = words(bench, "a")
+    assert sum(mask.bit_count() for _, _, _, mask in asked) == gaps.ASKED_MAX
+    assert asked[0][2] == 10_000 - gaps.ASKED_MAX
+
+
+def test_nothing_is_asked_of_an_origin_that_is_gone_nor_of_its_former_life():
+    bench = bench_of_three()
+    say(bench, 1, 3)
+    bench.receive("b", Dead(1, "a", "a"))
+    tries(bench, gaps.TRIES + 1)
+    assert not words(bench, "a")
+    assert bench.count("broadcast_missed") == 1
+    bench = bench_of_three()
+    say(bench, 1, 3)
+    bench.know("a", incarnation=7)
+    say(bench, 1, epoch=7)
+    tries(bench, 2)
+    assert not words(bench, "a")
+
+
+def test_no_more_is_watched_than_there_may_be(monkeypatch):
+    monkeypatch.setattr(gaps, "GAPS_MAX", 5)
+    bench = bench_of_three()
+    say(bench, *range(1, 15, 2))
+    assert bench.count("broadcast_not_asked") == 1
+    tries(bench, 1)
+    assert len(words(bench, "a")) == 5
+
+
+def test_a_question_beyond_the_rate_waits_and_is_no_vain_try(monkeypatch):
+    """A member that came back to many senders gave up half of what it lacked without asking."""
+    monkeypatch.setattr(gaps, "ASK_RATE", 3.0)
+    bench = bench_of_three()
+    say(bench, *range(1, 61, 2))
+    tries(bench, 1)
+    assert [first for _, _, first, _ in words(bench, "a")] == [2, 4, 6]
+    bench.wait(1.0)
+    assert [first for _, _, first, _ in words(bench, "a")] == [2, 4, 6, 8, 10, 12]
+    bench.wait(8.0)
+    assert {first for _, _, first, _ in words(bench, "a")} == {*range(2, 60, 2)}
+    assert bench.count("broadcast_missed") == 0
+    assert bench.count("broadcast_asked_late") > 0
+
+
+# -- who has sent them ------------------------------------------------------------------
+
+
+def test_who_has_missed_a_broadcast_gets_it_from_its_sender():
+    bench = bench_of_three()
+    for number in range(1, 4):
+        bench.do("broadcast", b"%d" % number)
+    bench.do("broadcast", bytes(5000))
+    bench.do("broadcast", b"last")
+    bench.wait(10.0)
+    bench.clear()
+    bench.receive("b", word(QUESTION, 10, 2, 0b101))
+    assert bench.messages(Broadcast, to="b") == [Broadcast("me", 10, 2, b"2")]
+    assert bench.messages(Announce, to="b") == [Announce("me", 10, 4, 5000)]
+    assert not words(bench, "b")
+    assert bench.count("broadcast_retold") == 2
+
+
+def test_a_long_broadcast_that_is_held_no_more_is_not_announced_again():
+    """A member that heard of many such asked for them in vain, and had no room for new ones."""
+    bench = bench_of_three()
+    bench.do("broadcast", bytes(5000))
+    bench.wait(lazy_push.HOLD_SECONDS - 1.0)
+    bench.do("broadcast", b"next")
+    bench.clear()
+    bench.receive("b", word(QUESTION, 10, 1, 1))
+    assert bench.messages(Announce, to="b") == [Announce("me", 10, 1, 5000)]
+    bench.wait(2.0)
+    bench.clear()
+    bench.receive("b", word(QUESTION, 10, 1, 1))
+    assert not bench.messages(Announce)
+    assert words(bench, "b") == [(GONE, 10, 1, 1)]
+
+
+def test_a_broadcast_that_a_newer_one_of_its_key_has_replaced_is_not_sent_again():
+    bench = bench_of_three()
+    for payload in (b"old", b"new"):
+        bench.do("broadcast", payload, key=b"k")
+    bench.do("broadcast", b"other")
+    bench.wait(10.0)
+    bench.clear()
+    bench.receive("b", word(QUESTION, 10, 1, 0b111))
+    assert [message.payload for message in bench.messages(Broadcast)] == [b"new", b"other"]
+    assert words(bench, "b") == [(GONE, 10, 1, 1)]
+
+
+def test_of_broadcasts_that_were_never_sent_nothing_is_said():
+    """That they are gone would make others miss them when they come."""
+    bench = bench_of_three()
+    bench.receive("b", word(QUESTION, 10, 1, 7))
+    bench.do("broadcast", b"1")
+    bench.wait(10.0)
+    bench.clear()
+    bench.receive("b", word(QUESTION, 10, 2, 7))
+    assert not bench.sent
+    bench.receive("b", word(QUESTION, 9, 1, 1))
+    assert not bench.sent
+
+
+def test_only_the_last_ones_are_kept(monkeypatch):
+    monkeypatch.setattr(gaps, "KEPT_MAX", 3)
+    bench = bench_of_three()
+    for number in range(1, 7):
+        key = b"%d" % number
+        bench.do("broadcast", key, key=key)
+    bench.wait(10.0)
+    bench.clear()
+    bench.receive("b", word(QUESTION, 10, 1, 0b111111))
+    assert [message.counter for message in bench.messages(Broadcast)] == [4, 5, 6]
+    assert words(bench, "b") == [(GONE, 10, 1, 0b111)]
+    assert len(bench.engine._parts.mail.missed._keyed) == 3
+
+
+def bench_of_sender(count, size):
+    """An engine that has sent so many broadcasts, and tells nobody of them any more."""
+    bench = bench_of_three(broadcast_burst=1_000_000)
+    for _ in range(count):
+        bench.do("broadcast", bytes(size))
+    bench.wait(10.0)
+    bench.clear()
+    return bench
+
+
+def test_a_packet_with_questions_brings_only_a_few_packets():
+    """One of 270 bytes, which may be forged, had a member send 400 packets to another one."""
+    bench = bench_of_sender(512, 950)
+    bench.receive("b", *(word(QUESTION, 10, first, 2**64 - 1) for first in range(1, 512, 64)))
+    assert len(bench.sent) == ANSWERS_MAX
+
+
+def test_a_question_that_brought_something_is_no_vain_one():
+    bench = bench_of_three()
+    say(bench, 1, 50)
+    for _ in range(48):
+        tries(bench, 1)
+        _, _, first, mask = words(bench, "a")[-1]
+        say(bench, first + (mask & -mask).bit_length() - 1)
+    assert len(got(bench)) == 50
+    assert bench.count("broadcast_missed") == 0
+
+
+def test_a_member_that_asks_for_ever_gets_no_more_than_its_share(monkeypatch):
+    monkeypatch.setattr(gaps, "RETOLD_BURST", 6)
+    bench = bench_of_sender(5, 1000)
+    for _ in range(2):
+        for _ in range(10):
+            bench.receive("b", word(QUESTION, 10, 1, 0b11111))
+        assert len(bench.messages(Broadcast, to="b")) == 3
+    assert bench.count("broadcast_not_retold") > 0
+    for _ in range(10):
+        bench.receive("c", word(QUESTION, 10, 1, 0b11111))
+    assert len(bench.messages(Broadcast, to="c")) == 3
+    bench.receive("a", word(QUESTION, 10, 1, 0b11111))
+    assert not bench.messages(Broadcast, to="a"), "the shares of two are all that there is"
+    bench.engine._parts.requests.forget("b")
+    assert len(bench.engine._parts.mail.missed._shares) == 2
+
+
+def test_there_is_neither_a_command_nor_an_answer_by_stream():
+    bench = bench_of_three()
+    with pytest.raises(LocalProtocolError, match="without a command"):
+        bench.engine.call_service(MISSED_SERVICE, "x", token=1, now=bench.now)
+    exchange = bench.accept("a")
+    bench.frames(exchange, ServiceRequest("a", "me", MISSED_SERVICE, b"?"))
+    refused = bench.frames_sent(exchange)[-1]
+    assert isinstance(refused, Refusal)
+    assert refused.text == "this service answers in packets"
+
+
+def test_strangers_and_nonsense_get_no_answer():
+    bench = bench_of_three()
+    bench.do("broadcast", b"x")
+    bench.wait(10.0)
+    bench.clear()
+    bench.receive("nobody", word(QUESTION, 10, 1, 1))
+    bench.receive("b", ServiceNews(MISSED_SERVICE, b"?"))
+    bench.receive("b", word(7, 10, 1, 1))
+    bench.receive("c", Dead(1, "b", "b"))
+    bench.clear()
+    bench.receive(address_of("b"), word(QUESTION, 10, 1, 1))
+    assert not bench.messages(Broadcast)
+    assert bench.count("missed_malformed") == 2
+
+
+# -- in the order of sending ------------------------------------------------------------
+
+
+def ordered():
+    return bench_of_three(broadcasts_in_order=True)
+
+
+def test_what_overtakes_others_is_held_back_until_they_have_come():
+    bench = ordered()
+    say(bench, 1, 3, 5)
+    assert got(bench) == [b"1"]
+    say(bench, 4)
+    assert got(bench) == [b"1"]
+    say(bench, 2)
+    assert got(bench) == [b"1", b"2", b"3", b"4", b"5"]
+    assert bench.engine._parts.mail.in_order.held == 0
+    assert bench.engine._parts.mail.in_order.bytes == 0
+
+
+def test_other_senders_do_not_wait():
+    bench = ordered()
+    say(bench, 1, 3)
+    bench.receive("b", Broadcast("c", 1, 1, b"of c"), Broadcast("c", 1, 3, b"last of c"))
+    tries(bench, 1)
+    assert got(bench) == [b"1", b"of c"]
+    bench.receive("b", Broadcast("c", 1, 2, b"next of c"))
+    assert got(bench) == [b"1", b"of c", b"next of c", b"last of c"]
+
+
+def test_a_missing_one_is_waited_for_while_it_is_asked_for_and_no_longer():
+    bench = ordered()
+    say(bench, 1, 3, 5)
+    tries(bench, gaps.TRIES)
+    assert got(bench) == [b"1"]
+    tries(bench, 1)
+    assert got(bench) == [b"1", b"3", b"5"]
+    say(bench, 2)
+    assert got(bench) == [b"1", b"3", b"5"], "later than a later one is not in order"
+    assert bench.count("broadcast_too_late") == 1
+
+
+def test_a_message_that_is_lost_for_good_blocks_nothing_for_longer_than_the_limit():
+    """A long one counts as come when it is announced, and then it may take its time."""
+    bench = ordered()
+    say(bench, 1)
+    bench.receive("b", Announce("a", 1, 2, len(LONG)))
+    say(bench, 3)
+    bench.wait(1.0)
+    say(bench, 4, 6)
+    bench.wait(ordering.HOLD_BACK_SECONDS - 1.1)
+    assert got(bench) == [b"1"]
+    bench.wait(0.2)
+    assert got(bench) == [b"1", b"3", b"4", b"6"], "5 was asked for and given up before"
+    assert bench.count("broadcast_not_awaited") == 1
+    give(bench)
+    assert bench.count("broadcast_too_late") == 1
+
+
+def test_each_gap_is_given_up_at_its_own_time():
+    bench = ordered()
+    bench.receive("b", Announce("a", 1, 2, 5), Announce("a", 1, 4, 5))
+    say(bench, 1, 3)
+    bench.wait(2.0)
+    say(bench, 5)
+    bench.receive("b", Announce("c", 1, 2, 5), Broadcast("c", 1, 1, b"c1"))
+    bench.receive("b", Broadcast("c", 1, 3, b"c3"))
+    bench.wait(ordering.HOLD_BACK_SECONDS - 1.9)
+    assert got(bench) == [b"1", b"c1", b"3"]
+    bench.wait(2.0)
+    assert got(bench) == [b"1", b"c1", b"3", b"5", b"c3"]
+
+
+def test_a_long_broadcast_has_its_place_in_the_order():
+    bench = ordered()
+    say(bench, 1)
+    bench.receive("b", Announce("a", 1, 2, len(LONG)))
+    say(bench, 3)
+    give(bench)
+    assert got(bench) == [b"1", LONG, b"3"]
+
+
+def test_what_the_sender_has_replaced_is_not_waited_for():
+    bench = ordered()
+    say(bench, 1, 5)
+    tries(bench, 1)
+    bench.receive("a", word(GONE, 1, 2, 0b110))
+    assert got(bench) == [b"1"]
+    say(bench, 3)  # a last copy under way
+    bench.receive("a", word(GONE, 1, 2, 0b001))
+    assert got(bench) == [b"1", b"3", b"5"]
+    assert bench.engine._parts.mail.in_order.held == 0
+
+
+def test_what_came_before_the_word_that_it_is_gone_is_not_lost():
+    """It was delivered never, and its bytes counted as held for ever."""
+    bench = ordered()
+    say(bench, 1, 5)
+    tries(bench, 1)
+    say(bench, 3)
+    bench.receive("b", Announce("a", 1, 4, len(LONG)))
+    bench.receive("a", word(GONE, 1, 2, 0b110))
+    say(bench, 2)
+    assert got(bench) == [b"1", b"2", b"3"]
+    give(bench)
+    assert got(bench) == [b"1", b"2", b"3", LONG, b"5"]
+    assert bench.count("broadcast_gone") == 0
+    assert bench.engine._parts.mail.in_order.bytes == 0
+
+
+def test_what_nobody_asks_for_is_waited_for_no_longer_than_it_may_be_late(monkeypatch):
+    """A returning member got all that it asked for at once, and delivered it 5 s later."""
+    bench = ordered()
+    say(bench, 1)
+    bench.receive("b", Announce("a", 1, 2, len(LONG)))
+    say(bench, 1000)
+    say(bench, 500)
+    tries(bench, 1)
+    for start in range(1000 - gaps.ASKED_MAX, 1000, gaps.BITS):
+        say(bench, *range(start, start + gaps.BITS))
+    assert got(bench) == [b"1"], "a long one is being fetched"
+    give(bench)
+    later = [500, *range(1000 - gaps.ASKED_MAX, 1001)]
+    assert got(bench) == [b"1", LONG, *(b"%d" % each for each in later)]
+    monkeypatch.setattr(gaps, "GAPS_MAX", 0)
+    say(bench, 1002)
+    assert got(bench)[-1] == b"1000"
+    tries(bench, 1)
+    assert got(bench)[-1] == b"1002"
+    assert bench.count("broadcast_not_awaited") == 0
+
+
+def test_what_is_held_is_not_replaced_even_if_its_window_was_forgotten():
+    bench = ordered()
+    say(bench, 1, 3)
+    bench.engine._parts.mail.missed._seen._windows.clear()
+    say(bench, 3, 2)
+    assert got(bench) == [b"1", b"2", b"3"]
+    assert bench.engine._parts.mail.in_order.bytes == 0
+
+
+def test_the_first_one_of_a_sender_waits_for_a_moment_alone():
+    bench = ordered()
+    say(bench, 7, 6)
+    assert got(bench) == []
+    bench.wait(overtaking_time(bench.config) + 0.01)
+    assert got(bench) == [b"6", b"7"]
+    say(bench, 8)
+    assert got(bench) == [b"6", b"7", b"8"]
+    assert bench.count("broadcast_not_awaited") == 0
+
+
+def test_a_new_life_of_a_sender_begins_anew_after_all_of_the_former():
+    bench = ordered()
+    say(bench, 1, 3, 4)
+    bench.know("a", incarnation=7)
+    say(bench, 1, 2, epoch=7)
+    assert got(bench) == [b"1", b"3", b"4", b"1", b"2"]
+
+
+@pytest.mark.parametrize(("limit", "value"), [("HELD_BACK_MAX", 3), ("HELD_BACK_BYTES_MAX", 4)])
+def test_when_too_much_is_held_back_who_waits_for_longest_waits_no_more(monkeypatch, limit, value):
+    monkeypatch.setattr(ordering, limit, value)
+    bench = ordered()
+    say(bench, 1, 3)
+    bench.wait(0.1)
+    bench.receive("b", *(Broadcast("c", 1, each, b"c") for each in (1, 3, 4)))
+    assert got(bench) == [b"1", b"c"]
+    bench.receive("b", Broadcast("c", 1, 5, b"cc"))
+    assert got(bench) == [b"1", b"c", b"3"]
+
+
+def test_senders_are_forgotten_when_there_are_too_many(monkeypatch):
+    monkeypatch.setattr(ordering, "ORIGINS_MAX", 1)
+    bench = ordered()
+    say(bench, 1, 3)
+    bench.receive("b", Broadcast("c", 1, 1, b"of c"))
+    assert got(bench) == [b"1", b"3", b"of c"]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_whatever_comes_late_or_never_the_order_is_kept_and_nothing_is_held_for_ever(seed):
+    rng = random.Random(seed)
+    bench = ordered()
+    arrivals = sorted(
+        (0.02 * counter + rng.expovariate(3.0), counter)
+        for counter in range(1, 300)
+        if rng.random() < 0.9
+    )
+    began = bench.now
+    for at, counter in arrivals:
+        bench.wait(max(0.0, began + at - bench.now))
+        say(bench, counter)
+    bench.wait(ordering.HOLD_BACK_SECONDS + 1.0)
+    delivered = [int(payload) for payload in got(bench)]
+    assert delivered == sorted(set(delivered))
+    assert len(delivered) + bench.count("broadcast_too_late") == len(arrivals)
+    held = bench.engine._parts.mail.in_order
+    assert (held.held, held.bytes, held._waiting) == (0, 0, {})

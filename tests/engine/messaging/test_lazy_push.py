@@ -1,0 +1,360 @@
+"""Long broadcasts: announced by gossip, fetched by stream, delivered once."""
+
+import struct
+
+import attrs
+import pytest
+
+from tests.engine.bench import Bench, address_of, bench_of_three
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.errors import BroadcastRateError, LocalProtocolError
+from trio_gossip._model.events import Delivery, MessageReceived
+from trio_gossip._model.failures import DialFailure
+from trio_gossip.codec.messages import (
+    PARCEL_BYTES_MAX,
+    Announce,
+    Broadcast,
+    Dead,
+    Refusal,
+    ServiceAnswer,
+    ServiceNews,
+    ServiceRequest,
+)
+from trio_gossip.engine._messaging import gaps, lazy_push
+from trio_gossip.engine._messaging.messages import PARCEL_UNIT
+from trio_gossip.services import _fetching as fetching
+from trio_gossip.testing import Simulation
+
+LONG = b"long" * 1000
+NEWS = Announce("a", 1, 7, len(LONG))
+
+
+def asked(bench):
+    """The request that was made last: its exchange, itself, and of whom."""
+    opened = bench.opened()[-1]
+    bench.do("exchange_opened", opened.exchange)
+    (request,) = bench.frames_sent(opened.exchange)
+    assert isinstance(request, ServiceRequest)
+    return opened.exchange, request, opened.address
+
+
+def give(bench, payload=LONG):
+    """Answer the last request; returns what it asked for."""
+    exchange, request, _ = asked(bench)
+    bench.frames(exchange, ServiceAnswer(payload))
+    return request.payload
+
+
+def request_to(bench, mark, source="a"):
+    """Ask the engine for a long broadcast; returns the answer."""
+    exchange = bench.accept(source)
+    bench.frames(exchange, ServiceRequest(source, "me", lazy_push.PARCELS_SERVICE, mark))
+    return bench.frames_sent(exchange)[-1]
+
+
+def test_a_long_broadcast_is_announced_and_given_to_who_asks():
+    bench = bench_of_three()
+    bench.do("broadcast", LONG)
+    bench.wait(3.0)
+    assert not bench.messages(Broadcast)
+    announced = bench.messages(Announce)
+    assert set(map(tuple_of, announced)) == {("me", 10, 1, len(LONG))}
+    assert len(announced) == bench.config.transmit_floor
+    mark = (10).to_bytes(8, "big") + (1).to_bytes(8, "big") + b"me"
+    assert request_to(bench, mark) == ServiceAnswer(LONG)
+    refused = request_to(bench, mark + b"x")
+    assert isinstance(refused, Refusal)
+    assert refused.text == "this broadcast is not held here"
+
+
+def tuple_of(message):
+    return message.origin, message.epoch, message.counter, message.size
+
+
+def test_what_is_announced_is_fetched_delivered_once_and_announced_again():
+    bench = bench_of_three()
+    bench.receive("b", NEWS)
+    bench.receive("c", NEWS)
+    assert len(bench.opened()) == 1, "one is asked, and not each that announces it"
+    assert not bench.messages(Announce), "nobody is told of what is not here"
+    assert asked(bench)[2] == address_of("b")
+    bench.outputs.pop()  # the frame of the request, read above
+    exchange = bench.opened()[-1].exchange
+    bench.frames(exchange, ServiceAnswer(LONG))
+    assert bench.seen(MessageReceived) == [MessageReceived("a", LONG, Delivery.BROADCAST)]
+    bench.receive("c", NEWS)
+    bench.wait(3.0)
+    assert len(bench.opened()) == 1
+    assert bench.count("broadcast_repeated") == 1
+    assert len(bench.seen(MessageReceived)) == 1
+    assert {tuple_of(message) for message in bench.messages(Announce)} == {tuple_of(NEWS)}
+    assert not bench.messages(Announce, to="b"), "it told us"
+
+
+def test_the_next_teller_is_asked_when_one_refuses_lies_or_is_silent():
+    bench = bench_of_three()
+    bench.receive("b", NEWS)
+    bench.receive("c", NEWS, NEWS)
+    order = [asked(bench)[2]]
+    bench.frames(bench.opened()[-1].exchange, ServiceAnswer(b"short"))
+    order.append(asked(bench)[2])
+    late = bench.opened()[-1].exchange
+    bench.wait(fetching.FETCH_SECONDS)
+    order.append(asked(bench)[2])
+    failed = bench.opened()[-1].exchange
+    bench.do("exchange_failed", failed, DialFailure.REFUSED)
+    assert bench.count("parcel_refused") == 2
+    assert order == [address_of("b"), address_of("c"), address_of("b")]
+    assert not bench.seen(MessageReceived)
+    bench.frames(late, ServiceAnswer(LONG))
+    assert len(bench.seen(MessageReceived)) == 1, "the slow one had it"
+    bench.receive("b", NEWS)
+    assert bench.count("broadcast_repeated") == 1
+
+
+def test_what_nobody_gives_is_given_up():
+    bench = bench_of_three()
+    bench.receive("b", NEWS)
+    bench.wait(fetching.GIVE_UP_SECONDS + 1.0)
+    assert bench.count("parcel_lost") == 1
+    assert len(bench.opened()) == round(fetching.GIVE_UP_SECONDS / fetching.FETCH_SECONDS)
+    bench.wait(5.0)
+    assert len(bench.opened()) == round(fetching.GIVE_UP_SECONDS / fetching.FETCH_SECONDS)
+
+
+def test_a_teller_that_failed_is_asked_again_after_a_second_and_a_new_one_at_once():
+    bench = bench_of_three()
+    bench.receive("b", NEWS)
+    give(bench, b"short")
+    assert len(bench.opened()) == 1
+    bench.wait(fetching.FETCH_SECONDS)
+    give(bench, b"short")
+    bench.receive("c", NEWS)
+    assert [each.address for each in bench.opened()] == list(map(address_of, "bbc"))
+
+
+def test_a_teller_that_is_gone_is_not_dialled():
+    bench = bench_of_three()
+    bench.receive("b", NEWS)
+    bench.receive("a", Dead(1, "b", "b"))
+    bench.wait(fetching.FETCH_SECONDS)
+    assert len(bench.opened()) == 1
+    assert bench.count("parcel_refused") == 1
+
+
+def test_who_left_right_after_it_is_asked_while_it_lingers():
+    """A long broadcast at the end of a program was announced, and nobody asked for it."""
+    bench = bench_of_three()
+    bench.receive("a", Dead(1, "a", "a"))
+    bench.receive("a", NEWS)
+    assert give(bench)
+    assert bench.seen(MessageReceived)
+    bench.wait(bench.config.leave_linger + 0.1)
+    bench.receive("a", attrs.evolve(NEWS, counter=8))
+    assert len(bench.opened()) == 1
+
+
+def test_nobody_is_asked_for_what_a_stranger_or_an_unknown_origin_announces():
+    bench = bench_of_three()
+    bench.receive(Address("h-stranger", 1), NEWS)
+    bench.receive("b", Announce("nobody", 1, 1, 5))
+    bench.receive("b", Announce("a", 99, 1, 5))
+    assert bench.count("broadcast_of_unknown") == 3
+    bench.receive("b", Announce("me", 10, 1, 5))
+    assert bench.count("broadcast_repeated") == 1
+    assert not bench.opened()
+
+
+def test_no_more_are_fetched_at_once_than_there_is_room_for():
+    bench = bench_of_three()
+    for number in range(fetching.WANTED_EACH_MAX + 5):
+        bench.receive("b", Announce("a", 1, number + 1, 10))
+    assert len(bench.opened()) == fetching.WANTED_EACH_MAX
+    assert bench.count("parcel_not_fetched") == 5
+    exchange = bench.opened()[0].exchange
+    bench.do("exchange_opened", exchange)
+    bench.frames(exchange, ServiceAnswer(b"0123456789"))
+    bench.receive("b", Announce("a", 1, fetching.WANTED_EACH_MAX + 3, 10))
+    assert len(bench.opened()) == fetching.WANTED_EACH_MAX + 1, "it was not taken for delivered"
+
+
+def test_who_gives_nothing_leaves_places_and_requests_to_others():
+    """One packet of 64 announcements kept long broadcasts of all others from a member, and used up
+    the requests of all its services."""
+    bench = bench_of_three()
+    bench.receive("b", *(Announce("b", 1, number + 1, 10) for number in range(64)))
+    bench.wait(5 * fetching.FETCH_SECONDS)
+    assert {each.address for each in bench.opened()} == {address_of("b")}
+    assert bench.engine._parts.requests.asked == fetching.WANTED_EACH_MAX
+    bench.receive("b", NEWS)
+    assert bench.count("parcel_not_fetched") == 1
+    bench.receive("c", NEWS)
+    bench.receive("b", NEWS)
+    assert asked(bench)[2] == address_of("c")
+    bench.wait(fetching.FETCH_SECONDS)
+    assert asked(bench)[2] == address_of("c"), "the other one has not answered yet"
+    bench.frames(bench.opened()[-1].exchange, ServiceAnswer(LONG))
+    assert [event.payload for event in bench.seen(MessageReceived)] == [LONG]
+
+
+def test_the_origin_is_asked_for_the_first_one_of_a_life_when_nobody_gives_it(monkeypatch):
+    monkeypatch.setattr(gaps, "ASK_RATE", 1.0)
+    bench = bench_of_three()
+    bench.receive("b", NEWS)
+    bench.receive("b", attrs.evolve(NEWS, counter=8), attrs.evolve(NEWS, origin="c"))
+    assert not bench.messages(ServiceNews), "it is under way"
+    bench.wait(fetching.FETCH_SECONDS)
+    [(_, *asked_for)] = [struct.unpack(">BQQQ", m.payload) for m in bench.messages(ServiceNews)]
+    assert asked_for == [1, 7, 1], "of two lives one is asked for: there is a rate"
+    assert bench.messages(ServiceNews, to="a")
+
+
+def test_all_tellers_together_have_so_many_places():
+    bench = Bench()
+    names = [f"n{number}" for number in range(fetching.WANTED_MAX // fetching.WANTED_EACH_MAX + 1)]
+    bench.know("a", *names)
+    for first, name in enumerate(names):
+        counters = range(1 + 100 * first, 1 + 100 * first + fetching.WANTED_EACH_MAX)
+        bench.receive(name, *(Announce("a", 1, counter, 10) for counter in counters))
+    assert len(bench.engine._parts.mail.parcels._wanted) == fetching.WANTED_MAX
+    assert bench.count("parcel_not_fetched") == fetching.WANTED_EACH_MAX
+
+
+def test_as_many_tellers_are_remembered_as_there_may_be():
+    bench = Bench()
+    names = [f"n{number}" for number in range(fetching.TELLERS_MAX + 4)]
+    bench.know("a", *names)
+    for name in names:
+        bench.receive(name, NEWS)
+    (wanted,) = bench.engine._parts.mail.parcels._wanted.values()
+    assert wanted.tellers + wanted.again == [*names[fetching.TELLERS_MAX - 1 :: -1]]
+
+
+def test_what_is_held_goes_after_its_time_or_when_there_is_too_much():
+    bench = bench_of_three(broadcast_burst=1048576)
+    held = bench.engine._parts.mail.parcels
+    size = PARCEL_BYTES_MAX
+    for _ in range(lazy_push.HELD_BYTES_MAX // size + 2):
+        bench.do("broadcast", bytes(size))
+    assert held.bytes == lazy_push.HELD_BYTES_MAX
+    assert bench.count("parcel_dropped") == 2
+    bench.wait(lazy_push.HOLD_SECONDS + 1.0)
+    assert held.bytes == 0
+    assert not held._held
+
+
+def test_what_is_given_up_is_not_announced_to_who_comes_later():
+    """A member that was alone announced for as long as nobody came, and they asked in vain."""
+    bench = Bench()
+    bench.do("broadcast", LONG)
+    bench.do("broadcast", b"short")
+    bench.wait(lazy_push.HOLD_SECONDS + 1.0)
+    assert bench.count("parcel_untold") == 1
+    bench.know("a", "b")
+    bench.wait(5.0)
+    assert bench.messages(Broadcast)
+    assert not bench.messages(Announce)
+
+
+def test_what_replaced_an_announcement_is_told_when_the_older_one_is_given_up():
+    bench = Bench()
+    bench.do("broadcast", LONG, key=b"k")
+    bench.do("broadcast", b"short", key=b"k")
+    bench.do("broadcast", LONG, key=b"l")
+    bench.wait(lazy_push.HOLD_SECONDS - 1.0)
+    bench.do("broadcast", LONG, key=b"l")
+    bench.wait(2.0)
+    assert bench.count("parcel_untold") == 0
+    bench.know("a", "b")
+    bench.wait(5.0)
+    assert {message.payload for message in bench.messages(Broadcast)} == {b"short"}
+    assert {message.counter for message in bench.messages(Announce)} == {4}
+
+
+def test_what_fits_no_packet_is_announced_even_if_it_is_short():
+    bench = Bench(packet_limit=900)
+    bench.know("a", "b")
+    bench.do("broadcast", bytes(1000))
+    bench.do("broadcast", bytes(800))
+    bench.wait(3.0)
+    assert {message.size for message in bench.messages(Announce)} == {1000}
+    assert {len(message.payload) for message in bench.messages(Broadcast)} == {800}
+
+
+def test_each_is_fetched_at_its_own_time():
+    bench = bench_of_three()
+    bench.receive("b", NEWS)
+    bench.wait(0.4)
+    bench.receive("b", Announce("a", 1, 8, 10))
+    assert len(bench.opened()) == 2
+    bench.wait(0.7)
+    assert len(bench.opened()) == 3
+    bench.wait(0.4)
+    assert len(bench.opened()) == 4
+
+
+def test_a_long_broadcast_has_a_limit_and_a_rate():
+    bench = Bench(broadcast_burst=100)
+    with pytest.raises(LocalProtocolError, match="over the limit of 65536 bytes"):
+        bench.engine.broadcast(bytes(PARCEL_BYTES_MAX + 1), now=bench.now)
+    for _ in range(100 * PARCEL_UNIT // 50_000):
+        bench.do("broadcast", bytes(50_000))
+    with pytest.raises(BroadcastRateError):
+        bench.engine.broadcast(bytes(50_000), now=bench.now)
+
+
+def test_of_two_members_none_announces_what_the_other_one_gave():
+    bench = Bench()
+    bench.know("a")
+    bench.receive("a", NEWS)
+    give(bench)
+    assert bench.engine.statistics().user_queue == 0
+
+
+def test_a_service_of_the_application_has_no_commands_for_it():
+    bench = Bench()
+    with pytest.raises(LocalProtocolError, match="sent by broadcast"):
+        bench.engine.call_service(lazy_push.PARCELS_SERVICE, None, token=1, now=bench.now)
+
+
+def test_a_long_broadcast_reaches_all_and_crosses_each_member_about_once():
+    simulation = Simulation(5, latency=(0.0005, 0.0015), loss=0.05)
+    names = [f"n{number:02}" for number in range(40)]
+    simulation.start_converged(names)
+    simulation.run(1.0)
+    payload = bytes(range(256)) * 200
+    began = simulation.now
+    simulation.do("n03", "broadcast", payload)
+    simulation.run(10.0)
+    last = 0.0
+    given = 0
+    for name, process in simulation.processes.items():
+        got = [time for time, event in process.events if isinstance(event, MessageReceived)]
+        assert len(got) == (name != "n03")
+        last = max(last, *got, 0.0)
+        counters = process.engine.statistics().counters
+        assert "parcel_lost" not in counters
+        given += counters.get("parcel_given", 0)
+    assert last - began < 2.0
+    assert given == len(names) - 1, "once for each member"
+
+
+def test_what_is_held_is_not_fetched_again_even_if_its_window_was_forgotten():
+    bench = bench_of_three()
+    bench.receive("b", NEWS)
+    give(bench)
+    bench.engine._parts.mail.missed._seen._windows.clear()
+    bench.receive("c", NEWS)
+    assert len(bench.opened()) == 1
+    assert bench.count("broadcast_repeated") == 1
+
+
+def test_an_answer_that_comes_after_another_is_not_delivered_again():
+    bench = bench_of_three()
+    bench.receive("b", NEWS)
+    first = asked(bench)[0]
+    bench.wait(fetching.FETCH_SECONDS)
+    give(bench)
+    bench.frames(first, ServiceAnswer(LONG))
+    assert len(bench.seen(MessageReceived)) == 1
+    assert bench.count("parcel_refused") == 0

@@ -1,0 +1,88 @@
+"""The values that every part shares: members, states, versions, names."""
+
+import attrs
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.codec import strategies
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.members import (
+    INCARNATION_JUMP_MAX,
+    INCARNATION_MAX,
+    META_BYTES_MAX,
+    NAME_BYTES_MAX,
+    VERSIONS_DEFAULT,
+    Member,
+    MemberState,
+    Versions,
+    name_fault,
+)
+from trio_gossip.codec._base import DecodeError
+from trio_gossip.codec._native import fields
+
+MEMBER = Member("a", Address("10.0.0.1", 7946), MemberState.ALIVE, 1)
+
+
+def test_of_four_states_alive_and_suspect_are_active():
+    assert list(MemberState) == ["alive", "suspect", "failed", "left"]
+    for state, active in zip(MemberState, (True, True, False, False), strict=True):
+        assert state.is_active is active
+        assert attrs.evolve(MEMBER, state=state).is_active is active
+
+
+def test_a_member_is_a_value_that_cannot_be_changed():
+    with pytest.raises(attrs.exceptions.FrozenInstanceError):
+        MEMBER.incarnation = 2
+    assert {MEMBER, attrs.evolve(MEMBER)} == {MEMBER}
+    assert attrs.evolve(MEMBER, incarnation=2) != MEMBER
+
+
+def test_a_member_has_no_dict_so_that_thousands_fit_in_memory():
+    assert not hasattr(MEMBER, "__dict__")
+    assert not hasattr(Versions(), "__dict__")
+
+
+def test_version_bytes_are_in_the_order_of_memberlist():
+    assert Versions(1, 5, 2, 3, 9, 4).pack() == bytes((1, 5, 2, 3, 9, 4))
+    assert VERSIONS_DEFAULT == bytes((1, 1, 1, 0, 0, 0)) == MEMBER.versions
+
+
+def test_limits_are_those_of_memberlist():
+    assert (NAME_BYTES_MAX, META_BYTES_MAX) == (255, 512)
+
+
+def test_plausible_incarnations_leave_room_above_them():
+    # A refutation goes one above an accusation that was believed; both must stay believable.
+    assert INCARNATION_JUMP_MAX > 2**32, "seconds since 1970, for another eighty years"
+    assert INCARNATION_MAX + INCARNATION_JUMP_MAX < 2**63
+
+
+@pytest.mark.parametrize(
+    ("name", "fault"),
+    [
+        ("", "is empty"),
+        ("n" * 256, "is longer than 255 bytes"),
+        ("\u00e9" * 128, "is longer than 255 bytes"),
+        ("\x00", "has a control or unprintable character"),
+        ("a\tb", "has a control or unprintable character"),
+        ("a\n", "has a control or unprintable character"),
+        ("\x1b[31m", "has a control or unprintable character"),
+        ("\u202e", "has a control or unprintable character"),
+        ("\u00a0", "has a control or unprintable character"),
+        ("\ud800", "is not valid Unicode"),
+    ],
+    ids=ascii,
+)
+def test_what_is_no_name_gets_a_few_words(name, fault):
+    assert name_fault(name) == fault
+
+
+@given(strategies.names | st.text(max_size=300))
+def test_a_member_may_have_exactly_the_names_that_others_accept(name):
+    # Text with half a surrogate never reaches the decoder: the CBOR around it is refused.
+    try:
+        accepted = fields.name(name) == name
+    except (DecodeError, UnicodeEncodeError):
+        accepted = False
+    assert accepted == (name_fault(name) is None)

@@ -1,0 +1,405 @@
+"""Questions to members, in virtual time: who answers, and what becomes of the others."""
+
+import pytest
+import trio
+
+from trio_gossip import (
+    AnswerError,
+    LocalProtocolError,
+    PeerUnreachableError,
+    QuestionRefusedError,
+)
+
+
+@pytest.fixture
+async def trio_of(gossip_network):
+    """Three members; b and c are workers that note what they begin and what is cancelled."""
+    async with gossip_network.clusters("a", "b", "c") as members:
+        notes = []
+        for worker in members[1:]:
+            worker.update_tags({"role": "worker"})
+            teach(worker, notes)
+        await gossip_network.run_for(1)
+        yield (*members, notes)
+
+
+def teach(worker, notes):
+    name = worker.local.name
+
+    @worker.answers("slow", limit=2)
+    async def slow(question):
+        notes.append(f"{name} begins {question.payload.decode()}")
+        try:
+            await trio.sleep(10)
+        except trio.Cancelled:
+            notes.append(f"{name} stops {question.payload.decode()}")
+            raise
+        return f"{name} for {question.sender}".encode()
+
+    @worker.answers("broken")
+    async def broken(question):
+        raise ValueError(f"no {question.payload.decode()}")
+
+
+async def test_a_question_takes_as_long_as_it_takes(gossip_network, trio_of):
+    a, *_ = trio_of
+    began = gossip_network.now
+    assert await a.ask("b", "slow", b"1") == b"b for a"
+    assert 10 <= gossip_network.now - began < 10.1
+
+
+async def test_an_error_is_an_answer_and_harms_nobody(trio_of):
+    a, *_ = trio_of
+    with pytest.raises(AnswerError, match="b: ValueError: no luck"):
+        await a.ask("b", "broken", b"luck")
+    with pytest.raises(QuestionRefusedError, match="nothing answers 'other'"):
+        await a.ask("b", "other")
+    assert await a.ask("b", "slow") == b"b for a"
+
+
+async def test_the_asker_of_a_killed_member_knows_at_once(gossip_network, trio_of, nursery):
+    a, *_, notes = trio_of
+
+    async def kill():
+        await trio.sleep(5)
+        await gossip_network.crash("b")
+
+    nursery.start_soon(kill)
+    began = gossip_network.now
+    with pytest.raises(PeerUnreachableError) as caught:
+        await a.ask("b", "slow", b"1")
+    assert gossip_network.now - began < 5.1
+    assert caught.value.may_have_begun
+    assert notes == ["b begins 1", "b stops 1"]
+
+
+async def test_in_a_partition_the_membership_ends_the_wait(gossip_network, trio_of):
+    a, *_ = trio_of
+    began = gossip_network.now
+    with gossip_network.partitioned({"a", "c"}, {"b"}), pytest.raises(PeerUnreachableError):
+        await a.ask("b", "slow", b"1")
+    assert gossip_network.now - began < 10
+    await a.wait_member("b")
+    assert await a.ask("b", "slow", b"2") == b"b for a"
+
+
+async def test_who_does_not_wait_any_more_stops_the_work(gossip_network, trio_of):
+    a, *_, notes = trio_of
+    with trio.move_on_after(3):
+        await a.ask("b", "slow", b"1")
+    await gossip_network.run_for(0.1)
+    assert notes == ["b begins 1", "b stops 1"]
+
+
+async def test_the_busy_are_passed_over(gossip_network, trio_of, nursery):
+    a, *_, notes = trio_of
+    answers = []
+
+    async def ask(number):
+        answers.append(await a.ask_any("role=worker", "slow", str(number).encode()))
+
+    for number in range(4):
+        nursery.start_soon(ask, number)
+    await gossip_network.run_for(1)
+    assert sorted(note[0] for note in notes) == ["b", "b", "c", "c"]
+    with pytest.raises(QuestionRefusedError, match="busy"):
+        await a.ask_any("role=worker", "slow", b"5")
+    await gossip_network.run_for(10)
+    assert sorted(answers) == [b"b for a", b"b for a", b"c for a", b"c for a"]
+
+
+async def test_only_what_may_be_done_twice_moves_from_the_dead(gossip_network, trio_of, nursery):
+    a, *_, notes = trio_of
+    answers = []
+
+    async def ask():
+        answers.append(await a.ask_any("role=worker", "slow", b"1", again=True))
+        with pytest.raises(PeerUnreachableError):
+            await a.ask_any("role=worker", "slow", b"2")
+        answers.append("gone")
+
+    nursery.start_soon(ask)
+    await gossip_network.run_for(5)
+    await gossip_network.crash(first := notes[0][0])
+    await gossip_network.run_for(11)
+    second = {"b": "c", "c": "b"}[first]
+    assert notes[0:3] == [f"{first} begins 1", f"{first} stops 1", f"{second} begins 1"]
+    assert answers == [f"{second} for a".encode()]
+    await gossip_network.crash(second)
+    await gossip_network.run_for(1)
+    assert answers[1:] == ["gone"]
+
+
+async def test_all_are_asked_and_who_did_not_answer_is_known(gossip_network, trio_of, nursery):
+    a, *_ = trio_of
+    nursery.start_soon(a.ask, "c", "slow")
+    answers = []
+
+    async def kill():
+        await trio.sleep(5)
+        await gossip_network.crash("b")
+
+    nursery.start_soon(kill)
+    async with a.ask_all("role=worker", "slow") as replies:
+        async for member, answer in replies:
+            answers.append((member, answer))
+    assert answers == [("c", b"c for a")]
+    assert isinstance(replies.missing["b"], PeerUnreachableError)
+
+
+async def test_a_talk_that_is_not_needed_ends_and_begins_again(gossip_network, trio_of):
+    a, b, *_ = trio_of
+    await a.ask("b", "slow")
+    streams = b.statistics().streams
+    await gossip_network.run_for(60)
+    assert b.statistics().streams == streams - 1
+    assert await a.ask("b", "slow") == b"b for a"
+
+
+async def test_a_member_that_leaves_still_answers_what_it_has_begun(trio_of, nursery):
+    a, b, *_ = trio_of
+
+    async def leave():
+        await trio.sleep(5)
+        await b.leave()
+
+    nursery.start_soon(leave)
+    assert await a.ask("b", "slow") == b"b for a"
+
+
+async def test_a_restarted_member_is_asked_on_a_new_stream(gossip_network, trio_of):
+    a, *_, notes = trio_of
+    await a.ask("b", "slow")
+    teach(await gossip_network.restart("b"), notes)
+    await gossip_network.wait_agreed()
+    assert await a.ask("b", "slow") == b"b for a"
+
+
+async def test_large_questions_and_answers_cross(gossip_network, trio_of, nursery):
+    a, b, *_ = trio_of
+
+    @b.answers("echo")
+    async def echo(question):
+        return question.payload
+
+    answers = []
+
+    async def ask():
+        answers.append(len(await a.ask("b", "echo", bytes(200_000))))
+
+    for _ in range(100):
+        nursery.start_soon(ask)
+    await gossip_network.run_for(10)
+    assert answers == [200_000] * 100
+
+
+async def test_a_long_question_has_a_long_answer(trio_of):
+    a, b, *_ = trio_of
+
+    b.answers("turn")(turn)
+    payload = bytes(range(256)) * 4096 * 4
+    assert await a.ask("b", "turn", payload) == payload[::-1]
+    assert await b.ask("b", "turn", b"me") == b"em"
+
+
+async def test_a_quiet_asker_makes_room_for_another_one(monkeypatch, trio_of, nursery):
+    monkeypatch.setattr("trio_gossip._runtime.rpc.server.TALKS_MAX", 1)
+    a, _, c, _ = trio_of
+    assert await a.ask("b", "slow") == b"b for a"
+    assert await c.ask("b", "slow") == b"b for c"
+    nursery.start_soon(a.ask, "b", "slow")
+    await trio.sleep(1)
+    with pytest.raises(QuestionRefusedError, match="others want to ask"):
+        await c.ask("b", "slow")
+
+
+async def test_the_end_of_the_asker_ends_the_work(gossip_network, trio_of, nursery):
+    *_, c, notes = trio_of
+
+    async def ask():
+        with pytest.raises(LocalProtocolError, match="stopped"):
+            await c.ask("b", "slow", b"1")
+
+    nursery.start_soon(ask)
+    await gossip_network.run_for(5)
+    await gossip_network.crash("c")
+    await gossip_network.run_for(0.1)
+    assert notes == ["b begins 1", "b stops 1"]
+
+
+async def test_what_cannot_be_asked_is_refused_here(trio_of):
+    a, b, *_ = trio_of
+    for name, payload in (("", b""), ("a\nb", b""), ("slow", bytes(21 << 20))):
+        with pytest.raises(LocalProtocolError):
+            await a.ask("b", name, payload)
+    with pytest.raises(LocalProtocolError, match="at least 1"):
+        b.answers("none", limit=0)(print)
+    with pytest.raises(LocalProtocolError, match="already"):
+        b.answers("slow")(print)
+
+
+@pytest.fixture
+async def small(gossip_network):
+    """Three members whose questions have 100,000 bytes at most; each takes 400,000 in all."""
+    async with gossip_network.clusters("a", "b", "c", message_bytes_max=100_000) as members:
+        await gossip_network.run_for(1)
+        yield members
+
+
+def counted(member, *names):
+    return [member.statistics().engine.counters.get(name, 0) for name in names]
+
+
+async def test_one_member_cannot_take_all_room_for_questions(gossip_network, small, nursery):
+    a, b, c = small
+    b.answers("hold")(never)
+    b.answers("size")(size_of)
+    for _ in range(2):
+        nursery.start_soon(a.ask, "b", "hold", bytes(100_000))
+    await gossip_network.run_for(1)
+    with pytest.raises(LocalProtocolError, match="too many"):
+        await a.ask("b", "size", bytes(100_000))
+    assert await c.ask("b", "size", bytes(100_000)) == b"100000"
+    assert counted(a, "ask_full") == [1]
+
+
+async def test_beyond_the_bound_of_bytes_a_question_is_refused_at_once(
+    gossip_network, small, nursery
+):
+    a, b, c = small
+    b.answers("hold")(never)
+    b.answers("size")(size_of)
+    for asker in (a, a, c):
+        nursery.start_soon(asker.ask, "b", "hold", bytes(100_000))
+        await gossip_network.run_for(1)
+    began = gossip_network.now
+    with pytest.raises(QuestionRefusedError, match="busy with too many bytes to take 100000 more"):
+        await c.ask("b", "size", bytes(100_000))
+    assert gossip_network.now - began < 0.002  # without the rest of the question
+    assert await c.ask("b", "size", b"short") == b"5"
+    assert counted(b, "asked_full") == [1]
+
+
+async def test_an_answer_without_room_is_an_error_for_who_asked(gossip_network, small, nursery):
+    a, b, _ = small
+    failed = []
+
+    @b.answers("long")
+    async def long(question):
+        await trio.sleep(1)
+        return bytes(100_000)
+
+    async def ask():
+        try:
+            assert len(await a.ask("b", "long")) == 100_000
+        except AnswerError as error:
+            failed.append(str(error))
+
+    for _ in range(5):
+        nursery.start_soon(ask)
+    await gossip_network.run_for(2)
+    assert failed == ["b: there is no room for its answer of 100000 bytes"]
+    assert counted(b, "asked_answer_full", "asked_answered") == [1, 4]
+    assert len(await a.ask("b", "long")) == 100_000
+
+
+async def never(_):
+    await trio.sleep_forever()
+
+
+async def size_of(question):
+    return str(len(question.payload)).encode()
+
+
+async def test_a_long_payload_delays_no_short_one(gossip_network, trio_of, nursery):
+    a, b, *_ = trio_of
+    b.answers("turn")(turn)
+    long = bytes(range(256)) * 40_000
+    ended = []
+
+    async def ask_long():
+        assert await a.ask("b", "turn", long) == long[::-1]
+        ended.append(gossip_network.now)
+
+    for _ in range(2):
+        nursery.start_soon(ask_long)
+    while not ended:
+        began = gossip_network.now
+        assert await a.ask("b", "turn", b"me") == b"em"
+        assert gossip_network.now - began < 0.005
+
+
+async def test_long_payloads_take_turns(gossip_network, trio_of, nursery):
+    a, b, *_ = trio_of
+    b.answers("size")(size_of)
+    ended = []
+
+    async def ask(size):
+        ended.append(await a.ask("b", "size", bytes(size)))
+
+    for size in (10_000_000, 9_000_000, 100_000):
+        nursery.start_soon(ask, size)
+        await trio.lowlevel.checkpoint()
+    await gossip_network.run_for(10)
+    assert ended == [b"100000", b"9000000", b"10000000"]
+
+
+async def test_a_function_that_always_raises_does_not_fill_the_log(trio_of, caplog):
+    a, b, *_ = trio_of
+    for _ in range(100):
+        with pytest.raises(AnswerError, match="b: ValueError: no luck"):
+            await a.ask("b", "broken", b"luck")
+    assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [ValueError]
+    assert counted(b, "asked_raised") == counted(a, "ask_raised") == [100]
+
+
+async def test_who_waits_gets_the_first_place_in_turn(gossip_network, trio_of, nursery):
+    a, _, c, notes = trio_of
+    ended = []
+
+    async def ask(asker, number):
+        payload = str(number).encode()
+        await asker.ask_any("role=worker", "slow", payload, wait=True)
+        ended.append((number, round(gossip_network.now - began)))
+
+    began = gossip_network.now
+    for number in range(10):
+        nursery.start_soon(ask, (a, c)[number % 2], number)
+        await gossip_network.run_for(0.1)
+    await gossip_network.run_for(35)
+    assert [number for number, _ in ended] == list(range(10))
+    assert [at for _, at in ended] == [10, 10, 10, 10, 20, 20, 20, 20, 30, 30]
+    assert len(notes) == 10, "each is begun once"
+
+
+async def test_who_waits_gets_the_place_of_a_worker_that_comes(gossip_network, nursery):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        answers = []
+
+        async def ask():
+            answers.append(await a.ask_any("role=worker", "size", b"12", wait=True))
+
+        nursery.start_soon(ask)
+        await gossip_network.run_for(100)
+        b.update_tags({"role": "worker"})
+        await gossip_network.run_for(100)
+        assert not answers
+        b.answers("size")(size_of)
+        await gossip_network.run_for(0.1)
+        assert answers == [b"2"]
+
+
+async def test_a_place_that_nobody_takes_goes_to_the_next(gossip_network, trio_of, nursery):
+    a, _, c, notes = trio_of
+    for _ in range(4):
+        nursery.start_soon(c.ask_any, "role=worker", "slow", b"first")
+    await gossip_network.run_for(1)
+    with trio.move_on_after(5):
+        await a.ask_any("role=worker", "slow", b"given up", wait=True)
+    with trio.move_on_after(15):
+        await a.ask_any("role=worker", "slow", b"second", wait=True)
+    assert sorted(note[9:] for note in notes if "begins" in note) == ["first"] * 4 + ["second"]
+
+
+async def turn(question):
+    return question.payload[::-1]

@@ -1,0 +1,107 @@
+"""The address that a member tells others, on hosts whose addresses change."""
+
+import pytest
+import trio
+
+from tests.cli.processes import no_files_left
+from tests.runtime.world import address_of, seed_of, soon
+from tests.runtime.wrapping import WrappedTransport
+from trio_gossip import Address, JoinError, MemberUpdated
+from trio_gossip._runtime.join import HOST_SECONDS
+from trio_gossip_transports._sockets import advertise as advertising
+
+
+class Anywhere(WrappedTransport):
+    """Listens on all interfaces of a host with the address ``own``."""
+
+    def __init__(self, inner, own):
+        super().__init__(inner)
+        self.own = own
+
+    @property
+    def local_address(self):
+        return Address("0.0.0.0", 7946)
+
+    @property
+    def advertise_address(self):
+        return self.own
+
+    def address_for(self, peers, *, keep):
+        return self.own
+
+
+async def test_a_host_that_gets_another_address_is_there_within_ten_seconds(world):
+    await world.start("a")
+    transport = Anywhere(world.network.transport("10.0.0.2"), address_of("b"))
+    b = await world.start("b", transport=transport)
+    await b.join([seed_of("a")])
+    transport.own = Address("10.0.0.3", 7946)
+    with trio.fail_after(10.0), b.events() as events:
+        async for event in events:
+            if isinstance(event, MemberUpdated):
+                assert event.member.address == transport.own
+                break
+    assert b.local.address == transport.own
+
+
+async def test_a_host_without_an_address_tells_others_none_of_its_own(world, caplog):
+    """At boot a program may be there before the network is."""
+    a = await world.start("a")
+    transport = Anywhere(world.network.transport("10.0.0.2"), Address("127.0.0.1", 7946))
+    b = await world.start("b", transport=transport)
+    with pytest.raises(JoinError):
+        await b.join(["10.0.0.77:1"])
+    assert "this host has no other address yet" in caplog.text
+    transport.own = address_of("b")
+    await b.join([seed_of("a")])
+    assert (await soon(a.wait_member, "b")).address == address_of("b")
+    await trio.sleep(2 * HOST_SECONDS)
+    assert b.local.incarnation <= 1002, "and says so once"
+
+
+async def test_a_member_at_which_nobody_answers_is_not_alive_again_and_again(world, caplog):
+    """Its packets arrive, but it tells the address of another network."""
+    a = await world.start("a")
+    b = await world.start("b", advertise=Address("10.9.9.9", 7946))
+    with a.events() as events:
+        await b.join([seed_of("a")])
+        await trio.sleep(300.0)
+        events.end()
+        told = [event async for event in events if event.member.name == "b"]
+    assert len(told) <= 4
+    assert "has declared this member failed: no answer from 10.9.9.9:7946" in caplog.text
+
+
+async def test_a_process_that_stood_still_is_told_so_and_not_that_its_address_is_wrong(
+    gossip_network, caplog
+):
+    async with gossip_network.clusters("a", "b", "c") as (a, _, _):
+        with gossip_network.pause("b"):
+            await gossip_network.run_for(15)
+        await soon(a.wait_member, "b", state="alive")
+    assert "has declared this member failed: this process stood still for" in caplog.text
+
+
+ROUTES = {"10.1.0.5": "10.1.0.2", "10.2.0.5": "10.2.0.2", "10.1.0.2": "10.1.0.2"}
+
+
+@pytest.mark.parametrize(
+    ("peers", "keep", "found"),
+    [
+        (["10.2.0.5"], False, "10.2.0.2"),
+        (["10.2.0.5"], True, "10.1.0.2"),
+        (["127.0.0.1", "10.1.0.5"], False, "10.1.0.2"),
+        ([], False, "10.1.0.2"),
+    ],
+)
+def test_the_interface_that_leads_to_the_seeds_is_told(monkeypatch, peers, keep, found):
+    monkeypatch.setattr(advertising, "_source_towards", lambda host, _: ROUTES.get(host))
+    told, places = Address("10.1.0.2", 7946), [Address(host, 1) for host in peers]
+    families = {advertising.socket.AF_INET}
+    assert advertising.find_again(told, places, families, keep=keep) == Address(found, 7946)
+
+
+def test_a_process_without_files_keeps_its_address():
+    told, families = Address("127.0.0.1", 7946), {advertising.socket.AF_INET}
+    with no_files_left():
+        assert advertising.find_again(told, [], families, keep=False) == told

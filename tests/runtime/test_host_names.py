@@ -1,0 +1,348 @@
+"""Seeds by name: resolved, every address tried, resolved again."""
+
+import socket
+from functools import partial
+
+import pytest
+import trio
+import trio.testing
+
+from tests.runtime.world import address_of, names_of, seed_of
+from tests.runtime.wrapping import WrappedTransport
+from trio_gossip import (
+    Address,
+    JoinError,
+    LocalProtocolError,
+    PeerUnreachableError,
+    Transport,
+)
+from trio_gossip._runtime.join import FIRST_LOOK_UP, LOOK_UP_SECONDS
+
+
+class Names(trio.abc.HostnameResolver):
+    """A resolver with a table that tests change. Numbers never get here."""
+
+    def __init__(self, **hosts):
+        self.hosts = hosts
+        self.asked = []
+        self.before = trio.lowlevel.checkpoint
+
+    async def getaddrinfo(self, host, port, family=0, *rest, **options):
+        await self.before()
+        name = host.decode()
+        self.asked.append(name)
+        if name not in self.hosts:
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        kind = socket.SOCK_STREAM
+        return [(socket.AF_INET, kind, 6, "", (place, port)) for place in self.hosts[name]]
+
+    async def getnameinfo(self, sockaddr, flags):
+        raise AssertionError("nobody asks for the name of an address")
+
+
+class ByResolver(WrappedTransport):
+    """Asks the resolver, as sockets do; names of the made-up network stand for themselves."""
+
+    async def resolve(self, address):
+        return await Transport.resolve(self, address)
+
+
+async def start_a(world):
+    """A member that asks the resolver."""
+    return await world.start("a", transport=ByResolver(world.network.transport("10.0.0.1")))
+
+
+def use_names(**hosts):
+    """Resolve through a table for the rest of this test's run."""
+    names = Names(**hosts)
+    trio.socket.set_custom_hostname_resolver(names)
+    return names
+
+
+async def test_every_address_of_a_name_is_tried(world):
+    use_names(gossip=["10.0.0.77", "10.0.0.3", "10.0.0.78"])
+    await world.start("c")
+    a = await start_a(world)
+    [result] = await a.join(["gossip:7946"])
+    assert result.seed == "gossip:7946"
+    assert result.address == address_of("c")
+    assert names_of(a) == ["a", "c"]
+
+
+async def test_a_name_joins_all_that_it_stands_for(world):
+    use_names(gossip=["10.0.0.2", "10.0.0.3"])
+    await world.start("b")
+    await world.start("c")
+    a = await start_a(world)
+    assert [result.joined for result in await a.join(["gossip"])] == [True]
+    assert names_of(a) == ["a", "b", "c"]
+
+
+class Thousand(WrappedTransport):
+    """Knows a name of a thousand addresses. The first that are dialled do not answer; ``b`` is
+    behind each of the others.
+    """
+
+    def __init__(self, inner, dead, fail):
+        super().__init__(inner)
+        self.dialled = []
+        self.dead = dead
+        self.fail = fail
+
+    async def resolve(self, address):
+        if address.host != "gossip":
+            return [address]
+        return [Address(f"10.1.{number >> 8}.{number & 255}", 7946) for number in range(1000)]
+
+    async def open_stream(self, address, peer_name=None):
+        if peer_name is None:
+            self.dialled.append(address)
+            if len(self.dialled) <= self.dead:
+                await self.fail()
+        return await self.inner.open_stream(address_of("b"), peer_name)
+
+
+async def refuse():
+    raise ConnectionRefusedError
+
+
+@pytest.mark.parametrize(
+    ("dead", "fail", "most"),
+    [(0, refuse, 3), (2, refuse, 5), (3, trio.sleep_forever, 15), (999, refuse, 1000)],
+)
+async def test_of_a_name_with_a_thousand_addresses_a_few_are_dialled(world, dead, fail, most):
+    """Each start asked every member of the cluster for its whole table."""
+    await world.start("b")
+    transport = Thousand(world.network.transport("10.0.0.1"), dead, fail)
+    a = await world.start("a", transport=transport)
+    [result] = await a.join(["gossip"])
+    assert result.joined
+    assert dead < len(transport.dialled) <= most
+
+
+async def test_members_dial_different_addresses_of_a_name(world):
+    """Else those few would be asked by all, and halves of a cluster could miss each other."""
+    await world.start("b")
+    dialled = set()
+    for name in "cdefghij":
+        transport = Thousand(world.network.transport(f"10.0.2.{ord(name)}"), 0, refuse)
+        await (await world.start(name, transport=transport)).join(["gossip"])
+        dialled.update(transport.dialled)
+    assert len(dialled) > 20
+
+
+async def test_a_name_with_a_thousand_addresses_is_not_the_only_seed_that_is_remembered(world):
+    transport = Thousand(world.network.transport("10.0.0.1"), 10**6, refuse)
+    a = await world.start("a", transport=transport)
+    with pytest.raises(JoinError):
+        await a.join([seed_of("b"), "gossip"])
+    await trio.sleep(600.0)
+    del transport.dialled[:]
+    await trio.sleep(600.0)
+    assert address_of("b") in transport.dialled
+
+
+async def test_a_name_whose_addresses_all_fail_has_one_error(world):
+    use_names(gossip=["10.0.0.77", "10.0.0.78"])
+    a = await start_a(world)
+    with pytest.raises(JoinError) as caught:
+        await a.join(["gossip:1"])
+    [error] = caught.value.exceptions
+    assert str(error) in ("10.0.0.77:1: refused", "10.0.0.78:1: refused")
+
+
+async def test_a_name_that_cannot_be_resolved_for_a_while_stays_remembered(world, caplog):
+    names = use_names(gossip=["10.0.0.77"])
+    a = await start_a(world)
+    with pytest.raises(JoinError):
+        await a.join(["gossip"])
+    del names.hosts["gossip"]
+    await trio.sleep(3600.0)
+    assert len(names.asked) == pytest.approx(3600.0 / LOOK_UP_SECONDS, abs=6)
+    told = [text for text in caplog.messages if "gossip" in text]
+    assert len(told) == 1, "and not every 15 seconds"
+    assert told[0].startswith("seed gossip: unknown host (")
+    await world.start("b")
+    names.hosts["gossip"] = ["10.0.0.2"]
+    with trio.fail_after(LOOK_UP_SECONDS + 2.0):
+        await a.wait_member("b")
+
+
+async def test_pods_that_a_service_names_later_form_one_cluster(world):
+    """Each of them saw another half of the answer when it started."""
+    names = use_names(gossip=["10.0.0.2"])
+    a = await start_a(world)
+    b = await world.start("b")
+    await a.join(["gossip"])
+    c, d = await world.start("c"), await world.start("d")
+    await c.join([seed_of("d")])
+    assert len(a.members()) == len(d.members()) == 2
+    names.hosts["gossip"] = ["10.0.0.2", "10.0.0.3", "10.0.0.4"]
+    with trio.fail_after(30.0):
+        await b.wait_member("d")
+
+
+async def test_an_address_that_has_left_the_answer_is_no_seed_any_more(world):
+    names = use_names(gossip=["10.0.0.77"])
+    a = await start_a(world)
+    with pytest.raises(JoinError):
+        await a.join(["gossip"])
+    names.hosts["gossip"] = ["10.0.0.78"]
+    await trio.sleep(LOOK_UP_SECONDS)
+    await world.start("b", transport=world.network.transport("10.0.0.77"))
+    await trio.sleep(600.0)
+    assert names_of(a) == ["a"]
+
+
+@pytest.mark.parametrize("hosts", [{}, {"gossip": ["10.0.0.77"]}], ids=["unknown", "elsewhere"])
+async def test_a_name_that_led_nowhere_at_first_is_found_when_it_appears(world, hosts):
+    """Only seeds that had resolved once were remembered, so that a host which starts after us
+    was never tried again; and then it was five minutes later."""
+    names = use_names(**hosts)
+    a = await start_a(world)
+    with pytest.raises(JoinError, match="none of 1 seeds"):
+        await a.join(["gossip"])
+    await world.start("b")
+    names.hosts["gossip"] = ["10.0.0.2"]
+    with trio.fail_after(FIRST_LOOK_UP + 2.0):
+        await a.wait_member("b")
+
+
+async def test_a_seed_that_was_down_is_found_when_it_comes(world):
+    a = await world.start("a")
+    with pytest.raises(JoinError):
+        await a.join([seed_of("b")])
+    await world.start("b")
+    with trio.fail_after(1.0):
+        await a.wait_member("b")
+
+
+@pytest.mark.parametrize("host", ["a..b", "x" * 64 + ".example", "-.-", "\u2488com", "xn--a"])
+async def test_a_name_that_no_resolver_can_even_spell_is_an_unknown_host(world, host):
+    """The encoder of host names raises UnicodeError, which came out of join as it was."""
+    use_names()
+    a = await start_a(world)
+    with pytest.raises((JoinError, LocalProtocolError)):
+        await a.join([f"{host}:7946"])
+
+
+async def test_a_name_that_stands_for_nothing_is_an_unknown_host(world):
+    use_names(empty=[])
+    a = await start_a(world)
+    with pytest.raises(JoinError, match="none of 1 seeds"):
+        await a.join(["empty:7946"])
+
+
+async def test_a_resolver_that_hangs_is_left_by_cancelling(world):
+    names = use_names(slow=["10.0.0.2"])
+    names.before = trio.sleep_forever
+    a = await start_a(world)
+    with trio.move_on_after(1) as scope:
+        await a.join(["slow:1"])
+    assert scope.cancelled_caught
+
+
+@pytest.mark.parametrize("patience", [2.0, 0.5])
+async def test_a_name_that_was_not_resolved_in_time_stays_remembered(world, patience):
+    """With a slow name server a seed was forgotten for ever, as another one had been joined or the
+    caller had no patience; a cluster that was split did not find together again by it."""
+    names = use_names(slow=["10.0.0.2"])
+    names.before = partial(trio.sleep, 5.0)
+    a = await start_a(world)
+    await world.start("b")
+    await world.start("c")
+    with trio.move_on_after(patience):
+        await a.join([seed_of("c"), "slow"])
+    assert names_of(a) == ["a", "c"]
+    with trio.fail_after(60.0):
+        await a.wait_member("b")
+
+
+async def test_no_thread_to_look_up_a_name_does_not_end_the_cluster(world):
+    """A host that was at its limit of threads for a moment cost the member its life: names are
+    looked up again and again, each time in a new thread."""
+    names = use_names()
+    a = await start_a(world)
+    with pytest.raises(JoinError):
+        await a.join(["gossip"])
+
+    async def without_thread():
+        raise RuntimeError("can't start new thread")
+
+    names.before = without_thread
+    with pytest.raises(JoinError, match="none of 1 seeds"):
+        await a.join(["gossip"])
+    await trio.sleep(60)
+    names.before = trio.lowlevel.checkpoint
+    names.hosts["gossip"] = ["10.0.0.2"]
+    await world.start("b")
+    with trio.fail_after(100):
+        await a.wait_member("b")
+
+
+async def test_an_advertised_name_is_told_as_the_address_that_it_stands_for(world):
+    """Others cannot send datagrams to a name: the member was alive and heard no broadcast."""
+    use_names(node=["2001:db8::1", "10.0.0.1"])
+    transport = ByResolver(world.network.transport("10.0.0.1"))
+    a = await world.start("a", transport=transport, advertise=Address("node", 7946))
+    assert a.local.address == address_of("a")
+
+
+async def test_who_says_what_to_advertise_needs_no_transport_that_knows(world):
+    class Homeless(WrappedTransport):
+        @property
+        def advertise_address(self):
+            raise OSError("no address can be told")
+
+    transport = Homeless(world.network.transport("10.0.0.1"))
+    a = await world.start("a", transport=transport, advertise=address_of("a"))
+    assert a.local.address == address_of("a")
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_an_advertised_name_that_is_not_known_yet_is_told_later(world, hangs, caplog):
+    names = use_names()
+    if hangs:
+        names.before = trio.sleep_forever
+    transport = ByResolver(world.network.transport("10.0.0.1"))
+    with trio.fail_after(3.0):
+        a = await world.start("a", transport=transport, advertise=Address("node", 7000))
+    assert "advertise node:7000: unknown host" in caplog.text
+    assert a.local.address == address_of("a")
+    names.before = trio.lowlevel.checkpoint
+    names.hosts["node"] = ["192.0.2.9"]
+    await trio.sleep(LOOK_UP_SECONDS + 1.0)
+    assert a.local.address == Address("192.0.2.9", 7000)
+
+
+async def test_ipv6_numbers_are_seeds(world):
+    a = await world.start("a")
+    with pytest.raises(JoinError) as caught:
+        await a.join(["[2001:db8::1]:7946", "2001:DB8::2"])
+    assert [str(error) for error in caught.value.exceptions] == [
+        "[2001:db8::1]:7946: refused",
+        "[2001:db8::2]:7946: refused",
+    ]
+
+
+async def test_a_join_that_fails_tells_the_cause_of_each_seed(world):
+    use_names()
+    a = await start_a(world)
+    await world.start("b")
+    world.network.partition("10.0.0.1", "10.0.0.2")
+    start = trio.current_time()
+    with pytest.raises(JoinError, match="none of 3 seeds") as caught:
+        await a.join(["10.0.0.77:1", "nowhere.example:1", seed_of("b")])
+    # All at once: as long as the slowest alone.
+    assert trio.current_time() - start == pytest.approx(10.0, abs=0.01)
+    refused, unknown, timed_out = caught.value.exceptions
+    assert str(refused) == "10.0.0.77:1: refused"
+    assert str(unknown).startswith("nowhere.example:1: unknown host")
+    assert str(timed_out) == "10.0.0.2:7946: timed out"
+    assert all(isinstance(error, PeerUnreachableError) for error in caught.value.exceptions)
+    assert [result.error for result in caught.value.results] == list(caught.value.exceptions)
+    assert a.statistics().streams == 0
+    rest, _ = caught.value.split(lambda error: error in (refused, timed_out))
+    assert isinstance(rest, JoinError)  # also what `except*` hands on
+    assert rest.exceptions == (refused, timed_out)
+    assert rest.results == caught.value.results

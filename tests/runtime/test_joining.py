@@ -1,0 +1,261 @@
+"""Seeds: what becomes of each, how names are resolved, and what is left when a join is given up."""
+
+import pytest
+import trio
+import trio.testing
+
+from tests.runtime.world import address_of, names_of, seed_of, soon
+from trio_gossip import (
+    JoinError,
+    LocalProtocolError,
+    NameConflict,
+    PeerUnreachableError,
+    parse_address,
+)
+from trio_gossip._runtime.join import OTHERS_SECONDS
+
+# -- one result for each seed ----------------------------------------------------------------------
+
+
+async def test_each_seed_has_its_result_in_the_order_given(world):
+    await world.cluster_of("bc")
+    a = await world.start("a")
+    seeds = ["10.0.0.77:7946", seed_of("c"), "10.0.0.78", seed_of("b")]
+    results = await soon(a.join, seeds)
+    assert [result.seed for result in results] == seeds
+    assert [result.joined for result in results] == [False, True, False, True]
+    assert [result.address for result in results] == [None, address_of("c"), None, address_of("b")]
+    assert [result.members for result in results[1::2]] == [2, 2]
+    assert all(isinstance(result.error, PeerUnreachableError) for result in results[::2])
+    assert names_of(a) == ["a", "b", "c"]
+
+
+async def test_more_members_than_a_seed_has_room_for_join_at_once(world):
+    seed = await world.start("a", sync_concurrent_max=1)
+    others = [await world.start(name) for name in "bcdefg"]
+    async with trio.open_nursery() as nursery:
+        for each in others:
+            nursery.start_soon(each.join, [seed_of("a")])
+    assert seed.statistics().engine.counters["exchange_refused_busy"]
+    await world.wait_agreed([seed, *others])
+
+
+async def test_a_seed_given_twice_has_two_results(world):
+    await world.start("b")
+    a = await world.start("a")
+    results = await a.join([seed_of("b"), seed_of("b")])
+    assert [result.joined for result in results] == [True, True]
+
+
+async def test_no_seeds_are_nothing_to_do(world):
+    a = await world.start("a")
+    with trio.testing.assert_checkpoints():
+        assert await a.join([]) == []
+
+
+async def test_a_member_that_left_comes_back_without_seeds(world):
+    """The first member of a cluster has none: its join did nothing, and it stayed away."""
+    a, b = await world.cluster_of("ab")
+    await a.leave()
+    assert await a.join([]) == []
+    a.shared.set("key", b"value")
+    await soon(b.wait_member, "a")
+
+
+@pytest.mark.parametrize(
+    "bad",
+    ["", ":7946", "host:port", "host:-1", "host:65536", "[::1", "b,host:x", "::1:x", "h" * 256],
+)
+async def test_a_seed_that_cannot_be_read_is_told_before_anything_is_dialled(world, bad):
+    await world.start("b")
+    a = await world.start("a")
+    with pytest.raises(LocalProtocolError):
+        await a.join([seed_of("b"), bad])
+    await trio.sleep(1)
+    assert world.network.statistics().streams_opened == 0
+
+
+@pytest.mark.parametrize(
+    "several",
+    ["{b},{c}", "{b} {c}", "{b};{c}", "{b}, {c},", "{b} , {c}", "\"{b}\" '{c}'", "\n{b}\n{c}\n"],
+)
+async def test_seeds_may_stand_in_one_text(world, several):
+    await world.start("b")
+    await world.start("c")
+    a = await world.start("a")
+    results = await a.join([several.format(b=seed_of("b"), c=seed_of("c"))])
+    assert [result.seed for result in results] == [seed_of("b"), seed_of("c")]
+    assert names_of(a) == ["a", "b", "c"]
+
+
+async def test_one_text_is_no_list_of_seeds(world):
+    a = await world.start("a")
+    for wrong in ("10.0.0.2:7946", parse_address("10.0.0.2:7946"), None, [b"10.0.0.2:7946"]):
+        with pytest.raises(TypeError):
+            await a.join(wrong)
+
+
+async def test_seeds_may_be_addresses_and_come_out_of_a_generator(world):
+    """A generator was read twice: every failure was hidden."""
+    a = await world.start("a")
+    b = await world.start("b")
+    [result] = await a.join(address for address in [b.local.address])
+    assert result.joined
+    with pytest.raises(JoinError):
+        await a.join(text for text in ["10.0.0.77:7946"])
+
+
+async def test_an_address_that_nobody_can_dial_is_misuse(world):
+    a = await world.start("a")
+    for wrong in ("10.0.0.2:0", "0.0.0.0:7946"):
+        with pytest.raises(LocalProtocolError, match="no address that can be dialled"):
+            await a.join([wrong])
+
+
+async def test_joining_oneself_is_harmless(world):
+    a = await world.start("a")
+    with a.events() as events:
+        [result] = await a.join([seed_of("a")])
+        assert result.joined
+        await trio.sleep(60)
+        events.end()
+        assert [
+            event for event in [e async for e in events] if isinstance(event, NameConflict)
+        ] == []
+    assert names_of(a) == ["a"]
+    assert a.local.address == address_of("a")
+
+
+async def test_more_seeds_than_are_dialled_at_once_are_all_tried(world, monkeypatch):
+    monkeypatch.setattr("trio_gossip._runtime.join.JOINS_AT_ONCE", 4)
+    a = await world.start("a")
+    await world.start("b")
+    seeds = [f"10.0.1.{number}:1" for number in range(12)]
+    results = await soon(a.join, [*seeds, seed_of("b")])
+    assert [result.joined for result in results] == [False] * len(seeds) + [True]
+
+
+@pytest.mark.parametrize("remember", [True, False])
+async def test_a_seed_that_is_not_to_be_remembered_is_tried_once(world, remember):
+    a = await world.start("a")
+    with pytest.raises(JoinError):
+        await a.join([seed_of("b")], remember=remember)
+    b = await world.start("b")
+    await trio.sleep(600)
+    assert names_of(b) == (["a", "b"] if remember else ["b"])
+
+
+async def test_the_text_of_a_join_error_names_each_seed_with_its_reason(world):
+    a = await world.start("a")
+    seeds = [f"10.0.1.{number}:1" for number in range(10)]
+    with pytest.raises(JoinError) as caught:
+        await a.join(seeds[:2])
+    assert str(caught.value) == (
+        "none of 2 seeds could be joined: 10.0.1.0:1: refused; 10.0.1.1:1: refused"
+    )
+    with pytest.raises(JoinError, match=r"10\.0\.1\.7:1: refused; and 2 more$"):
+        await a.join(seeds)
+
+
+async def test_joins_at_the_same_time_do_not_mix(world):
+    await world.cluster_of("bcd")
+    a = await world.start("a")
+    outcomes = {}
+
+    async def join(seed):
+        try:
+            [result] = await a.join([seed])
+        except JoinError as error:
+            outcomes[seed] = str(error.exceptions[0])
+        else:
+            outcomes[seed] = str(result.address)
+
+    seeds = [seed_of(name) for name in "bcd"] + ["10.0.0.77:1"]
+    async with trio.open_nursery() as nursery:
+        for seed in seeds:
+            nursery.start_soon(join, seed)
+    assert outcomes == {seed: seed for seed in seeds[:3]} | {"10.0.0.77:1": "10.0.0.77:1: refused"}
+
+
+async def test_all_join_all_at_once(world):
+    clusters = [await world.start(name) for name in "abcdef"]
+    everybody = [seed_of(name) for name in "abcdef"]
+    async with trio.open_nursery() as nursery:
+        for cluster in clusters:
+            nursery.start_soon(cluster.join, everybody)
+    await world.wait_agreed(clusters)
+    assert [names_of(cluster) for cluster in clusters] == [list("abcdef")] * 6
+
+
+async def test_a_join_that_is_given_up_leaves_no_stream_and_no_command(world):
+    a = await world.start("a")
+    await world.cluster_of("bc")
+    world.network.partition("10.0.0.1", ["10.0.0.2", "10.0.0.3"])
+    with trio.move_on_after(3) as scope:
+        await a.join([seed_of("b"), seed_of("c")])
+    assert scope.cancelled_caught
+    await trio.testing.wait_all_tasks_blocked()
+    statistics = a.statistics()
+    assert statistics.streams == 0
+    assert statistics.engine.exchanges == 0
+    world.network.heal()
+    assert [result.joined for result in await a.join([seed_of("b")])] == [True]
+
+
+async def test_what_the_cluster_holds_is_there_when_join_returns(world):
+    """It came a moment later: who set a default for what was missing overwrote what was there."""
+    a = await world.start("a")
+    b = await world.start("b")
+    await b.join([seed_of("a")])
+    a.shared.set("config", b"true")
+    for number in range(300):
+        a.state.set(f"key {number}", b"x" * 500)
+    with trio.fail_after(10.0), b.state.changes("key ") as changes:
+        arrived = set()
+        while len(arrived) < 300:
+            arrived.add((await anext(changes)).key)
+    c = await world.start("c")
+    await c.join([seed_of("b")])
+    assert c.shared.get("config") == b"true"
+    assert c.state.get("key 299", "a") == b"x" * 500
+
+
+async def test_a_seed_that_hangs_costs_no_patience_when_another_one_answers(world):
+    """One host that was gone held up each start for ten seconds."""
+    a = await world.start("a")
+    await world.start("b")
+    await world.start("c")
+    world.network.partition("10.0.0.1", "10.0.0.2")
+    start = trio.current_time()
+    slow, good = await a.join([seed_of("b"), seed_of("c")])
+    assert trio.current_time() - start < OTHERS_SECONDS + 0.1
+    assert good.joined
+    assert str(slow.error) == f"{seed_of('b')}: has not answered yet, and another seed has"
+    assert a.statistics().streams == 0
+
+
+async def test_that_we_join_ourselves_is_no_reason_to_hurry(world):
+    a = await world.start("a")
+    await world.start("b")
+    world.network.partition("10.0.0.1", "10.0.0.2")
+    start = trio.current_time()
+    await a.join([seed_of("a"), seed_of("b")])
+    assert trio.current_time() - start == pytest.approx(10.0, abs=0.01)
+
+
+async def test_who_leaves_while_a_join_waits_for_another_seed_has_joined(world):
+    """The join raised that the member has left, and told nothing of the seed that was joined."""
+    a = await world.start("a")
+    await world.start("b")
+    await world.start("c")
+    world.network.partition("10.0.0.1", "10.0.0.2")
+    results = []
+
+    async def join():
+        results.extend(await a.join([seed_of("b"), seed_of("c")]))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(join)
+        await soon(a.wait_member, "c")
+        await a.leave()
+    assert [result.joined for result in results] == [False, True]

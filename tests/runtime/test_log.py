@@ -1,0 +1,63 @@
+"""What a person can follow in the log."""
+
+from __future__ import annotations
+
+import logging
+
+import trio
+
+from tests.runtime.world import soon
+from trio_gossip._runtime.driver import LINES_BURST
+from trio_gossip.engine.outputs import Remark
+
+
+def lines(caplog):
+    return [text.partition(" (")[0] for text in caplog.messages if "without encryption" not in text]
+
+
+async def test_joins_failures_and_leaves_have_a_line_each(world, caplog):
+    caplog.set_level(logging.INFO, "trio_gossip")
+    a = await world.start("a")
+    caplog.clear()
+    b = await world.start("b")
+    await b.join(["10.0.0.1"])
+    await soon(a.wait_member, "b")
+    caplog.clear()
+    await world.kill("b")
+    await soon(a.wait_member, "b", state="failed")
+    assert lines(caplog)[-1] == "b failed"
+    c = await world.start("c")
+    await c.join(["10.0.0.1"])
+    caplog.clear()
+    await c.leave()
+    await trio.sleep(1)
+    assert "c left" in lines(caplog)
+
+
+async def test_of_many_changes_the_log_has_the_number(world, caplog, monkeypatch):
+    caplog.set_level(logging.INFO, "trio_gossip")
+    monkeypatch.setattr("trio_gossip._runtime.driver.LINES_BURST", 1.0)
+    a = await world.start("a")
+    await trio.sleep(1)
+    caplog.clear()
+    for number in range(20):
+        a.update_meta(b"%d" % number)
+    await trio.sleep(1)
+    a.update_meta(b"last")
+    assert lines(caplog) == ["a updated", "19 more changes, too many for this log", "a updated"]
+    assert LINES_BURST > 100
+
+
+async def test_what_goes_on_is_told_less_and_less_often(world, caplog, monkeypatch):
+    """A member whose address was wrong had a line a minute, for as long as it ran."""
+    monkeypatch.setattr("trio_gossip._runtime.driver.REMARK_SECONDS", 1.0)
+    monkeypatch.setattr("trio_gossip._runtime.driver.REMARK_SECONDS_MAX", 60.0)
+    driver = (await world.start("a"))._driver
+    caplog.clear()
+    told = []
+    for second in [*range(250), 400, 401]:
+        await trio.sleep_until(second)
+        driver.remark(Remark("trouble", "no answer"))
+        told += [second] * len(caplog.messages)
+        caplog.clear()
+    assert told == [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 400, 401]

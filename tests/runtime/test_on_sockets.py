@@ -1,0 +1,413 @@
+"""The same on real sockets and real time, where something differs: descriptors, names, pauses, and
+how the end of a real process is seen by the others.
+"""
+
+import gc
+import importlib
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import warnings
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.cli.certificate_files import write_member
+from tests.cli.processes import agent, run_to_end
+from tests.runtime.life import AtStep
+from tests.runtime.world import names_of, next_of
+from trio_gossip import (
+    Config,
+    JoinError,
+    MemberFailed,
+    MemberUpdated,
+    MessageReceived,
+    open_cluster,
+)
+from trio_gossip._model.addresses import parse_address
+from trio_gossip._model.failures import Evidence
+from trio_gossip.cli.control.client import ask
+from trio_gossip.cli.control.wire import tree_from
+from trio_gossip.codec import NativeCodec
+from trio_gossip.codec.messages import LineOpen
+from trio_gossip.engine._detector.lifelines import HOLDERS_MAX
+from trio_gossip_transports import open_socket_transport
+
+pytestmark = pytest.mark.sockets
+
+HOST = "127.0.0.1"
+ROOT = Path(__file__).parents[2]
+PATIENCE = 60.0
+"""Real seconds after which something that did not happen is taken as a failure."""
+
+
+@asynccontextmanager
+async def member(name, port=0, preset=Config.local, **changes):
+    """A member on the loopback, with a short goodbye: these tests wait for real."""
+    config = preset(**{"name": name, "leave_linger": 0.01, "seed": 1, **changes})
+    async with (
+        await open_socket_transport(HOST, port) as transport,
+        open_cluster(config, transport) as cluster,
+    ):
+        yield cluster
+
+
+def descriptors():
+    """What this process has open."""
+    gc.collect()
+    return sorted(
+        os.readlink(f"/proc/self/fd/{number}").split(":")[0]
+        for number in os.listdir("/proc/self/fd")
+        if Path(f"/proc/self/fd/{number}").exists()
+    )
+
+
+async def test_two_members_meet_talk_and_part():
+    with trio.fail_after(PATIENCE):
+        async with member("a") as a:
+            async with member("b") as b:
+                [result] = await b.join([str(a.local.address)])
+                assert result.members == 1
+                await a.wait_member("b")
+                assert names_of(a) == names_of(b) == ["a", "b"]
+                with a.events() as events:
+                    payload = os.urandom(3_000_000)
+                    await b.send_reliable("a", payload)
+                    assert (await next_of(events, MessageReceived)).payload == payload
+                    b.send("a", b"datagram")
+                    assert (await next_of(events, MessageReceived)).payload == b"datagram"
+                    b.broadcast(b"to all")
+                    assert (await next_of(events, MessageReceived)).payload == b"to all"
+                assert 0 < await b.ping("a") < PATIENCE
+            assert a.member("b").state == "left"
+
+
+async def test_a_host_name_is_a_seed():
+    with trio.fail_after(PATIENCE):
+        async with member("a") as a, member("b") as b:
+            # Perhaps ::1 as well, where nobody listens: every address is tried.
+            [result] = await b.join([f"localhost:{a.local.address.port}"])
+            assert result.address == a.local.address
+
+
+async def test_a_seed_where_nobody_listens_refuses():
+    with trio.fail_after(PATIENCE):
+        async with await open_socket_transport(HOST, 0) as gone:
+            address = gone.local_address
+        async with member("a") as a:
+            with pytest.raises(JoinError) as caught:
+                await a.join([str(address)])
+            assert str(caught.value.exceptions[0]) == f"{address}: refused"
+
+
+async def test_the_same_port_serves_the_next_life_at_once():
+    with trio.fail_after(PATIENCE):
+        async with member("a") as a:
+            port = 0
+            for _ in range(3):
+                with trio.CancelScope() as scope:
+                    async with member("b", port) as b:
+                        await b.join([str(a.local.address)])
+                        await a.wait_member("b")
+                        port = b.local.address.port
+                        scope.cancel()  # no goodbye
+            assert a.member("b") is not None
+
+
+def life_cut_at(step):
+    """Two members on sockets, one of them cancelled at a step; returns the steps there were."""
+    instrument = AtStep(step)
+
+    async def main():
+        async with member("b", leave_timeout=0.02) as b:  # it tells its goodbye to a dead a
+            with trio.CancelScope() as scope:
+                instrument.action = scope.cancel
+                async with member("a", leave_timeout=0.02) as a:
+                    await a.join([str(b.local.address)])
+                    async with trio.open_nursery() as nursery:
+                        nursery.start_soon(a.send_reliable, "b", bytes(3_000_000))
+                        nursery.start_soon(a.ping, "b")
+            instrument.action = None
+
+    trio.run(main, instruments=[instrument])
+    return instrument.steps
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("part", range(2))
+def test_a_life_that_is_cancelled_at_any_step_leaves_no_socket(part):
+    before = descriptors()
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        step = part + 1
+        while life_cut_at(step) >= step:
+            step += 2 if step < 60 else 7
+        assert step > 60
+        gc.collect()
+    assert descriptors() == before
+
+
+async def test_strangers_that_open_lifelines_in_the_names_of_members_change_nothing():
+    """Nothing tells them from members that live on the same host, but that they lead to nothing."""
+    async with AsyncExitStack() as stack:
+        stack.enter_context(trio.fail_after(PATIENCE))
+        clusters = []
+        for name in "abc":
+            cluster = await stack.enter_async_context(member(name, preset=Config.lan))
+            if clusters:
+                await cluster.join([str(clusters[0].local.address)])
+            clusters.append(cluster)
+        for cluster in clusters:
+            await cluster.wait_member("c")
+        await hold_all_here(clusters)
+        seen = [stack.enter_context(cluster.events()) for cluster in clusters]
+
+        await pretend(clusters, holds=False)
+        kept = await pretend(clusters, holds=True)
+        for cluster in clusters:
+            assert cluster.statistics().engine.lifelines <= 2 + HOLDERS_MAX
+        for stream in kept:
+            await stream.aclose()
+        await hold_all_here(clusters)
+
+        for cluster, events in zip(clusters, seen, strict=True):
+            assert cluster.statistics().engine.counters["quick_looks"]
+            cluster.update_meta(b"the last event")
+            async for event in events:
+                assert not isinstance(event, MemberFailed)
+                if isinstance(event, MemberUpdated) and event.member.name == cluster.local.name:
+                    break
+
+
+async def hold_all_here(clusters):
+    """Wait until three members of this process have the lifelines that they dialled."""
+    for cluster in clusters:
+        while cluster.statistics().engine.lifelines < 4:
+            await trio.sleep(0.05)
+
+
+async def pretend(clusters, *, holds):
+    """Open lifelines in the names of others, each many times; returns those that are kept."""
+    kept = []
+    for _ in range(30):
+        for target in clusters:
+            for source in clusters:
+                if source is target:
+                    continue
+                address = target.local.address
+                stream = await trio.open_tcp_stream(address.host, address.port)
+                frame = LineOpen(source.local.name, target.local.name)
+                await stream.send_all(NativeCodec().encode_frame(frame))
+                assert await stream.receive_some()
+                if holds:
+                    kept.append(stream)
+                else:
+                    await stream.aclose()
+    return kept
+
+
+# -- real processes --------------------------------------------------------------------------------
+
+
+async def start_child(nursery, program, *arguments):
+    """Run a program in a process of its own, which may end as it likes."""
+    command = [sys.executable, "-c", program, *arguments]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "check": False}
+    path = os.pathsep.join(sys.path)
+    start = partial(trio.run_process, command, **pipes, env=os.environ | {"PYTHONPATH": path})
+    return await nursery.start(start)
+
+
+async def line_of(process, beginning):
+    """Read until a whole line begins so; returns it."""
+    data = b""
+    while True:
+        piece = await process.stdout.receive_some()
+        assert piece, f"the child has ended after {data!r}"
+        data += piece
+        for line in data.decode().splitlines(keepends=True):
+            if line.endswith("\n") and line.startswith(beginning):
+                return line
+
+
+STANDS_STILL = """
+import sys, trio
+from trio_gossip import Config, open_cluster
+from trio_gossip_transports import open_socket_transport
+
+async def main():
+    async with await open_socket_transport("127.0.0.1", 0) as transport:
+        async with open_cluster(Config.local(name="child"), transport) as cluster:
+            await cluster.join([sys.argv[1]])
+            print("joined", flush=True)
+            await trio.to_thread.run_sync(sys.stdin.readline)
+            print("explain", repr(cluster.explain("a")), flush=True)
+
+trio.run(main)
+"""
+
+
+async def test_a_process_that_was_stopped_for_a_while_blames_nobody():
+    """Only a process can stand still alone: it wakes up with answers that nobody gave."""
+    with trio.fail_after(PATIENCE):
+        async with member("a") as a, trio.open_nursery() as nursery:
+            process = await start_child(nursery, STANDS_STILL, str(a.local.address))
+            await line_of(process, "joined")
+            process.send_signal(signal.SIGSTOP)
+            await a.wait_member("child", state="suspect")
+            process.send_signal(signal.SIGCONT)
+            await a.wait_member("child", state="alive")  # it refutes
+            await trio.sleep(2)  # two more of its probes
+            await process.stdin.send_all(b"stop\n")
+            output = await line_of(process, "explain")
+            assert "suspected" not in output
+            assert "joined" in output
+
+
+FORKS = """
+import os, sys, trio
+from trio_gossip import Config, open_cluster
+from trio_gossip.web import serve_page
+from trio_gossip_transports import open_socket_transport
+
+async def main():
+    async with await open_socket_transport("127.0.0.1", 0) as transport:
+        async with (
+            open_cluster(Config.lan(name="child"), transport) as cluster,
+            serve_page(cluster, "127.0.0.1:0") as page,
+        ):
+            await cluster.join([sys.argv[1]])
+            while cluster.statistics().engine.lifelines < 4:
+                await trio.sleep(0.05)
+            if not os.fork():
+                os.close(1)
+                os.read(0, 1)  # until whoever started us ends this
+                os._exit(0)
+            print(page, flush=True)
+            await trio.sleep_forever()
+
+trio.run(main)
+"""
+
+
+async def test_a_forked_child_does_not_keep_its_dead_parent_alive():
+    """With the sockets of its parent it did, for eleven seconds, and kept the port for longer."""
+    with trio.fail_after(PATIENCE):
+        async with (
+            member("a", preset=Config.lan) as a,
+            member("b", preset=Config.lan) as b,
+            trio.open_nursery() as nursery,
+        ):
+            await b.join([str(a.local.address)])
+            process = await start_child(nursery, FORKS, str(a.local.address))
+            page = parse_address((await line_of(process, "http")).split("/")[2])
+            with a.events() as events:
+                process.send_signal(signal.SIGKILL)
+                event = await next_of(events, MemberFailed)
+            assert event.member.name == "child"
+            assert event.evidence is Evidence.REFUSED
+            # The ports are free, though the child of the dead process is still there.
+            async with await open_socket_transport(*event.member.address):
+                socket.create_server(page).close()
+                await process.stdin.aclose()
+
+
+def security(mode, folder, name):
+    """What an agent is told of keys and certificates."""
+    if mode == "tls":
+        files = write_member(folder, name)
+        return ["--tls-cert", files.certificate, "--tls-key", files.key, "--tls-ca", files.ca]
+    if mode == "sealed":
+        ring = folder / "ring.keys"
+        if not ring.exists():
+            assert run_to_end("keygen", "--out", str(ring)).returncode == 0
+        return ["--keyring", str(ring)]
+    return []
+
+
+async def hold_all(sockets):
+    """Wait until three agents have all lifelines: two to others, and two of others."""
+    for path in sockets:
+        await count_lifelines(path, lambda count: count >= 4)
+
+
+async def count_lifelines(path, is_right):
+    """Wait until an agent has as many lifelines as that."""
+    with trio.fail_after(PATIENCE):
+        while True:
+            answer = await trio.to_thread.run_sync(ask, path, "info")
+            found = tree_from(answer.rows)
+            if is_right(found["statistics"]["engine"]["lifelines"]):
+                return
+            await trio.sleep(0.05)
+
+
+@asynccontextmanager
+async def three_agents(folder, options_of):
+    """Agents that see each other and have all lifelines, and their control sockets."""
+    sockets = [str(folder / f"{name}.sock") for name in "abc"]
+    agents, seeds = [], []
+    async with AsyncExitStack() as stack:
+        for name, path in zip("abc", sockets, strict=True):
+            options, more = options_of(name)
+            starting = agent(name, *options, "--control", path, *seeds, **more)
+            run, address = await stack.enter_async_context(starting)
+            seeds = seeds or ["--join", address]
+            for earlier in agents:
+                await earlier.member_event("member_joined", name)
+            agents.append(run)
+        await hold_all(sockets)
+        yield agents, sockets
+
+
+@pytest.mark.parametrize("mode", ["plain", "sealed", "tls"])
+async def test_a_killed_process_has_ended_and_a_goodbye_is_no_failure(mode, tmp_path):
+    async with three_agents(tmp_path, lambda name: (security(mode, tmp_path, name), {})) as started:
+        (a, b, c), _ = started
+        c.process.kill()
+        failures = [await other.member_event("member_failed", "c") for other in (a, b)]
+        assert "ended" in {failure["reason"] for failure in failures}
+
+        b.process.send_signal(signal.SIGTERM)
+        assert await b.end() == 0
+        await a.member_event("member_left", "b")
+        a.process.send_signal(signal.SIGTERM)
+        events = [json.loads(line) for line in a.lines] + await a.rest()
+        told = [each["event"] for each in events if each.get("member", {}).get("name") == "b"]
+        assert told == ["member_joined", "member_left"]
+
+
+@pytest.mark.slow
+async def test_a_firewall_that_drops_all_streams_again_and_again_fails_nobody(
+    tmp_path, monkeypatch
+):
+    monkeypatch.syspath_prepend(str(ROOT / "benchmarks"))
+    namespaces = importlib.import_module("detection.namespaces")
+    try:
+        namespaces.check_namespaces()
+    except namespaces.NoNamespacesError as error:
+        pytest.skip(str(error))
+
+    def options_of(name):
+        host = network.hosts["abc".index(name)]
+        return ["--bind", f"{host.address}:0"], {"prefix": host.prefix}
+
+    with namespaces.Network(3) as network:
+        async with three_agents(tmp_path, options_of) as (agents, sockets):
+            for _ in range(2):
+                await hold_all(sockets)
+                network.drop(["ip protocol tcp"])
+                for path in sockets:
+                    await count_lifelines(path, lambda count: count < 4)
+                network.drop([])
+            for run in reversed(agents):
+                run.process.send_signal(signal.SIGTERM)
+                assert await run.end() == 0
+                events = [json.loads(line) for line in run.lines] + await run.rest()
+                assert "member_failed" not in {each["event"] for each in events}

@@ -1,0 +1,188 @@
+"""Hosts that others reach in odd ways: closed ports, packets from a second address, an address that
+two hosts have. Nobody flaps, and the member concerned is told once what to do.
+"""
+
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+
+from tests.runtime.world import soon
+from trio_gossip import Address, Config, JoinError
+
+SETTLED = 60.0
+"""Virtual seconds after which all has been found out that ever will be."""
+
+
+def events(network, since, kind):
+    """What members told their programs since then: who, and of what."""
+    return [
+        (name, text)
+        for time, what, name, _, text in network.trace
+        if what == "event" and time >= since and text.startswith(kind)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("closed", "reached", "cure"),
+    [
+        ({"streams": True}, "by streams only", "let UDP through to and from port 7946"),
+        ({"datagrams": True, "target": "c"}, "by datagrams only", "let TCP through to port 7946"),
+        ({"target": "c"}, "no", "let UDP and TCP through to port 7946"),
+    ],
+    ids=["udp", "tcp", "deaf"],
+)
+async def test_closed_ports_make_nobody_flap(gossip_network, caplog, closed, reached, cure):
+    async with gossip_network.clusters("a", "b") as (a, _), gossip_network.cluster("c") as c:
+        gossip_network.firewall(**closed)
+        await c.join(["a"])
+        await gossip_network.run_for(SETTLED)
+        assert c.reached == reached
+        assert len([text for text in caplog.messages if cure in text and "at c:7946" in text]) == 1
+        calm = gossip_network.now
+        a.broadcast(b"short")
+        await gossip_network.run_for(40)
+        assert not events(gossip_network, calm, "Member")
+        hears = {"b"} if reached == "no" else {"b", "c"}
+        assert {name for name, _ in events(gossip_network, calm, "MessageReceived")} == hears
+
+
+async def test_a_member_that_nobody_answers_does_not_say_that_it_is_reached(gossip_network):
+    async with gossip_network.clusters("a", "b", "c") as (a, _, _):
+        await gossip_network.run_for(SETTLED)
+        assert a.reached == "yes"
+        gossip_network.isolate("a")
+        await gossip_network.run_for(15)
+        assert (a.is_isolated, a.reached) == (True, "unknown")
+        gossip_network.heal()
+        await gossip_network.run_for(SETTLED)
+        assert a.reached == "yes"
+
+
+@pytest.mark.parametrize("closed", [{"streams": True}, {"target": "d"}], ids=["udp", "deaf"])
+async def test_a_member_that_is_gone_is_missed_where_no_helper_can_answer(gossip_network, closed):
+    """Helpers answer by datagram. Nobody was believed, so that the dead came back for ever."""
+    async with gossip_network.clusters("a", "b", "c", "d", "e") as (a, b, c, d, _):
+        gossip_network.firewall(**closed)
+        await gossip_network.run_for(SETTLED)
+        await gossip_network.crash("e")
+        for observer in (a, b, c, d):
+            await soon(observer.wait_member, "e", state="failed")
+        calm = gossip_network.now
+        await gossip_network.run_for(SETTLED)
+        assert not events(gossip_network, calm, "MemberSuspected")
+
+
+async def test_where_only_streams_pass_a_member_that_soon_failed_is_back_as_soon(gossip_network):
+    """It has to answer first. All asked it by datagram alone, for minutes."""
+    gossip_network.firewall(streams=True)
+    async with (
+        gossip_network.clusters("a", "b", "c", "d") as others,
+        gossip_network.cluster("e") as e,
+    ):
+        await e.join(["a"])
+        with gossip_network.isolate("e"):
+            for other in others:
+                await soon(other.wait_member, "e", state="failed")
+        await gossip_network.run_for(10)
+        assert all(other.member("e").is_active for other in others)
+
+
+async def test_where_only_streams_pass_halves_that_forgot_each_other_heal(gossip_network):
+    """The seed never heard what was held against it, and stayed out for ever."""
+    gossip_network.firewall(streams=True)
+    async with gossip_network.clusters("a", "b", "c", "d") as members:
+        await gossip_network.run_for(SETTLED)
+        with gossip_network.partitioned({"a", "b"}, {"c", "d"}):
+            await gossip_network.run_for(100)
+        await gossip_network.wait_agreed(*members, within=200)
+
+
+@pytest.mark.parametrize("moves", [False, True], ids=["always", "while they run"])
+async def test_a_host_that_is_gone_fails_as_fast_where_packets_come_from_elsewhere(
+    gossip_network, moves
+):
+    """Helpers know by name who asks; nobody believed anybody here."""
+    seconds = {}
+    for elsewhere in (False, True):
+        names = ["a", "b", "c", "d"]
+        if elsewhere:
+            for name in names:
+                gossip_network.second_address(name, f"{name}-today")
+        async with gossip_network.clusters(*names) as clusters:
+            await gossip_network.run_for(10)
+            if elsewhere and moves:
+                for name in names:
+                    gossip_network.second_address(name, f"{name}-tomorrow")
+            gossip_network.isolate("d")
+            began = gossip_network.now
+            for cluster in clusters[:3]:
+                await soon(cluster.wait_member, "d", state="failed")
+            seconds[elsewhere] = gossip_network.now - began
+            gossip_network.heal()
+    assert seconds[True] <= 1.5 * seconds[False]
+
+
+@asynccontextmanager
+async def telling(network, addresses):
+    """Members ``a`` to ``d``, of which some tell others a wrong address."""
+
+    def config(name):
+        wrong = addresses.get(name)
+        return Config.lan(name=name, advertise=wrong and Address(wrong, 7946))
+
+    async with AsyncExitStack() as stack:
+        members = [
+            await stack.enter_async_context(network.cluster(name, config=config)) for name in "abcd"
+        ]
+        for member in members[1:]:
+            await member.join(["a"])
+        await network.run_for(SETTLED)
+        yield members
+
+
+@pytest.mark.parametrize(
+    ("address", "owners", "wrong"),
+    [("172.17.0.2", "cd", "d"), ("127.0.1.1", "abcd", "d"), ("127.0.1.1", "abcd", "a")],
+    ids=["two have it", "name for loopback", "that of the seed"],
+)
+async def test_a_member_that_tells_an_address_of_others_is_told_its_own(
+    gossip_network, caplog, address, owners, wrong
+):
+    """Vagrant and Docker give many hosts one address, and Debian's name for each is 127.0.1.1."""
+    for name in owners:
+        gossip_network.second_address(name, address)
+
+    async with telling(gossip_network, {wrong: address}) as members:
+        assert [member.reached == "no" for member in members] == [name == wrong for name in "abcd"]
+        [text] = [text for text in caplog.messages if "with advertise" in text]
+        assert f"at {address}:7946" in text
+        assert f"its packets come from {wrong}" in text
+        calm = gossip_network.now
+        await gossip_network.run_for(40)
+        assert not events(gossip_network, calm, "Member")
+
+
+async def test_members_that_nobody_reaches_are_done_with_each_other(gossip_network):
+    """As containers without a published port. What helpers found was sent to the wrong address as
+    well, so that they suspected each other for ever.
+    """
+    async with telling(gossip_network, {"c": "inside-c", "d": "inside-d"}) as members:
+        assert [len(member.members()) for member in members] == [2, 2, 3, 3]
+        calm = gossip_network.now
+        await gossip_network.run_for(40)
+        assert not events(gossip_network, calm, "MemberSuspected")
+
+
+async def test_members_that_all_tell_one_address_hear_so_when_they_join(gossip_network):
+    """As containers do that say nothing else: each host of Docker has a 172.17.0.2."""
+    for name in "ab":
+        gossip_network.second_address(name, "172.17.0.2")
+    told = {"advertise": Address("172.17.0.2", 7946)}
+    async with (
+        gossip_network.cluster("a", **told) as a,
+        gossip_network.cluster("b", **told) as b,
+    ):
+        with pytest.raises(JoinError, match="that of a: tell others where each is reached"):
+            await b.join(["a"])
+        await gossip_network.run_for(SETTLED)
+        assert [len(each.members()) for each in (a, b)] == [1, 1]

@@ -1,0 +1,336 @@
+"""Streams of peers that are slow, silent, too many, gone or not what they should be."""
+
+import pytest
+import trio
+import trio.testing
+
+from tests.runtime.talking import CODEC, FAR, encoded, frames_in, read_all, record, table
+from tests.runtime.world import address_of, names_of, seed_of, until
+from trio_gossip import (
+    Delivery,
+    JoinError,
+    MessageReceived,
+    PeerUnreachableError,
+    RemoteProtocolError,
+)
+from trio_gossip._model.failures import RefusalReason
+from trio_gossip._runtime.streams import INBOUND_PER_HOST_MAX
+from trio_gossip.codec.messages import (
+    MessageAck,
+    MessageChunk,
+    MessageOpen,
+    Refusal,
+    StreamAck,
+    StreamPing,
+    SyncEnd,
+    SyncMembers,
+    SyncOpen,
+    UserMessage,
+)
+from trio_gossip_transports._memory.links import STREAM_BUFFER_BYTES
+
+AT_A = address_of("a")
+
+
+# -- streams that are opened to us -----------------------------------------------------------------
+
+
+async def test_a_stream_on_which_nothing_comes_is_closed_after_the_timeout(world):
+    a = await world.start("a")
+    stranger = await world.stranger()
+    start = trio.current_time()
+    async with await stranger.open_stream(AT_A) as stream:
+        assert await read_all(stream) == b""
+    assert trio.current_time() - start == pytest.approx(10.0, abs=0.01)
+    assert a.statistics().streams == 0
+    assert a.statistics().engine.counters["exchange_timed_out"] == 1
+
+
+@pytest.mark.parametrize(
+    ("pieces", "seconds"),
+    [
+        ([bytes((byte,)) for byte in encoded(table(record("x", meta=bytes(200))))], 10.0),
+        ([encoded([MessageOpen("x", "a", 1000)]), *[encoded([MessageChunk(b"x")])] * 200], 120.0),
+    ],
+    ids=["a byte at a time is no progress", "a little progress is ended by the lifetime"],
+)
+async def test_who_sends_ever_so_little_does_not_hold_a_stream_for_ever(world, pieces, seconds):
+    a = await world.start("a")
+    stranger = await world.stranger()
+    start = trio.current_time()
+    async with await stranger.open_stream(AT_A) as stream, trio.open_nursery() as nursery:
+
+        @nursery.start_soon
+        async def drip():
+            for piece in pieces:
+                await stream.send_all(piece)
+                await trio.sleep(1)
+
+        await read_all(stream)
+        nursery.cancel_scope.cancel()
+    assert trio.current_time() - start == pytest.approx(seconds, abs=0.01)
+    assert a.statistics().streams == 0
+
+
+async def test_beyond_the_cap_silent_streams_make_room_and_are_counted(world):
+    a = await world.start("a")
+    stranger = await world.stranger()
+    closed = []
+    start = trio.current_time()
+
+    async def hold():
+        async with await stranger.open_stream(AT_A) as stream:
+            await read_all(stream)
+            closed.append(trio.current_time() - start)
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(300):
+            nursery.start_soon(hold)
+        await trio.sleep(1)
+        assert len(closed) == 300 - INBOUND_PER_HOST_MAX
+        assert a.statistics().streams == INBOUND_PER_HOST_MAX
+        assert a.statistics().streams_rejected == 300 - INBOUND_PER_HOST_MAX
+        async with await stranger.open_stream(AT_A) as stream:
+            await stream.send_all(encoded([StreamPing(7, "a", "x")]))
+            assert frames_in(await read_all(stream)) == [StreamAck(7)]
+        # What we open ourselves does not count.
+        b = await world.start("b")
+        await a.join([seed_of("b")])
+    assert len(closed) == 300
+    assert max(closed) == pytest.approx(10.0, abs=0.01)
+    assert a.statistics().streams == 0
+    await b.join([seed_of("a")])
+    assert a.statistics().streams_rejected == 301 - INBOUND_PER_HOST_MAX
+
+
+GARBAGE = {
+    "http": b"GET / HTTP/1.1\r\nHost: a\r\n\r\n",
+    "length of zero": bytes(4),
+    "length beyond the limit": b"\x00\x10\x00\x00",
+    "no CBOR": b"\x00\x00\x00\x02\xff\xff",
+    "unknown frame": b"\x00\x00\x00\x04\x82\x01\x18\xc8",
+    "answer without a question": CODEC.encode_frame(StreamAck(7)),
+    "members before the opening": CODEC.encode_frame(SyncMembers([record("x")])),
+    "more members than announced": encoded([*table(record("x"))[:2], SyncEnd(2)]),
+    "two openings": encoded([SyncOpen("x", FAR, True)] * 2),
+    "more bytes than announced": encoded([MessageOpen("x", "a", 1), MessageChunk(b"xx")]),
+    "an empty chunk": encoded([MessageOpen("x", "a", 1), MessageChunk(b"")]),
+    "speaker not in its table": encoded([SyncOpen("x", FAR, True), SyncEnd(0)]),
+}
+
+
+@pytest.mark.parametrize("garbage", GARBAGE.values(), ids=GARBAGE.keys())
+@pytest.mark.parametrize("rest", [0, 1_000_000])
+async def test_garbage_gets_a_refusal_that_says_so(world, garbage, rest):
+    a = await world.start("a")
+    stranger = await world.stranger()
+    async with await stranger.open_stream(AT_A) as stream, trio.open_nursery() as nursery:
+
+        @nursery.start_soon
+        async def send():
+            # Also behind much more than fits any buffer the refusal has to get through.
+            await stream.send_all(garbage + bytes(rest))
+            await stream.send_eof()
+
+        [refusal] = frames_in(await read_all(stream))
+    assert isinstance(refusal, Refusal)
+    assert refusal.reason == RefusalReason.MALFORMED
+    await until(lambda: a.statistics().streams == 0)
+    assert names_of(a) == ["a"]
+
+
+CONVERSATIONS = {
+    "push/pull": table(record("x"), record("y", address_of("y"))),
+    "message": [MessageOpen("x", "a", 3), MessageChunk(b"ab"), MessageChunk(b"c")],
+    "ping": [StreamPing(7, "a", "x")],
+}
+
+
+@pytest.mark.parametrize("cut", ["closes", "resets"])
+@pytest.mark.parametrize("name", CONVERSATIONS)
+async def test_a_peer_that_ends_at_any_byte_leaves_nothing_behind(world, name, cut):
+    a = await world.start("a")
+    data = encoded(CONVERSATIONS[name])
+    for size in range(len(data) + 1):
+        stranger = world.network.transport("10.0.9.9", 1)
+        stream = await stranger.open_stream(AT_A)
+        await stream.send_all(data[:size])
+        await trio.sleep(0.01)
+        await (stream if cut == "closes" else stranger).aclose()
+        await trio.sleep(0.01)
+        await stranger.aclose()
+        assert a.statistics().streams == 0
+        assert a.statistics().engine.exchanges == 0
+        # What was not complete is not believed, and nothing was delivered.
+        if size < len(data):
+            assert names_of(a) == ["a"]
+    b = await world.start("b")
+    await b.join([seed_of("a")])
+
+
+async def test_a_peer_that_says_the_end_early_is_answered_all_the_same(world):
+    """A stand-in may half-close after its last frame; some programs do."""
+    await world.start("a")
+    stranger = await world.stranger()
+    async with await stranger.open_stream(AT_A) as stream:
+        await stream.send_all(encoded(table(record("x"))))
+        answer = frames_in(await read_all(stream))
+    assert [type(frame) for frame in answer] == [SyncOpen, SyncMembers, SyncEnd]
+
+
+@pytest.mark.parametrize(
+    "answer", [b"", CODEC.encode_frame(StreamAck(7))], ids=["silence", "the wrong frame"]
+)
+async def test_a_stream_ping_of_another_member_is_refused(world, answer):
+    await world.start("a")
+    stranger = await world.stranger()
+    async with await stranger.open_stream(AT_A) as stream:
+        await stream.send_all(encoded([StreamPing(7, "b", "x")]) + answer)
+        [refusal] = frames_in(await read_all(stream))
+    assert isinstance(refusal, Refusal)
+    assert refusal.reason == RefusalReason.WRONG_MEMBER
+    assert refusal.text == "this is a, not b"
+
+
+async def test_a_delivered_message_is_acknowledged_once(world):
+    a = await world.start("a")
+    stranger = await world.stranger()
+    with a.events() as events:
+        async with await stranger.open_stream(AT_A) as stream:
+            await stream.send_all(encoded([MessageOpen("x", "a", 2), MessageChunk(b"hi")]))
+            assert frames_in(await read_all(stream)) == [MessageAck()]
+        event = await events.__anext__()
+    assert isinstance(event, MessageReceived)
+    assert (event.sender, event.payload) == ("x", b"hi")
+
+
+QUIET = {"stream_pings": False, "rejoin_interval": 3600.0, "push_pull_interval": 3600.0}
+"""Opens no streams of its own."""
+
+
+async def test_a_message_that_is_refused_while_it_waits_for_a_reader_is_let_go(world):
+    """It was counted as gone and still held: fifty megabytes where two were the limit."""
+    a = await world.start("a")
+    stranger = await world.stranger()
+    with a.events(limit=1) as events:
+        stranger.send_packet(CODEC.pack([CODEC.encode(UserMessage("x", b"fills"))]), AT_A)
+        await trio.testing.wait_all_tasks_blocked()
+        start = trio.current_time()
+        async with await stranger.open_stream(AT_A) as stream:
+            one_too_many = [MessageOpen("x", "a", 1), MessageChunk(b"x"), MessageAck()]
+            await stream.send_all(encoded(one_too_many))
+            await stream.send_eof()
+            [refusal] = frames_in(await read_all(stream))
+        assert isinstance(refusal, Refusal)
+        assert trio.current_time() == pytest.approx(start, abs=0.01), "it waits for no reader"
+        assert await events.__anext__() == MessageReceived("x", b"fills", Delivery.DATAGRAM)
+        with trio.move_on_after(20):
+            raise AssertionError(await events.__anext__())
+
+
+async def test_a_peer_that_does_not_read_the_middle_of_our_answer_is_dropped(world):
+    a = await world.start("a", **QUIET)
+    await fill_table(world)
+    stranger = await world.stranger()
+    async with await stranger.open_stream(AT_A) as stream:
+        await stream.send_all(encoded(table(record("x"))))
+        await trio.sleep(30)
+        assert a.statistics().streams == 0
+        assert len(await read_all(stream)) == STREAM_BUFFER_BYTES
+
+
+async def fill_table(world):
+    """Make a's table much larger than a stream's buffer; returns the bytes of its answer."""
+    stranger = world.network.transport("10.0.9.9", 2)
+    crowd = [record(f"x{number:03}", meta=bytes(500)) for number in range(200)]
+    sizes = []
+    async with stranger:
+        for records in (crowd, crowd[:1]):
+            async with await stranger.open_stream(AT_A) as stream:
+                await stream.send_all(encoded(table(*records)))
+                sizes.append(len(await read_all(stream)))
+    assert sizes[1] > 100_000
+    return sizes[1]
+
+
+async def test_a_peer_that_does_not_read_our_last_frame_is_dropped_as_well(world):
+    """The exchange had ended for the engine when its last frame was queued, so that nobody
+    watched the writing any more: 256 such peers, and no stream was accepted ever again.
+    """
+    a = await world.start("a", **QUIET)
+    answer = await fill_table(world)
+    stranger = await world.stranger()
+    async with await stranger.open_stream(AT_A) as stream:
+        await stream.send_all(encoded(table(record("x000", meta=bytes(500)))))
+        wanted = answer - STREAM_BUFFER_BYTES - 3  # then all but three bytes have been written
+        while wanted:
+            wanted -= len(await stream.receive_some(wanted))
+        await trio.sleep(30)
+        assert a.statistics().streams == 0
+    assert a.local.name == "a"
+
+
+# -- streams that we open --------------------------------------------------------------------------
+
+
+async def error_of_join(world, nursery, answer, *, close=True):
+    """Join a seed that reads what comes and answers with this; returns the one error."""
+
+    async def be_seed():
+        transport = await world.stranger()
+        while True:
+            stream, _ = await transport.accept_stream()
+            async with stream:
+                await stream.send_all(answer)
+                if not close:
+                    await read_all(stream)
+
+    nursery.start_soon(be_seed)
+    a = await world.start("a")
+    with pytest.raises(JoinError) as caught:
+        await a.join([str(FAR)])
+    assert names_of(a) == ["a"]
+    await until(lambda: a.statistics().streams == 0)
+    nursery.cancel_scope.cancel()
+    [error] = caught.value.exceptions
+    return error
+
+
+GOOD = encoded(table(record("x"), joining=False))
+
+
+@pytest.mark.parametrize("size", range(0, len(GOOD), 3))
+async def test_a_seed_that_ends_early_was_no_seed(world, nursery, size):
+    error = await error_of_join(world, nursery, GOOD[:size])
+    assert isinstance(error, PeerUnreachableError)
+    assert str(error).startswith(f"{FAR}: ended")
+
+
+async def test_a_seed_that_hangs_up_may_want_tls(world, nursery):
+    assert "does it want TLS?" in str(await error_of_join(world, nursery, b""))
+
+
+@pytest.mark.parametrize("size", [0, 10, len(GOOD) - 1])
+async def test_a_seed_that_falls_silent_times_out(world, nursery, size):
+    start = trio.current_time()
+    error = await error_of_join(world, nursery, GOOD[:size], close=False)
+    assert str(error) == f"{FAR}: timed out"
+    assert trio.current_time() - start == pytest.approx(10.0, abs=0.1)
+
+
+@pytest.mark.parametrize(
+    ("reason", "words"), [(1, "busy"), (3, "not admitted"), (255, "unknown"), (77, "unknown")]
+)
+async def test_a_seed_that_refuses_is_quoted(world, nursery, reason, words):
+    refusal = encoded([Refusal(reason, "come back later")])
+    error = await error_of_join(world, nursery, refusal)
+    assert isinstance(error, RemoteProtocolError)
+    assert str(error) == f"{FAR} refused us ({words}): come back later"
+
+
+@pytest.mark.parametrize(
+    "garbage", [b"HTTP/1.1 400 Bad Request\r\n\r\n", encoded([StreamAck(1)]), b"\0\0\0\2\xff\xff"]
+)
+async def test_a_seed_that_talks_nonsense_was_no_seed(world, nursery, garbage):
+    error = await error_of_join(world, nursery, garbage)
+    assert str(error).startswith(f"{FAR}: no member answers there")

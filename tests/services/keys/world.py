@@ -1,0 +1,139 @@
+"""Several ``Keys`` services in one place, each with a keyring that is easy to look into."""
+
+from tests.services.hosts import Hosts
+from trio_gossip.services._keys.service import KeyCommand, Keys
+from trio_gossip.services._keys.wire import (
+    KeyOperation,
+    KeyRequest,
+    Phase,
+    decode_request_untrusted,
+    encode_request,
+)
+
+OLD, NEW, OTHER = b"o" * 16, b"n" * 16, b"x" * 16
+"""Three keys."""
+
+LIST, INSTALL, USE, REMOVE = KeyOperation
+
+ROOM = 3
+"""Keys that a made-up ring holds."""
+
+
+def id_of(secret):
+    return secret[:4]
+
+
+class Ring:
+    """A KeyStore."""
+
+    def __init__(self, *secrets):
+        self.keys = [id_of(secret) for secret in secrets]
+        self.leaked = []
+        self.reason = ""
+        self.broken = ""
+        self.disk = ""
+
+    def unsaved(self):
+        return self.disk
+
+    def save_again(self):
+        pass
+
+    def ids(self):
+        return tuple(self.keys)
+
+    def identify(self, secret):
+        if len(secret) != 16:
+            raise ValueError("a key has 16 bytes")
+        return id_of(secret)
+
+    def fault(self):
+        return self.reason
+
+    def check_install(self, key_id):
+        if len(self.keys) >= ROOM:
+            raise ValueError("its keyring is full")
+
+    def install(self, secret):
+        self._break()
+        if id_of(secret) not in self.keys:
+            self.check_install(id_of(secret))
+            self.keys.append(id_of(secret))
+
+    def use(self, key_id):
+        self._break()
+        if key_id not in self.keys:
+            raise ValueError("not installed")
+        self.keys.remove(key_id)
+        self.keys.insert(0, key_id)
+
+    def remove(self, key_id, *, leaked):
+        self._break()
+        if key_id == self.keys[0]:
+            raise ValueError("the primary key")
+        if key_id in self.keys:
+            self.keys.remove(key_id)
+        if leaked:
+            self.leaked.append(key_id)
+
+    def _break(self):
+        if self.broken:
+            raise ValueError(self.broken)
+
+
+class KeyWorld(Hosts):
+    """Members whose rings hold the same keys."""
+
+    def __init__(self, names="abc", *secrets):
+        super().__init__()
+        self.rings = {}
+        self._tokens = 0
+        for name in names:
+            self.add(name, *(secrets or (OLD,)))
+
+    def add(self, name, *secrets):
+        self.rings[name] = Ring(*secrets)
+        self.attach(name, Keys(self.rings[name]))
+
+    def begin(self, name, operation, key=b"", **more):
+        """Call; returns the token."""
+        if operation in (USE, REMOVE):
+            key = id_of(key)
+        self._tokens += 1
+        self.services[name].call(KeyCommand(operation, key, **more), self._tokens)
+        return self._tokens
+
+    def run(self, name, operation, key=b"", **more):
+        """Call and deliver everything; returns the report or raises."""
+        token = self.begin(name, operation, key, **more)
+        self.settle()
+        return self.report(token)
+
+    def report(self, token):
+        result, error = self.results[token]
+        if error is not None:
+            raise error
+        return result
+
+    def error(self, token):
+        return self.results[token][1]
+
+    def say(self, target, source, operation, phase, change, key, secret=b""):
+        """Have a member hear one request of another one."""
+        request = KeyRequest(operation, phase, change, id_of(key), secret)
+        self.services[target].answer_untrusted(encode_request(request), source)
+
+    @property
+    def next_request(self):
+        return decode_request_untrusted(self.letters[0].payload)
+
+    def settle_checks(self):
+        """Deliver until the first request to do it is under way."""
+        while self.next_request.phase is Phase.CHECK:
+            self.deliver()
+
+    def rings_are(self, *secrets):
+        """True when all rings hold just these keys, the first as primary."""
+        wanted = [id_of(secret) for secret in secrets]
+        rings = [self.rings[name].keys for name in self.services]
+        return all(ring[0] == wanted[0] and sorted(ring) == sorted(wanted) for ring in rings)

@@ -1,0 +1,81 @@
+"""Damaged messages of Serf: each is dropped alone and counted, and nothing is raised."""
+
+import random
+
+import msgpack
+import pytest
+
+from tests.services.serf.test_queries import (
+    EVENT_OF_AN_AGENT,
+    NAMES,
+    OF_AN_AGENT,
+    World,
+    by_tag,
+    query,
+)
+from tests.services.serf.test_service import JOIN_OF_S2, LEAVE_OF_PY, merge, message, state
+
+TARGET = {"IP": bytes((127, 0, 0, 2)), "Port": 1, "Zone": ""}
+MESSAGES = [
+    *(JOIN_OF_S2, LEAVE_OF_PY, EVENT_OF_AN_AGENT, OF_AN_AGENT),
+    query(Filters=[by_tag("role", "^(web|db)$"), b"\0" + msgpack.packb(NAMES)]),
+    query(Name="_serf_conflict", Payload=NAMES[2].encode()),
+    message(5, LTime=1, ID=7, From=NAMES[1], Flags=0, Payload=b"x"),
+    message(9, DestAddr=TARGET, DestName="x") + message(5, LTime=1, ID=7),
+]
+STATE = state(
+    StatusLTimes=dict.fromkeys(NAMES, 3),
+    LeftMembers=[NAMES[1]],
+    Events=[None, {"LTime": 2, "Events": [{"Name": "a", "Payload": b"b"}]}],
+)
+BOMBS = [
+    b"\xdc\x04\x00" * 3000,
+    b"\x91" * 9000,
+    b"\xdd\xff\xff\xff\xff" * 1000,
+    b"\x81\xa1a" * 3000,
+    b"\xdf\xff\xff\xff\xff",
+]
+
+
+def damaged(rng, data):
+    """With some bytes changed, cut, doubled or left out."""
+    found = bytearray(data)
+    for _ in range(rng.randint(1, 4)):
+        at = rng.randrange(1, len(found) + 1)
+        match rng.randrange(4):
+            case 0:
+                found[at - 1] = rng.randrange(256)
+            case 1:
+                del found[at:]
+            case 2:
+                found[at:at] = found[:at]
+            case 3:
+                del found[at - 1]
+        if not found:
+            break
+    return bytes(found)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_damaged_messages_raise_nothing(seed):
+    rng = random.Random(seed)
+    world = World()
+    serf, host = world.services[NAMES[0]], world.hosts[NAMES[0]]
+    for _ in range(3000):
+        serf.news_untrusted(damaged(rng, rng.choice(MESSAGES)), NAMES[1])
+        host.told.clear()
+        host.sent.clear()
+    for _ in range(300):
+        merge(serf, host, damaged(rng, STATE))
+        serf.state()
+    assert {"serf_msgpack", "serf_field", "serf_type"} <= set(host.counters)
+
+
+@pytest.mark.parametrize("kind", range(10))
+def test_heads_that_promise_more_than_comes_cost_nothing(kind):
+    world = World()
+    serf, host = world.services[NAMES[0]], world.hosts[NAMES[0]]
+    for bomb in BOMBS:
+        serf.news_untrusted(bytes((kind,)) + bomb, NAMES[1])
+        merge(serf, host, b"\2" + bomb)
+    assert sum(host.counters.values()) == 2 * len(BOMBS)

@@ -1,0 +1,158 @@
+"""Keys on Serf's wire: asked for and changed by agents, and for ``cluster.keys``."""
+
+import base64
+
+import msgpack
+import pytest
+
+from tests.services.serf.test_queries import NAMES, World, query
+from tests.services.serf.test_service import message
+from trio_gossip import KeyChangeError, LocalProtocolError
+from trio_gossip.services._keys.service import KeyCommand
+from trio_gossip.services._keys.wire import KeyOperation
+from trio_gossip.services._serf.keys import SerfKeys
+from trio_gossip_transports import Key, Keyring
+from trio_gossip_transports._keyring.store import KeyringStore
+
+OLD, NEW = Key(b"o" * 32), Key(b"n" * 32)
+LIST, INSTALL = KeyOperation.LIST, KeyOperation.INSTALL
+USE, REMOVE = KeyOperation.USE, KeyOperation.REMOVE
+
+
+class KeyWorld(World):
+    def __init__(self):
+        super().__init__()
+        self.faults = dict.fromkeys(NAMES, "")
+        self.rings = {name: Keyring([OLD]) for name in NAMES}
+        self.keys = {}
+        for name, ring in self.rings.items():
+            store = KeyringStore(ring, lambda name=name: self.faults[name])
+            self.keys[name] = SerfKeys(self.services[name], store)
+            self.keys[name].attach(self.hosts[name])
+
+    def call(self, operation, key=b""):
+        token = len(self.results)
+        self.keys[NAMES[0]].call(KeyCommand(operation, key), token)
+        self.settle()
+        return self.results.get(token)
+
+    def expire(self):
+        self.now += 5
+        self.services[NAMES[0]].handle_timeout()
+        self.settle()
+
+    def told(self, question, key=None):
+        """The answer of the first member to an agent."""
+        host = self.hosts[NAMES[0]]
+        payload = b"" if key is None else message(7, Key=key.secret)
+        number = host.rng.getrandbits(31)
+        asked = query(Flags=2, ID=number, Name=f"_serf_{question}", Payload=payload)
+        self.services[NAMES[0]].news_untrusted(asked, NAMES[1])
+        ((_, data),) = host.sent
+        host.sent.clear()
+        answer = msgpack.unpackb(data[1:], raw=True)[b"Payload"]
+        assert answer[0] == 8
+        return msgpack.unpackb(answer[1:])
+
+
+@pytest.fixture
+def world():
+    return KeyWorld()
+
+
+def test_an_agent_changes_our_keys(world):
+    ring = world.rings[NAMES[0]]
+    assert world.told("install-key", NEW) == {"Message": "", "Result": True}
+    assert ring.list() == (OLD, NEW)
+    assert world.told("use-key", NEW)["Result"]
+    assert world.told("remove-key", OLD)["Result"]
+    assert ring.list() == (NEW,)
+
+
+def test_an_agent_hears_why_keys_are_not_changed(world):
+    assert world.told("remove-key", OLD)["Message"].startswith("the primary key cannot be removed")
+    assert not world.told("use-key", NEW)["Result"]
+    world.faults[NAMES[0]] = "it takes what is not sealed"
+    assert world.told("install-key", NEW) == {
+        "Message": "it takes what is not sealed",
+        "Result": False,
+    }
+    world.faults[NAMES[0]] = ""
+    assert not world.told("install-key", None)["Result"]
+    assert world.rings[NAMES[0]].list() == (OLD,)
+
+
+def test_nobody_is_told_keys_by_a_member_that_may_be_overheard(world):
+    world.faults[NAMES[0]] = "it sends in plain"
+    assert world.told("list-keys") == {"Message": "it sends in plain", "Result": False}
+
+
+def test_a_member_without_keys_says_so(world):
+    bare = SerfKeys(world.services[NAMES[0]], None)
+    bare.attach(world.hosts[NAMES[0]])
+    assert world.told("install-key", NEW)["Message"] == "this member has no keyring"
+
+
+def test_an_agent_gets_the_list_that_it_expects(world):
+    host = world.hosts[NAMES[0]]
+    asked = query(Flags=2, Name="_serf_list-keys")
+    world.services[NAMES[0]].news_untrusted(asked, NAMES[1])
+    answer = msgpack.unpackb(host.sent[0][1][1:], raw=True)[b"Payload"]
+    key = base64.b64encode(OLD.secret).decode()
+    told = {"Keys": [key], "Message": "", "PrimaryKey": key, "Result": True}
+    assert msgpack.unpackb(answer[1:]) == told
+
+
+def test_all_members_change_their_keys(world):
+    for operation, key in ((INSTALL, NEW.secret), (USE, NEW.id), (REMOVE, OLD.id)):
+        report, error = world.call(operation, key)
+        assert error is None
+        assert not report.failed
+    assert [ring.list() for ring in world.rings.values()] == [(NEW,)] * 4
+    report, _ = world.call(LIST)
+    assert {answer.primary for answer in report.answers.values()} == {NEW.id.hex()}
+
+
+def test_nobody_uses_a_key_that_one_member_lacks(world):
+    for name in NAMES[:3]:
+        world.rings[name].install(NEW)
+    _, error = world.call(USE, NEW.id)
+    assert type(error) is KeyChangeError
+    assert error.refused
+    assert error.report.failed == (NAMES[3],)
+    assert {ring.list()[0] for ring in world.rings.values()} == {OLD}
+
+
+def test_nothing_is_changed_while_a_member_does_not_answer(world):
+    world.services[NAMES[3]].news_untrusted = lambda *_: None
+    assert world.call(INSTALL, NEW.secret) is None
+    assert world.hosts[NAMES[0]].deadline == world.now + 5
+    world.expire()
+    _, error = world.results[0]
+    assert error.refused
+    assert "did not answer" in str(error)
+    assert {ring.list() for ring in world.rings.values()} == {(OLD,)}
+
+
+def test_who_gives_up_while_it_is_asked_for_changes_nothing(world):
+    keys = world.keys[NAMES[0]]
+    keys.call(KeyCommand(INSTALL, NEW.secret), 1)
+    with pytest.raises(LocalProtocolError, match="already"):
+        keys.call(KeyCommand(INSTALL, NEW.secret), 2)
+    keys.abandon(1)
+    world.settle()
+    assert {ring.list() for ring in world.rings.values()} == {(OLD,)}
+
+
+def test_a_key_that_is_not_here_cannot_be_named(world):
+    with pytest.raises(LocalProtocolError, match="not installed at this member"):
+        world.call(USE, NEW.id)
+
+
+@pytest.mark.parametrize(
+    "answer", [b"", b"\x08\xc1", message(8, Result=True, Keys=[1]), message(8, Result=True, Keys=3)]
+)
+def test_an_answer_that_makes_no_sense_fails_its_member_alone(world, answer):
+    world.services[NAMES[3]].questions.internal["list-keys"] = lambda _: answer
+    report, _ = world.call(LIST)
+    assert report.failed == (NAMES[3],)

@@ -1,0 +1,328 @@
+"""Questions and events between Serf's services, by their bytes."""
+
+import msgpack
+import pytest
+
+from tests.services.hosts import Hosts
+from tests.services.serf.test_service import merge, message, state, unpack
+from trio_gossip import LocalProtocolError, MessageReceived
+from trio_gossip._model.addresses import Address
+from trio_gossip.codec._base import DecodeError
+from trio_gossip.services._serf import filters
+from trio_gossip.services._serf.events import Announce
+from trio_gossip.services._serf.queries import DETOURS_MAX, QUERIES_MAX, Ask, Reply
+from trio_gossip.services._serf.service import Serf
+
+OF_AN_AGENT = bytes.fromhex(
+    "048ba441646472a47f000001a746696c74657273c0a5466c61677301a24944ce74c97703a54c54696d6501a44e616d"
+    "65a27131a75061796c6f6164a77061796c6f6164a4506f7274cd526dab52656c6179466163746f7200aa536f757263"
+    "654e6f6465a57365726631a754696d656f7574ce77359400"
+)
+EVENT_OF_AN_AGENT = bytes.fromhex(
+    "0384a24343c3a54c54696d6501a44e616d65a3666f6fa75061796c6f6164a3626172"
+)
+NAMES = ["127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4"]
+"""Members have their addresses for names here."""
+
+
+class World(Hosts):
+    """Members that ask each other; what they tell and send arrives when ``settle`` is called."""
+
+    def __init__(self):
+        super().__init__()
+        self.asked = []
+        for name in NAMES:
+            self.attach(name, Serf(lambda query, name=name: self.asked.append((name, query))))
+
+    def settle(self):
+        while any(host.told or host.sent for host in self.hosts.values()):
+            for name, host in self.hosts.items():
+                told, host.told = host.told, {}
+                sent, host.sent = host.sent, []
+                for data in told.values():
+                    for other in NAMES:
+                        if other != name:
+                            self.services[other].news_untrusted(data, name)
+                for other, data in sent:
+                    self.services[other].news_untrusted(data, name)
+
+    def ask(self, *members, payload=b"?", seconds=3.0):
+        heard = []
+        command = Ask("load", payload, members, seconds, lambda *said: heard.append(said))
+        self.services[NAMES[0]].call(command, 1)
+        return heard
+
+
+@pytest.fixture
+def world():
+    return World()
+
+
+@pytest.fixture
+def serf(world):
+    return world.services[NAMES[0]]
+
+
+@pytest.fixture
+def host(world):
+    return world.hosts[NAMES[0]]
+
+
+def query(**values):
+    usual = {
+        "Addr": bytes((127, 0, 0, 2)),
+        "Port": 1,
+        "SourceNode": NAMES[1],
+        "LTime": 1,
+        "ID": 7,
+        "Filters": None,
+        "Flags": 1,
+        "RelayFactor": 0,
+        "Timeout": 3_000_000_000,
+        "Name": "load",
+        "Payload": b"",
+    }
+    return message(4, **{**usual, **values})
+
+
+# -- events -----------------------------------------------------------------------------
+
+
+def test_an_event_is_told_once_and_passed_on_once(serf, host):
+    for _ in range(3):
+        serf.news_untrusted(EVENT_OF_AN_AGENT, NAMES[1])
+    assert host.events == [MessageReceived("", b"bar", name="foo")]
+    assert list(host.told.values()) == [EVENT_OF_AN_AGENT]
+
+
+def test_an_event_of_ours_that_comes_back_is_no_news(world, serf, host):
+    serf.call(Announce("deploy", b"now"), 1)
+    (told,) = host.told.values()
+    assert unpack(told) == (3, {"CC": False, "LTime": 1, "Name": "deploy", "Payload": "now"})
+    serf.news_untrusted(told, NAMES[1])
+    assert not host.events
+    assert world.results == {1: (None, None)}
+
+
+def test_an_event_with_a_key_may_be_coalesced_and_replaces_the_one_before(serf, host):
+    for number in range(2):
+        serf.call(Announce("load", b"%d" % number, b"load"), number)
+    (told,) = host.told.values()
+    assert unpack(told) == (3, {"CC": True, "LTime": 2, "Name": "load", "Payload": "1"})
+
+
+def test_an_event_that_agents_would_not_send_is_refused(serf, host):
+    serf.call(Announce("a", bytes(481)), 1)
+    with pytest.raises(LocalProtocolError, match="512"):
+        serf.call(Announce("a", bytes(482)), 2)
+
+
+def test_who_joins_hears_of_no_old_events_and_later_of_missed_ones(serf, host):
+    old = {"LTime": 3, "Events": [{"Name": "old", "Payload": b""}]}
+    merge(serf, host, state(EventLTime=5, Events=[None, old]))
+    assert not host.events
+    late = {"LTime": 6, "Events": [{"Name": "late", "Payload": b""}]}
+    merge(serf, host, state(EventLTime=7, Events=[old, late]))
+    assert [event.name for event in host.events] == ["late"]
+    assert unpack(serf.state())[1]["Events"] == [
+        {"LTime": 6, "Events": [{"Name": "late", "Payload": ""}]}
+    ]
+
+
+# -- questions --------------------------------------------------------------------------
+
+
+def test_a_question_is_answered_by_all_that_it_is_for(world, serf):
+    heard = world.ask(*NAMES)
+    world.settle()
+    assert sorted(heard) == [(name, None) for name in NAMES], "receipts"
+    assert [name for name, _ in world.asked] == NAMES
+    for name, asked in world.asked:
+        world.services[name].call(Reply(asked, name.encode()), f"reply of {name}")
+    world.settle()
+    assert sorted(heard[4:]) == [(name, name.encode()) for name in NAMES]
+    assert world.results[1] == (None, None)
+
+
+def test_a_question_to_one_member_is_not_heard_by_others(world):
+    world.ask(NAMES[2])
+    world.settle()
+    assert [name for name, _ in world.asked] == [NAMES[2]]
+
+
+def test_a_question_ends_with_its_time(world, serf, host):
+    world.ask(NAMES[2])
+    assert host.deadline == world.now + 3
+    world.now += 3
+    serf.handle_timeout()
+    assert world.results[1] == (None, None)
+    assert host.deadline == float("inf")
+
+
+def test_what_comes_after_the_end_or_twice_is_only_counted(world, serf, host):
+    heard = world.ask(NAMES[2])
+    world.settle()
+    asked = world.asked[0][1]
+    for number in range(2):
+        world.services[NAMES[2]].call(Reply(asked, b"%d" % number), 10 + number)
+    world.settle()
+    assert heard == [(NAMES[2], None), (NAMES[2], b"0")]
+    assert host.counters["serf_answer_unexpected"] > 1
+
+
+def test_a_question_with_more_names_than_fit_goes_out_in_parts(world, serf, host):
+    names = [f"{'x' * 100}{number}" for number in range(20)]
+    for name in names:
+        world.services[name] = None
+    world.ask(*names)
+    assert len(host.told) > 1
+    assert all(len(data) <= host.room for data in host.told.values())
+    asked = [msgpack.unpackb(data[1:], raw=True)[b"Filters"][0] for data in host.told.values()]
+    found = [name for each in asked for name in msgpack.unpackb(each[1:])]
+    assert found == names
+
+
+def test_there_is_a_bound_for_open_questions_and_for_their_size(world, serf):
+    with pytest.raises(LocalProtocolError, match="1024 bytes"):
+        world.ask(NAMES[1], payload=bytes(1000))
+    for number in range(QUERIES_MAX):
+        serf.call(Ask("a", b"", (NAMES[1],), 1.0, print), number)
+    with pytest.raises(LocalProtocolError, match="are open already"):
+        world.ask(NAMES[1])
+    for number in range(QUERIES_MAX):
+        serf.abandon(number)
+    world.ask(NAMES[1])
+
+
+def test_an_agent_gets_its_receipt_where_it_wants_it(world, serf, host):
+    world.services["serf1"] = None
+    host.name_at = lambda address: "serf1" if address == Address("127.0.0.1", 21101) else None
+    serf.news_untrusted(OF_AN_AGENT, "serf1")
+    ((name, data),) = host.sent
+    assert name == "serf1"
+    receipt = {"LTime": 1, "ID": 1959360259, "From": NAMES[0], "Flags": 1, "Payload": ""}
+    assert unpack(data) == (5, receipt)
+    assert world.asked[0][1].payload == b"payload"
+
+
+def test_answers_go_to_members_only(serf, host):
+    """Else anybody could have a whole cluster send to any address."""
+    serf.news_untrusted(query(Addr=bytes((10, 9, 9, 9))), NAMES[1])
+    target = {"IP": bytes((10, 9, 9, 9)), "Port": 53, "Zone": ""}
+    serf.news_untrusted(message(9, DestAddr=target, DestName="x") + b"\x05\x80", NAMES[1])
+    assert not host.sent
+    assert host.counters["serf_answer_to_stranger"] == 2
+
+
+def test_an_answer_goes_by_way_of_few_others_as_well(world, serf, host):
+    for number in range(9):
+        world.services[f"other{number}"] = None
+    serf.news_untrusted(query(RelayFactor=255), NAMES[1])
+    names = [name for name, _ in host.sent]
+    assert len(names) == len(set(names)) == 1 + DETOURS_MAX
+    assert host.sent[0][0] == NAMES[1]
+
+
+def test_what_came_by_way_of_another_arrives(world, serf):
+    world.ask(NAMES[2])
+    world.settle()
+    (_, asked), relays = world.asked[0], 2
+    world.services[NAMES[2]].call(
+        Reply(type(asked)(**{**_fields(asked), "relays": relays}), b"!"), 5
+    )
+    sent = world.hosts[NAMES[2]].sent
+    assert [data[0] for _, data in sent] == [5, 9, 9]
+    del sent[0]
+    world.settle()
+    assert world.results[1] == (None, None)
+
+
+def _fields(asked):
+    return {
+        name: getattr(asked, name) for name in type(asked).__slots__ if not name.startswith("_")
+    }
+
+
+def test_only_answers_are_passed_on_for_others(serf, host):
+    target = {"IP": bytes((127, 0, 0, 2)), "Port": 1, "Zone": ""}
+    leave = message(0, LTime=9, Node=NAMES[2], Prune=False)
+    serf.news_untrusted(message(9, DestAddr=target, DestName="") + leave, NAMES[1])
+    assert not host.sent
+    assert host.counters["serf_type"] == 1
+
+
+def test_a_quiet_question_is_not_passed_on(serf, host):
+    serf.news_untrusted(query(Flags=2), NAMES[1])
+    assert not host.told
+    assert not host.sent
+
+
+def test_who_has_a_name_is_told_but_not_by_itself(world, serf, host):
+    world.settle()
+    serf.news_untrusted(query(Flags=0, Name="_serf_conflict", Payload=NAMES[2].encode()), NAMES[1])
+    ((_, data),) = host.sent
+    payload = msgpack.unpackb(data[1:], raw=True)[b"Payload"]
+    assert payload[0] == 6
+    found = msgpack.unpackb(payload[1:], raw=True)
+    assert (found[b"Name"], found[b"Addr"], found[b"Port"]) == (b"127.0.0.3", b"\x7f\0\0\3", 1)
+    for number, name in enumerate((NAMES[0], "nobody")):
+        ask = query(Flags=0, ID=number, Name="_serf_conflict", Payload=name.encode())
+        serf.news_untrusted(ask, NAMES[1])
+    assert len(host.sent) == 1
+    assert not world.asked
+
+
+# -- filters ----------------------------------------------------------------------------
+
+
+def by_tag(tag, pattern):
+    return message(1, Tag=tag, Expr=pattern)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "value", "is_for"),
+    [
+        ("web", "web", True),
+        ("web", "a web b", True),
+        ("^web$", "a web b", False),
+        ("^web|db$", "db", True),
+        ("", "", True),
+        (".+", "", False),
+        (r"^10\.0\.\d+$", "10.0.12", True),
+        (r"^10\.0\.\d+$", "10x0.12", False),
+        ("^(web|db)-[0-9a-f]*$", "db-1f", True),
+        ("(?i)WEB", "web", True),
+        ("|".join(["x"] * 50), "x", True),
+    ],
+)
+def test_a_pattern_means_what_it_means_to_agents(pattern, value, is_for):
+    assert filters.fits([by_tag("role", pattern)], "a", {"role": value}) is is_for
+
+
+@pytest.mark.parametrize(
+    "told",
+    [
+        b"",
+        b"\2\x80",
+        b"\0\xc1",
+        by_tag("role", "("),
+        by_tag("role", ")"),
+        by_tag("role", "[[:alpha:]]"),
+        by_tag("role", "(a+)+$"),
+        by_tag("role", "(a|a)" * 20),
+        by_tag("role", "a*" * 10),
+        by_tag("role", r"(a)\1"),
+        by_tag("role", "(?=a)"),
+        by_tag("role", "a{9999}"),
+    ],
+)
+def test_a_filter_that_makes_no_sense_or_takes_too_long_fits_nobody(told):
+    with pytest.raises(DecodeError, match="filter"):
+        filters.fits([told], "a", {"role": "a" * 30 + "!"})
+
+
+def test_a_question_with_such_a_filter_is_still_passed_on(world, serf, host):
+    serf.news_untrusted(query(Filters=[by_tag("role", "(a+)+$")]), NAMES[1])
+    assert host.counters == {"serf_filter": 1}
+    assert host.told
+    assert not world.asked

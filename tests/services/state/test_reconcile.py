@@ -1,0 +1,94 @@
+"""Comparisons of the state service: they end, whatever a peer answers, and stay within bounds."""
+
+from tests.services.state.world import StateWorld
+from trio_gossip._model.errors import RemoteProtocolError
+from trio_gossip.services._state import rate_limit
+from trio_gossip.services._state.plane import COMPARED_MAX, HELD_SECONDS
+from trio_gossip.services._state.records import Record, Scope
+from trio_gossip.services._state.wire import Ask, Chunk, encode_ask, encode_chunk, is_sheet
+from trio_gossip.services.base import RequestRefusedError
+
+
+def test_a_comparison_ends_with_whether_it_found_anything(scope):
+    world = StateWorld()
+    world.write("a", "k", b"v", scope)
+    found = [world.begin(*pair, scope) for pair in ("ba",) if not world.settle()]
+    world.settle()
+    found.append(world.begin("b", "a", scope))
+    world.settle()
+    assert found == [[True], [False]]
+    assert world.hosts["b"].counters["state_exchanged"] == 2
+
+
+def test_a_peer_that_is_gone_or_answers_nonsense_ends_it():
+    world = StateWorld()
+    assert world.begin("b", "z") == [False]
+    ended = world.begin("b", "a")
+    world.letters.popleft().answered(b"nonsense")
+    assert ended == [False]
+    assert world.hosts["b"].counters["state_exchange_failed"] == 1
+    assert world.hosts["b"].counters["state_malformed"] == 1
+
+
+def test_a_peer_that_answers_with_our_own_cursor_is_asked_no_further():
+    world = StateWorld()
+    ended = world.begin("b", "a")
+    record = Record("a", 5, 1, "k", 5, b"v")
+    world.letters.popleft().answered(encode_chunk(Chunk(Scope.STATE, 0, 1, 0, (record,), False)))
+    assert ended
+    assert world.settle() == 0
+
+
+def test_a_member_of_before_refuses_sums_and_is_asked_for_everything(scope):
+    world = StateWorld()
+    world.write("a", "k", b"v", scope)
+    world.exchange_all("b", "a", scope)
+    world.write("a", "l", b"v", scope)
+    world.begin("b", "a", scope)
+    letter = world.letters.popleft()
+    assert is_sheet(letter.payload)
+    letter.answered(RemoteProtocolError("that is no question about state"))
+    assert world.letters[0].payload == encode_ask(Ask(scope))
+    world.settle()
+    assert world.get("b", "l", scope=scope) == b"v"
+
+
+def test_only_so_many_comparisons_run_at_once_and_old_ones_give_way():
+    world = StateWorld("abcdefg")
+    ended = [world.begin("a", name) for name in "bbcdefg"]
+    assert len(world.letters) == COMPARED_MAX
+    assert world.hosts["a"].counters["state_exchange_busy"] == 7 - COMPARED_MAX
+    world.now += HELD_SECONDS + 1.0
+    world.begin("a", "g")
+    assert ended[0] == [False]
+    world.settle()
+
+
+def test_who_asks_too_much_is_refused_for_a_while():
+    world = StateWorld()
+    payload = encode_ask(Ask(Scope.STATE))
+
+    def asked():
+        for count in range(2 * int(rate_limit.ANSWERS_BURST)):
+            try:
+                world.services["a"].answer_untrusted(payload, "b")
+            except RequestRefusedError:
+                return count
+        raise AssertionError("it is never refused")
+
+    assert asked() > 0.9 * rate_limit.ANSWERS_BURST
+    world.services["a"].answer_untrusted(payload, "c")
+    world.now += 1.0
+    assert 0.9 * rate_limit.ANSWERS_RATE < asked() <= rate_limit.ANSWERS_RATE
+
+
+def test_keys_are_looked_at_once_for_each_comparison(monkeypatch):
+    """A member that has much to tell would be refused in the middle of it."""
+    monkeypatch.setattr(rate_limit, "RECORDS_OF_UNIT", 0.01)
+    world = StateWorld()
+    world.write("b", "k", b"v")
+    world.exchange_all("a", "b")
+    for number in range(16):
+        world.write("a", f"k{number}", bytes(60_000))
+    assert world.exchange_all("a", "b") > 5
+    assert world.get("b", "k15") == bytes(60_000)

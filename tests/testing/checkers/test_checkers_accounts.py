@@ -1,0 +1,150 @@
+"""Checkers of what is told and kept notice a broken engine: events, bounds, numbers."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.testing.checkers.test_checkers_proofs import after, breaking, notices, patch
+from trio_gossip._model.events import MemberFailed
+from trio_gossip._model.members import MemberState
+from trio_gossip.engine._claims import writer
+from trio_gossip.engine._claims.writer import TableWriter
+from trio_gossip.engine._context import Context
+from trio_gossip.engine._core import Engine
+from trio_gossip.engine._gossip import Gossiper
+from trio_gossip.engine._probe import ProbeTable
+from trio_gossip.engine._queue.lanes import Lane
+from trio_gossip.engine._turn.outbox import Outbox
+from trio_gossip.engine._turn.timers import Timers
+from trio_gossip.engine.outputs import Complete
+
+pytestmark = pytest.mark.long
+
+breaks, CASES = breaking()
+
+
+# -- what the application is told -------------------------------------------------------
+
+
+@breaks("versions-without-gap")
+def a_version_is_skipped(monkeypatch):
+    def skip(self, *arguments):
+        self._node.table.version += 1
+
+    patch(monkeypatch, TableWriter, "_notify", after(skip))
+    return "form"
+
+
+@breaks("legal-transitions")
+def the_wrong_event(monkeypatch):
+    monkeypatch.setitem(writer._EVENTS, MemberState.SUSPECT, MemberFailed)
+    return "form ends"
+
+
+@breaks("reap-time")
+def reaped_too_soon(monkeypatch):
+    def soon(self, member, *arguments):
+        if not member.is_active:
+            self._node.timers.set(("reap", member.name), self._node.now + 1.0)
+
+    patch(monkeypatch, TableWriter, "write", after(soon))
+    return "form ends"
+
+
+@breaks("reap-time")
+def never_reaped(monkeypatch):
+    def never(self, member, *arguments):
+        self._node.timers.cancel(("reap", member.name))
+
+    patch(monkeypatch, TableWriter, "write", after(never))
+    return "form ends isolate"
+
+
+@breaks("events-match-table")
+def a_failure_is_not_told(monkeypatch):
+    def make(original):
+        def notify(self, event):
+            if not isinstance(event, MemberFailed):
+                original(self, event)
+
+        return notify
+
+    patch(monkeypatch, Outbox, "notify", make)
+    return "form ends"
+
+
+# -- bounds -----------------------------------------------------------------------------
+
+
+@breaks("queue-bounds")
+def old_news_stay(monkeypatch):
+    def tell(self, claim):
+        self.queue.membership.put(len(self.queue), self.codec.encode(claim))
+
+    monkeypatch.setattr(Context, "tell", tell)
+    monkeypatch.setattr(Lane, "fill", lambda *arguments: [])
+    return "form work ends"
+
+
+@breaks("memory-bounds")
+def questions_stay(monkeypatch):
+    def leak(self, *arguments):
+        for _ in range(8):
+            self._numbers[self.node.rng.getrandbits(32)] = next(iter(self._numbers.values()))
+
+    patch(monkeypatch, ProbeTable, "draw", after(leak))
+    return "form work ends"
+
+
+@breaks("timers-kept")
+def suspicions_have_no_end(monkeypatch):
+    def make(original):
+        def set_timer(self, key, at):
+            if key[0] != "suspicion":
+                original(self, key, at)
+
+        return set_timer
+
+    patch(monkeypatch, Timers, "set", make)
+    return "form ends"
+
+
+@breaks("commands-complete")
+def told_twice(monkeypatch):
+    def twice(self, token, *arguments):
+        self._outputs.append(Complete(token))
+
+    patch(monkeypatch, Outbox, "complete", after(twice))
+    return "form"
+
+
+@breaks("commands-complete")
+def a_leave_is_forgotten(monkeypatch):
+    def forget(self, token, result=None, error=None):
+        self.commands.pop(token)
+
+    monkeypatch.setattr(Outbox, "complete", forget)
+    return "form ends"
+
+
+# -- numbers ----------------------------------------------------------------------------
+
+
+@breaks("progress")
+def turn_after_turn(monkeypatch):
+    def again(gossiper):
+        gossiper._node.timers.set(("gossip", 0), gossiper._node.now)
+
+    patch(monkeypatch, Gossiper, "tick", after(again))
+    return "form"
+
+
+@breaks("progress")
+def never_woken_again(monkeypatch):
+    monkeypatch.setattr(Engine, "next_deadline", property(lambda self: float("inf")))
+    return "form work"
+
+
+@pytest.mark.parametrize(("name", "break_it"), CASES)
+def test_a_checker_notices_what_it_is_there_for(name, break_it, monkeypatch: pytest.MonkeyPatch):
+    assert notices(name, break_it, monkeypatch)

@@ -1,0 +1,71 @@
+"""Checkers of the detector that weighs evidence notice a broken one: by the seeded bugs of it."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.mutants import CATALOGUE
+from tests.testing.checkers.test_checkers import Story
+from tests.testing.checkers.test_checkers_proofs import BY_NAME, nothing
+from trio_gossip.engine._claims.refutation import Refutation
+from trio_gossip.testing.scenarios.player import play
+from trio_gossip.testing.scenarios.scenario import Scenario
+from trio_gossip.testing.scenarios.step import Step
+
+pytestmark = pytest.mark.long
+
+MUTANTS = {mutant.name: mutant for mutant in CATALOGUE}
+
+KILLED = (Step(at=6.0, kind="crash", names=("n03",)),)
+HOST_GONE = (Step(at=6.0, kind="host-gone", names=("n03",)),)
+STALL = (Step(at=1.0, kind="stall", names=("n02",), seconds=8.5),)
+CUT_OFF = (Step(at=1.0, kind="isolated", names=("n02",), seconds=30.0),)
+IDLE_CUT = (Step(at=9.0, kind="firewall"),)
+RESTARTED = (Step(at=9.0, kind="restart", names=("n03",), seconds=0.01),)
+"""What happens to a cluster of nine, each by a name that the tables below use."""
+
+ALONE = {"lifelines": 0}
+"""Nobody holds on to anybody."""
+
+SHOWN = (
+    ("a-long-attempt-ends-its-loop", "timers-kept", CUT_OFF, {}),
+    ("the-end-of-a-lifeline-is-no-news", "gone-is-known", KILLED, {}),
+    ("a-broken-lifeline-is-a-verdict", "ended-is-gone", IDLE_CUT, {}),
+    ("a-stalled-process-is-a-silent-one", "outages-forgiven", STALL, {}),
+    ("testimony-is-told-for-ever", "sends-per-rumour", HOST_GONE, {}),
+    ("a-new-life-is-a-refutation", "lives-apart", RESTARTED, ALONE),
+)
+
+PROVED = {checker for _, checker, *_ in SHOWN} | {"buried-comes-back"}
+
+
+@pytest.mark.parametrize(("bug", "checker", "steps", "config"), SHOWN)
+def test_a_seeded_bug_of_the_detector_is_noticed(bug, checker, steps, config):
+    seconds = max(45.0, *(step.at + step.seconds for step in steps))
+    scenario = Scenario(seed=3, nodes=9, seconds=seconds, steps=steps, config=config)
+    checkers = [BY_NAME[checker]]
+    assert not play(scenario, checkers=checkers).violations
+    with MUTANTS[bug].applied():
+        counts = play(scenario, checkers=checkers).findings.counts
+    assert counts[checker] or counts["no-crash"]
+
+
+def buried(monkeypatch, *, refutes):
+    """What the checker says of a member that was paused for too long."""
+    if not refutes:
+        monkeypatch.setattr(Refutation, "accused", nothing)
+    story = Story(BY_NAME["buried-comes-back"])
+    story.form()
+    simulation = story.simulation
+    simulation.run(6.0)
+    simulation.pause("d")
+    simulation.run(20.0)
+    simulation.resume("d")
+    simulation.run(30.0)
+    assert story.findings.checked["buried-comes-back"]
+    return story.findings.counts["buried-comes-back"]
+
+
+def test_a_buried_member_that_does_not_come_back_is_noticed(monkeypatch: pytest.MonkeyPatch):
+    assert buried(monkeypatch, refutes=True) == 0
+    assert buried(monkeypatch, refutes=False) > 0

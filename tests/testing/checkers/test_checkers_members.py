@@ -1,0 +1,188 @@
+"""Checkers of membership notice a broken engine: incarnations, goodbyes, the detector."""
+
+from __future__ import annotations
+
+import attrs
+import pytest
+
+from tests.testing.checkers.test_checkers_proofs import after, breaking, nothing, notices, patch
+from trio_gossip._model.members import MemberState
+from trio_gossip.codec.messages import Dead
+from trio_gossip.engine._claims import rules as claims
+from trio_gossip.engine._claims.refutation import Refutation
+from trio_gossip.engine._claims.rules import Claims
+from trio_gossip.engine._claims.writer import TableWriter
+from trio_gossip.engine._detector.lifeguard import Lifeguard, LifeguardProbe
+from trio_gossip.engine.membership._records import claimed_member, with_state
+from trio_gossip.engine.membership._table import Membership
+from trio_gossip.engine.membership._transitions import VERDICTS, Verdict
+
+pytestmark = pytest.mark.long
+
+breaks, CASES = breaking()
+
+
+def ignored(monkeypatch, kind):
+    """Have no claim of a kind change anything."""
+    for verdicts in VERDICTS.values():
+        monkeypatch.setitem(verdicts, kind, (Verdict.WITNESSED, Verdict.WITNESSED))
+
+
+def ended_as(monkeypatch, state, other):
+    """Have members that end in one way written down as if it were the other."""
+
+    def make(original):
+        def write(self, member, *arguments):
+            if member.state is state:
+                member = with_state(member, other, member.incarnation)
+            original(self, member, *arguments)
+
+        return write
+
+    patch(monkeypatch, TableWriter, "write", make)
+
+
+# -- incarnations and states ------------------------------------------------------------
+
+
+@breaks("incarnation-monotone")
+def evidence_falls(monkeypatch):
+    def forget(table, entry, member):
+        entry.proven = member.incarnation - 1
+
+    patch(monkeypatch, Membership, "replace", after(forget))
+    return "form work"
+
+
+ECHO_SECONDS = 0.2
+"""Between two claims of a name that say nothing new and are told on: at once they would be a storm
+in which a test takes minutes."""
+
+
+def equal_alive_is_news(original):
+    told = {}
+
+    def alive(self, claim, origin):
+        entry = self._node.table.get(claim.name)
+        if entry is None or entry is self._node.me or claim.incarnation > entry.proven:
+            original(self, claim, origin)
+        elif claim.incarnation == entry.member.incarnation:
+            now = self._node.now
+            if entry.member.state is MemberState.ALIVE:
+                if now - told.get((self, claim.name), -ECHO_SECONDS) < ECHO_SECONDS:
+                    return
+                told[self, claim.name] = now
+            self.accept(claim, origin.reason)
+
+    return alive
+
+
+@breaks("claim-order")
+def alive_beats_suspect(monkeypatch):
+    patch(monkeypatch, Claims, "alive", equal_alive_is_news)
+    return "form split"
+
+
+@breaks("no-resurrection")
+def a_second_verdict_revives(monkeypatch):
+    def make(original):
+        def accusation(self, claim, origin, tried=()):
+            entry = self._node.table.get(claim.name)
+            is_failed = entry is not None and entry.member.state is MemberState.FAILED
+            if is_failed and isinstance(claim, Dead):
+                member = with_state(entry.member, MemberState.ALIVE, entry.member.incarnation)
+                self._node.table.replace(entry, member, now=self._node.now)
+            else:
+                original(self, claim, origin, tried)
+
+        return accusation
+
+    patch(monkeypatch, Claims, "accusation", make)
+    return "form split"
+
+
+@breaks("own-incarnation")
+def others_raise_it(monkeypatch):
+    def make(original):
+        def accept(self, claim, reason):
+            raised = attrs.evolve(claim, incarnation=claim.incarnation + 5)
+            original(self, raised, reason)
+
+        return accept
+
+    patch(monkeypatch, Claims, "accept", make)
+    return "form work"
+
+
+@breaks("one-content")
+def meta_is_lost(monkeypatch):
+    def forgetful(claim):
+        return attrs.evolve(claimed_member(claim), meta=b"")
+
+    monkeypatch.setattr(claims, "claimed_member", forgetful)
+    return "form work"
+
+
+@breaks("no-own-death")
+def death_is_accepted(monkeypatch):
+    def accused(self, incarnation, origin, accusers=()):
+        node = self._node
+        dead = with_state(node.me.member, MemberState.SUSPECT, incarnation)
+        node.table.replace(node.me, dead, now=node.now)
+
+    monkeypatch.setattr(Refutation, "accused", accused)
+    return "form isolate settle"
+
+
+@breaks("refutation")
+def nobody_refutes(monkeypatch):
+    monkeypatch.setattr(Refutation, "bid", lambda self, incarnation: False)
+    return "form isolate settle"
+
+
+# -- goodbyes ---------------------------------------------------------------------------
+
+
+@breaks("own-goodbye")
+def failed_is_left(monkeypatch):
+    ended_as(monkeypatch, MemberState.FAILED, MemberState.LEFT)
+    return "form ends"
+
+
+@breaks("goodbye-believed")
+def a_goodbye_is_a_failure(monkeypatch):
+    ended_as(monkeypatch, MemberState.LEFT, MemberState.FAILED)
+    return "form ends"
+
+
+@breaks("leave-is-left")
+def goodbyes_are_ignored(monkeypatch):
+    ignored(monkeypatch, "goodbye")
+    return "form ends settle"
+
+
+# -- detector ---------------------------------------------------------------------------
+
+
+@breaks("no-false-failure")
+def answers_are_ignored(monkeypatch):
+    monkeypatch.setattr(LifeguardProbe, "answered", nothing)
+    monkeypatch.setattr(Refutation, "accused", nothing)
+    return "form time"
+
+
+@breaks("detection-bound")
+def suspects_are_never_failed(monkeypatch):
+    monkeypatch.setattr(Lifeguard, "expired", nothing)
+    return "form ends isolate"
+
+
+@breaks("detection-bound")
+def nobody_is_suspected(monkeypatch):
+    ignored(monkeypatch, "suspect")
+    return "form ends isolate"
+
+
+@pytest.mark.parametrize(("name", "break_it"), CASES)
+def test_a_checker_notices_what_it_is_there_for(name, break_it, monkeypatch: pytest.MonkeyPatch):
+    assert notices(name, break_it, monkeypatch)

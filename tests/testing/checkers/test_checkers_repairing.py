@@ -1,0 +1,63 @@
+"""Checkers of repair and of broadcasts in order notice a broken engine."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.mutants import CATALOGUE
+from tests.testing.checkers.test_checkers_proofs import breaking, notices, patch
+from tests.testing.simulation.test_broadcast_order import clustered, talk
+from trio_gossip.engine._anti_entropy.summaries import AntiEntropy
+from trio_gossip.engine._claims.rules import Claims
+from trio_gossip.testing.checkers.base import Findings
+from trio_gossip.testing.checkers.catalogue import attach
+from trio_gossip.testing.checkers.delivery import BroadcastsInOrder
+
+breaks, CASES = breaking()
+
+
+@breaks("missed-is-repaired")
+def all_say_that_they_have_the_same(monkeypatch):
+    def make(original):
+        def accept(self, claim, reason):
+            if (self._node.name, claim.name) != ("c", "d"):
+                original(self, claim, reason)
+
+        return accept
+
+    patch(monkeypatch, Claims, "accept", make)
+    monkeypatch.setattr(AntiEntropy, "answer", lambda *_: (b"\x00", ()))
+    return "form work settle"
+
+
+@pytest.mark.parametrize(("name", "break_it"), CASES)
+def test_a_broken_engine_is_noticed(name, break_it, monkeypatch):
+    assert notices(name, break_it, monkeypatch)
+
+
+# -- broadcasts in order -----------------------------------------------------------------
+
+PROVED = ("broadcasts-in-order",)
+"""Objects in a test here: it needs members that want an order."""
+BUGS = {bug.name: bug for bug in CATALOGUE}
+
+
+def ordered():
+    """Two members say much, over links on which packets overtake each other and get lost."""
+    simulation = clustered(1, loss=0.2)
+    findings = Findings()
+    attach(simulation, findings, (BroadcastsInOrder,))
+    talk(simulation, 50, 50.0)
+    simulation.run(6.0)
+    return findings
+
+
+def test_an_order_that_is_kept_is_no_reason_to_object():
+    findings = ordered()
+    assert findings.checked["broadcasts-in-order"] > 500
+    assert not findings.violations
+
+
+def test_an_order_that_is_not_kept_is_noticed():
+    with BUGS["what-overtakes-is-not-held-back"].applied():
+        assert ordered().counts["broadcasts-in-order"]

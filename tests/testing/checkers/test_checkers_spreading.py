@@ -1,0 +1,110 @@
+"""Checkers of how news spreads, of exchanges and of single inputs notice a broken engine."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.testing.checkers.test_checkers_proofs import breaking, nothing, notices, patch
+from trio_gossip.codec._native import codec
+from trio_gossip.codec.messages import Broadcast, Dead, Suspect
+from trio_gossip.engine._anti_entropy.push_pull import _Asking
+from trio_gossip.engine._claims.rules import Claims
+from trio_gossip.engine._messaging import lazy_push
+from trio_gossip.engine._messaging.lazy_push import LazyPush
+from trio_gossip.testing.checkers.delivery import HEAD_BYTES, is_whole, sealed
+
+pytestmark = pytest.mark.long
+
+breaks, CASES = breaking()
+
+
+# -- long broadcasts --------------------------------------------------------------------
+
+
+@breaks("announced-to-all")
+def nobody_asks(monkeypatch):
+    monkeypatch.setattr(LazyPush, "announced", nothing)
+    return "form work letters rest"
+
+
+@breaks("announced-to-all")
+def answers_are_dropped(monkeypatch):
+    monkeypatch.setattr(LazyPush, "_answered", nothing)
+    return "form work letters time rest"
+
+
+@breaks("memory-bounds")
+def what_is_held_stays(monkeypatch):
+    monkeypatch.setattr(lazy_push, "HOLD_SECONDS", 1e9)
+    return "form letters rest time time"
+
+
+# -- exchanges --------------------------------------------------------------------------
+
+
+@breaks("join-outcome")
+def a_join_is_done_before_it_began(monkeypatch):
+    def make(original):
+        def complete(self, exchange):
+            if self._done is not None:
+                self._done(0, None, None)
+
+        return complete
+
+    patch(monkeypatch, _Asking, "_complete", make)
+    return "form"
+
+
+# -- single inputs ----------------------------------------------------------------------
+
+
+@breaks("delivered-whole")
+def payloads_are_cut(monkeypatch):
+    encode = codec._ENCODERS[Broadcast]
+    monkeypatch.setitem(
+        codec._ENCODERS,
+        Broadcast,
+        lambda m: encode(Broadcast(m.origin, m.epoch, m.counter, m.payload[:-1])),
+    )
+    return "form work"
+
+
+@breaks("verdict-has-cause")
+def a_suspicion_is_a_verdict(monkeypatch):
+    def make(original):
+        def accusation(self, claim, origin, tried=()):
+            if isinstance(claim, Suspect):
+                claim = Dead(claim.incarnation, claim.name, self._node.name)
+            original(self, claim, origin)
+
+        return accusation
+
+    patch(monkeypatch, Claims, "accusation", make)
+    return "form work ends"
+
+
+@pytest.mark.parametrize(("name", "break_it"), CASES)
+def test_a_broken_engine_is_noticed(name, break_it, monkeypatch):
+    assert notices(name, break_it, monkeypatch)
+
+
+# -- what they are made of --------------------------------------------------------------
+
+
+def test_a_sealed_payload_tells_if_it_is_whole():
+    for size in (0, 1, HEAD_BYTES - 1):
+        assert len(sealed(b"a mark", size)) == size
+        assert is_whole(sealed(b"a mark", size)) is None
+    for size in (HEAD_BYTES, HEAD_BYTES + 3, 300):
+        payload = sealed(b"a mark", size)
+        assert len(payload) == size
+        assert is_whole(payload) is True
+        assert is_whole(payload + b".") is False
+    payload = sealed(b"a mark", 300)
+    assert is_whole(payload[:-1]) is False
+    assert is_whole(payload[:-1] + b"?") is False
+    assert is_whole(b"of somebody else") is None
+
+
+def test_two_marks_make_two_payloads():
+    assert sealed(b"one", 60) != sealed(b"other", 60)

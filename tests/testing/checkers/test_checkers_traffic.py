@@ -1,0 +1,171 @@
+"""Checkers of what travels notice a broken engine: probes, gossip, messages, packets."""
+
+from __future__ import annotations
+
+import attrs
+import pytest
+
+from tests.testing.checkers.test_checkers_proofs import after, breaking, nothing, notices, patch
+from trio_gossip.codec import NativeCodec
+from trio_gossip.codec.messages import MessageAck
+from trio_gossip.engine._anti_entropy.rejoin import Rejoin
+from trio_gossip.engine._claims.rules import Claims
+from trio_gossip.engine._context import Context
+from trio_gossip.engine._detector.lifeguard import Prober
+from trio_gossip.engine._detector.responder import PingResponder
+from trio_gossip.engine._gossip import Gossiper
+from trio_gossip.engine._messaging.messages import Messaging, Receiver
+from trio_gossip.engine._messaging.sequence import Seen
+from trio_gossip.engine._queue.lanes import Lane
+
+pytestmark = pytest.mark.long
+
+breaks, CASES = breaking()
+
+
+# -- probes -----------------------------------------------------------------------------
+
+
+@breaks("probe-rate")
+def too_many_probes(monkeypatch):
+    def sooner(prober):
+        node = prober._node
+        node.timers.set(("probe_tick", 0), node.now + node.config.probe_interval / 3)
+
+    patch(monkeypatch, Prober, "tick", after(sooner))
+    return "form work"
+
+
+@breaks("probe-rate")
+def too_few_probes(monkeypatch):
+    def later(prober):
+        node = prober._node
+        node.timers.set(("probe_tick", 0), node.now + 9 * node.config.probe_interval)
+
+    patch(monkeypatch, Prober, "tick", after(later))
+    return "form work"
+
+
+# -- after the faults -------------------------------------------------------------------
+
+
+@breaks("healing")
+def lost_members_are_forgotten(monkeypatch):
+    monkeypatch.setattr(Rejoin, "lost", nothing)
+    return "form lone wait"
+
+
+@breaks("convergence")
+def changes_are_ignored(monkeypatch):
+    def make(original):
+        def accept(self, claim, reason):
+            if self._node.table.get(claim.name) is None:
+                original(self, claim, reason)
+
+        return accept
+
+    patch(monkeypatch, Claims, "accept", make)
+    return "form work settle"
+
+
+@breaks("quiescence")
+def news_never_end(monkeypatch):
+    def make(original):
+        return lambda self, room, pace, now, peer=None: original(
+            self, room, attrs.evolve(pace, copies=10**6), now, peer
+        )
+
+    patch(monkeypatch, Lane, "fill", make)
+    return "form rest"
+
+
+@breaks("quiescence")
+def answers_bring_news(monkeypatch):
+    def tell_more(self, message, source):
+        self._node.outbox.packet(source, None, self._node.own_claim())
+
+    patch(monkeypatch, PingResponder, "ping", after(tell_more))
+    return "form settle"
+
+
+# -- gossip and messages ----------------------------------------------------------------
+
+
+@breaks("sends-per-rumour")
+def once_too_often(monkeypatch):
+    def make(original):
+        return lambda self, room, pace, now, peer=None: original(
+            self, room, attrs.evolve(pace, copies=pace.copies + 1), now, peer
+        )
+
+    patch(monkeypatch, Lane, "fill", make)
+    return "form work"
+
+
+@breaks("packet-limit")
+def gossip_to_oneself(monkeypatch):
+    monkeypatch.setattr(Gossiper, "_wanted", lambda self, entry: True)
+    return "form work"
+
+
+@breaks("broadcast-once")
+def nothing_is_remembered(monkeypatch):
+    monkeypatch.setattr(Seen, "is_new", lambda *arguments: True)
+    return "form work"
+
+
+@breaks("broadcast-to-all")
+def broadcasts_are_swallowed(monkeypatch):
+    monkeypatch.setattr(Messaging, "broadcast_received", nothing)
+    return "form work ends settle"
+
+
+@breaks("reliable-delivery")
+def acknowledged_and_not_delivered(monkeypatch):
+    def lie(self, exchange):
+        if self._come == self._size:
+            self._streams.send(exchange, MessageAck())
+            self._streams.close(exchange)
+
+    monkeypatch.setattr(Receiver, "_deliver_if_complete", lie)
+    return "form work"
+
+
+# -- packets ----------------------------------------------------------------------------
+
+
+@breaks("packet-limit")
+def too_large(monkeypatch):
+    patch(
+        monkeypatch,
+        NativeCodec,
+        "pack",
+        lambda original: lambda self, parts: original(self, parts) + bytes(1400),
+    )
+    return "form"
+
+
+@breaks("well-formed")
+def cut_short(monkeypatch):
+    patch(
+        monkeypatch,
+        NativeCodec,
+        "pack",
+        lambda original: lambda self, parts: original(self, parts)[:-1],
+    )
+    return "form"
+
+
+@breaks("amplification")
+def strangers_are_told_more(monkeypatch):
+    def more(self, source, peer_name, message, also=()):
+        for _ in range(5):
+            self.outbox.packet(source, peer_name, message, piggyback=False)
+
+    monkeypatch.setattr(Context, "answer", more)
+    return "form stranger"
+
+
+@pytest.mark.parametrize(("name", "break_it"), CASES)
+def test_a_checker_notices_what_it_is_there_for(name, break_it, monkeypatch: pytest.MonkeyPatch):
+    assert notices(name, break_it, monkeypatch)

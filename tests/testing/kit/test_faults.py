@@ -1,0 +1,351 @@
+"""Faults of links: each call, as a call and as a block, nested, per direction, by any name."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+import trio
+
+from trio_gossip import Address
+from trio_gossip.testing import Fault, GossipNetwork
+from trio_gossip.testing.kit.faults import EVERYWHERE, Links
+from trio_gossip_transports import MemoryNetwork
+from trio_gossip_transports._memory.links import Faults
+
+
+@pytest.fixture
+def network(gossip_network: GossipNetwork) -> GossipNetwork:
+    """Three hosts without a member: what arrives is all that matters here."""
+    gossip_network.ends = {name: gossip_network.transport(name) for name in "abc"}
+    return gossip_network
+
+
+async def arrivals(network: GossipNetwork, count: int = 1, *, seconds: float = 1) -> dict[str, int]:
+    """How many of ``count`` packets arrive in each direction."""
+    for one, other in itertools.permutations(network.ends.values(), 2):
+        for _ in range(count):
+            one.send_packet(one.local_address.host.encode(), other.local_address)
+    await network.run_for(seconds)
+    arrived = {f"{one}{other}": 0 for one, other in itertools.permutations(network.ends, 2)}
+    for host, end in network.ends.items():
+        while packets := end.receive_packets_nowait():
+            for data, _ in packets:
+                arrived[data.decode() + host] += 1
+    return arrived
+
+
+async def missing(network: GossipNetwork, count: int = 1) -> str:
+    """The directions in which nothing arrives."""
+    arrived = await arrivals(network, count)
+    return " ".join(direction for direction, number in sorted(arrived.items()) if not number)
+
+
+async def test_a_partition_is_cut_between_groups_until_it_is_healed(network):
+    network.partition({"a"}, {"b", "c"})
+    assert await missing(network) == "ab ac ba ca"
+    network.heal()
+    assert await missing(network) == ""
+    assert network.injected == {"partition": 1, "heal": 1}
+
+
+async def test_a_partition_as_a_block_ends_with_it(network):
+    with network.partitioned("a", ["b"], [Address("c", 7946)]):
+        assert await missing(network) == "ab ac ba bc ca cb"
+    assert await missing(network) == ""
+
+
+async def test_a_cut_has_one_direction(network):
+    fault = network.cut("a", "b")
+    assert await missing(network) == "ab"
+    fault.end()
+    assert await missing(network) == ""
+
+
+async def test_an_isolated_host_is_cut_off_from_those_that_come_later_too(network):
+    with network.isolate("b"):
+        network.ends["d"] = network.transport("d")
+        assert await missing(network) == "ab ba bc bd cb db"
+    assert await missing(network) == ""
+
+
+async def test_cuts_add_up_and_each_ends_alone_in_any_order(network):
+    first = network.partition("a", "b")
+    second = network.isolate("a")
+    third = network.cut("c", "b")
+    first.end()
+    assert await missing(network) == "ab ac ba ca cb"
+    third.end()
+    assert await missing(network) == "ab ac ba ca"
+    second.end()
+    assert await missing(network) == ""
+
+
+async def test_healing_ends_the_cuts_of_blocks_too_and_nothing_else(network):
+    network.ends["a"].send_packet(b"a", Address("b", 7946))
+    with network.partitioned("a", "b"), network.lossy(1.0, source="c", target="a"):
+        network.heal()
+        assert await missing(network) == "ca"
+        network.cut("b", "c")
+    assert await missing(network) == "bc", "a block that was healed has nothing left to end"
+
+
+async def test_an_end_that_comes_twice_does_not_end_the_fault_of_another(network):
+    first = network.cut("a", "b")
+    first.end()
+    network.cut("a", "b")
+    first.end()
+    assert await missing(network) == "ab"
+    ends = [line for line in network.trace.lines() if "end of" in line]
+    assert len(ends) == 1
+
+
+async def test_a_block_ends_with_an_exception(network):
+    def fail() -> None:
+        with network.partitioned("a", "b"):
+            raise ZeroDivisionError
+
+    with pytest.raises(ZeroDivisionError):
+        fail()
+    assert await missing(network) == ""
+
+
+async def deaf(network: GossipNetwork) -> str:
+    """The directions in which no stream can be opened."""
+    hanging = []
+    for one, other in itertools.permutations(network.ends, 2):
+        with trio.move_on_after(1) as waiting:
+            await network.ends[one].open_stream(network.ends[other].local_address)
+        hanging += [one + other] * waiting.cancelled_caught
+    return " ".join(sorted(hanging))
+
+
+async def test_a_firewall_drops_datagrams_or_dials_or_both_and_two_add_up(network):
+    with network.firewall(target="a"):
+        assert (await missing(network), await deaf(network)) == ("ba ca", "ba ca")
+    with network.firewall(streams=True):
+        assert (await missing(network), await deaf(network)) == ("ab ac ba bc ca cb", "")
+        with network.firewall(datagrams=True, source="a", target="b"), network.lossy(0.0):
+            assert (await missing(network), await deaf(network)) == ("ab ac ba bc ca cb", "ab")
+    assert (await missing(network), await deaf(network)) == ("", "")
+
+
+async def test_streams_outlive_a_firewall_and_hanging_dials_end_with_it(network):
+    here, there = network.ends["a"], network.ends["b"]
+    early = await here.open_stream(there.local_address)
+    accepted, _ = await there.accept_stream()
+    fault = network.firewall(target="b")
+    await early.send_all(b"one way")
+    assert await accepted.receive_some() == b"one way"
+    await accepted.send_all(b"and back")
+    assert await early.receive_some() == b"and back"
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(here.open_stream, there.local_address)
+        await network.run_for(5)
+        assert there.statistics().streams_accepted == 1
+        fault.end()
+    await there.accept_stream()
+
+
+async def heard_from(network: GossipNetwork, source: str, target: str) -> list[str]:
+    """The hosts from which a packet and a stream of one member seem to come."""
+    network.ends[source].send_packet(b"", network.ends[target].local_address)
+    [packet] = await network.ends[target].receive_packets()
+    await network.ends[source].open_stream(network.ends[target].local_address)
+    _, dialled = await network.ends[target].accept_stream()
+    return [packet.source.host, dialled.host]
+
+
+async def test_packets_leave_from_the_second_address_given_last_and_answers_arrive(network):
+    first = network.second_address("a", "a-today")
+    with network.second_address("a", "a-tomorrow"):
+        assert await heard_from(network, "a", "b") == ["a-tomorrow", "a-tomorrow"]
+        for host in ("a", "a-today", "a-tomorrow"):
+            network.ends["b"].send_packet(host.encode(), Address(host, 7946))
+        assert [data for data, _ in await network.ends["a"].receive_packets()] == [
+            *(b"a", b"a-today", b"a-tomorrow")
+        ]
+        with network.cut("b", "a"):
+            network.ends["b"].send_packet(b"", Address("a-today", 7946))
+        assert network.statistics().cut == 1, "faults are those of the host, not of its address"
+    assert await heard_from(network, "a", "b") == ["a-today", "a-today"]
+    first.end()
+    assert await heard_from(network, "a", "b") == ["a", "a"]
+    network.ends["b"].send_packet(b"", Address("a-today", 7946))
+    await network.run_for(1)
+    assert network.ends["b"].refusals_nowait() == [(Address("a-today", 7946),)]
+
+
+async def test_hosts_with_the_same_address_find_themselves_there(network):
+    for host in "ab":
+        network.second_address(host, "bridge")
+    for host in "abc":
+        network.ends[host].send_packet(host.encode(), Address("bridge", 7946))
+    await network.run_for(1)
+    heard = {host: network.ends[host].receive_packets_nowait() for host in "abc"}
+    assert heard == {
+        "a": [(b"a", Address("a", 7946)), (b"c", Address("c", 7946))],
+        "b": [(b"b", Address("b", 7946))],
+        "c": [],
+    }
+
+
+async def test_loss_is_for_all_or_for_one_source_or_target_or_direction(network):
+    with network.lossy(1.0):
+        assert await missing(network) == "ab ac ba bc ca cb"
+    with network.lossy(1.0, source="a"):
+        assert await missing(network) == "ab ac"
+    with network.lossy(1.0, target="a"):
+        assert await missing(network) == "ba ca"
+    with network.lossy(1.0, source="a", target="b"):
+        assert await missing(network) == "ab"
+    assert await missing(network) == ""
+    with network.lossy(0.5):
+        assert all(0 < number < 50 for number in (await arrivals(network, 50)).values())
+
+
+async def test_duplicates_delays_and_reordering(network):
+    with network.duplicating(1.0, target="b"):
+        assert await arrivals(network) == {"ab": 2, "cb": 2, "ac": 1, "ba": 1, "bc": 1, "ca": 1}
+    with network.slow(0.5, source="a", target="b"), network.slow((0.2, 0.3), source="c"):
+        assert (await arrivals(network, seconds=0.1)).keys() >= {"ab"}
+        await arrivals(network, seconds=1)
+        arrived = await arrivals(network, seconds=0.4)
+        assert (arrived["ab"], arrived["ca"], arrived["cb"]) == (0, 1, 1)
+    await network.run_for(1)
+    await arrivals(network)
+    with network.reordering(1.0, hold=5.0, source="a"):
+        arrived = await arrivals(network)
+        assert (arrived["ab"], arrived["ac"], arrived["ba"]) == (0, 0, 1)
+    assert network.statistics().reordered == 2
+
+
+async def test_the_fault_begun_last_counts_and_when_it_ends_the_one_before(network):
+    with network.lossy(1.0), network.lossy(0.0, source="a"):
+        assert await missing(network) == "ba bc ca cb"
+        with network.lossy(1.0, target="b"):
+            assert await missing(network) == "ab ba bc ca cb"
+        assert await missing(network) == "ba bc ca cb"
+    assert await missing(network) == ""
+
+
+async def test_faults_that_do_not_end_in_the_order_of_their_beginning(network):
+    below = network.lossy(1.0)
+    above = network.lossy(0.0)
+    below.end()
+    assert await missing(network) == ""
+    below = network.lossy(1.0)
+    above.end()
+    assert await missing(network) == "ab ac ba bc ca cb"
+    below.end()
+    assert await missing(network) == ""
+
+
+async def test_what_is_set_lies_below_the_faults_in_force(network):
+    network.set_faults(loss=1.0)
+    network.set_link("a", "b", loss=0.0)
+    network.set_link("c", "b", loss=0.0, one_way=True)
+    assert await missing(network) == "ac bc ca"
+    with network.lossy(0.0):
+        network.set_link("a", "b", one_way=True, loss=1.0)
+        network.set_faults(latency=0.01)
+        assert await missing(network) == ""
+    assert await missing(network) == "ab ac bc ca"
+    network.set_faults(loss=0.0)
+    assert await missing(network) == "ab", "a link with settings of its own keeps them"
+    network.set_link("a", "b", latency=0.1)
+    assert await missing(network) == "ab", "what is not named stays as it is"
+
+
+async def test_options_of_the_network_lie_below_the_faults(autojump_clock):
+    network = GossipNetwork(loss=1.0)
+    network.ends = {name: network.transport(name) for name in "ab"}
+    with network.lossy(0.0):
+        assert await missing(network) == ""
+    assert await missing(network) == "ab ba"
+
+
+def test_the_network_is_told_nothing_that_it_knows() -> None:
+    told = []
+
+    class Telling(MemoryNetwork):
+        def set_link(self, *pair, **settings):
+            told.append(pair)
+
+        def cut(self, *pair):
+            told.append(pair)
+
+        def mend(self, *pair):
+            told.append(pair)
+
+    links = Links(Telling(), Faults())
+    for name in "abc":
+        links.add_host(name)
+        links.add_host(name)
+    fault = links.begin(EVERYWHERE, {"loss": 0.5})
+    links.end(fault)
+    links.set_everywhere(loss=0.1)
+    assert told == [], "all links follow what is said of all links"
+    links.begin([("a", "b")])
+    links.begin([("a", "b")])
+    links.begin([("a", "c")], {"loss": 0.2})
+    assert told == [("a", "b"), ("a", "c")]
+    links.heal()
+    assert told == [("a", "b"), ("a", "c"), ("a", "b")]
+    assert links.hosts == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize(
+    ("act", "message"),
+    [
+        (lambda network: network.partition({"a", "b"}), "at least two groups, and none is empty"),
+        (lambda network: network.partition("a", []), "at least two groups, and none is empty"),
+        (lambda network: network.partition("a", {"b", "a"}), "in two groups: a"),
+        (lambda network: network.cut("a", "bb"), "nobody here is called 'bb'; there are a, b, c"),
+        (lambda network: network.isolate("x"), "nobody here is called 'x'"),
+        (lambda network: network.lossy(0.5, target="x"), "nobody here is called 'x'"),
+        (lambda network: network.lossy(1.5), "loss must be from 0 to 1, not 1.5"),
+        (lambda network: network.slow(-1), "latency must be seconds"),
+        (lambda network: network.set_faults(loss=2), "loss must be from 0 to 1, not 2"),
+        (lambda network: network.transport("a:b"), "text without colon"),
+        (lambda network: network.second_address("a", "a:b"), "text without colon"),
+    ],
+)
+async def test_what_makes_no_sense_is_refused_in_one_line_and_changes_nothing(
+    network, act, message
+):
+    with pytest.raises(ValueError, match=message) as caught:
+        act(network)
+    assert "\n" not in str(caught.value)
+    assert network.injected == {}
+    assert await missing(network) == ""
+
+
+def test_a_setting_or_a_member_of_another_kind_is_a_type_error(network) -> None:
+    with pytest.raises(TypeError, match="'lose' is no setting of a link; those are latency, loss"):
+        network.set_faults(lose=0.5)
+    with pytest.raises(TypeError, match="by its name or Cluster, not int"):
+        network.isolate(1)
+
+
+async def test_every_fault_stands_in_the_trace(network):
+    with network.lossy(0.25, source="a"), network.partitioned({"b", "a"}, "c"):
+        await network.run_for(2)
+    assert [line.split(maxsplit=1) for line in network.trace.lines()] == [
+        ["0.000000", "fault    lossy a -> all loss=0.25"],
+        ["0.000000", "fault    partition a b | c"],
+        ["2.000000", "fault    end of partition a b | c"],
+        ["2.000000", "fault    end of lossy a -> all loss=0.25"],
+    ]
+
+
+def test_faults_can_be_set_before_trio_runs_and_before_anybody_is_there() -> None:
+    network = GossipNetwork()
+    network.set_link("a", "b", loss=1.0)
+    assert isinstance(network.cut("b", "c"), Fault)
+
+    async def main() -> None:
+        network.ends = {name: network.transport(name) for name in "abc"}
+        assert await missing(network) == "ab ba bc"
+
+    network.run(main)

@@ -1,0 +1,71 @@
+"""Random scenarios from fixed seeds, and every scenario that ever failed.
+
+These are small clusters; ``make seeds`` plays a thousand larger ones.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tests.testing.simulation.forming import OF_SEALED
+from trio_gossip.testing.scenarios.drawing import random_scenario
+from trio_gossip.testing.scenarios.kinds import KINDS
+from trio_gossip.testing.scenarios.player import play
+from trio_gossip.testing.scenarios.scenario import Scenario
+
+SEEDS = 60
+CHUNK = 15
+NODES = (5, 9)
+RARE = {"gone-is-known", "healing", "announced-to-all", "buried-comes-back"}
+"""Rules about what happens in one run of ten or fewer. ``test_checkers.py`` breaks each of them."""
+REGRESSIONS = sorted((Path(__file__).parent / "regressions").glob("*.json"))
+
+
+@pytest.mark.parametrize(
+    "first",
+    [0, *(pytest.param(first, marks=pytest.mark.long) for first in range(CHUNK, SEEDS, CHUNK))],
+)
+def test_no_rule_is_broken_whatever_happens(first: int) -> None:
+    applied: Counter[str] = Counter()
+    checked: Counter[str] = Counter()
+    for seed in range(first, first + CHUNK):
+        report = play(random_scenario(seed, nodes=NODES))
+        assert not report.violations, "\n".join(report.lines())
+        assert sum(report.injected.values()) + sum(report.applied.values()) > 0
+        applied.update(report.applied)
+        checked.update(report.findings.checked)
+    assert len(applied) > len(KINDS) // 2, "runs in which little happens prove little"
+    # Of sealed clusters there need not be any among so few seeds.
+    idle = {name for name, count in checked.items() if not count}
+    assert idle <= OF_SEALED | RARE
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("path", REGRESSIONS, ids=lambda path: path.stem)
+def test_what_went_wrong_once_does_not_do_so_again(path: Path) -> None:
+    scenario = Scenario.load(path)
+    report = play(scenario)
+    assert not report.violations, "\n".join([scenario.about, *report.lines()])
+    assert not report.skipped, "every step of a regression has to be played"
+
+
+def test_there_are_regressions_and_each_says_what_went_wrong() -> None:
+    assert REGRESSIONS
+    for path in REGRESSIONS:
+        assert len(Scenario.load(path).about) > 20, path
+
+
+@pytest.mark.parametrize(
+    "first", [0, *(pytest.param(first, marks=pytest.mark.long) for first in range(6, 48, 6))]
+)
+def test_no_rule_is_broken_on_the_wire_of_memberlist(first: int) -> None:
+    checked: Counter[str] = Counter()
+    for seed in range(first, first + 6):
+        report = play(random_scenario(seed, nodes=NODES, wire="memberlist"))
+        assert not report.violations, "\n".join(report.lines())
+        checked.update(report.findings.checked)
+    assert checked["no-false-failure"]
+    assert checked["refutation"]

@@ -1,0 +1,63 @@
+"""Broadcasts of each sender in order, over links that lose packets and let them overtake."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from trio_gossip._model.events import MessageReceived
+from trio_gossip.engine._messaging.ordering import HOLD_BACK_SECONDS
+from trio_gossip.testing import Simulation
+
+NAMES = [f"n{number}" for number in range(10)]
+SENDERS = ("n2", "n5")
+
+
+def talk(simulation: Simulation, count: int, rate: float) -> None:
+    """Both senders count, some of it in long broadcasts."""
+    for number in range(count):
+        size = 3000 if number % 25 == 7 else 20
+        payload = (b"%d" % number).ljust(size)
+        for name in SENDERS:
+            simulation.at(number / rate, partial(simulation.do, name, "broadcast", payload))
+    simulation.run(count / rate)
+
+
+def heard(simulation: Simulation, name: str, sender: str) -> list[int]:
+    events = simulation.processes[name].seen(MessageReceived)
+    return [int(event.payload) for event in events if event.sender == sender]
+
+
+def clustered(seed: int, *, loss: float) -> Simulation:
+    simulation = Simulation(seed, latency=(0.0005, 0.02), loss=loss, reorder=0.2)
+    simulation.start_converged(NAMES, broadcasts_in_order=True)
+    simulation.run(5.0)
+    return simulation
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(5))
+def test_each_member_gets_all_broadcasts_of_each_sender_in_order(seed: int) -> None:
+    simulation = clustered(seed, loss=0.2)
+    talk(simulation, 200, 50.0)
+    simulation.run(HOLD_BACK_SECONDS)
+    for sender in SENDERS:
+        for name in {*NAMES} - {sender}:
+            assert heard(simulation, name, sender) == list(range(200)), (name, sender)
+
+
+def test_who_was_cut_off_goes_on_in_order_with_what_it_can_still_get() -> None:
+    """What was sent meanwhile is asked for; of what nobody gives, it waits for none for long."""
+    simulation = clustered(1, loss=0.0)
+    talk(simulation, 100, 50.0)
+    others = [name for name in NAMES if name != "n0"]
+    for other in others:
+        simulation.links.cut([("n0", other), (other, "n0")])
+    talk(simulation, 100, 50.0)
+    for other in others:
+        simulation.links.mend([("n0", other), (other, "n0")])
+    talk(simulation, 100, 50.0)
+    simulation.run(HOLD_BACK_SECONDS)
+    for sender in SENDERS:
+        assert heard(simulation, "n0", sender) == list(range(100)) * 3

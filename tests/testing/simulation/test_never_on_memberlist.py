@@ -1,0 +1,189 @@
+"""What members in Go must never get from us, as it breaks them or ends them. All that our members
+send in a run is read here as it is on the wire, without our codec.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+import msgpack
+import pytest
+
+from trio_gossip import Config, JoinError, NameTakenError, open_cluster
+from trio_gossip._model.addresses import Address
+from trio_gossip.codec._memberlist import MemberlistCodec
+from trio_gossip.codec.messages import Alive
+from trio_gossip.engine.outputs import SendFrame, SendPacket
+from trio_gossip.testing import Simulation
+from trio_gossip.testing.simulation.observers import Observer
+from trio_gossip_transports import MemoryNetwork
+
+SUSPECT, ALIVE, DEAD, SYNC, COMPOUND, USER = 3, 4, 5, 6, 7, 8
+CODEC = MemberlistCodec("x", 300)
+VERSIONS = bytes((1, 5, 2, 0, 0, 0))
+NAMES = [f"n{number}" for number in range(6)]
+SUSPICION = 4.0
+"""Seconds that memberlist gives a suspect at least, in small clusters."""
+
+
+class GoMember(Observer):
+    """Reads all that leaves, and knows what a member in Go would make of it.
+
+    Attributes:
+        addresses: those that were told of each name, as bytes with the port.
+        said: of which kinds of messages there were how many.
+    """
+
+    def __init__(self, simulation):
+        self.simulation = simulation
+        self.addresses = defaultdict(set)
+        self.said = defaultdict(int)
+        self.suspected = {}
+        self.verdicts = set()
+        self.writes = defaultdict(int)
+        simulation.observe(self)
+
+    def turned(self, process, outputs):
+        for output in outputs:
+            if isinstance(output, SendPacket):
+                self.packet(output.data)
+            elif isinstance(output, SendFrame) and output.data:
+                self.writes[process, output.exchange] += 1
+                assert self.writes[process, output.exchange] == 1, "only one frame is read"
+                self.stream(output.data)
+
+    def packet(self, data):
+        kind = data[0]
+        self.said[kind] += 1
+        if kind == COMPOUND:
+            sizes = [int.from_bytes(data[at : at + 2]) for at in range(2, 2 + 2 * data[1], 2)]
+            at = 2 + 2 * data[1]
+            assert at + sum(sizes) == len(data), "a number or a length has no room in its bytes"
+            for size in sizes:
+                self.packet(data[at : at + size])
+                at += size
+        elif kind != USER:
+            self.message(kind, msgpack.unpackb(data[1:], raw=True))
+
+    def message(self, kind, found):
+        name, now = found.get(b"Node"), self.simulation.now
+        if kind in (SUSPECT, ALIVE, DEAD):
+            assert 0 < found[b"Incarnation"] < 2**32
+        if kind == ALIVE:
+            self.member(name, found)
+            self.suspected.pop(name, None)
+        elif kind == SUSPECT:
+            self.suspected.setdefault(name, now)
+        elif kind == DEAD and found[b"From"] != name:
+            verdict = name, found[b"Incarnation"]
+            if verdict not in self.verdicts:
+                waited = now - self.suspected.get(name, now)
+                assert waited >= SUSPICION - 0.002, "others believe it at once"
+                self.verdicts.add(verdict)
+
+    def member(self, name, found):
+        assert len(found[b"Vsn"]) == 6, "this ends old members, and blocks joins in new ones"
+        assert 0 < found[b"Port"] < 65536
+        assert len(found[b"Addr"]) in (4, 16)
+        self.addresses[name].add((found[b"Addr"], found[b"Port"]))
+
+    def stream(self, data):
+        if data[0] != SYNC:
+            return
+        reader = msgpack.Unpacker(raw=True)
+        reader.feed(data[1:])
+        head = reader.unpack()
+        for _ in range(head[b"Nodes"]):
+            found = reader.unpack()
+            assert 0 < found[b"Incarnation"] < 2**32
+            assert 0 <= found[b"State"] <= 3
+            self.member(found[b"Name"], found)
+        assert reader.tell() == len(data) - 1 - head[b"UserStateLen"]
+        self.said[SYNC] += 1
+
+
+def formed(seed=1, **faults):
+    simulation = Simulation(seed, **faults)
+    go = GoMember(simulation)
+    for name in NAMES:
+        simulation.start(name, wire="memberlist")
+        if name != NAMES[0]:
+            simulation.join(name, NAMES[0])
+    assert simulation.run_until(simulation.agree, 60.0)
+    return simulation, go
+
+
+def told(claim):
+    """An alive as a member in Go tells it of itself, with an address of 16 bytes."""
+    data = CODEC.encode(claim)
+    short = b"\xa4" + bytes(map(int, claim.address.host.split(".")))
+    return data.replace(short, b"\xb0" + bytes(10) + b"\xff\xff" + short[1:])
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_all_that_is_sent_in_a_rough_time_can_be_read(seed):
+    simulation, go = formed(seed, loss=0.1, duplicate=0.05)
+    for number in range(400):
+        simulation.do(NAMES[number % 3], "broadcast", b"%d" % number)
+    simulation.do(NAMES[1], "update_meta", b"x" * 512)
+    simulation.crash(NAMES[4])
+    simulation.pause(NAMES[3])
+    simulation.run(20.0)
+    simulation.resume(NAMES[3])
+    simulation.start(NAMES[4], wire="memberlist", incarnation=1)
+    simulation.join(NAMES[4], NAMES[0])
+    simulation.run(30.0)
+    simulation.leave(NAMES[5])
+    simulation.run(60.0)
+    assert {SUSPECT, ALIVE, DEAD, SYNC, COMPOUND, USER} <= set(go.said)
+    assert all(len(addresses) == 1 for addresses in go.addresses.values())
+
+
+def test_an_address_keeps_its_form_also_in_tables():
+    """Agents of Serf that hear of themselves in the other form ask for a vote, and end."""
+    simulation, go = formed()
+    there = Address("10.9.9.9", 7946)
+    simulation.inject(NAMES[0], told(Alive(7, "go", there, b"", VERSIONS)), there)
+    simulation.run(0.3)
+    simulation.start("late", wire="memberlist")
+    simulation.join("late", NAMES[2])
+    simulation.run(0.5)
+    assert simulation.processes["late"].engine.member("go").address == there
+    assert {len(host) for host, _ in go.addresses[b"go"]} == {16}
+
+
+def test_nobody_passes_on_that_a_live_name_has_moved():
+    simulation, go = formed()
+    mine = simulation.processes[NAMES[3]].address
+    claim = Alive(2**31, NAMES[3], Address("10.9.9.9", 7946), b"", VERSIONS)
+    simulation.inject(NAMES[0], CODEC.encode(claim), Address("10.9.9.9", 7946))
+    simulation.run(30.0)
+    assert len(go.addresses[NAMES[3].encode()]) == 1
+    assert simulation.processes[NAMES[0]].engine.member(NAMES[3]).address == mine
+
+
+@pytest.mark.parametrize("versions", [b"", b"\1\5\2", b"\1\5\2\0\0", bytes(6), b"\5\1\2\0\0\0"])
+def test_nobody_passes_on_versions_that_break_others(versions):
+    simulation, go = formed()
+    there = Address("10.9.9.9", 7946)
+    simulation.inject(NAMES[0], CODEC.encode(Alive(7, "go", there, b"", versions)), there)
+    simulation.run(5.0)
+    assert b"go" not in go.addresses
+
+
+async def test_who_has_the_name_of_a_live_member_tells_nobody_of_itself(autojump_clock):
+    network = MemoryNetwork()
+
+    def opened(name, host):
+        return open_cluster(Config.lan(name=name, wire="memberlist"), network.transport(host))
+
+    async with opened("a", "10.0.0.1") as one, opened("b", "10.0.0.2") as other:
+        await other.join(["10.0.0.1"])
+        async with opened("b", "10.0.0.3") as twin:
+            with pytest.raises(JoinError) as error:
+                await twin.join(["10.0.0.1"])
+            assert isinstance(error.value.exceptions[0], NameTakenError)
+            assert len(twin.members()) == 1
+        for cluster in (one, other):
+            assert cluster.member("b").address.host == "10.0.0.2"
+            assert not [each for each in cluster.statistics().engine.counters if "conflict" in each]

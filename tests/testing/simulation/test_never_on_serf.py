@@ -1,0 +1,92 @@
+"""What agents of Serf must never get from us, read on the wire without our codec: what has them
+forget or bury a live member, take all later news for old, or answer to strangers.
+"""
+
+import msgpack
+import pytest
+
+from tests.testing.simulation.test_never_on_memberlist import COMPOUND, DEAD, NAMES, USER, GoMember
+from trio_gossip.codec._memberlist.serf import SERF_SERVICE
+from trio_gossip.services._serf.events import Announce
+from trio_gossip.services._serf.queries import Ask
+from trio_gossip.testing import Simulation
+
+LEAVE, JOIN, EVENT, QUERY, RESPONSE, RELAY = 0, 1, 3, 4, 5, 9
+CLOCKS = {LEAVE: "members", JOIN: "members", EVENT: "events", QUERY: "queries"}
+LEAD = 0.4
+"""An agent that hears of the goodbye first shows a failed member."""
+
+
+class Agent(GoMember):
+    """Also reads what is in user messages.
+
+    Attributes:
+        told: by clock the different messages that there are.
+        leaves: when each member said first that it leaves.
+    """
+
+    def __init__(self, simulation):
+        super().__init__(simulation)
+        self.told = {"members": set(), "events": set(), "queries": set()}
+        self.leaves = {}
+        self.sender = ""
+
+    def turned(self, process, outputs):
+        self.sender = process.name
+        super().turned(process, outputs)
+
+    def packet(self, data):
+        super().packet(data)
+        if data[0] == USER:
+            self.serf(data[1], data[2:])
+        elif data[0] == DEAD:
+            found = msgpack.unpackb(data[1:])
+            if found["Node"] == found["From"]:
+                assert self.simulation.now >= self.leaves[found["Node"]] + LEAD
+
+    def serf(self, kind, data):
+        self.said["serf", kind] += 1
+        if kind == RELAY:
+            return
+        found = msgpack.unpackb(data, unicode_errors="replace")
+        if kind in CLOCKS:
+            told = self.told[CLOCKS[kind]]
+            told.add(data)
+            assert found["LTime"] <= len(told), "all later news would be too old"
+        if kind == LEAVE:
+            assert found["Prune"] is False
+            if found["Node"] not in self.leaves:
+                assert found["Node"] == self.sender, "nobody leaves for somebody else"
+                self.leaves[found["Node"]] = self.simulation.now
+        assert len(data) < {EVENT: 512, QUERY: 1024, RESPONSE: 1024}.get(kind, 400)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_all_that_is_told_in_a_rough_time_does_agents_no_harm(seed):
+    simulation = Simulation(seed, loss=0.1, duplicate=0.05)
+    agent = Agent(simulation)
+    for name in NAMES:
+        simulation.start(name, wire="serf")
+        if name != NAMES[0]:
+            simulation.join(name, NAMES[0])
+    assert simulation.run_until(simulation.agree, 60.0)
+
+    def call(name, command):
+        process = simulation.processes[name]
+        simulation._ask(process, process.engine.call_service, SERF_SERVICE, command)
+
+    for number in range(60):
+        call(NAMES[number % 3], Announce("deploy", b"%d" % number))
+        call(NAMES[number % 3], Ask("load", b"", tuple(NAMES), 3.0, lambda *_: None))
+        simulation.run(0.1)
+    simulation.crash(NAMES[4])
+    simulation.pause(NAMES[3])
+    simulation.run(20.0)
+    simulation.resume(NAMES[3])
+    simulation.run(30.0)
+    for name in NAMES[5], NAMES[1]:
+        simulation.leave(name)
+        simulation.run(30.0)
+    kinds = {("serf", kind) for kind in (LEAVE, JOIN, EVENT, QUERY, RESPONSE)}
+    assert {*kinds, COMPOUND} <= set(agent.said)
+    assert set(agent.leaves) == {NAMES[5], NAMES[1]}

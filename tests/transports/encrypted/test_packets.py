@@ -1,0 +1,302 @@
+"""The native packets: what they are bound to, that no nonce comes twice, and bytes from anybody."""
+
+import os
+import pickle
+import random
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from tests.transports.encrypted_helpers import K1, K2, K3, A, B, C, Wire, sealed, sealer, session
+from trio_gossip_transports import Key, Keyring
+from trio_gossip_transports._encrypted.sealing import native
+from trio_gossip_transports._encrypted.sealing.native import (
+    BODY_BYTES,
+    COUNTER_MAX,
+    DATA,
+    HELLO,
+    NOTICE,
+    OVERHEAD,
+    RESET,
+    WELCOME,
+    NativeSealer,
+)
+from trio_gossip_transports._encrypted.sealing.window import WINDOW, Window
+
+KEY = Key(K1)
+
+
+def flipped(data, place, bit=1):
+    return data[:place] + bytes((data[place] ^ bit,)) + data[place + 1 :]
+
+
+def test_an_altered_byte_anywhere_is_noticed():
+    _, a, b = session()
+    data = sealed(a, "b", b"content")
+    broken = [flipped(data, place, bit) for place in range(len(data)) for bit in (1, 0x80)]
+    broken += [data[:size] for size in range(len(data))] + [data + b"\0"]
+    for each in broken:
+        assert b.open(each, C, 0.0).packets == [], each
+    assert b.open(data, C, 0.0).packets == [b"content"]
+
+
+def test_each_message_of_a_handshake_is_bound_to_every_byte_of_it():
+    wire, _, b = session()
+    hello = wire.recorded[0][0]
+    b.after_fork()  # it knows nobody
+    for place in range(len(hello)):
+        outgoing = b.open(flipped(hello, place), C, float(place)).outgoing
+        assert all(data[0] == NOTICE for data, _ in outgoing), place
+    assert len(b._senders) == 0
+    assert b.open(hello, C, 999.0).outgoing[0][0][0] == WELCOME
+
+
+# -- nonces -----------------------------------------------------------------------------
+
+
+def test_no_pair_of_key_and_nonce_comes_twice(monkeypatch):
+    used = set()
+    real = native.AESGCM
+
+    class Recorder:
+        def __init__(self, key):
+            self.key = key
+            self.real = real(key)
+            self.decrypt = self.real.decrypt
+
+        def encrypt(self, nonce, data, bound):
+            assert (self.key, nonce) not in used
+            assert len(nonce) == 12
+            used.add((self.key, nonce))
+            return self.real.encrypt(nonce, data, bound)
+
+    monkeypatch.setattr(native, "AESGCM", Recorder)
+    ring = Keyring([K1, K2])
+    a, b, c = NativeSealer(ring), sealer(K1, K2), sealer(K1, K2)
+    wire = Wire(a=a, b=b, c=c)
+    for turn in range(60):
+        for source in "abc":
+            for target in "abc":
+                wire.send(source, target, b"x")
+        if turn == 20:
+            ring.use(K2)
+        if turn == 30:
+            b.after_fork()
+        if turn == 40:
+            ring.use(K1)  # the first key again, the same boot: its numbers go on
+            c._counter = COUNTER_MAX
+        wire.now += 1.0
+    assert len(used) > 500
+
+
+def test_a_new_boot_id_is_taken_before_the_numbers_end_and_packets_still_arrive():
+    wire, a, _ = session()
+    before = a._boot
+    a._counter = COUNTER_MAX - 1
+    wire.send("a", "b", b"the last")
+    assert a._boot == before
+    wire.send("a", "b", b"the first")
+    assert a._boot != before
+    assert a._counter < 10
+    assert [data for _, data in wire.delivered] == [b"the last", b"the first"]
+
+
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="nothing forks here")
+@pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
+def test_a_child_has_another_boot_and_none_of_the_sessions():
+    _, a, b = session()
+    data = sealed(a, "b", b"for the parent")
+    reading, writing = os.pipe()
+    child = os.fork()
+    if child == 0:
+        try:
+            fresh = not b._senders and not a._tokens and b.open(data, C, 0.0).packets == []
+            os.write(writing, a._boot + b._boot + bytes((fresh,)))
+        finally:
+            os._exit(0)
+    os.waitpid(child, 0)
+    told = os.read(reading, 99)
+    os.close(reading)
+    os.close(writing)
+    assert len(told) == 17
+    assert not {told[:8], told[8:16]} & {a._boot, b._boot}
+    assert told[16] == 1
+    assert b.open(data, C, 0.0).packets == [b"for the parent"]
+
+
+# -- the window of counters that have come -------------------------------------------------
+
+
+def take(window, counter):
+    new = window.is_new(counter)
+    if new:
+        window.admit(counter)
+    return new
+
+
+@given(st.lists(st.integers(0, 3 * WINDOW), max_size=300))
+def test_the_window_is_a_set_with_a_lower_end(counters):
+    window = Window()
+    seen = set()
+    for counter in counters:
+        expected = counter not in seen and (not seen or counter > max(seen) - WINDOW)
+        assert take(window, counter) is expected
+        if expected:
+            seen.add(counter)
+        assert window._seen.bit_length() <= WINDOW
+
+
+@pytest.mark.parametrize("jump", [WINDOW - 1, WINDOW, WINDOW + 1, 1 << 47])
+def test_the_edges_of_the_window_and_a_jump_over_all_of_it(jump):
+    window = Window()
+    assert take(window, 0)
+    assert take(window, jump)
+    assert not take(window, 0)
+    assert not take(window, jump)
+    assert not window.is_new(jump - WINDOW)
+    lowest = max(jump - WINDOW + 1, 1)
+    assert take(window, lowest)
+    assert not take(window, lowest)
+    assert take(window, jump + 1)
+    window.admit(0)  # too old: it leaves no trace and takes no memory
+    assert window._seen.bit_length() <= WINDOW
+    assert window.is_new(lowest + 1)
+
+
+# -- labels and keys; who hears of others is in test_transport.py -------------------------------
+
+
+def test_a_packet_of_another_label_under_a_known_token_is_forged():
+    _, a, b = session(label=b"one")
+    a._label = b"other"
+    a._read_keyring()
+    assert b.open(sealed(a, "b", b"x"), C, 0.0).packets == []
+    assert b.counts["forged"] == 1
+
+
+def test_a_receiver_that_restarted_with_other_keys_says_so():
+    wire, _, _ = session()
+    wire.at[B] = sealer(K2)
+    wire.send("a", "b", b"x")
+    assert [trouble for _, trouble in wire.troubles] == [
+        "seals with a key that is not on our keyring",
+        "says that it does not know our key",
+    ]
+
+
+def test_any_key_of_the_ring_opens_and_a_handshake_is_answered_under_the_key_it_came_with():
+    b = sealer(K2, K1)
+    wire = Wire(a=sealer(K1), b=b)  # a has not heard of the new primary yet
+    wire.send("a", "b", b"x")
+    b.after_fork()
+    wire.send("a", "b", b"a packet that is lost with the session")
+    wire.now = 1.0
+    wire.send("a", "b", b"y")
+    assert wire.delivered == [(B, b"x"), (B, b"y")]
+
+
+def test_a_change_of_keys_needs_no_new_session_and_a_removed_key_opens_nothing():
+    rings = Keyring([K1]), Keyring([K1])
+    a, b = (NativeSealer(ring) for ring in rings)
+    wire = Wire(a=a, b=b)
+    wire.send("a", "b", b"1")
+    late = sealed(a, "b", b"sealed before the removal")
+    for change in ("install", "use"):
+        for ring in rings:
+            getattr(ring, change)(K2)
+    wire.send("a", "b", b"2")
+    rings[1].remove(K1)
+    wire.send("a", "b", b"3")
+    assert [data for _, data in wire.delivered] == [b"1", b"2", b"3"]
+    assert wire.kinds().count(HELLO) == 1
+    assert b.open(late, A, 0.0).packets == []
+    assert b.counts["unknown_key"] == 1
+
+
+def test_no_secret_is_in_any_repr_and_nothing_is_pickled():
+    secret = bytes(range(100, 132))
+    ring = Keyring([secret, K3, K2])
+    ring.remove(K2)
+    key = Key(secret)
+    a, b = NativeSealer(ring), NativeSealer(ring)
+    Wire(a=a, b=b).send("a", "b", b"x")
+    shown = [ring, ring.snapshot, ring.list(), ring.snapshot.retired, key]
+    shown += [a, a._senders, a._receivers, *b._senders.proven.values()]
+    text = " ".join(f"{each!r} {each!s}" for each in shown)
+    for hidden in (key.text, key.text[:10], secret.hex(), repr(secret)[2:20], key._prk.hex()):
+        assert hidden not in text
+    for each in (key, ring, ring.snapshot):
+        with pytest.raises(TypeError, match="cannot be pickled") as caught:
+            pickle.dumps(each)
+        assert key.text not in str(caught.value)
+
+
+# -- bytes from anybody -------------------------------------------------------------------
+
+
+@settings(max_examples=500)
+@given(st.sampled_from([HELLO, WELCOME, DATA, RESET, NOTICE]), st.booleans(), st.binary())
+def test_any_bytes_behind_a_true_beginning_open_to_nothing(kind, knows, rest):
+    _, a, b = session()
+    a.seal(b"waits", A, 0.0)
+    token = next(iter(b._senders.proven)) if knows else b""
+    for receiver in (a, b):
+        assert receiver.open(bytes((kind,)) + KEY.id + token + rest, A, 0.0).packets == []
+
+
+@settings(max_examples=300)
+@given(
+    st.sampled_from([HELLO, WELCOME, RESET]),
+    st.binary(min_size=8, max_size=8),
+    st.integers(0, 2**48 - 1),
+    st.binary(max_size=40) | st.binary(min_size=BODY_BYTES, max_size=BODY_BYTES),
+)
+def test_any_handshake_of_who_has_the_key_harms_nobody(kind, boot, counter, body):
+    """A member gone mad: its messages are authentic, and make no sense."""
+    _, a, b = session()
+    header = bytes((kind,)) + KEY.id + boot + counter.to_bytes(6, "big")
+    data = header + native.AESGCM(KEY.derive(b"handshake" + boot)).encrypt(
+        bytes(6) + counter.to_bytes(6, "big"), body, header
+    )
+    for receiver in (a, b):
+        for now in (0.0, 1.0):
+            opened = receiver.open(data, B, now)
+            assert opened.packets == []
+            assert sum(len(each) for each, _ in opened.outgoing) <= len(data)
+    assert b.open(sealed(a, "b", b"all is well"), A, 2.0).packets == [b"all is well"]
+
+
+@settings(max_examples=300)
+@given(st.binary(max_size=64), st.integers(0, 2**48 - 1))
+def test_any_counter_of_who_has_the_key_is_taken_once(content, counter):
+    _, a, b = session()
+    a._counter = counter
+    data = a._sealed(content, next(iter(b._senders.proven)))
+    is_new = counter > 1  # the hello and the first packet had the lower ones
+    assert b.open(data, A, 0.0).packets == ([content] if is_new else [])
+    assert b.open(data, A, 0.0).packets == []
+
+
+def test_random_datagrams_leave_no_trace():
+    b = sealer(*(bytes([number]) * 32 for number in range(1, 9)))
+    chance = random.Random(7)
+    heads = [bytes((kind,)) + KEY.id for kind in (HELLO, WELCOME, DATA, RESET, NOTICE)]
+    for number in range(20_000):
+        data = chance.choice(heads) * (number % 2) + chance.randbytes(chance.randrange(80))
+        assert b.open(data, A, number / 1000).packets == []
+    assert len(b._senders) == len(b._tokens) == len(b._receivers._waiting) == 0
+    assert len(b.counts) < 20
+
+
+def test_notices_about_keys_that_are_not_ours_trouble_nobody():
+    for reason in range(256):
+        opened = sealer().open(bytes((NOTICE, reason)) + b"else", C, 0.0)
+        assert (opened.packets, opened.outgoing) == ([], [])
+        assert (opened.trouble is None) == (reason != 3)
+
+
+def test_an_unknown_key_is_known_by_its_id_and_not_by_trying_all():
+    b = sealer()
+    assert b.open(bytes((DATA,)) + b"none" + bytes(OVERHEAD), A, 0.0).packets == []
+    assert b.counts == {"unknown_token": 1, "unknown_key": 1}

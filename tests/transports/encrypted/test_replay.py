@@ -1,0 +1,102 @@
+"""A recording of everything that three members sent is played to them again: none is accepted."""
+
+import random
+from functools import cache
+
+import pytest
+
+from tests.transports.encrypted_helpers import A, B, Wire, sealer
+from trio_gossip import Address
+from trio_gossip_transports._encrypted.sealing.native import DATA, HELLO, RESET, WELCOME
+
+PACKETS = 12_000
+
+
+@cache
+def recorded():
+    """A run with restarts and handshakes in it, and the members as they are at its end."""
+    wire = Wire(a=sealer(), b=sealer(), c=sealer())
+    chance = random.Random(4)
+    for number in range(PACKETS):
+        source, target = chance.sample("abc", 2)
+        wire.send(source, target, b"packet %010d" % number)
+        wire.now += 0.01
+        if number % 3000 == 2999:
+            wire.at[Address(source, 1)] = sealer()
+    assert set(wire.kinds()) == {HELLO, WELCOME, DATA, RESET}
+    assert len(wire.delivered) > PACKETS - 50  # a restart costs the packets of a moment
+    return wire, list(wire.recorded)
+
+
+def later():
+    """The members as they are, a long while later, with a recording of their own."""
+    wire, _ = recorded()
+    wire.now += 100_000.0
+    other = Wire()
+    other.at, other.now = dict(wire.at), wire.now
+    return other
+
+
+def play(wire, recording):
+    """How many are accepted. What the members answer is carried as on a real network."""
+    wire.delivered.clear()
+    for data, source, target in recording:
+        wire.arrive(data, source, target)
+        wire.now += 0.001
+    return len(wire.delivered)
+
+
+def to(member):
+    """All that was sent to others."""
+    there = Address(member, 1)
+    return lambda rows: [(data, source, there) for data, source, target in rows if target != there]
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        pytest.param(lambda rows: rows, id="in order"),
+        pytest.param(lambda rows: random.Random(1).sample(rows, len(rows)), id="out of order"),
+        pytest.param(lambda rows: rows[::-1], id="backwards"),
+        pytest.param(lambda rows: [(row[0], Address("e", 9), row[2]) for row in rows], id="from e"),
+        *(pytest.param(to(member), id=f"to {member}") for member in "abc"),
+    ],
+)
+def test_none_is_accepted_by_members_that_went_on(changed):
+    assert play(later(), changed(recorded()[1])) == 0
+
+
+def test_none_is_accepted_by_members_that_have_all_restarted():
+    wire = Wire(a=sealer(), b=sealer(), c=sealer())
+    for _ in range(2):  # the second time they know the senders by their old hellos
+        assert play(wire, recorded()[1]) == 0
+
+
+def test_none_is_accepted_by_who_forgot_a_sender_that_came_again():
+    wire = later()
+    wire.send("b", "a", b"opens the session, if there is none")
+    start = len(wire.recorded)
+    for _ in range(500):
+        wire.send("b", "a", b"new before the flood" + bytes(16))
+    wire.at[A]._senders.clear()
+    wire.now += 1.0
+    wire.send("b", "a", b"lost, and brings a reset" + bytes(16))
+    wire.now += 1.0
+    wire.send("b", "a", b"again")
+    assert wire.delivered[-1][1] == b"again"
+    assert play(wire, wire.recorded[start:]) == 0
+
+
+def test_answers_of_the_past_change_no_session():
+    wire = later()
+    a = wire.at[A]
+    for target in ("b", "nobody"):
+        wire.send("a", target, b"waits for an answer")
+    before = dict(a._tokens)
+    assert list(before) == [B]
+    for data, source, _ in recorded()[1]:
+        if data[0] == WELCOME:
+            assert a.open(data, Address("nobody", 1), wire.now).outgoing == []
+        elif data[0] == RESET:
+            wire.arrive(data, source, A)
+        assert a._tokens == before

@@ -1,0 +1,277 @@
+"""The native records: prefaces, keys of each direction, and what an interferer can do: nothing."""
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from tests.transports.encrypted_helpers import K1, K2, K3
+from trio_gossip_transports import Key, Keyring
+from trio_gossip_transports._encrypted.sealing.streams import (
+    ACCEPTOR,
+    OPENER,
+    PREFACE_BYTES,
+    RECORD_BYTES_MAX,
+    REFUSAL,
+    NewKeyringError,
+    SealedStreamError,
+    StreamSealer,
+)
+
+ID1, ID2 = Key(K1).id, Key(K2).id
+
+
+def taken(sealer):
+    data, sealer.outgoing = sealer.outgoing, b""
+    return data
+
+
+def ends(*, ours=(K1,), theirs=(K1,), label=b""):
+    """An opener and an acceptor that have not met; keys or rings of theirs."""
+    ours, theirs = (keys if isinstance(keys, Keyring) else Keyring(keys) for keys in (ours, theirs))
+    opener = StreamSealer(ours, label, accepted=False)
+    return opener, StreamSealer(theirs, label, accepted=True)
+
+
+def shaken(**options):
+    """The same after their handshake."""
+    opener, acceptor = ends(**options)
+    assert acceptor.feed_untrusted(taken(opener)) == b""
+    assert opener.feed_untrusted(taken(acceptor)) == b""
+    assert (opener.can_seal, acceptor.can_seal) == (True, True)
+    assert (opener.ready, acceptor.ready) == (True, False)
+    return opener, acceptor
+
+
+def broken(sealer, data, words):
+    """What comes is refused for good, and the text says why."""
+    with pytest.raises(SealedStreamError, match=words) as caught:
+        sealer.feed_untrusted(data)
+    assert "\n" not in str(caught.value)
+    assert not sealer.can_seal
+    with pytest.raises(SealedStreamError) as again:
+        sealer.feed_untrusted(b"more")
+    assert again.value is caught.value
+    return caught.value
+
+
+@pytest.mark.parametrize("step", [1, 3, 10_000])
+def test_content_crosses_both_ways_in_pieces_of_any_size(step):
+    def feed(sealer, data):
+        pieces = [data[at : at + step] for at in range(0, len(data), step)]
+        return b"".join(sealer.feed_untrusted(each) for each in pieces)
+
+    opener, acceptor = ends(label=b"label")
+    acceptor.feed_untrusted(taken(opener))
+    answer = taken(acceptor) + acceptor.seal(b"early words")
+    assert b"early words" not in answer
+    assert feed(opener, answer) == b"early words"
+    long = b"question" * (100 if step < 10 else RECORD_BYTES_MAX // 4 + 1)
+    assert feed(acceptor, opener.seal(long) + opener.end()) == long
+    assert (acceptor.ended, opener.ended) == (True, False)
+    broken(acceptor, opener.seal(b"x"), "went on after its end")
+
+
+def test_the_opener_seals_nothing_before_the_peer_has_proved_itself():
+    opener, acceptor = ends()
+    acceptor.feed_untrusted(taken(opener))
+    opener.feed_untrusted(taken(acceptor)[:PREFACE_BYTES])
+    assert not opener.can_seal
+    with pytest.raises(AssertionError):
+        ends()[0].seal(b"x")
+
+
+# -- who interferes ---------------------------------------------------------------------
+
+FORGED = "forged, repeated or damaged"
+NO_KEY = "another label, or does not really hold the key"
+
+
+def test_an_altered_byte_anywhere_breaks_the_stream():
+    def altered(data, place):
+        return data[:place] + bytes((data[place] ^ 1,)) + data[place + 1 :]
+
+    for place in range(PREFACE_BYTES):
+        opener, acceptor = ends()
+        with pytest.raises(SealedStreamError):  # noqa: PT012  # at one end or the other
+            acceptor.feed_untrusted(altered(taken(opener), place))
+            opener.feed_untrusted(taken(acceptor))
+    for place in range(len(shaken()[0].seal(b"content"))):
+        opener, acceptor = shaken()
+        acceptor.feed_untrusted(opener.seal(b"proof"))
+        data = altered(opener.seal(b"content"), place)
+        with pytest.raises(SealedStreamError, match=f"{FORGED}|impossible length"):
+            acceptor.feed_untrusted(data + bytes(70_000))
+
+
+@pytest.mark.parametrize("order", [(1, 2), (1, 0), (0, 0), (0, 2)])
+def test_records_that_are_left_out_swapped_or_repeated_break_the_stream(order):
+    opener, acceptor = shaken()
+    acceptor.feed_untrusted(opener.seal(b"proof"))
+    records = [opener.seal(content) for content in (b"1", b"2", b"3")]
+    broken(acceptor, b"".join(records[number] for number in order), FORGED)
+
+
+def test_what_was_recorded_is_of_no_use_at_either_end():
+    opener, acceptor = ends()
+    hello = taken(opener)
+    broken(ends()[0], hello, "does not seal")
+    acceptor.feed_untrusted(hello)
+    answer = taken(acceptor)
+    opener.feed_untrusted(answer)
+    _, later = ends()
+    later.feed_untrusted(hello)
+    broken(later, opener.seal(b"pay 100"), NO_KEY)
+    assert taken(later)[-6:-4] == bytes((REFUSAL, 2))
+    broken(ends()[0], answer, NO_KEY)
+    broken(opener, opener.seal(b"x"), FORGED)  # sent back to its sender
+    broken(acceptor, answer[PREFACE_BYTES:], NO_KEY)
+
+
+@pytest.mark.parametrize("size", [0, 1, 16, RECORD_BYTES_MAX + 18, 2**32 - 1])
+def test_an_impossible_length_is_refused_before_its_record_comes(size):
+    _, acceptor = shaken()
+    broken(acceptor, size.to_bytes(4, "big"), "impossible length")
+
+
+# -- peers that do not fit --------------------------------------------------------------
+
+
+def test_another_key_is_refused_by_name():
+    opener, acceptor = ends(ours=[K2])
+    broken(acceptor, taken(opener), "key that is not on our keyring")
+    refusal = taken(acceptor)
+    assert refusal == bytes((REFUSAL, 1)) + ID2
+    broken(opener, refusal, "does not know our key")
+
+
+def test_another_label_is_refused():
+    opener, acceptor = ends(label=b"one")[0], ends(label=b"other")[1]
+    acceptor.feed_untrusted(taken(opener))
+    broken(opener, taken(acceptor), NO_KEY)
+
+
+@pytest.mark.parametrize(
+    ("answer", "words"),
+    [
+        (b"\0\0\0\5plain", "does not seal its streams"),
+        (b"HTTP/1.1 400", "does not seal its streams"),
+        (bytes((ACCEPTOR,)) + ID2 + bytes(16), "under another key"),
+        (bytes((REFUSAL, 99)) + bytes(4), "refuses the stream"),  # of a later version
+    ],
+)
+def test_a_peer_that_answers_something_else_is_refused(answer, words):
+    opener, acceptor = ends()
+    broken(opener, answer, words)
+    if words.startswith("does not seal"):
+        broken(acceptor, answer, words)
+        assert taken(acceptor)[:2] == bytes((REFUSAL, 3))
+
+
+# -- members that were away -------------------------------------------------------------
+
+
+def removed(grace=10.0):
+    ring = Keyring([K2, K1, K3], grace=grace)
+    ring.remove(K1)
+    return ring
+
+
+@pytest.mark.parametrize(
+    ("theirs", "given_keys", "why"),
+    [
+        (removed, (K2, K3), "was given the new ones"),
+        # It was away when the new key was installed, and came back before the old one was removed.
+        (lambda: Keyring([K2, K1]), (K2, K1), "has not got the key that we use"),
+    ],
+)
+def test_a_member_that_was_away_is_given_the_keys_once_it_proved_that_it_has_the_old_one(
+    theirs, given_keys, why
+):
+    opener, acceptor = ends(theirs=theirs())
+    acceptor.feed_untrusted(taken(opener))
+    asked = taken(acceptor)
+    assert len(asked) < 50, "no keys in it yet"
+    assert opener.feed_untrusted(asked) == b""
+    assert (opener.ready, opener.can_seal) == (False, False)
+    with pytest.raises(SealedStreamError, match=why):
+        acceptor.feed_untrusted(taken(opener))
+    assert not acceptor.can_seal
+    with pytest.raises(NewKeyringError) as caught:
+        opener.feed_untrusted(taken(acceptor))
+    assert caught.value.keys == tuple(map(Key, given_keys))
+    assert Key(K2).text not in f"{caught.value!r} {caught.value}"
+
+
+@pytest.mark.parametrize("theirs", [removed, lambda: Keyring([K2, K1])], ids=["removed", "in use"])
+def test_who_only_knows_the_id_of_an_old_key_is_given_nothing(theirs):
+    _, acceptor = ends(theirs=theirs())
+    acceptor.feed_untrusted(bytes((OPENER,)) + ID1 + bytes(16))
+    taken(acceptor)
+    broken(acceptor, (21 + 1).to_bytes(4, "big") + bytes(22), "does not really hold the key")
+    assert taken(acceptor) == bytes((REFUSAL, 2)) + ID1
+
+
+def test_without_grace_a_removed_key_is_unknown():
+    opener, acceptor = ends(theirs=removed(grace=0.0))
+    broken(acceptor, taken(opener), "not on our keyring")
+
+
+def test_who_has_the_key_in_use_and_seals_with_another_one_just_talks():
+    opener, acceptor = shaken(ours=[K1, K2], theirs=[K2, K1])
+    assert acceptor.feed_untrusted(opener.seal(b"between install and use")) == (
+        b"between install and use"
+    )
+    assert opener.feed_untrusted(acceptor.seal(b"yes")) == b"yes"
+
+
+@pytest.mark.parametrize(
+    "theirs", [[K1], [K1, K2], Keyring([K2, K1], grace=0.0)], ids=["alone", "in use", "no grace"]
+)
+@pytest.mark.parametrize("kind", [b"\2", b"\3", b"\4", b"\5"])
+def test_an_acceptor_takes_no_keys_and_gives_none_where_nobody_was_away(theirs, kind):
+    opener, acceptor = shaken(theirs=theirs)
+    broken(acceptor, opener._ours.seal(kind, b""), "unknown kind")
+    assert not taken(acceptor)
+
+
+@pytest.mark.parametrize(
+    ("kind", "content", "words"),
+    [
+        (b"\5", ID2, "unknown kind"),
+        (b"\2", b"", "keyring"),
+        (b"\2", b"\5abc", "keyring"),
+        (b"\2", b"\20" + bytes(15), "keyring"),
+    ],
+)
+def test_an_opener_breaks_off_where_an_acceptor_makes_no_sense(kind, content, words):
+    opener, acceptor = shaken()
+    broken(opener, acceptor._ours.seal(kind, content), words)
+
+
+# -- anything ---------------------------------------------------------------------------
+
+
+@settings(max_examples=400)
+@given(st.booleans(), st.booleans(), st.lists(st.binary(max_size=60), max_size=6))
+def test_any_bytes_are_nothing_or_a_sealed_stream_error(is_shaken, accepted, pieces):
+    sealer = (shaken() if is_shaken else ends())[accepted]
+    for each in pieces:
+        try:
+            assert sealer.feed_untrusted(each) == b""
+        except SealedStreamError:
+            assert not sealer.can_seal
+            return
+        assert len(sealer._buffer) <= RECORD_BYTES_MAX + 100
+
+
+@settings(max_examples=200)
+@given(st.lists(st.tuples(st.sampled_from(b"\0\1\2\3\4"), st.binary(max_size=70)), max_size=8))
+def test_any_records_of_who_has_the_key_are_content_or_a_sealed_stream_error(records):
+    opener, acceptor = shaken()
+    for source, target in ((opener, acceptor), (acceptor, opener)):
+        for kind, content in records:
+            record = source._ours.seal(bytes((kind,)), content)
+            try:
+                assert target.feed_untrusted(record) == (content if kind == 0 else b"")
+            except SealedStreamError:
+                break

@@ -1,0 +1,231 @@
+"""Sealed packets over a transport: what arrives, who is told of trouble, and how often."""
+
+import logging
+
+import pytest
+import trio
+import trio.testing
+
+from tests.runtime.wrapping import WrappedTransport
+from tests.transports.encrypted_helpers import K1, K2, acquaint, sealing
+from trio_gossip_transports import EncryptedTransport, Key, Keyring, MemoryNetwork
+from trio_gossip_transports._encrypted.transport import DRAIN_BATCHES_MAX, TROUBLE_SECONDS
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+PLAIN = bytes((0x82, 1, 2, 3, 4, 5, 6))
+"""What the native wire may begin with."""
+
+HEADER = b"\xf4\x03lab"
+"""The label that memberlist's format sends in the clear."""
+
+
+async def got(transport, seconds=1.0):
+    """Everything that arrives in a while."""
+    found = []
+    with trio.move_on_after(seconds):
+        while True:
+            found += [packet.data for packet in await transport.receive_packets()]
+    return found
+
+
+async def talk(one, other, data):
+    """What the other gets of a packet, while both read."""
+    async with trio.open_nursery() as nursery:
+        one.send_packet(data, other.local_address)
+        nursery.start_soon(got, one)
+        return await got(other)
+
+
+def test_the_packet_limit_is_that_of_the_transport_below_less_the_overhead():
+    network = MemoryNetwork(packet_limit=200)
+    assert sealing(network, "a").packet_limit == 165
+    assert sealing(network, "b", label=b"lab", sealing="memberlist").packet_limit == 200 - 29 - 5
+    for limit, options, words in (
+        (50, {}, "no room"),
+        (200, {"label": b"x" * 256}, "at most 255"),
+        (200, {"sealing": "memberlost"}, "no sealed format 'memberlost'"),
+    ):
+        with pytest.raises(ValueError, match=words):
+            sealing(MemoryNetwork(packet_limit=limit), "a", **options)
+
+
+@pytest.mark.parametrize(("format_", "head"), [("native", b"\xe1"), ("memberlist", HEADER + b"\1")])
+async def test_nothing_of_a_packet_is_in_the_clear_but_the_label_of_memberlist(format_, head):
+    network = MemoryNetwork()
+    one, spy = sealing(network, "a", label=b"lab", sealing=format_), network.transport("b")
+    one.send_packet(b"a secret content", spy.local_address)
+    [data] = await got(spy)
+    assert data.startswith(head)
+    assert b"secret" not in data
+    assert (b"lab" in data) == (format_ == "memberlist")
+
+
+async def test_a_replayed_datagram_is_counted_and_not_delivered():
+    network = MemoryNetwork(duplicate=1.0)
+    one, other = sealing(network, "a"), sealing(network, "b")
+    found = [data for n in range(5) for data in await talk(one, other, b"%d" % n)]
+    assert found == [b"%d" % n for n in range(5)]
+    assert other.statistics().packets["replayed"] >= 4
+
+
+# -- trouble ----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("format_", "options", "there", "here"),
+    [
+        (
+            "native",
+            {"ring": Keyring([K2])},
+            "seals with a key that is not on our keyring",
+            "says that it does not know our key",
+        ),
+        (
+            "native",
+            {"label": b"other"},
+            "has another label, or does not really hold the key",
+            "says that it has another label",
+        ),
+        ("memberlist", {"ring": Keyring([K2])}, "seals with a key that is not on our keyring", ""),
+        (
+            "memberlist",
+            {"label": b"other"},
+            "has another label, or does not really hold the key",
+            "",
+        ),
+    ],
+)
+async def test_one_line_a_minute_says_that_a_peer_has_another_key_or_label(
+    format_, options, there, here, caplog
+):
+    network = MemoryNetwork()
+    one = sealing(network, "a", sealing=format_)
+    other = sealing(network, "b", sealing=format_, **options)
+    if format_ == "memberlist":  # by chance one in a thousand packets looks plain: not here
+        one._sealer._cipher._entropy = bytes
+    for _ in range(5):
+        assert await talk(one, other, b"x") == []
+    told = sorted([f"a:7946 {there}", *([f"b:7946 {here}"] if here else [])])
+    assert sorted(caplog.messages) == told
+    assert {record.levelno for record in caplog.records} == {logging.WARNING}
+    await trio.sleep(TROUBLE_SECONDS)
+    await talk(one, other, b"x")
+    assert len(caplog.records) == 2 * len(told)
+
+
+async def test_plain_and_sealed_do_not_talk_and_say_so(caplog):
+    network = MemoryNetwork()
+    plain, other = network.transport("a"), sealing(network, "b")
+    for _ in range(3):
+        assert await talk(plain, other, PLAIN) == []
+    assert caplog.messages == ["a:7946 sends without sealing"]
+    assert other.statistics().packets["unsealed"] == 3
+    behind = sealing(network, "c", send_plain=True, accept_plain=True)
+    assert await talk(behind, other, PLAIN) == []
+    assert caplog.messages[1:] == ["b:7946 says that it takes sealed packets only"]
+
+
+async def test_the_log_and_the_statistics_hold_no_secret(caplog):
+    caplog.set_level(logging.DEBUG)
+    secret = bytes(range(65, 97))
+    network = MemoryNetwork()
+    one, other = sealing(network, "a", secret), sealing(network, "b", K2)
+    await talk(one, other, b"x")
+    text = caplog.text + repr(one) + repr(one.statistics()) + repr(vars(one))
+    for hidden in (Key(secret).text, secret.hex(), secret.decode(), repr(secret)[2:-1]):
+        assert hidden not in text
+
+
+async def test_a_closed_transport_says_so_also_at_first_contact():
+    network = MemoryNetwork()
+    one, other = sealing(network, "a"), sealing(network, "b")
+    one.send_packet(b"x", other.local_address)
+    await one.aclose()
+    with pytest.raises(trio.ClosedResourceError):
+        one.send_packet(b"x", other.local_address)
+
+
+# -- rolling in -------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("send_plain", [False, True])
+@pytest.mark.parametrize("format_", ["native", "memberlist"])
+async def test_while_it_is_rolled_in_everybody_understands_everybody(send_plain, format_, caplog):
+    network = MemoryNetwork()
+    options = {"accept_plain": True, "sealing": format_}
+    plain = network.transport("plain")
+    mixed = sealing(network, "mixed", send_plain=send_plain, **options)
+    sealed = sealing(network, "sealed", **options)
+    for one, other in ((plain, mixed), (sealed, mixed), (mixed, sealed), (mixed, plain)):
+        if send_plain or other is not plain:
+            assert await talk(one, other, PLAIN) == [PLAIN]
+    assert caplog.records == []
+    assert not sum(mixed.statistics().packets_dropped.values())
+
+
+async def test_what_is_plain_bears_the_label_too_in_the_format_of_memberlist():
+    network = MemoryNetwork()
+    options = {"label": b"lab", "sealing": "memberlist"}
+    first = sealing(network, "a", send_plain=True, **options)
+    second = sealing(network, "b", accept_plain=True, **options)
+    strict = sealing(network, "c", **options)
+    wire = network.transport("wire")
+    assert await talk(first, wire, PLAIN) == [HEADER + PLAIN]
+    assert await talk(first, second, PLAIN) == [PLAIN]
+    assert await talk(first, strict, PLAIN) == []
+    assert strict.statistics().packets == {"unsealed": 1}
+
+
+# -- floods -----------------------------------------------------------------------------
+
+
+async def test_junk_neither_stops_a_look_nor_a_receiver_and_takes_few_turns_of_the_event_loop():
+    """Beside a flood of streams each turn cost so much that the kernel dropped most packets."""
+
+    class Counted(WrappedTransport):
+        waits = 0
+
+        async def receive_packets(self):
+            self.waits += 1
+            return await super().receive_packets()
+
+    network = MemoryNetwork(inbox_limit=10_000)
+    wire, one, flood = (
+        Counted(network.transport("b")),
+        sealing(network, "a"),
+        network.transport("f"),
+    )
+    other = EncryptedTransport(wire, Keyring([K1]))
+    await acquaint(one, other)
+    for _ in range(4000):
+        flood.send_packet(b"\xe3" + bytes(60), other.local_address)
+    await trio.sleep(0.1)
+    assert other.receive_packets_nowait() == []  # gives up after some batches
+    one.send_packet(b"good", other.local_address)
+    assert await got(other) == [b"good"]
+    assert other.statistics().packets["unknown_token"] == 4000
+    assert wire.waits <= 4000 / 32 / DRAIN_BATCHES_MAX + 2
+
+
+async def test_a_label_without_keys_tells_clusters_apart_as_in_go():
+    network = MemoryNetwork()
+
+    def labelled(host, label):
+        below = WrappedTransport(network.transport(host))
+        return EncryptedTransport(below, None, label, "memberlist")
+
+    one, other, stranger = labelled("a", b"lab"), labelled("b", b"lab"), labelled("c", b"bal")
+    below = network.transport("d")
+    one.send_packet(PLAIN, below.local_address)
+    assert await got(below) == [HEADER + PLAIN]
+    assert one.keyring is None
+    assert not one.is_protected
+    assert await talk(one, other, b"\x08hello") == [b"\x08hello"]
+    assert await talk(one, stranger, b"\x08hello") == []
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(other.accept_stream)
+        async with await one.open_stream(other.local_address) as stream:
+            await stream.send_all(b"\x08")
+    with pytest.raises(TypeError, match="keys come in a Keyring"):
+        EncryptedTransport(network.transport("e"), None)

@@ -1,0 +1,424 @@
+"""Sealed streams over a transport: handshakes that fail, streams that are cut, plain peers."""
+
+import os
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+import trio.testing
+
+from tests.transports.encrypted_helpers import K1, K2, rotated, sealing
+from trio_gossip import DialFailure
+from trio_gossip.transport import DialError
+from trio_gossip_transports import Key, Keyring, MemoryNetwork
+from trio_gossip_transports._encrypted.sealing.streams import PREFACE_BYTES, StreamSealer
+from trio_gossip_transports._encrypted.stream import EncryptedStream
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+
+@pytest.fixture
+def network():
+    return MemoryNetwork()
+
+
+@asynccontextmanager
+async def serving(server):
+    """Answer each stream in capitals until it ends."""
+
+    async def one(stream):
+        try:
+            async with stream:
+                while data := await stream.receive_some():
+                    await stream.send_all(data.upper())
+        except (trio.BrokenResourceError, trio.ClosedResourceError):
+            pass
+
+    async def serve():
+        while True:
+            stream, _ = await server.accept_stream()
+            nursery.start_soon(one, stream)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(serve)
+        yield
+        nursery.cancel_scope.cancel()
+
+
+async def read_all(stream):
+    return b"".join([data async for data in stream])
+
+
+def sealed(inner, *, accepted, **options):
+    sealer = StreamSealer(Keyring([K1]), accepted=accepted)
+    return EncryptedStream(inner, sealer, troubled=lambda error: None, **options)
+
+
+def raw_pair():
+    """A sealed accepted stream; the other end in the clear, with a sealer in the test's hand."""
+    inner, other = trio.testing.memory_stream_pair()
+    return sealed(inner, accepted=True), other, StreamSealer(Keyring([K1]), accepted=False)
+
+
+async def shaken():
+    ours, other, peer = raw_pair()
+    await other.send_all(peer.outgoing)
+    await ours.do_handshake()
+    peer.feed_untrusted(await other.receive_some())
+    assert peer.ready
+    return ours, other, peer
+
+
+# -- good streams -----------------------------------------------------------------------
+
+
+async def test_half_closing_leaves_the_other_direction_open(network):
+    one, other = sealing(network, "a"), sealing(network, "b")
+    async with serving(other), await one.open_stream(other.local_address) as stream:
+        await stream.send_all(b"hello ")
+        await stream.send_all(b"world")
+        await stream.send_eof()
+        assert await read_all(stream) == b"HELLO WORLD"
+        with pytest.raises(trio.ClosedResourceError):
+            await stream.send_all(b"more")
+
+
+async def test_a_stream_below_without_half_closing_is_enough():
+    class Whole(trio.abc.Stream):
+        peer_names = ("the name",)
+
+        def __init__(self, inner):
+            self.send_all, self.receive_some = inner.send_all, inner.receive_some
+
+        async def wait_send_all_might_not_block(self):
+            pass
+
+        async def aclose(self):
+            pass
+
+        send_all = receive_some = None
+
+    one, other = map(Whole, trio.testing.memory_stream_pair())
+    ours, theirs = sealed(one, accepted=False), sealed(other, accepted=True)
+    assert (ours.peer_names, raw_pair()[0].peer_names) == (("the name",), ())
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ours.do_handshake)
+        nursery.start_soon(theirs.do_handshake)
+    await ours.send_all(b"x")
+    await ours.send_eof()
+    assert await read_all(theirs) == b"x"
+    await theirs.send_all(b"y")
+    assert await ours.receive_some(1) == b"y"
+
+
+# -- handshakes -------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("key", "label", "words"),
+    [
+        (K2, b"", r"^b:7946 does not know our key$"),
+        (K1, b"other", r"^b:7946 has another label, or does not really hold the key$"),
+    ],
+)
+async def test_a_peer_that_does_not_fit_is_one_clear_line(network, key, label, words, caplog):
+    one, other = sealing(network, "a"), sealing(network, "b", key, label=label)
+    async with serving(other):
+        for _ in range(3):
+            with pytest.raises(DialError, match=words) as caught:
+                await one.open_stream(other.local_address)
+            assert caught.value.failure is DialFailure.HANDSHAKE
+        await trio.sleep(5)
+    assert len([text for text in caplog.messages if text.startswith("b:7946")]) == 1
+    assert sum(one.statistics().streams.values()) == 3
+
+
+@pytest.mark.parametrize(
+    ("key", "label", "said"),
+    [(K2, b"lab", "seals with a key that is not on our keyring"), (K1, b"bal", "another label")],
+)
+async def test_in_the_format_of_memberlist_both_hear_of_it_with_the_first_words(
+    network, key, label, said, caplog
+):
+    one = sealing(network, "a", label=b"lab", sealing="memberlist")
+    other = sealing(network, "b", key, label=label, sealing="memberlist")
+    ours = await one.open_stream(other.local_address)
+    await ours.send_all(b"data")
+    theirs, _ = await other.accept_stream()
+    with pytest.raises(trio.BrokenResourceError, match=said):
+        await theirs.receive_some()
+    with pytest.raises(trio.BrokenResourceError):
+        await ours.receive_some()
+    first, second = caplog.messages
+    assert first.startswith("a:")
+    assert said in first
+    assert second.startswith("b:7946 seals with a key that is not on our keyring, or under another")
+
+
+@pytest.mark.parametrize(
+    ("answer", "failure"), [(b"\0\0\0\1x", DialFailure.HANDSHAKE), (b"", DialFailure.RESET)]
+)
+async def test_a_plain_peer_that_answers_or_closes_fails_the_dial(network, answer, failure):
+    one, plain = sealing(network, "a"), network.transport("b")
+    async with trio.open_nursery() as nursery:
+
+        @nursery.start_soon
+        async def _():
+            stream, _ = await plain.accept_stream()
+            await stream.send_all(answer)
+            await stream.aclose()
+
+        with pytest.raises(DialError) as caught:
+            await one.open_stream(plain.local_address)
+        assert caught.value.failure is failure
+
+
+async def test_a_plain_dial_is_refused_and_counted_once_also_where_two_tasks_hear_of_it(network):
+    plain, other = network.transport("a"), sealing(network, "b")
+    there = await plain.open_stream(other.local_address)
+    here, _ = await other.accept_stream()
+
+    async def hear(call, *arguments):
+        with pytest.raises(trio.BrokenResourceError):
+            await call(*arguments)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(hear, here.receive_some)
+        nursery.start_soon(hear, here.send_all, b"x")
+        for words in (b"\0\0\0\1x", b"\0\0\0\1y"):
+            await trio.sleep(1)
+            await there.send_all(words)
+    assert (await there.receive_some())[:2] == b"\xea\3"
+    assert other.statistics().streams == {"does not seal its streams": 1}
+
+
+async def test_a_peer_that_stalls_holds_up_nobody_else_and_the_dial_can_be_cancelled(network):
+    one, other = sealing(network, "a"), sealing(network, "b")
+    silent, sleepy = network.transport("silent"), network.transport("sleepy")
+    async with serving(other):
+        for number in range(10):
+            stream = await silent.open_stream(other.local_address)
+            await stream.send_all((b"\xe8" + bytes(number)) * (number > 0))
+        async with await one.open_stream(other.local_address) as stream:
+            await stream.send_all(b"x")
+            assert await stream.receive_some() == b"X"
+    with trio.move_on_after(5) as scope:
+        await one.open_stream(sleepy.local_address)
+    assert scope.cancelled_caught
+    accepted, _ = await sleepy.accept_stream()
+    assert len(await accepted.receive_some()) == PREFACE_BYTES
+    with pytest.raises(trio.BrokenResourceError):  # aborted below, not left open
+        await accepted.receive_some()
+
+
+# -- streams that are cut ---------------------------------------------------------------
+
+
+async def test_an_end_without_the_last_record_is_a_broken_stream():
+    ours, other, peer = await shaken()
+    await other.send_all(peer.seal(b"pay 100") + peer.seal(b"0")[:-1])
+    await other.send_eof()
+    assert await ours.receive_some() == b"pay 100"
+    with pytest.raises(trio.BrokenResourceError, match="cut off"):
+        await ours.receive_some()
+
+
+async def test_in_the_format_of_memberlist_a_stream_may_end_between_two_frames(network):
+    options = {"label": b"lab", "sealing": "memberlist"}
+    ours, recorder = sealing(network, "a", **options), sealing(network, "b", **options)
+    wire, content = network.transport("wire"), bytes(100_000)  # one frame: memberlist reads no more
+    async with trio.open_nursery() as nursery:
+
+        @nursery.start_soon
+        async def _():
+            async with await recorder.open_stream(wire.local_address) as stream:
+                await stream.send_all(content)
+
+        recorded = await read_all((await wire.accept_stream())[0])
+    assert recorded.startswith(b"\xf4\x03lab\x0a" + (29 + len(content)).to_bytes(4, "big"))
+    assert len(recorded) == 5 + 34 + len(content)
+    for size, found in ((len(recorded), content), (5, b""), (0, b""), (len(recorded) - 1, None)):
+        async with trio.open_nursery() as nursery:
+
+            @nursery.start_soon
+            async def _(size=size):
+                async with await wire.open_stream(ours.local_address) as raw:
+                    await raw.send_all(recorded[:size])
+
+            stream, _ = await ours.accept_stream()
+            if found is None:
+                with pytest.raises(trio.BrokenResourceError, match="cut off"):
+                    await read_all(stream)
+            else:
+                assert await read_all(stream) == found
+
+
+async def test_closing_says_the_end_and_what_comes_after_an_error_stays_an_error():
+    ours, other, peer = await shaken()
+    await other.send_all(peer.seal(b"x") + b"\0\0\0\x20" + bytes(32))
+    with pytest.raises(trio.BrokenResourceError, match="forged"):
+        await ours.receive_some()
+    for call in (ours.receive_some, lambda: ours.send_all(b"x"), ours.send_eof):
+        with pytest.raises(trio.BrokenResourceError):
+            await call()
+    await ours.aclose()
+    with pytest.raises(trio.ClosedResourceError):
+        await ours.receive_some()
+    assert await read_all(other) == b""
+
+
+async def test_a_sending_that_was_cancelled_half_way_is_no_end_for_the_peer(network):
+    one, other = sealing(network, "a"), sealing(network, "b")
+    ends = []
+
+    async def accept():
+        ends.append((await other.accept_stream())[0])
+        await ends[0].do_handshake()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(accept)
+        stream = await one.open_stream(other.local_address)
+    with trio.move_on_after(1):
+        await stream.send_all(bytes(10_000_000))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(stream.aclose)
+        with pytest.raises(trio.BrokenResourceError):
+            await read_all(ends[0])
+
+
+async def test_a_receiving_that_was_cancelled_loses_nothing():
+    ours, other, peer = raw_pair()
+
+    async def drip(data):
+        for at in range(len(data)):
+            with trio.move_on_after(0) as scope:
+                await ours.receive_some()
+            assert scope.cancelled_caught
+            await other.send_all(data[at : at + 1])
+
+    await drip(peer.outgoing)
+    await ours.do_handshake()
+    peer.feed_untrusted(await other.receive_some())
+    await drip(peer.seal(b"in pieces"))
+    assert await ours.receive_some() == b"in pieces"
+
+
+async def test_an_answer_of_the_handshake_that_was_cancelled_half_way_breaks_the_stream():
+    ours, other, peer = raw_pair()
+    await other.send_all(peer.outgoing)
+    ours._inner.send_stream.send_all_hook = trio.sleep_forever
+    with trio.move_on_after(0.01) as scope:
+        await ours.receive_some()
+    assert scope.cancelled_caught
+    with pytest.raises(trio.BrokenResourceError):
+        await ours.receive_some()
+
+
+async def test_a_forked_child_that_ended_sealed_its_farewell_under_a_number_of_its_parent(
+    monkeypatch,
+):
+    """Two records under one pair of key and nonce: who sees both can forge others."""
+    ours, other, _ = await shaken()
+    with monkeypatch.context() as child:
+        child.setattr(os, "getpid", lambda: -1)
+        await ours.aclose()
+    assert await other.receive_some() == b""
+
+
+# -- rolling in -------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("size", [1, 5, 1000])
+@pytest.mark.parametrize("format_", ["native", "memberlist"])
+async def test_a_plain_dial_is_served_where_it_is_allowed(network, size, format_):
+    other = sealing(network, "b", accept_plain=True, sealing=format_)
+    plain, sealed = network.transport("a"), sealing(network, "c", sealing=format_)
+    mixed = sealing(network, "d", send_plain=True, sealing=format_)
+    async with serving(other):
+        for dialling in (plain, sealed, mixed):
+            async with await dialling.open_stream(other.local_address) as stream:
+                await stream.send_all(b"\0\0\0\5" + b"x" * size)
+                await stream.send_eof()
+                assert await read_all(stream) == b"\0\0\0\5" + b"X" * size
+
+
+async def test_a_plain_stream_bears_the_label_in_the_format_of_memberlist(network):
+    options = {"label": b"lab", "sealing": "memberlist"}
+    first = sealing(network, "a", send_plain=True, **options)
+    second, wire = sealing(network, "b", accept_plain=True, **options), network.transport("wire")
+    for target, head in ((wire, b"\xf4\x03lab"), (second, b"")):
+        ours = await first.open_stream(target.local_address)
+        await ours.send_all(b"plain")
+        await trio.sleep(1)
+        theirs, _ = await target.accept_stream()
+        assert await theirs.receive_some() == head + b"plain"
+        await theirs.send_all(b"answer")
+        assert await ours.receive_some() == b"answer"
+
+
+async def test_a_plain_stream_gives_no_more_than_was_asked_for():
+    inner, other = trio.testing.memory_stream_pair()
+    ours = sealed(inner, accepted=True, takes_plain=lambda: True)
+    for _ in range(2):
+        await other.send_all(b"plain words")
+        assert [await ours.receive_some(n) for n in (5, 1, 100)] == [b"plain", b" ", b"words"]
+    await other.send_eof()
+    assert await ours.receive_some(5) == b""
+
+
+@pytest.mark.parametrize("format_", ["native", "memberlist"])
+@pytest.mark.parametrize("early", [b"", b"\x00\x00\x00"])
+async def test_a_plain_stream_of_before_was_served_after_plain_peers_were_taken_no_more(
+    network, format_, early
+):
+    """A stranger kept some open, and installed a key of its own as soon as that was allowed."""
+    ours = sealing(network, "a", accept_plain=True, sealing=format_)
+    there = await network.transport("z").open_stream(ours.local_address)
+    here, _ = await ours.accept_stream()
+    if early:
+        await there.send_all(early)
+        assert await here.receive_some() == early
+    async with trio.open_nursery() as nursery:
+
+        @nursery.start_soon
+        async def _():
+            with pytest.raises(trio.BrokenResourceError, match="does not seal its streams"):
+                await here.receive_some()
+
+        await trio.testing.wait_all_tasks_blocked()
+        ours.accept_plain = False
+        await there.send_all(b"\x00a plain frame")
+
+
+# -- members that were away -------------------------------------------------------------
+
+
+async def test_a_member_that_was_away_is_brought_up_and_its_stream_and_packets_work(
+    network, caplog
+):
+    away = Keyring([K1])
+    one, other = (
+        sealing(network, "a", ring=away),
+        sealing(network, "b", ring=rotated(Keyring([K1]))),
+    )
+    async with serving(other):
+        async with await one.open_stream(other.local_address) as stream:
+            await stream.send_all(b"x")
+            assert await stream.receive_some() == b"X"
+        assert away.list() == (Key(K2),)
+        assert "had been away" in caplog.text
+        assert Key(K2).text not in caplog.text
+        one.send_packet(b"packet", other.local_address)
+        while not (packets := other.receive_packets_nowait()):
+            with trio.move_on_after(1):
+                await one.receive_packets()
+        assert [packet.data for packet in packets] == [b"packet"]
+
+
+async def test_without_grace_a_member_that_was_away_is_refused(network):
+    away, there = Keyring([K1]), rotated(Keyring([K1]), leaked=True)
+    one, other = sealing(network, "a", ring=away), sealing(network, "b", ring=there)
+    async with serving(other):
+        with pytest.raises(DialError, match="does not know our key"):
+            await one.open_stream(other.local_address)
+    assert away.list() == (Key(K1),)

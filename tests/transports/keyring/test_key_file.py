@@ -1,0 +1,234 @@
+"""Key files: who may read them, what may be in them, and that writing is all or nothing."""
+
+import contextlib
+import logging
+import os
+import re
+import stat
+import time
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.transports.encrypted_helpers import K1, K2, K3, rotated
+from trio_gossip_transports import Key, Keyring, KeyringError
+from trio_gossip_transports._keyring import file as module
+from trio_gossip_transports._keyring.file import FILE_BYTES_MAX, read_keys, write_keys
+from trio_gossip_transports._keyring.keyring import GRACE_SECONDS
+
+ONE, TWO = (Key(each).text for each in (K1, K2))
+
+
+@pytest.fixture
+def path(tmp_path):
+    return tmp_path / "keys"
+
+
+def put(path, content, mode=0o600):
+    path.write_bytes(content if isinstance(content, bytes) else content.encode())
+    path.chmod(mode)
+    return path
+
+
+def test_a_ring_is_saved_and_loaded_by_its_owner_alone(path):
+    put(path, "old", 0o666)
+    Keyring([K1, K2]).save(path)
+    assert stat.S_IMODE(path.stat().st_mode) == 0o600
+    assert Keyring.load(path).list() == (Key(K1), Key(K2))
+    assert [entry.name for entry in path.parent.iterdir()] == ["keys"]
+
+
+# -- what may be in it ------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1", "cp1252"])
+@pytest.mark.parametrize("ending", ["\n", "\r\n", "\r"], ids=["unix", "windows", "old-mac"])
+def test_a_file_of_any_editor_with_comments_in_any_language_is_read(path, encoding, ending):
+    lines = ["# Schlüssel für Zürich", "", f"  {ONE} ", "   # more", TWO, ""]
+    put(path, ending.join(lines).encode(encoding))
+    assert read_keys(path) == [Key(K1), Key(K2)]
+
+
+@pytest.mark.parametrize(
+    ("content", "words"),
+    [
+        (b"", "no key in it"),
+        (b"# only words\n", "no key in it"),
+        (b"\xff\xfe", "no key"),
+        (b"secret-but-no-base64!\n", "line 1: a key is base64"),
+        (b"# x\n" + b"QUJD\n", "line 2: a key has 16, 24 or 32 bytes, not 3"),
+        (b"#" * (FILE_BYTES_MAX + 1), "longer than"),
+        ("".join(f"{Key(bytes([n]) * 16).text}\n" for n in range(9)), "at most 8"),
+        (f"retired 1e300 {ONE}\n", "no key in it"),
+        *(
+            (f"{TWO}\n{line}\n", "line 2: a removed key is")
+            for line in ("retired", "retired 1", f"retired x {ONE}", f"retired nan {ONE}")
+        ),
+        (f"{TWO}\nretired 1 {ONE} {ONE}\n", "line 2: a removed key is"),
+        (f"{TWO}\nretired 1 x\n", "line 2: a key is"),
+        *(
+            (f"{TWO}\n{line}\n", "line 2: a former key is named by its id")
+            for line in ("former", "former 1", "former 0011223x", "former 00112233 1")
+        ),
+    ],
+    ids=lambda value: value if isinstance(value, str) and len(value) < 60 else "",
+)
+def test_junk_is_refused_in_one_line_that_holds_nothing_of_it(path, content, words):
+    with pytest.raises(KeyringError, match=words) as caught:
+        Keyring.load(put(path, content))
+    told = str(caught.value)
+    assert told.startswith(str(path))
+    assert not any(each in told for each in ("secret-but", ONE, "\n"))
+
+
+@given(st.binary(max_size=300) | st.text(max_size=100).map(str.encode))
+def test_any_content_is_keys_or_a_value_error(tmp_path_factory, content):
+    path = put(tmp_path_factory.getbasetemp() / "any", content)
+    with contextlib.suppress(ValueError):
+        assert all(len(key.secret) in (16, 24, 32) for key in read_keys(path))
+
+
+def test_the_page_on_security_named_a_line_that_no_key_file_may_have(path):
+    page = (Path(__file__).parents[3] / "docs" / "security.rst").read_text()
+    [word] = re.findall(r"``(\w+) ID`` is the id of a", page)
+    assert Keyring.load(put(path, f"{ONE}\n{word} 00112233\n")).list() == (Key(K1),)
+
+
+# -- who may get at it ------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o602, 0o610, 0o644, 0o666])
+def test_a_file_that_others_can_get_at_is_refused_also_behind_a_link(path, mode):
+    link = path.with_name("link")
+    link.symlink_to(path)
+    Keyring([K1]).save(path)
+    assert read_keys(link) == [Key(K1)]
+    path.chmod(mode)
+    with pytest.raises(ValueError, match="other users can get at it"):
+        read_keys(link)
+
+
+def test_a_file_of_another_user_is_refused(path, monkeypatch):
+    Keyring([K1]).save(path)
+    real = os.fstat
+
+    def of_another(descriptor):
+        fields = list(real(descriptor))
+        fields[4] = os.geteuid() + 1
+        return os.stat_result(fields)
+
+    monkeypatch.setattr(module.os, "fstat", of_another)
+    with pytest.raises(ValueError, match="another user"):
+        read_keys(path)
+
+
+def test_a_pipe_a_folder_and_nothing_are_refused_without_waiting(path):
+    os.mkfifo(path, 0o600)
+    with pytest.raises(ValueError, match="not a plain file"):
+        read_keys(path)
+    with pytest.raises((ValueError, OSError)):
+        read_keys(path.parent)
+    with pytest.raises(FileNotFoundError):
+        read_keys(path.with_name("none"))
+
+
+# -- writing ----------------------------------------------------------------------------
+
+
+def test_writing_replaces_a_link_and_not_what_it_leads_to(path):
+    put(path, "precious")
+    link = path.with_name("link")
+    link.symlink_to(path)
+    write_keys(link, [Key(K1)])
+    assert not link.is_symlink()
+    assert path.read_text() == "precious"
+
+
+def test_writing_that_fails_leaves_the_former_file_and_nothing_else(path, monkeypatch):
+    Keyring([K1]).save(path)
+
+    def full(descriptor):
+        raise OSError(28, "No space left on device")
+
+    monkeypatch.setattr(module.os, "fsync", full)
+    with pytest.raises(OSError, match="No space"):
+        Keyring([K2]).save(path)
+    monkeypatch.undo()
+    assert read_keys(path) == [Key(K1)]
+    assert [entry.name for entry in path.parent.iterdir()] == ["keys"]
+
+
+def test_a_ring_that_saves_itself_is_in_its_file_after_each_change_and_no_other_is(path):
+    Keyring([K1]).save(path)
+    Keyring.load(path).install(K3)
+    assert read_keys(path) == [Key(K1)]
+    ring = Keyring.load(path, autosave=True)
+    for change, keys in (
+        (lambda: ring.install(K2), [K1, K2]),
+        (lambda: ring.use(K2), [K2, K1]),
+        (lambda: ring.remove(K1), [K2]),
+        (lambda: ring.replace([Key(K3), Key(K2)]), [K3, K2]),
+    ):
+        change()
+        assert read_keys(path) == [Key(each) for each in keys]
+    assert ring.save_failures == 0
+    path.unlink()
+    ring.install(K2)
+    ring.use(K3)
+    ring.replace([Key(K3), Key(K2)])
+    ring.forget(Key(K2).id)
+    assert not path.exists(), "what changes no key writes nothing"
+
+
+def test_a_ring_that_cannot_be_saved_changes_all_the_same_and_says_so(tmp_path, caplog):
+    path = tmp_path / "gone" / "keys"
+    ring = Keyring([K1], path=path)
+    with caplog.at_level(logging.WARNING):
+        ring.install(K2)
+        ring.use(K2)
+    assert ring.list() == (Key(K2), Key(K1))
+    assert ring.save_failures == 2
+    text = f"the keys were changed, but not saved to {path}: No such file or directory"
+    assert caplog.messages == [f"{text}; it is tried again"]
+
+
+# -- removed keys -----------------------------------------------------------------------
+
+
+def test_a_removed_key_brings_up_who_was_away_also_after_a_restart(path):
+    """All who knew it restarted within its grace, and a member that was away was locked out for
+    good."""
+    rotated(Keyring([K1], path=path))
+    again = Keyring.load(path, autosave=True)
+    assert again.list() == (Key(K2),)
+    assert again.find_retired(Key(K1).id) == Key(K1)
+    [retired] = again.snapshot.retired
+    assert 0.0 < retired.until - time.monotonic() <= again.grace
+    again.forget(Key(K1).id)
+    assert ONE not in path.read_text()
+    assert Keyring.load(path).snapshot.retired == ()
+
+
+def test_what_is_left_of_a_grace_is_bounded_by_that_of_the_ring_and_by_the_clock(path):
+    def load(until, key=ONE, **options):
+        put(path, f"{TWO}\nretired {until} {key}\n")
+        retired = Keyring.load(path, **options).snapshot.retired
+        return retired[0].until - time.monotonic() if retired else 0.0
+
+    assert load(time.time() - 1.0) == 0.0
+    assert 90.0 < load(time.time() + 100.0) <= 100.0
+    assert 40.0 < load(1e300, grace=50.0) <= 50.0
+    assert load(1e300, grace=0.0) == 0.0
+    assert load(1e300, key=TWO) == 0.0, "it is installed"
+
+
+def test_a_removed_key_stays_in_its_file_until_the_change_after_its_grace(path):
+    now = [0.0]
+    ring = rotated(Keyring([K1], path=path, clock=lambda: now[0]))
+    now[0] = GRACE_SECONDS + 1
+    assert ring.find_retired(Key(K1).id) is None
+    assert ONE in path.read_text()
+    ring.install(K3)
+    assert ONE not in path.read_text()

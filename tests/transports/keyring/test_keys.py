@@ -1,0 +1,235 @@
+"""Keys and keyrings: what is allowed, what is shown, and how they are changed from afar."""
+
+import copy
+import re
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.transports.encrypted_helpers import K1, K2, K3, sealing
+from tests.transports.tls_helpers import named
+from trio_gossip_transports import Key, Keyring, KeyringError, MemoryNetwork, TLSTransport
+from trio_gossip_transports._keyring.keyring import FELLOWS_SECONDS, KEYS_MAX, RETIRED_MAX
+from trio_gossip_transports._keyring.store import KeyringStore
+
+ID1, ID2, ID3 = (Key(each).id for each in (K1, K2, K3))
+MANY = [bytes([number]) * 16 for number in range(10, 10 + KEYS_MAX)]
+
+# -- keys -------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("size", [16, 24, 32])
+def test_a_key_in_text_and_back(size):
+    key = Key.generate(size)
+    assert Key.parse(key.text) == key == Key(key.secret)
+    assert Key.parse(f"  {key.text.rstrip('=')}\n") == key
+    assert len(key.id) == 4
+    assert Key.generate(size) != key
+
+
+@given(st.text() | st.binary().map(lambda data: data.decode("latin-1")))
+def test_a_text_is_a_key_or_one_clear_error_without_the_text(text):
+    try:
+        key = Key.parse(text)
+    except ValueError as error:
+        told, cause = str(error), error.__cause__
+    else:
+        assert len(key.secret) in (16, 24, 32)
+        return
+    assert re.fullmatch(r"a key (is base64 of|has) 16, 24 or 32 bytes(, not \d+)?", told)
+    assert cause is None
+
+
+def test_other_lengths_and_types_are_no_keys():
+    for size in (0, 1, 15, 17, 31, 33, 64):
+        with pytest.raises(ValueError, match=f"not {size}$"):
+            Key(bytes(size))
+    for wrong in ("x" * 32, bytearray(32), 32, None):
+        with pytest.raises(TypeError, match="a key is bytes"):
+            Key(wrong)
+    with pytest.raises(ValueError, match="not 20"):
+        Key.generate(20)
+
+
+def test_a_key_shows_its_id_alone_and_never_changes():
+    key = Key(K1)
+    assert repr(key) == str(key) == f"<Key {key.fingerprint}, 256 bits>"
+    assert copy.copy(key) is copy.deepcopy(key) is key
+    with pytest.raises(AttributeError, match="never changes"):
+        key.id = b"else"
+    with pytest.raises(AttributeError, match="never changes"):
+        del key.id
+    assert {key: 1}[Key(K1)] == 1
+    assert key != "else"
+
+
+def test_what_is_derived_differs_by_purpose_and_by_key():
+    found = {Key(secret).derive(purpose) for secret in (K1, K2) for purpose in (b"a", b"b")}
+    assert len(found) == 4
+    assert {len(each) for each in found} == {32}
+    with pytest.raises(ValueError, match="from 1 to 32"):
+        Key(K1).derive(b"a", 33)
+
+
+# -- keyrings ---------------------------------------------------------------------------
+
+
+def test_a_ring_is_changed_and_a_snapshot_of_it_never():
+    ring = Keyring([K1, Key(K1).text])
+    before = ring.snapshot
+    for _ in range(2):
+        ring.install(K2)
+        assert ring.list() == (Key(K1), Key(K2))
+    ring.use(K2)
+    assert ring.list() == (Key(K2), Key(K1))
+    assert ring.snapshot.primary == Key(K2)
+    ring.remove(K1)
+    assert ring.list() == (Key(K2),)
+    assert before.keys == (Key(K1),)
+    assert (before.find(ID2), ring.snapshot.find(ID2)) == (None, Key(K2))
+
+
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        (lambda ring: ring.use(K3), f"key {ID3.hex()} is not installed"),
+        (lambda ring: ring.remove(K3), f"key {ID3.hex()} is not installed"),
+        (lambda ring: ring.remove(K1), "use another one first"),
+        (lambda ring: ring.install(b"short"), "not 5"),
+        (lambda ring: ring.install("no base64!"), "base64"),
+        (lambda ring: ring.replace([]), "at least one"),
+        (lambda ring: ring.replace(map(Key, [K1, *MANY])), "at most 8"),
+    ],
+)
+def test_what_is_not_allowed_changes_nothing(change, words):
+    ring = Keyring([K1, K2])
+    before = ring.snapshot
+    with pytest.raises(KeyringError, match=words):
+        change(ring)
+    assert ring.snapshot is before
+
+
+def test_a_ring_has_one_to_eight_keys_in_a_list():
+    ring = Keyring(MANY)
+    with pytest.raises(KeyringError, match="full"):
+        ring.install(K1)
+    ring.install(MANY[0])
+    for wrong in (K1, "text", Key(K1)):
+        with pytest.raises(TypeError, match="list of keys"):
+            Keyring(wrong)
+    with pytest.raises(KeyringError, match="grace"):
+        Keyring([K1], grace=-1.0)
+
+
+# -- removed keys -----------------------------------------------------------------------
+
+
+def test_a_removed_key_is_remembered_for_its_grace_and_not_a_moment_longer():
+    now = [0.0]
+    ring = Keyring([K1, K2, K3], grace=10.0, clock=lambda: now[0])
+    ring.remove(K2)
+    ring.remove(K3, grace=0.0)
+    assert ring.snapshot.find(ID2) is None
+    assert (ring.find_retired(ID2), ring.find_retired(ID3)) == (Key(K2), None)
+    now[0] = 10.0
+    assert ring.find_retired(ID2) is None
+
+
+def test_a_key_that_is_installed_again_is_no_removed_one_and_those_are_bounded():
+    ring = Keyring([K1, K2])
+    ring.remove(K2)
+    ring.install(K2)
+    assert ring.find_retired(ID2) is None
+    for number in range(100, 100 + 3 * RETIRED_MAX):
+        ring.install(bytes([number]) * 16)
+        ring.remove(bytes([number]) * 16)
+    assert len(ring.snapshot.retired) == RETIRED_MAX
+
+
+def test_a_ring_that_was_replaced_brings_up_those_with_its_former_primary_for_a_while():
+    now = [100.0]
+    ring = Keyring([K1, K3], clock=lambda: now[0])
+    ring.replace([K2])
+    assert ring.list() == (Key(K2),)
+    assert ring.find_retired(ID1) == Key(K1)
+    assert ring.find_retired(ID3) is None, "nobody was let in with that one"
+    now[0] += FELLOWS_SECONDS
+    assert ring.find_retired(ID1) is None
+
+
+@pytest.mark.parametrize(("keys", "grace"), [([K2, K1], 10.0), ([K2], 0.0)])
+def test_a_ring_that_was_replaced_retires_nothing_that_is_on_it_and_nothing_without_grace(
+    keys, grace
+):
+    ring = Keyring([K1], grace=grace)
+    ring.replace(keys)
+    assert ring.find_retired(ID1) is None
+
+
+# -- changed from afar ------------------------------------------------------------------
+
+
+def store_of(ring):
+    return KeyringStore(ring, lambda: "")
+
+
+def test_a_ring_is_changed_by_ids_alone():
+    ring = Keyring([K1])
+    store = store_of(ring)
+    assert store.identify(K2) == ID2
+    for _ in range(2):
+        store.install(K2)
+        assert store.ids() == (ID1, ID2)
+    store.use(ID2)
+    assert ring.list() == (Key(K2), Key(K1))
+    for _ in range(2):
+        store.remove(ID1, leaked=False)
+        assert store.ids() == (ID2,)
+    assert ring.find_retired(ID1) == Key(K1)
+
+
+@pytest.mark.parametrize("leaked", [(True,), (False, True), (True, True)])
+def test_a_leaked_key_has_no_grace_also_if_it_had_one_before(leaked):
+    ring = Keyring([K2, K1, K3])
+    store = store_of(ring)
+    store.remove(ID3, leaked=False)
+    for each in leaked:
+        store.remove(ID1, leaked=each)
+    assert (ring.find_retired(ID1), ring.find_retired(ID3)) == (None, Key(K3))
+
+
+def test_what_a_ring_does_not_allow_is_an_error_with_the_id_and_not_the_key():
+    store, full = store_of(Keyring([K1])), store_of(Keyring(MANY))
+    store.check_install(ID2)
+    full.check_install(full.ids()[3])
+    for call, words in (
+        (lambda: store.identify(b"short"), "16, 24 or 32 bytes, not 5"),
+        (lambda: store.use(ID2), f"key {ID2.hex()} is not installed"),
+        (lambda: store.remove(ID1, leaked=True), "primary key cannot be removed"),
+        (lambda: full.check_install(ID1), "its keyring is full: 8 keys"),
+        (lambda: full.install(K1), "full"),
+    ):
+        with pytest.raises(ValueError, match=words):
+            call()
+    assert Key(K1).text not in repr(store)
+
+
+async def test_transports_give_out_the_ring_of_who_seals():
+    network = MemoryNetwork()
+    transport = sealing(network, "a")
+    assert transport.keyring is transport.keyring
+    transport.keyring.install(K2)
+    assert transport.keyring.ids() == (ID1, ID2)
+    async with TLSTransport(transport, *named("a")) as outer:
+        assert outer.keyring is transport.keyring
+    async with TLSTransport(network.transport("b"), *named("b")) as plain:
+        assert plain.keyring is None
+
+
+@pytest.mark.parametrize("switch", ["send_plain", "accept_plain"])
+def test_keys_are_not_changed_from_afar_while_something_travels_in_the_clear(switch):
+    transport = sealing(MemoryNetwork(), "a", **{switch: True})
+    assert transport.keyring.fault() == "it still sends or accepts unencrypted data"
+    setattr(transport, switch, False)
+    assert transport.keyring.fault() == ""

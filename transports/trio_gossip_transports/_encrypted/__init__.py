@@ -1,0 +1,1 @@
+"""AES-GCM over any other transport."""

@@ -1,0 +1,1 @@
+"""Cluster keys: one key, a ring of keys, and the key file."""

@@ -1,0 +1,1 @@
+"""Packets over pooled TLS connections, for networks that block UDP."""

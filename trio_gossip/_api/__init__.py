@@ -1,0 +1,1 @@
+"""The objects that applications call. They check arguments and call the runtime."""

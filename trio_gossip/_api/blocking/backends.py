@@ -1,0 +1,246 @@
+"""How a program waits for what runs in the cluster's thread, and how its functions are called from
+there: in threads, or under asyncio.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import math
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from concurrent.futures import Future
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, ClassVar, Final, ParamSpec, TypeVar
+
+import trio
+
+from trio_gossip._runtime.callbacks import call_async, check_function
+
+if TYPE_CHECKING:
+    from trio_gossip._api.blocking.thread import Call
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+LOOK_AGAIN: Final = 1.0
+"""Seconds after which a caller that waits for the program checks whether it has ended meanwhile."""
+
+
+class Backend(ABC):
+    """What differs between programs."""
+
+    is_async: ClassVar[bool]
+
+    def check(self, statement: str, *, is_async: bool) -> None:
+        """Raise TypeError where a statement would wait in the wrong way, and so for ever."""
+        if is_async and not self.is_async:
+            raise TypeError(f"a member for threads needs a plain '{statement}'")
+        if self.is_async and not is_async:
+            raise TypeError(f"under asyncio this needs 'async {statement}'")
+
+    @abstractmethod
+    def wait(self, name: str, begin: Callable[[], Call[R]]) -> Any:
+        """Begin a call and wait for its end; it is cancelled when the waiting is.
+
+        Args:
+            name: what Python calls it in a warning, if an ``await`` is missing.
+            begin: begins the call.
+        """
+
+    @abstractmethod
+    def for_trio(self, function: Callable[P, Any], limit: int) -> Callable[P, Awaitable[Any]]:
+        """A function of the program as an async one for the cluster's thread.
+
+        Args:
+            function: the function.
+            limit: how many calls may be under way at once.
+        """
+
+    @abstractmethod
+    def run_owning(self, run: Callable[..., Any], function: Callable[..., Any], *args: Any) -> Any:
+        """Run a function of the program while this member owns a key.
+
+        Args:
+            run: does that with an async function of the cluster's thread.
+            function: the function.
+            args: what to give it.
+        """
+
+
+class ThreadBackend(Backend):
+    """What is async there blocks a thread here, and functions run in threads.
+
+    Args:
+        timeout: seconds after which waiting raises :exc:`TimeoutError`.
+    """
+
+    is_async = False
+
+    def __init__(self, timeout: float | None = None) -> None:
+        self._timeout = timeout
+
+    def wait(self, name: str, begin: Callable[[], Call[R]]) -> R:
+        """Block this thread."""
+        call = begin()
+        try:
+            return _result(call.future, self._timeout)
+        except TimeoutError:
+            if not call.future.done():
+                call.cancel()
+                if call.future.exception() is not None:  # else it came just in time
+                    raise TimeoutError(f"{name} took longer than {self._timeout} s") from None
+            return call.future.result()
+        except BaseException:
+            call.cancel()
+            raise
+
+    def for_trio(self, function: Callable[P, Any], limit: int) -> Callable[P, Awaitable[Any]]:
+        """Each call has a thread of its own."""
+        _check_plain(function)
+        # A thread cannot be cancelled. One that is not waited for any more keeps its place.
+        limiter = trio.CapacityLimiter(limit)
+
+        async def run(*args: P.args, **kwargs: P.kwargs) -> Any:
+            call = partial(function, *args, **kwargs)
+            with _errors_only():
+                return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=limiter)
+
+        return run
+
+    def run_owning(self, run: Callable[..., Any], function: Callable[..., Any], *args: Any) -> Any:
+        """Run it in this thread, which nobody can cancel."""
+        _check_plain(function)
+        run(trio.lowlevel.checkpoint)
+        return function(*args)
+
+
+def _check_plain(function: Callable[..., Any]) -> None:
+    if not callable(function) or inspect.iscoroutinefunction(function):
+        raise TypeError(f"{function!r} must be a plain function: here it runs in a thread")
+
+
+@contextmanager
+def _errors_only() -> Generator[None]:
+    """What ends a thread or a task of the program, as ``sys.exit()``, does not end the member."""
+    try:
+        yield
+    except (Exception, trio.Cancelled):
+        raise
+    except BaseException as error:
+        raise RuntimeError(f"the function has ended by {error!r}") from error
+
+
+class AsyncioBackend(Backend):
+    """What is async there is so here. Functions run in the event loop that opened the cluster."""
+
+    is_async = True
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+
+    def wait(self, name: str, begin: Callable[[], Call[R]]) -> Any:
+        """Block this task."""
+        waiting: Any = self._wait(begin)
+        waiting.__qualname__ = name
+        return waiting
+
+    async def _wait(self, begin: Callable[[], Call[R]]) -> R:
+        call = begin()
+        future = asyncio.wrap_future(call.future)
+        try:
+            return await asyncio.shield(future)
+        except asyncio.CancelledError:
+            call.cancel()
+            await asyncio.wait([future])  # as under trio, it has ended before its caller goes on
+            future.exception()
+            raise
+
+    def for_trio(self, function: Callable[P, Any], limit: int) -> Callable[P, Awaitable[Any]]:
+        """Each call has a task of its own."""
+        check_function(function)
+
+        async def run(*args: P.args, **kwargs: P.kwargs) -> Any:
+            return await _Task(self._loop, partial(call_async, function, *args, **kwargs)).run()
+
+        return run
+
+    def run_owning(self, run: Callable[..., Any], function: Callable[..., Any], *args: Any) -> Any:
+        """Run it in the event loop, and cancel it there."""
+        return run(self.for_trio(function, 1), *args)
+
+
+class _Task:
+    """A task of asyncio that a task of trio waits for."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, function: Callable[[], Coroutine[Any, Any, Any]]
+    ) -> None:
+        self._loop = loop
+        self._function = function
+        self._token = trio.lowlevel.current_trio_token()
+        self._ended = trio.Event()
+        self._task: asyncio.Task[Any] | None = None
+
+    async def run(self) -> Any:
+        """Run it to its end; cancelled when the caller is."""
+        self._loop.call_soon_threadsafe(self._begin)
+        try:
+            await self._ended.wait()
+        except trio.Cancelled:
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._cancel)
+            with trio.CancelScope(shield=True):
+                while self._loop.is_running() and not self._ended.is_set():
+                    with trio.move_on_after(LOOK_AGAIN):  # a loop that stops tells nobody
+                        await self._ended.wait()
+            raise
+        assert self._task is not None, "it has ended"
+        with _errors_only():
+            return self._task.result()
+
+    def _begin(self) -> None:
+        self._task = self._loop.create_task(self._function())
+        self._task.add_done_callback(self._tell)
+
+    def _cancel(self) -> None:
+        assert self._task is not None, "it was begun before"
+        self._task.cancel()
+
+    def _tell(self, _task: asyncio.Task[Any]) -> None:
+        self._token.run_sync_soon(self._ended.set)
+
+
+_waiting: Final[set[threading.Thread]] = set()
+"""Threads that wait for a cluster, and would keep the program from ending."""
+
+
+def _result(future: Future[R], timeout: float | None) -> R:
+    """Wait, as a thread that ends with its program does, even if it is no daemon.
+
+    If a program forgets to close a cluster and reads its events in a thread, it would wait for the
+    end of that thread, and the thread for an event.
+    """
+    me = threading.current_thread()
+    if me.daemon or me is threading.main_thread():
+        return future.result(timeout)
+    end = math.inf if timeout is None else time.monotonic() + timeout
+    _waiting.add(me)
+    try:
+        while True:
+            try:
+                return future.result(min(LOOK_AGAIN, end - time.monotonic()))
+            except TimeoutError:
+                if future.done() or time.monotonic() >= end:
+                    raise
+                main = threading.main_thread()
+                # It looks alive while the interpreter waits for pools of threads.
+                if getattr(threading, "_SHUTTING_DOWN", not main.is_alive()):
+                    others = {*threading.enumerate()} - _waiting - {main}
+                    if all(each.daemon for each in others):
+                        raise SystemExit from None
+    finally:
+        _waiting.discard(me)

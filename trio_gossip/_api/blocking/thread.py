@@ -1,0 +1,266 @@
+"""A thread of its own for one cluster, with a trio run in it.
+
+Nothing that the program does keeps the member from answering: it may block its event loop, or
+compute for seconds.
+"""
+
+from __future__ import annotations
+
+import codecs
+import logging
+import os
+import select
+import sys
+import threading
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from contextlib import AbstractAsyncContextManager, suppress
+from multiprocessing.util import Finalize
+from typing import Any, Final, Generic, ParamSpec, TypeVar
+
+import attrs
+import trio
+
+from trio_gossip._api.cluster import Cluster
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._runtime.exceptions import raise_unwrapped
+
+logger = logging.getLogger(__name__)
+
+codecs.lookup("idna")  # loads a module, which the first socket would do while the program may fork
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+ENDS_FIRST: Final = 100
+"""Priority among what multiprocessing does when a process ends, where 0 is to wait for children."""
+
+running: Final[set[ClusterThread]] = set()
+"""Those of this process. A member that the program has lost sight of lives on until the end."""
+
+
+@attrs.frozen(eq=False)
+class Call(Generic[R]):
+    """An async function that runs in the thread.
+
+    Attributes:
+        future: its end. After :attr:`cancel` it is a result nevertheless, if one came first.
+        cancel: cancels it there; the future tells when it has ended.
+    """
+
+    future: Future[R]
+    cancel: Callable[[], None]
+
+
+class ClusterThread:
+    """Runs trio with one cluster. All methods may be called in every thread.
+
+    Args:
+        opener: makes the cluster, as a context manager; called in the thread.
+
+    Attributes:
+        ready: the cluster, as soon as it is there, or why it is not.
+        ended: done when the thread is; with the error, if one has ended the cluster.
+        is_ending: the program has asked for its end.
+    """
+
+    def __init__(self, opener: Callable[[], AbstractAsyncContextManager[Cluster[Any]]]) -> None:
+        if os.name == "posix" and not (hasattr(select, "epoll") or hasattr(select, "kqueue")):
+            raise RuntimeError("gevent or eventlet has replaced threads: a member needs a real one")
+        self.ready: Future[Cluster[Any]] = Future()
+        self.ended: Future[None] = Future()
+        for each in (self.ready, self.ended):  # a caller that stops waiting cannot cancel it
+            each.set_running_or_notify_cancel()
+        self.is_ending = False
+        self._opener = opener
+        self._scope = trio.CancelScope()
+        self._ending = trio.Event()
+        self._token: trio.lowlevel.TrioToken | None = None
+        self._gone: Exception | None = None
+        self._uses, self._blocks = 1, 0
+        self._counting = threading.Lock()
+        self._thread = threading.Thread(target=self._run, name="trio-gossip", daemon=True)
+        # At the end of the interpreter, as `atexit`; and of children, for which that does nothing.
+        self._last = Finalize(None, self.finish, exitpriority=ENDS_FIRST)
+        celery = sys.modules.get("celery.signals")
+        if celery is not None:  # its workers end without any of that
+            celery.worker_process_shutdown.connect(_finish_all)
+        running.add(self)
+        self._thread.start()
+
+    def _run(self) -> None:
+        error: BaseException | None = None
+        try:
+            trio.run(self._live)
+        except BaseException as caught:
+            error = caught
+        running.discard(self)
+        self._last.cancel()
+        why = "" if error is None else f": {error!r}"
+        self._gone = LocalProtocolError(f"the cluster has stopped{why}")
+        if not self.ready.done():
+            self.ready.set_exception(error or self._gone)
+            error = None
+        if error is None:
+            self.ended.set_result(None)
+        else:
+            logger.error("a member has ended: %r", error)
+            self.ended.set_exception(error)
+
+    async def _live(self) -> None:
+        self._token = trio.lowlevel.current_trio_token()
+        with self._scope:
+            try:
+                async with trio.open_nursery() as self._calls:
+                    async with self._opener() as cluster:
+                        self._driver = cluster._driver  # pyright: ignore[reportPrivateUsage]
+                        self.ready.set_result(cluster)
+                        await self._ending.wait()
+                    self._calls.cancel_scope.cancel()  # iterations have ended by themselves
+            except BaseExceptionGroup as group:
+                raise_unwrapped(group)
+
+    # -- what other threads ask of it ---------------------------------------------------
+
+    def check_process(self) -> None:
+        """Raise RuntimeError if it is a cluster of the parent process."""
+        if isinstance(self._gone, RuntimeError):
+            raise self._gone.with_traceback(None)
+
+    def check_here(self) -> None:
+        """Nothing is asked of a cluster that is not here any more.
+
+        Raises:
+            LocalProtocolError: the cluster has stopped.
+            RuntimeError: it is one of the parent process.
+        """
+        if self._gone is not None:
+            raise self._gone.with_traceback(None)
+
+    def soon(self, function: Callable[[], object]) -> None:
+        """Run a function in the thread, without waiting for it; raises as :meth:`check_here`."""
+        self.check_here()
+        assert self._token is not None, "nobody has it before it is ready"
+        try:
+            self._token.run_sync_soon(function)
+        except trio.RunFinishedError:
+            raise LocalProtocolError("the cluster has stopped") from None
+
+    def call(self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
+        """Run a function in the thread, between two turns of the engine, and wait for it."""
+        if threading.current_thread() is self._thread:  # in the ``admit`` hook
+            return function(*args, **kwargs)
+        future: Future[R] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(function(*args, **kwargs))
+            except BaseException as error:
+                future.set_exception(error)
+
+        self.soon(run)
+        return future.result()
+
+    def read(self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
+        """Run a function that changes nothing: here, if the engine takes no turn meanwhile.
+
+        A switch to the thread and back takes ten times as long, and a thousand times where other
+        threads compute: each of these may first keep Python's lock for 5 ms.
+        """
+        self.check_here()
+        driver = self._driver
+        turn = driver.turns_begun
+        if turn == driver.turns_ended:
+            with suppress(Exception):  # if it was not for a turn, it will be raised again
+                result = function(*args, **kwargs)
+                if turn == driver.turns_begun:
+                    return result
+        return self.call(function, *args, **kwargs)
+
+    def start(
+        self, function: Callable[P, Awaitable[R]], *args: P.args, **kwargs: P.kwargs
+    ) -> Call[R]:
+        """Run an async function in the thread."""
+        future: Future[R] = Future()
+        scope = trio.CancelScope()
+
+        async def run() -> None:
+            with scope:
+                try:
+                    future.set_result(await function(*args, **kwargs))
+                except Exception as error:
+                    future.set_exception(error)
+                finally:
+                    if not future.done():  # it was cancelled
+                        future.set_exception(LocalProtocolError("the cluster has stopped"))
+
+        def begin() -> None:
+            try:
+                self._calls.start_soon(run)
+            except RuntimeError:  # its nursery is closed
+                future.set_exception(LocalProtocolError("the cluster has stopped"))
+
+        def cancel() -> None:
+            with suppress(LocalProtocolError):
+                self.soon(scope.cancel)
+
+        self.soon(begin)
+        return Call(future, cancel)
+
+    # -- its end ------------------------------------------------------------------------
+
+    def use(self) -> bool:
+        """Somebody else in the program has it now, unless it ends."""
+        with self._counting:
+            self._uses += 1
+            return not (self.is_ending or self.ended.done())
+
+    def enter_block(self) -> None:
+        """A ``with`` block begins."""
+        with self._counting:
+            self._blocks += 1
+
+    def leave_block(self) -> bool:
+        """A ``with`` block ends; True if nobody else has it, and nobody else gets it."""
+        with self._counting:
+            self._blocks -= 1
+            self._uses -= 1
+            is_last = max(self._blocks, self._uses) <= 0
+            self.is_ending |= is_last
+            return is_last
+
+    def end(self, *, goodbye: bool = True) -> None:
+        """Have it end, and do not wait; after a goodbye, which takes ``leave_timeout`` at most."""
+        self.is_ending = True
+        if self._token is None:  # trio has not even begun
+            self._scope.cancel()
+            return
+        with suppress(LocalProtocolError, RuntimeError):
+            self.soon(self._ending.set if goodbye and self.ready.done() else self._scope.cancel)
+
+    def finish(self) -> None:
+        """End, and wait for it."""
+        self.end()
+        self.ended.exception()
+
+    def forked(self) -> None:
+        """This is a child process: here is no such thread, and its sockets are closed."""
+        self._gone = RuntimeError("this member lives in the parent process: start one in this one")
+        self._counting = threading.Lock()  # another thread may have held the locks of these
+        self.ended = Future()
+        self.ended.set_result(None)
+
+
+def _finish_all(**_: object) -> None:
+    for each in tuple(running):
+        each.finish()
+
+
+def _forked() -> None:
+    for each in running:
+        each.forked()
+    running.clear()
+
+
+if hasattr(os, "register_at_fork"):  # not on Windows, which has no fork
+    os.register_at_fork(after_in_child=_forked)

@@ -1,0 +1,598 @@
+"""The public face: open a cluster, read its members and events, send messages."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic, cast
+
+import attrs
+import trio
+
+from trio_gossip._api.diagnostics import DiagnosticsMixin
+from trio_gossip._api.keys import ClusterKeys
+from trio_gossip._api.owners import OwnersMixin
+from trio_gossip._api.state import ClusterShared, ClusterState
+from trio_gossip._api.statistics import ClusterStatistics
+from trio_gossip._model.addresses import Address, split_seeds
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.errors import LocalProtocolError, PeerUnreachableError
+from trio_gossip._model.events import (
+    ContactLost,
+    ContactRegained,
+    Lagged,
+    MemberReaped,
+    MessageReceived,
+    NameConflict,
+)
+from trio_gossip._model.members import Member, MemberState
+from trio_gossip._model.tags import changed_tags, has_tags
+from trio_gossip._runtime.driver import Driver
+from trio_gossip._runtime.exceptions import raise_unwrapped
+from trio_gossip._runtime.join import Joiner, find_soon
+from trio_gossip._runtime.rpc.balancer import Balancer
+from trio_gossip._runtime.rpc.connection import check_name
+from trio_gossip._runtime.rpc.replies import Replies
+from trio_gossip._runtime.rpc.server import ANSWERS_DEFAULT
+from trio_gossip._runtime.subscription import EVENTS_DEFAULT, Subscription
+from trio_gossip.transport import Told_co, Transport
+
+if TYPE_CHECKING:
+    from trio_gossip._model.events import JoinResult
+    from trio_gossip._runtime.rpc.client import Claim
+    from trio_gossip._runtime.rpc.serf import SerfRpcClient
+    from trio_gossip._runtime.rpc.server import Answering
+
+
+class Cluster(OwnersMixin, DiagnosticsMixin, Generic[Told_co]):
+    """One member of a cluster, alive. Made by :func:`open_cluster` and :func:`serve_cluster`.
+
+    Methods that are not async never block and may be called from any task of the same trio
+    run, also while events are handled.
+    """
+
+    def __init__(self, driver: Driver, joiner: Joiner) -> None:
+        DiagnosticsMixin.__init__(self, driver)
+        self._joiner = joiner
+        self._keys = ClusterKeys(driver)
+        self._state = ClusterState(driver)
+        self._shared = ClusterShared(driver)
+        self._tagged: tuple[tuple[int, str], list[str]] = ((-1, ""), [])
+
+    def __repr__(self) -> str:
+        local = self.local
+        return f"<Cluster {local.name!r} at {local.address}, {len(self.members())} members>"
+
+    # -- looking ------------------------------------------------------------------------
+
+    @property
+    def local(self) -> Member:
+        """This member."""
+        return self._driver.engine.local
+
+    @property
+    def config(self) -> Config:
+        """The settings of this member."""
+        return self._driver.config
+
+    @property
+    def health_score(self) -> int:
+        """This process's own health: 0 is healthy, more means that it is slow to be heard."""
+        return self._driver.engine.health_score
+
+    @property
+    def reached(self) -> str:
+        """How others reach this member: ``"yes"``, ``"by datagrams only"``, ``"by streams only"``,
+        ``"no"`` or ``"unknown"``. A member that nobody can call is failed for all others.
+        """
+        return self._driver.engine.reached.value
+
+    @property
+    def is_isolated(self) -> bool:
+        """True while nobody answers this process, neither members nor helpers: it is cut off, or
+        all others are gone. :class:`~trio_gossip.ContactLost` tells when that begins.
+        """
+        return self._driver.engine.is_isolated
+
+    def members(
+        self,
+        *,
+        all: bool = False,  # noqa: A002 - public name
+        tag: Mapping[str, str] | str | None = None,
+    ) -> tuple[Member, ...]:
+        """Alive and suspect members, this one included; a snapshot that holds every event
+        delivered so far.
+
+        Args:
+            all: also failed and left ones, for ``reap_time``; :meth:`gone` has them for longer.
+            tag: only those with this tag, ``"role=worker"``, or ``"role"`` whatever its value; or
+                with all of these, ``{"role": "worker", "zone": "a"}``.
+        """
+        found = self._driver.engine.members(all=all)
+        return found if tag is None else tuple(each for each in found if has_tags(each.meta, tag))
+
+    def member(self, name: Member | str) -> Member | None:
+        """One member in whatever state; None when it is unknown or reaped."""
+        return self._driver.engine.member(_name(name))
+
+    def round_trip(self, member: Member | str) -> float | None:
+        """Seconds that a member usually takes to answer this one; None while that is not known."""
+        return self._driver.engine.round_trip(_name(member))
+
+    def statistics(self) -> ClusterStatistics[Told_co]:
+        """Everything that is counted."""
+        driver = self._driver
+        engine = driver.engine.statistics()
+        return ClusterStatistics(
+            engine=engine,
+            transport=cast("Told_co", driver.transport.statistics()),
+            subscriptions=len(driver.subscriptions),
+            events_missed=driver.subscriptions.missed,
+            messages_unread=driver.subscriptions.unread,
+            streams=len(driver.conduits) - engine.lifelines,
+            streams_rejected=driver.conduits.rejected,
+            refusals_dropped=driver.refusals_dropped,
+            loop_lag=driver.lag.snapshot(),
+            state_delays=driver.state.delays.snapshot(),
+            keys=0 if driver.transport.keyring is None else len(driver.transport.keyring.ids()),
+        )
+
+    def events(self, limit: int = EVENTS_DEFAULT) -> Subscription:
+        """Subscribe to events from now on.
+
+        Args:
+            limit: events that may wait; when the reader is slower, the rest collapses into
+                one :class:`~trio_gossip.Lagged`.
+        """
+        self._driver.own_thread.check()
+        engine = self._driver.engine
+        return self._driver.subscriptions.add(engine.members(), engine.version, limit)
+
+    async def wait_member(
+        self, name: Member | str, *, state: MemberState | str = MemberState.ALIVE
+    ) -> Member:
+        """Wait until a member is in a state, and return it; at once when it is already.
+
+        Args:
+            name: the member, or its name.
+            state: a :class:`MemberState` or its text; ``"reaped"`` waits until a member that is
+                in the table is removed from it.
+
+        Raises:
+            LocalProtocolError: there is no such state, or the cluster has stopped.
+        """
+        name = _name(name)
+        if state != "reaped":
+            try:
+                state = MemberState(state)
+            except ValueError:
+                raise LocalProtocolError(f"{state!r} is no state of a member") from None
+        with self.events() as events:
+            member = self.member(name)
+            if member is not None and member.state == state:
+                await trio.lowlevel.checkpoint()
+                return member
+            async for event in events:
+                if isinstance(event, Lagged):
+                    before, member = member, self.member(name)
+                    if member is not None and member.state == state:
+                        return member
+                    if member is None and before is not None and state == "reaped":
+                        return before
+                elif isinstance(
+                    event, MessageReceived | NameConflict | ContactLost | ContactRegained
+                ):
+                    continue
+                elif event.member.name == name:
+                    reaped = isinstance(event, MemberReaped)
+                    if reaped if state == "reaped" else event.member.state == state and not reaped:
+                        return event.member
+        raise LocalProtocolError("the cluster has stopped")
+
+    # -- coming and going ---------------------------------------------------------------
+
+    async def join(
+        self, seeds: Iterable[str | Address], *, remember: bool = True
+    ) -> list[JoinResult]:
+        """Join a cluster through seeds, all dialled at once.
+
+        Seeds are remembered: while one is not a member it is tried again for ever at a low
+        rate, so that a partition heals and a seed that was down is found. Also brings this
+        member back after :meth:`leave`, with or without seeds.
+
+        If another process has this name, a :class:`~trio_gossip.NameConflict` shows that a moment
+        later. The others stay with the first one, and nothing that this one writes reaches them.
+
+        Once one seed was joined the others have a second, and the state of the cluster has two, so
+        that on return :attr:`state` and :attr:`shared` mostly hold what the others hold.
+
+        Args:
+            seeds: addresses, or texts like ``"10.0.0.2:7946"``, ``"[2001:db8::1]:7946"`` or
+                ``"gossip.example:7946"``. One text may hold several, with blanks or commas between
+                them. Of a host name some addresses are dialled, and more while none is joined.
+            remember: False for seeds that are not to be tried again once they have answered.
+
+        Returns:
+            One result for each seed, in order. At least one has joined, or there were none.
+
+        Raises:
+            JoinError: no seed could be joined; holds the reason of each.
+            LocalProtocolError: a seed cannot be parsed; nothing was dialled.
+        """
+        await self._driver.check_running()
+        texts = _texts(seeds)
+        if not texts:
+            self._driver.turn(self._driver.engine.come_back)
+            await trio.lowlevel.checkpoint()
+            return []
+        return await self._joiner.join(texts, remember=remember)
+
+    async def leave(self) -> int:
+        """Say goodbye and wait until it was heard, at most ``leave_timeout`` seconds.
+
+        Returns:
+            How many members acknowledged it. The cluster object stays usable: :meth:`join`
+            brings this member back.
+        """
+        engine = self._driver.engine
+        acked = await self._driver.command(engine.leave)
+        assert isinstance(acked, int)
+        return acked
+
+    def update_meta(self, meta: bytes) -> None:
+        """Change this member's metadata, at most 512 bytes; others see a MemberUpdated.
+
+        Raises:
+            LocalProtocolError: too long, or this member has left.
+        """
+        self._check_running()
+        _check_bytes("meta", meta)
+        driver = self._driver
+        driver.turn(driver.engine.update_meta, meta)
+
+    def update_tags(self, changes: Mapping[str, str | None]) -> None:
+        """Change some of this member's tags; others see a MemberUpdated.
+
+        Args:
+            changes: new values by name; None removes a tag. Those that are not named stay.
+
+        Raises:
+            LocalProtocolError: they are too long together, this member has metadata that is no
+                tags, or it has left.
+        """
+        try:
+            serf = self._driver.config.wire != "native"
+            meta = changed_tags(self.local.meta, changes, serf=serf)
+        except ValueError as error:
+            raise LocalProtocolError(str(error)) from None
+        self.update_meta(meta)
+
+    # -- messages -----------------------------------------------------------------------
+
+    def broadcast(self, payload: bytes, key: bytes | None = None, *, name: str = "") -> None:
+        """Send a message to every other member by gossip; each delivers it once.
+
+        Best effort: members that are away do not get it later. It is not delivered to this
+        member itself.
+
+        Args:
+            payload: at most 65,536 bytes. One of more than ``lazy_bytes`` is announced, and
+                members fetch it from each other by stream; with ``lazy_bytes=65536`` each must fit
+                a packet beside a few bytes of header.
+            key: a broadcast of the same key that is still queued here is replaced.
+            name: of an event on Serf's wire, where name and payload have 512 bytes together. With a
+                ``key`` agents may keep only the last event of a name.
+
+        Raises:
+            LocalProtocolError: it is too long, or this member has left.
+            BroadcastRateError: this member has sent more than ``broadcast_rate`` and
+                ``broadcast_burst`` allow. Sleep for its ``retry_after`` and call again, or drop it.
+        """
+        self._check_running()
+        driver = self._driver
+        for what, value in (("payload", payload), ("key", b"" if key is None else key)):
+            _check_bytes(what, value)
+        if driver.config.wire == "serf":
+            cast("SerfRpcClient", driver.questions).announce(name, payload, key)
+        elif name:
+            raise LocalProtocolError("only events on Serf's wire have names")
+        else:
+            driver.turn(driver.engine.broadcast, payload, key=key)
+
+    def send(self, member: Member | str, payload: bytes) -> None:
+        """Send one datagram to a member; it may be lost.
+
+        Raises:
+            LocalProtocolError: it does not fit a packet, or there is no such active member.
+        """
+        self._check_running()
+        _check_bytes("payload", payload)
+        driver = self._driver
+        driver.turn(driver.engine.send, _name(member), payload)
+
+    async def send_reliable(self, member: Member | str, payload: bytes) -> None:
+        """Send a message by stream; returns when the member's process has taken it.
+
+        If you need to know that its application has read it, use :meth:`ask`. To miss nothing,
+        subscribe before you join. A receiver that does not read its events makes the caller wait;
+        after ``stream_timeout`` without progress the call fails.
+
+        Args:
+            member: the receiver.
+            payload: at most ``message_bytes_max`` bytes.
+
+        Raises:
+            LocalProtocolError: it is too large, or there is no such active member.
+            PeerUnreachableError: the stream could not be opened, broke or made no progress.
+                The message may have been delivered.
+            RemoteProtocolError: the receiver refused it.
+        """
+        _check_bytes("payload", payload)
+        engine = self._driver.engine
+        name = _name(member)
+        await self._driver.command(engine.send_reliable, name, payload)
+
+    # -- questions ----------------------------------------------------------------------
+
+    def answers(
+        self, name: str, *, limit: int = ANSWERS_DEFAULT
+    ) -> Callable[[Answering], Answering]:
+        """Have a function answer questions, each in a task of its own.
+
+        ::
+
+            @cluster.answers("resize", limit=4)
+            async def resize(question):
+                return await work(question.payload)
+
+        When it raises, the asker is told, and this member goes on. It is cancelled when the asker
+        does not wait any more, or is gone.
+
+        Args:
+            name: what others ask for.
+            limit: how many are answered at once. The asker of one more is told that this member is
+                busy, and can ask another one.
+
+        Raises:
+            LocalProtocolError: the name is answered already.
+        """
+        self._check_wire("questions")
+        check_name(name)  # at once: it is a function where somebody forgot the name
+
+        def add(function: Answering) -> Answering:
+            self._driver.functions.add(name, function, limit)
+            return function
+
+        return add
+
+    async def ask(self, member: Member | str, name: str, payload: bytes = b"") -> bytes:
+        """Ask a member, and wait for its answer as long as it lives; cancel this to wait less.
+
+        The question is answered once at most: it is never sent again.
+
+        Args:
+            member: the member, or its name.
+            name: which of its functions is to answer, see :meth:`answers`.
+            payload: at most ``message_bytes_max`` bytes, and so the answer.
+
+        Raises:
+            QuestionRefusedError: it was not begun: the member is busy, or answers no such name.
+            AnswerError: what answers it there has raised an error.
+            PeerUnreachableError: the member is gone, or cannot be reached.
+            LocalProtocolError: there is no such active member, or the payload is too large.
+        """
+        return await self._ask(name, payload, _name(member))
+
+    async def ask_any(
+        self,
+        tag: Mapping[str, str] | str,
+        name: str,
+        payload: bytes = b"",
+        *,
+        again: bool = False,
+        wait: bool = False,
+    ) -> bytes:
+        """Ask one of the live members with a tag: the one with the fewest open questions of ours.
+
+        Another one is asked when the first is busy, or certainly did not begin.
+
+        Args:
+            tag: as for :meth:`members`.
+            name: as for :meth:`ask`.
+            payload: as for :meth:`ask`.
+            again: ask another one also when the first has died over it.
+            wait: while all are busy, or there is none, wait for the first that has a place. A
+                member serves the askers in the order in which they came.
+
+        Raises:
+            QuestionRefusedError: all are busy, or there is none.
+            Exception: as of :meth:`ask`, and the last one's.
+        """
+        self._check_wire("questions")
+        alive, ask = partial(self._alive, tag), partial(self._ask, name, payload)
+        choice = Balancer(self._driver.questions, tag, alive, ask, again=again)
+        return await (choice.ask_when_free() if wait else choice.ask_now())
+
+    async def _ask(
+        self, name: str, payload: bytes, member: str, claim: Claim | None = None
+    ) -> bytes:
+        self._check_wire("questions")
+        _check_bytes("payload", payload)
+        await self._driver.check_running()
+        found = self.member(member)
+        if found is None or not found.is_active:
+            raise LocalProtocolError(f"{member!r} is no alive or suspect member")
+        try:
+            return await self._driver.questions.ask(found, name, payload, claim)
+        except PeerUnreachableError:
+            await self._driver.check_running()  # or it is this member that is gone
+            raise
+
+    @asynccontextmanager
+    async def ask_all(
+        self, tag: Mapping[str, str] | str, name: str, payload: bytes = b""
+    ) -> AsyncGenerator[Replies, None]:
+        """Ask all live members with a tag at once, and iterate over the answers as they come.
+
+        ::
+
+            async with cluster.ask_all("role=worker", "load") as replies:
+                async for member, answer in replies: ...
+            print("without an answer:", replies.missing)
+
+        The iteration ends when nobody is left who could answer. To leave the block sooner
+        withdraws the question. Arguments are those of :meth:`ask_any`.
+        """
+        self._check_wire("questions")
+        replies = Replies(self._alive(tag))
+        try:
+            async with trio.open_nursery() as nursery:
+                for member in replies.missing:
+                    nursery.start_soon(replies.wait_for, member, self.ask, name, payload)
+                yield replies
+                nursery.cancel_scope.cancel()
+        except BaseExceptionGroup as group:
+            raise_unwrapped(group)
+
+    def _alive(self, tag: Mapping[str, str] | str) -> list[str]:
+        """Names of live members with a tag, without suspects: they may be gone."""
+        looked = self._driver.engine.version, str(tag)
+        if self._tagged[0] != looked:  # to read all tags takes longer than a question
+            alive = [each for each in self.members(tag=tag) if each.state is MemberState.ALIVE]
+            self._tagged = looked, [each.name for each in alive]
+        return self._tagged[1]
+
+    async def ping(self, member: Member | str) -> float:
+        """Ping a member once; returns the round-trip time in seconds.
+
+        Raises:
+            PeerUnreachableError: no answer within the probe timeout. Membership is untouched.
+            LocalProtocolError: there is no such active member.
+        """
+        engine = self._driver.engine
+        name = _name(member)
+        seconds = await self._driver.command(engine.ping, name)
+        assert isinstance(seconds, float)
+        return seconds
+
+    @property
+    def state(self) -> ClusterState:
+        """Keys of each member: it writes its own, all read all."""
+        self._check_wire("state")
+        return self._state
+
+    @property
+    def shared(self) -> ClusterShared:
+        """Keys of the cluster: every member writes them, the last writer wins."""
+        self._check_wire("shared state")
+        return self._shared
+
+    @property
+    def keys(self) -> ClusterKeys:
+        """The keys of all members: list, install, use and remove them."""
+        self._check_wire("keys")
+        return self._keys
+
+    # -- inside -------------------------------------------------------------------------
+
+    def _check_wire(self, what: str) -> None:
+        """Raise LocalProtocolError for what only the native wire has room for."""
+        wire = self._driver.config.wire
+        if wire != "native" and (wire, what) not in (("serf", "questions"), ("serf", "keys")):
+            raise LocalProtocolError(f"{wire}'s wire has no {what}; only the native one has")
+
+    def _check_running(self) -> None:
+        if self._driver.stopped:
+            raise LocalProtocolError("the cluster has stopped")
+
+
+def _name(member: object) -> str:
+    if isinstance(member, str):
+        return member
+    if isinstance(member, Member):
+        return member.name
+    raise TypeError(f"a member or its name is wanted, not {type(member).__name__}")
+
+
+def _texts(seeds: Any) -> list[str]:
+    if seeds.__class__ in (str, bytes, Address) or not hasattr(seeds, "__iter__"):
+        raise TypeError(f"seeds must be a list of texts, not {type(seeds).__name__}")
+    texts: list[str] = []
+    for seed in seeds:
+        if not isinstance(seed, str | Address):
+            raise TypeError(f"a seed is a text or an Address, not {type(seed).__name__}")
+        texts += split_seeds(seed) if isinstance(seed, str) else [str(seed)]
+    return texts
+
+
+def _check_bytes(what: str, value: object) -> None:
+    if not isinstance(value, bytes):
+        raise TypeError(f"{what} must be bytes, not {type(value).__name__}")
+
+
+def _check_arguments(config: object, transport: object) -> None:
+    if not trio.lowlevel.in_trio_run():
+        raise RuntimeError("a cluster needs trio.run; open_member makes one under asyncio too")
+    if not isinstance(config, Config):
+        raise TypeError(f"config must be a Config, not {type(config).__name__}")
+    if not isinstance(transport, Transport):
+        raise TypeError(f"transport must be a Transport, not {type(transport).__name__}")
+
+
+async def serve_cluster(
+    config: Config,
+    transport: Transport,
+    *,
+    task_status: trio.TaskStatus[Cluster] = trio.TASK_STATUS_IGNORED,
+) -> None:
+    """Run a cluster in a nursery of your own: ``await nursery.start(serve_cluster, ...)``.
+
+    Gives the :class:`Cluster` to ``task_status`` and runs until cancelled; then it stops at
+    once, without a goodbye: call :meth:`Cluster.leave` before. Does not own the transport.
+
+    Raises:
+        ConfigError: the config and the transport do not go together.
+        OSError, trio.BrokenResourceError: the transport is dead.
+    """
+    _check_arguments(config, transport)
+    wanted = config.advertise
+    if wanted is not None:
+        config = attrs.evolve(config, advertise=await find_soon(wanted, transport))
+    driver = Driver(config, transport)
+    joiner = Joiner(driver, wanted if config.advertise is None else None)
+    cluster = Cluster(driver, joiner)
+    try:
+        async with trio.open_nursery() as nursery:
+            await nursery.start(driver.run)
+            await nursery.start(joiner.run)
+            task_status.started(cluster)
+    except BaseExceptionGroup as group:
+        raise_unwrapped(group)
+    finally:
+        driver.end()
+
+
+@asynccontextmanager
+async def open_cluster(
+    config: Config, transport: Transport[Told_co]
+) -> AsyncGenerator[Cluster[Told_co], None]:
+    """Be a member of a cluster for the length of a block.
+
+    Leaving the block normally says goodbye within ``leave_timeout``; an exception or a
+    cancellation stops at once and the others detect it. Does not own the transport. A single
+    error, the block's own or the transport's, arrives as itself and not in a group.
+
+    Raises:
+        ConfigError: the config and the transport do not go together.
+        OSError, trio.BrokenResourceError: the transport died; the block was cancelled.
+    """
+    _check_arguments(config, transport)
+    try:
+        async with trio.open_nursery() as nursery:
+            cluster: Cluster[Told_co] = await nursery.start(serve_cluster, config, transport)
+            yield cluster
+            await cluster.leave()
+            nursery.cancel_scope.cancel()
+    except BaseExceptionGroup as group:
+        raise_unwrapped(group)

@@ -1,0 +1,1 @@
+"""Module paths that earlier versions documented. Each file only re-exports."""

@@ -1,0 +1,1 @@
+"""Builds a member in one call: sockets, keys, a cluster, seeds, signals."""

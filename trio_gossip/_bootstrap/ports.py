@@ -1,0 +1,80 @@
+"""Several processes of one host: each has a port of its own, and they find each other."""
+
+from __future__ import annotations
+
+import errno
+import logging
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from trio_gossip._api.cluster import Cluster
+from trio_gossip._model.addresses import parse_address
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.errors import JoinError, NameTakenError
+from trio_gossip_transports._sockets.bind import is_taken
+from trio_gossip_transports._sockets.transport import SocketTransport, open_socket_transport
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from trio_gossip._model.addresses import Address
+
+logger = logging.getLogger(__name__)
+
+NEXT_PORTS: Final = range(17946, 17962)
+"""Ports for further processes of one host, in this order; when all are taken, any other. Programs
+that chose a port are not expected there, so those that are to stay apart are left alone."""
+
+NEIGHBOUR_SECONDS: Final = 2.0
+"""Seconds for which a start waits for other processes of this host. Later they are tried again."""
+
+
+def find_ports(bind: str, config: Config) -> list[int]:
+    """Where to listen, at the first one that is free."""
+    port = parse_address(bind).port
+    is_chosen = parse_address(bind, default_port=0).port == port or config.advertise is not None
+    return [port] if is_chosen else [port, *NEXT_PORTS, 0]
+
+
+async def listen(host: str, ports: Sequence[int]) -> SocketTransport:
+    """Open sockets at the first port that nobody else has."""
+    for port in ports[:-1]:
+        try:
+            return await open_socket_transport(host, port)
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+            logger.info("%s: trying another port", error)
+    return await open_socket_transport(host, ports[-1])
+
+
+def _within_host(sockets: SocketTransport) -> Address:
+    """Where processes of this host reach it, also when the host gets another address."""
+    here = sockets.local_address
+    if not here.is_wildcard:
+        return here
+    return here._replace(host="::1" if ":" in sockets.advertise_address.host else "127.0.0.1")
+
+
+async def meet_neighbours(member: Cluster, sockets: SocketTransport, ports: Sequence[int]) -> None:
+    """Join the processes of this host that came to one of these ports before, if they are of this
+    cluster. Of two that start together at least one sees the other: both listen already.
+    """
+    here, host = sockets.local_address, _within_host(sockets)
+    others = [port for port in ports if port not in (0, here.port)]
+    seeds = [host._replace(port=port) for port in others if is_taken(here._replace(port=port))]
+    if not seeds:
+        return
+    reason: object = "no answer yet"
+    with trio.move_on_after(NEIGHBOUR_SECONDS):
+        try:
+            results = await member.join(seeds, remember=False)
+            # One is enough to find all again after this host got another address.
+            await member.join([each.seed for each in results if each.joined][:1])
+        except JoinError as error:
+            if any(isinstance(each, NameTakenError) for each in error.exceptions):
+                raise
+            reason = error
+    if len(member.members()) == 1:
+        logger.warning("no other process of this host is of this cluster: %s", reason)

@@ -1,0 +1,102 @@
+"""Events and members as records that JSON can hold."""
+
+from __future__ import annotations
+
+import base64
+import re
+from typing import Any, Final, TypeAlias
+
+from trio_gossip._model.describe import why
+from trio_gossip._model.events import (
+    ContactLost,
+    ContactRegained,
+    Event,
+    JoinResult,
+    Lagged,
+    MemberUpdated,
+    MessageReceived,
+    NameConflict,
+)
+from trio_gossip._model.members import Member
+from trio_gossip._model.tags import NO_SERF_TAGS, unpack_tags
+
+Record: TypeAlias = dict[str, Any]
+"""What becomes one JSON object: ``event``, and more by event. Printing adds ``time``."""
+
+_CAPITAL: Final = re.compile(r"(?<!^)(?=[A-Z])")
+
+
+def event_name(cls: type) -> str:
+    """``MemberFailed`` is printed as ``member_failed``."""
+    return _CAPITAL.sub("_", cls.__name__).lower()
+
+
+def event_record(event: Event | JoinResult) -> Record:
+    """An event as a record."""
+    record: Record = {"event": event_name(type(event))}
+    match event:
+        case MessageReceived():
+            record["sender"] = event.sender
+            record |= text_fields("payload", event.payload)
+            record["delivery"] = event.delivery.value
+            if event.name:
+                record["name"] = event.name
+        case NameConflict():
+            record["existing"] = member_record(event.existing)
+            record["other"] = str(event.other)
+            if event.holder is not None:
+                record["holder"] = str(event.holder)
+        case ContactLost() | ContactRegained():
+            pass
+        case Lagged():
+            record["missed"] = event.missed
+        case JoinResult():
+            record["seed"] = event.seed
+            record["joined"] = event.joined
+            record["address"] = str(event.address) if event.address is not None else None
+            record["members"] = event.members
+            record["error"] = str(event.error) if event.error is not None else None
+        case _:  # every other one is a change of a member
+            record["member"] = member_record(event.member)
+            if isinstance(event, MemberUpdated):
+                before = event.previous
+                record["previous"] = member_record(before) if before is not None else None
+            record["reason"] = event.reason.value
+            record["why"] = why(event)
+            record["accusers"] = list(event.accusers)
+            record["tried"] = list(event.tried)
+            if event.evidence is not None:
+                record["evidence"] = str(event.evidence)
+                record["testimony"] = {name: str(found) for name, found in event.testimony}
+                record["steps"] = {step: round(ago, 6) for step, ago in event.steps}
+            record["health_score"] = event.health_score
+            record["version"] = event.version
+    return record
+
+
+def member_record(member: Member) -> Record:
+    """A member as a record."""
+    return {
+        "name": member.name,
+        "address": str(member.address),
+        "state": member.state.value,
+        "incarnation": member.incarnation,
+        "life": member.life,
+        **meta_fields(member.meta),
+    }
+
+
+def meta_fields(meta: bytes) -> Record:
+    """Metadata as text, and its tags where it has any."""
+    tags = unpack_tags(meta)
+    meta = b"" if meta == NO_SERF_TAGS else meta
+    return text_fields("meta", meta) | ({"tags": tags} if tags else {})
+
+
+def text_fields(name: str, data: bytes) -> Record:
+    """Bytes as text; with the exact bytes beside it when they are no valid UTF-8."""
+    try:
+        return {name: data.decode()}
+    except UnicodeDecodeError:
+        text = data.decode(errors="backslashreplace")
+        return {name: text, f"{name}_base64": base64.b64encode(data).decode()}

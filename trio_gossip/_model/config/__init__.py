@@ -1,0 +1,1 @@
+"""The settings of a member, their profiles, and their validation."""

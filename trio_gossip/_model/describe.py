@@ -1,0 +1,93 @@
+"""Changes of members in words for people, the same in the log, in commands and on the page."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from trio_gossip._model.events import MemberFailed, MemberSuspected, MemberUpdated, Reason
+from trio_gossip._model.failures import Evidence
+
+if TYPE_CHECKING:
+    from trio_gossip._model.events import MemberEvent
+
+_REASONS: Final = {
+    Reason.STARTED: "this process started",
+    Reason.ANNOUNCED: "it announced itself",
+    Reason.SYNCED: "another member knew of it",
+    Reason.PROBE_FAILED: "it does not answer",
+    Reason.ANSWERED: "it answers again",
+    Reason.UNCONFIRMED: "no other member found it silent",
+    Reason.ACCUSED: "it does not answer",
+    Reason.SUSPICION_EXPIRED: "it did not refute in time",
+    Reason.ENDED: "its host says that the process is gone",
+    Reason.REPORTED: "another member declared it failed",
+    Reason.REFUTED: "it said that it is alive",
+    Reason.RESTARTED: "another process has started under its name",
+    Reason.TAKEOVER: "it is at another address, and the one before does not answer",
+    Reason.GOODBYE: "it said goodbye",
+    Reason.REAPED: "it has been gone for a while",
+}
+
+_EVIDENCE: Final = {
+    Evidence.REFUSED: _REASONS[Reason.ENDED],
+    Evidence.STALLED: "its host takes connections, but the process does not answer",
+    Evidence.SILENT: "nothing is heard of it",
+}
+
+
+def change_of(event: MemberEvent) -> str:
+    """What happened, like ``b failed``."""
+    return f"{event.member.name} {type(event).__name__.removeprefix('Member').lower()}"
+
+
+def finding_of(event: MemberEvent) -> Evidence | None:
+    """What the accusers found. One witness of a closed port does not shorten the time of a suspect,
+    but a person wants to hear of it.
+    """
+    if event.evidence is not Evidence.SILENT:
+        return event.evidence
+    return max((found for _, found in event.testimony), default=Evidence.SILENT)
+
+
+def why(event: MemberEvent) -> str:
+    """Why this process believes it, and which members say so."""
+    text = _REASONS[event.reason]
+    if isinstance(event, MemberUpdated) and event.reason is not Reason.TAKEOVER:
+        return "its metadata, address or versions have changed"
+    if not isinstance(event, MemberSuspected | MemberFailed) or event.reason is Reason.RESTARTED:
+        return text
+    if (found := finding_of(event)) is not None:
+        text = _EVIDENCE[found]
+    first, *others = event.accusers or ("",)
+    text += f"; suspected by {first}" if first else ""
+    return text + (f", confirmed by {' and '.join(others)}" if others else "")
+
+
+def numbers_of(event: MemberEvent, age: float | None = None) -> str:
+    """All else that an event says; and its exact ``age`` in seconds."""
+    member = event.member
+    parts = [] if age is None else [f"{age:.1f} s ago"]
+    parts += [
+        event.reason.value.replace("_", " "),
+        f"incarnation {member.incarnation} at {member.address}, life {member.life}",
+    ]
+    if event.testimony:
+        parts.append(", ".join(f"{name} found it {found}" for name, found in event.testimony))
+    if event.tried:
+        parts.append(f"tried {', '.join(event.tried)}")
+    if isinstance(event, MemberFailed) and event.steps:
+        steps = (f"{step.replace('_', ' ')} {seconds:.1f} s" for step, seconds in event.steps)
+        parts.append(f"{', '.join(steps)} before")
+    if event.health_score:
+        parts.append(f"our own health score was {event.health_score}")
+    if isinstance(event, MemberUpdated) and (before := event.previous) is not None:
+        parts.append(f"before: {before.address}, {len(before.meta)} bytes of meta")
+    return "; ".join(parts)
+
+
+def ago(seconds: float) -> str:
+    """An age as people say it."""
+    for size, unit in ((86_400, "days"), (3_600, "h"), (60, "min")):
+        if seconds >= 2 * size:
+            return f"{seconds // size:.0f} {unit} ago"
+    return f"{max(seconds, 0):.0f} s ago"

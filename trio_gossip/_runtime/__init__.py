@@ -1,0 +1,1 @@
+"""The trio tasks of one member. They perform what the engine decides."""

@@ -1,0 +1,379 @@
+"""Seeds as people write them: parsed, resolved and dialled at once."""
+
+from __future__ import annotations
+
+import ipaddress
+import logging
+import math
+import re
+from contextlib import suppress
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Final, NoReturn
+
+import attrs
+import trio
+
+from trio_gossip._model.addresses import Address, parse_address
+from trio_gossip._model.errors import (
+    JoinError,
+    LocalProtocolError,
+    PeerBusyError,
+    PeerUnreachableError,
+    RemoteProtocolError,
+)
+from trio_gossip._model.events import JoinResult
+from trio_gossip._runtime.exceptions import raise_unwrapped
+from trio_gossip._runtime.exposure import is_loopback
+from trio_gossip.engine._anti_entropy.rejoin import SEEDS_MAX
+from trio_gossip.engine.outputs import Remark
+from trio_gossip.services._state.service import STATE_SERVICE, StateCatchUp
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from trio_gossip._runtime.driver import Driver
+    from trio_gossip.transport import Transport
+
+logger = logging.getLogger(__name__)
+
+JOINS_AT_ONCE: Final = 256
+"""Addresses that one ``join`` dials at the same time; further ones wait for their turn."""
+
+PLACES_AT_ONCE: Final = 3
+"""Addresses of one host name that are dialled first; each member picks its own. More follow while
+none is joined: a name may lead to a thousand pods."""
+
+NAMES_MAX: Final = 64
+"""Host names of seeds that are remembered, as many as in the engine; the oldest is not resolved
+again."""
+
+LOOK_UP_SECONDS: Final = 15.0
+"""Seconds between two look-ups of a seed that is a host name: in a cluster manager it leads to
+other addresses whenever somebody comes or goes."""
+
+FIRST_LOOK_UP: Final = 1.0
+"""Seconds until the first further look-up, and then twice as long each time: a host that is started
+with this one may get its name a moment later."""
+
+OWN_NAME_SECONDS: Final = 2.0
+"""Seconds for which a start waits for the address of an advertised name."""
+
+HOST_SECONDS: Final = 5.0
+"""Seconds between two looks at the address and the clock of this host, either of which may
+change."""
+
+CATCH_UP_SECONDS: Final = 2.0
+"""Seconds for which a join waits for the state that the others hold; what is left comes in its own
+time."""
+
+OTHERS_SECONDS: Final = 1.0
+"""Seconds for which a join waits for further seeds once one was joined: a host that is gone does
+not hold up a join that has reached another one."""
+
+BUSY_SECONDS: Final = 0.25
+"""Seconds after which a join dials a busy seed again, and up to twice as many: members differ in
+it. A join goes on so for ``stream_timeout``."""
+
+REASONS_MAX: Final = 8
+"""Seeds that the text of a :class:`~trio_gossip.JoinError` names; the exception has all of them."""
+
+
+_NUMBERS: Final = re.compile(r"[0-9.]+")
+
+
+def _is_literal(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def parse_seed(seed: str) -> Address:
+    """Read a seed as people write it.
+
+    Raises:
+        LocalProtocolError: nobody can be dialled at it, ever.
+    """
+    try:
+        address = parse_address(seed)
+    except ValueError as error:
+        raise LocalProtocolError(str(error)) from None
+    if not address.port or address.is_wildcard:
+        raise LocalProtocolError(f"{seed!r} is no address that can be dialled")
+    if address.host.lower().startswith("fe80:") and "%" not in address.host:
+        raise LocalProtocolError(f"{seed!r} needs its interface, like {address.host}%eth0")
+    if _NUMBERS.fullmatch(address.host) and not _is_literal(address.host):
+        raise LocalProtocolError(f"{seed!r} is no IP address, and a name has a letter at its end")
+    if ":" not in address.host:
+        try:
+            address.host.encode("idna")
+        except UnicodeError as error:
+            raise LocalProtocolError(f"{seed!r} can be no host name: {error}") from None
+    return address
+
+
+def _raise_one(group: BaseExceptionGroup[BaseException]) -> NoReturn:
+    """When the cluster stops, every seed that is dialled says so; the caller hears it once."""
+    errors = [error for error in group.exceptions if not isinstance(error, trio.Cancelled)]
+    if errors and all(isinstance(error, LocalProtocolError) for error in errors):
+        group = group.derive(errors[:1])
+    raise_unwrapped(group)
+
+
+def _parse_all(texts: Sequence[str]) -> list[tuple[str, Address]]:
+    """All of them, before anything is done for one."""
+    return [(text, parse_seed(text)) for text in texts]
+
+
+async def find_advertised(wanted: Address, transport: Transport) -> Address:
+    """The address for which an advertised name stands: datagrams are sent to addresses only.
+
+    Raises:
+        OSError: the host is not known.
+    """
+    places = await _resolve(transport, wanted)
+    if len(places) > 1:
+        # A name may stand for an address of the other family too, at which nobody listens. For a
+        # number the transport is not asked: it may have no address to tell.
+        is_ipv6 = ":" in transport.advertise_address.host
+        places.sort(key=lambda place: (":" in place.host) is not is_ipv6)
+    return places[0]
+
+
+async def find_soon(wanted: Address, transport: Transport) -> Address | None:
+    """The same for a member that starts and waits for no name server; None if nobody knows yet."""
+    reason = "no answer yet"
+    with trio.move_on_after(OWN_NAME_SECONDS):
+        try:
+            return await find_advertised(wanted, transport)
+        except OSError as error:
+            reason = str(error)
+    logger.warning("advertise %s: unknown host (%s); it is looked up again", wanted, reason)
+    return None
+
+
+@attrs.define(eq=False)
+class _Seed:
+    address: Address
+    """As the caller wrote it: perhaps a host name."""
+    places: list[Address] = attrs.field(factory=list[Address])
+    """What it stood for when it was looked up last."""
+    is_unknown: bool = False
+    """The last look-up has failed."""
+    is_watched: bool = False
+
+
+class Joiner:
+    """Joins seeds, remembers them, and looks their names up again and again."""
+
+    def __init__(self, driver: Driver, advertise: Address | None = None) -> None:
+        """Take also the name to advertise that could not be looked up yet, if there is one."""
+        self._driver = driver
+        self._advertise = advertise
+        self._seeds: dict[str, _Seed] = {}
+        self._nursery: trio.Nursery | None = None
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Look up names, and watch this host, until cancelled."""
+        try:
+            async with trio.open_nursery() as self._nursery:
+                task_status.started()
+                if self._advertise is not None:
+                    self._nursery.start_soon(self._find_own, self._advertise)
+                while True:
+                    await trio.sleep(HOST_SECONDS)
+                    self._driver.look_at_address(self._places())
+                    self._driver.look_at_clock()
+        except BaseExceptionGroup as group:
+            raise_unwrapped(group)
+
+    async def join(self, texts: Sequence[str], *, remember: bool = True) -> list[JoinResult]:
+        """Join every seed, of which there is one; see :meth:`Cluster.join`."""
+        seeds = {text: self._remember(text, address) for text, address in _parse_all(texts)}
+        outcomes = {text: list[JoinResult]() for text in seeds}
+        limiter = trio.CapacityLimiter(JOINS_AT_ONCE)
+        try:
+            async with trio.open_nursery() as nursery:
+                for text, seed in seeds.items():
+                    nursery.start_soon(self._join_seed, text, seed, outcomes, limiter, nursery)
+        except BaseExceptionGroup as group:
+            _raise_one(group)
+        finally:
+            # The engine has noted whatever was dialled.
+            self._driver.turn(self._driver.engine.remember_seeds, self._places())
+            for text, seed in seeds.items():
+                self._watch(text, seed)
+        if not remember:
+            for text in seeds:
+                self._seeds.pop(text, None)
+            self._driver.turn(self._driver.engine.remember_seeds, self._places())
+        for text, found in outcomes.items():
+            late = PeerUnreachableError(f"{text}: has not answered yet, and another seed has")
+            found.append(JoinResult(text, error=late))
+            found.sort(key=lambda outcome: not outcome.joined)
+        ordered = [outcomes[text][0] for text in texts]
+        if not any(result.joined for result in ordered):
+            raise _join_error(ordered)
+        engine = self._driver.engine
+        # A member that has left in the meantime has joined nevertheless.
+        with trio.move_on_after(CATCH_UP_SECONDS), suppress(LocalProtocolError):
+            await self._driver.command(engine.call_service, STATE_SERVICE, StateCatchUp())
+        return ordered
+
+    async def visit(self, address: Address) -> JoinResult:
+        """Join through an address once; the seeds that are remembered stay as they are."""
+        try:
+            return await self._join_address(str(address), address)
+        finally:
+            self._driver.turn(self._driver.engine.remember_seeds, self._places())
+
+    async def _join_seed(
+        self,
+        text: str,
+        seed: _Seed,
+        outcomes: dict[str, list[JoinResult]],
+        limiter: trio.CapacityLimiter,
+        nursery: trio.Nursery,
+    ) -> None:
+        try:
+            places = await self._look_up(text, seed)
+        except OSError as error:
+            unknown = PeerUnreachableError(f"{text}: unknown host ({error})")
+            outcomes[text].append(JoinResult(text, error=unknown))
+            return
+        self._driver.look_at_address(places)
+        self._warn_of_loopback(places)
+        scope, ended = nursery.cancel_scope, trio.Semaphore(0)
+
+        async def dial(place: Address) -> None:
+            async with limiter:
+                outcome = await self._join_address(text, place)
+            outcomes[text].append(outcome)
+            ended.release()
+            if outcome.joined and not self._is_ours(place):
+                scope.deadline = min(scope.deadline, trio.current_time() + OTHERS_SECONDS)
+
+        for count, place in enumerate(places):
+            if count >= PLACES_AT_ONCE:
+                # The more were tried in vain, the faster the others follow: a thousand in 6 s.
+                with trio.move_on_after(OTHERS_SECONDS / count):
+                    await ended.acquire()
+                if scope.deadline < math.inf:
+                    break
+            nursery.start_soon(dial, place)
+
+    def _warn_of_loopback(self, places: Sequence[Address]) -> None:
+        """A host's own name often stands for loopback there, as in Debian."""
+        me = self._driver.engine.local.address
+        if is_loopback(me) and not any(map(is_loopback, places)):
+            remedy = (
+                "bind it to the address of an interface, or to 0.0.0.0, and not to a name that"
+                " stands for loopback here"
+            )
+            if self._driver.transport.local_address.is_wildcard:
+                remedy = "this host has no other address yet"
+            text = f"no other host can reach this member at {me}: {remedy}"
+            self._driver.remark(Remark("loopback", text))
+
+    def _is_ours(self, address: Address | None) -> bool:
+        me = self._driver.engine.member(self._driver.config.name)
+        return me is not None and me.address == address
+
+    async def _join_address(self, text: str, address: Address) -> JoinResult:
+        driver = self._driver
+        until = trio.current_time() + driver.config.stream_timeout
+        while True:
+            try:
+                members = await driver.command(driver.engine.join, address)
+            except (PeerUnreachableError, RemoteProtocolError) as error:
+                if not isinstance(error, PeerBusyError) or trio.current_time() >= until:
+                    return JoinResult(text, error=error)
+                await trio.sleep(BUSY_SECONDS * (1 + self._rank(address)[0] / 256))
+            else:
+                assert isinstance(members, int)
+                return JoinResult(text, address, members)
+
+    # -- names --------------------------------------------------------------------------
+
+    def _remember(self, text: str, address: Address) -> _Seed:
+        seed = self._seeds.pop(text, None) or _Seed(address)
+        self._seeds[text] = seed
+        if len(self._seeds) > NAMES_MAX:
+            del self._seeds[next(iter(self._seeds))]
+        return seed
+
+    async def _look_up(self, text: str, seed: _Seed) -> list[Address]:
+        """What a seed stands for now; the engine comes back to that, and to nothing else.
+
+        Raises:
+            OSError: nobody knows. What it stood for before stays remembered.
+        """
+        driver = self._driver
+        try:
+            places = sorted(await _resolve(driver.transport, seed.address), key=self._rank)
+        except OSError as error:
+            if not seed.is_unknown:
+                logger.warning("seed %s: unknown host (%s); it is looked up again", text, error)
+            seed.is_unknown = True
+            raise
+        seed.is_unknown = False
+        if places != seed.places:
+            seed.places = places
+            driver.turn(driver.engine.remember_seeds, self._places())
+        return places
+
+    def _rank(self, place: Address) -> bytes:
+        """Gives each member an order of its own, so that together they try all pods of a name."""
+        return blake2b(f"{place} {self._driver.config.name}".encode()).digest()
+
+    def _places(self) -> list[Address]:
+        """As many as the engine remembers, and some of each seed."""
+        share = SEEDS_MAX // max(len(self._seeds), 1)
+        return [place for seed in self._seeds.values() for place in seed.places[:share]]
+
+    async def _find_own(self, advertise: Address) -> None:
+        """Look up the name of this member until it is known."""
+        while True:
+            await trio.sleep(LOOK_UP_SECONDS)
+            with suppress(OSError):
+                self._driver.advertise(await find_advertised(advertise, self._driver.transport))
+                return
+
+    def _watch(self, text: str, seed: _Seed) -> None:
+        is_number = seed.places == [seed.address]
+        if not (is_number or seed.is_watched or self._nursery is None or self._driver.stopped):
+            seed.is_watched = True
+            self._nursery.start_soon(self._look_up_again, text, seed)
+
+    async def _look_up_again(self, text: str, seed: _Seed) -> None:
+        wait = FIRST_LOOK_UP
+        while self._seeds.get(text) is seed:
+            await trio.sleep(wait)
+            wait = min(2.0 * wait, LOOK_UP_SECONDS)
+            with suppress(OSError):
+                await self._look_up(text, seed)
+
+
+async def _resolve(transport: Transport, address: Address) -> list[Address]:
+    places = await transport.resolve(address)
+    if not places:
+        raise OSError("it resolves to no address")
+    return places
+
+
+def _join_error(results: Sequence[JoinResult]) -> JoinError:
+    errors = [result.error for result in results if result.error is not None]
+    reasons = [
+        str(result.error)
+        if str(result.error).startswith(result.seed)
+        else f"{result.seed} ({result.error})"
+        for result in results[:REASONS_MAX]
+    ]
+    if len(results) > REASONS_MAX:
+        reasons.append(f"and {len(results) - REASONS_MAX} more")
+    failure = JoinError(
+        f"none of {len(errors)} seeds could be joined: {'; '.join(reasons)}", errors
+    )
+    failure.results = tuple(results)
+    return failure

@@ -1,0 +1,1 @@
+"""Questions and answers: calls multiplexed over one stream for each peer."""

@@ -1,0 +1,51 @@
+"""Answers of several members, in the order in which they come."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING
+
+from trio_gossip._model.errors import GossipError
+from trio_gossip._runtime.iterator import BufferedIterator
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable
+
+
+class Replies(BufferedIterator[tuple[str, bytes]]):
+    """An async iterator of names and answers; see :meth:`.Cluster.ask_all`.
+
+    Attributes:
+        missing: the members that have not answered, and why; None while one may still do so.
+    """
+
+    def __init__(self, names: Iterable[str]) -> None:
+        self.missing: dict[str, GossipError | None] = dict.fromkeys(names)
+        self._waiting = len(self.missing)
+        self._answers: deque[tuple[str, bytes]] = deque()
+        super().__init__(self._answers, lambda _: None)
+        if not self.missing:
+            self.end()
+
+    async def wait_for(
+        self,
+        member: str,
+        ask: Callable[[str, str, bytes], Awaitable[bytes]],
+        name: str,
+        payload: bytes,
+    ) -> None:
+        """Ask one, and wait for its answer."""
+        try:
+            answer = await ask(member, name, payload)
+        except GossipError as error:
+            self.missing[member] = error
+        else:
+            del self.missing[member]
+            self._answers.append((member, answer))
+            self._wake()
+        self._waiting -= 1
+        if not self._waiting:
+            self.end()
+
+    def _take(self) -> tuple[str, bytes]:
+        return self._answers.popleft()

@@ -1,0 +1,284 @@
+"""Packets: a checksum, compression and a compound, each of them or none, around messages."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+
+from trio_gossip._util.messagepack import read, write
+from trio_gossip.codec._base import DecodeError
+from trio_gossip.codec._memberlist import fields
+from trio_gossip.codec._memberlist.fields import Found, pack_host
+from trio_gossip.codec._memberlist.lzw import expand
+from trio_gossip.codec._memberlist.streams import StreamReader, write_frame
+from trio_gossip.codec._traits import Traits
+from trio_gossip.codec.messages import (
+    Ack,
+    Alive,
+    Broadcast,
+    Dead,
+    IndirectPing,
+    Leave,
+    Message,
+    Nack,
+    Ping,
+    Suspect,
+    Unknown,
+    UserMessage,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from trio_gossip._model.addresses import Address
+    from trio_gossip.codec.messages import Frame
+
+(PING, INDIRECT_PING, ACK, SUSPECT, ALIVE, DEAD) = range(6)
+COMPOUND, USER, COMPRESSED, NACK, CHECKED = 7, 8, 9, 11, 12
+
+DEPTH_MAX: Final = 4
+"""Layers in each other; Go writes three. A packet with more is dropped."""
+
+COMPOUND_PARTS_MAX: Final = 255
+"""Messages of a compound, whose number has one byte."""
+
+PACKET_PARTS_MAX: Final = 255
+"""Messages of a packet, over all of its compounds. One with more is dropped."""
+
+PLAIN_BYTES_MAX: Final = 64 * 1024
+"""Most bytes that a compressed packet may stand for; one that stands for more is dropped."""
+
+PACKED_BYTES_MAX: Final = 4096
+"""Compressed bytes of a packet; one with more is dropped. To expand them takes a millisecond,
+and members in Go compress 1,400 bytes by default."""
+
+CHUNK_BYTES: Final = 64 * 1024
+"""Bytes of a reliable message that are written at once."""
+
+
+class Room:
+    """Space of one packet: a compound takes two bytes, and two for each of its parts."""
+
+    __slots__ = ("_count", "_left")
+
+    def __init__(self, limit: int) -> None:
+        self._left = limit - 2
+        self._count = 0
+
+    @property
+    def free(self) -> int:
+        """See :class:`~trio_gossip.codec._base.Room`."""
+        return self._left - 2
+
+    def take(self, size: int) -> bool:
+        """See :class:`~trio_gossip.codec._base.Room`."""
+        if size + 2 > self._left or self._count == COMPOUND_PARTS_MAX:
+            return False
+        self._left -= size + 2
+        self._count += 1
+        return True
+
+
+class MemberlistCodec:
+    """Speaks as a member of a Go cluster does.
+
+    Args:
+        name: of the member that speaks; a message that names nobody is for it.
+        budget: milliseconds that a request to ask for another member leaves, as it does not say.
+    """
+
+    traits: ClassVar[Traits] = Traits(
+        incarnation_max=fields.GO_UINT32_MAX,
+        accusation_whole=2**31,  # of clocks until 2038: a member that lost its own is back at once
+        accusation_jump=2**20,
+        looks_first=True,
+        one_write=True,
+        ends_speak=True,
+        empty_messages=False,
+        has_services=False,
+        moves_names=False,
+    )
+
+    def __init__(self, name: str, budget: int) -> None:
+        self._name = name
+        self._budget = budget
+        self.chunk_bytes = CHUNK_BYTES
+
+    def encode(self, message: Message) -> bytes:
+        """One message. The types that this wire lacks are never asked for."""
+        return _WRITERS[type(message)](message)
+
+    def room(self, packet_limit: int) -> Room:
+        """See :class:`~trio_gossip.codec._base.Codec`."""
+        return Room(packet_limit)
+
+    def pack(self, parts: Sequence[bytes]) -> bytes:
+        """See :class:`~trio_gossip.codec._base.Codec`."""
+        return parts[0] if len(parts) == 1 else _compound(parts)
+
+    def is_urgent(self, data: bytes) -> bool:
+        """Go puts a checksum before gossip, and not before pings and answers."""
+        return data[:1] != bytes((CHECKED,))
+
+    def unpack_untrusted(self, data: bytes) -> list[Message]:
+        """See :class:`~trio_gossip.codec._base.Codec`."""
+        if data[:1] == bytes((CHECKED,)):
+            if len(data) < 6 or zlib.crc32(data[5:]) != int.from_bytes(data[1:5], "big"):
+                raise DecodeError("checksum")
+            data = data[5:]
+        messages: list[Message] = []
+        self._read(data, messages, 0)
+        return messages
+
+    def _read(self, data: bytes, messages: list[Message], depth: int) -> None:
+        if not data or depth > DEPTH_MAX:
+            raise DecodeError("shape")
+        kind = data[0]
+        if kind == COMPOUND:
+            for part in _parts(data):
+                if len(messages) >= PACKET_PARTS_MAX:
+                    raise DecodeError("shape")
+                try:
+                    self._read(part, messages, depth + 1)
+                except DecodeError:
+                    messages.append(Unknown(part[0] if part else COMPOUND))  # the others are good
+        elif kind == COMPRESSED and not depth:  # Go compresses a packet, and no part of one
+            found = _found(data)
+            packed = fields.data(found, b"Buf")
+            if fields.number(found, b"Algo") or len(packed) > PACKED_BYTES_MAX:
+                raise DecodeError("compression")
+            self._read(expand(packed, PLAIN_BYTES_MAX), messages, 1)
+        elif kind == USER:
+            messages.append(UserMessage("", data[1:]))
+        elif kind in _READERS:
+            messages.append(_READERS[kind](self, _found(data)))
+        else:
+            messages.append(Unknown(kind))
+
+    def encode_frame(self, frame: Frame) -> bytes:
+        """See :class:`~trio_gossip.codec._base.Codec`."""
+        return write_frame(frame)
+
+    def stream_decoder(self, *, accepted: bool) -> StreamReader:
+        """See :class:`~trio_gossip.codec._base.Codec`."""
+        del accepted
+        return StreamReader(self._name)
+
+    # -- what a message says ------------------------------------------------------------
+
+    def ping(self, found: Found) -> Ping:
+        """Are you there?"""
+        target = fields.text(found, b"Node") or self._name
+        source = fields.text(found, b"SourceNode")
+        return Ping(fields.number(found, b"SeqNo"), target, source, _reply_to(found))
+
+    def indirect_ping(self, found: Found) -> IndirectPing:
+        """Ask somebody for me."""
+        return IndirectPing(
+            fields.number(found, b"SeqNo"),
+            fields.member(found, b"Node"),
+            fields.address(found, b"Target", b"Port"),
+            fields.text(found, b"SourceNode"),
+            self._budget,
+            found.get(b"Nack") is True,
+            _reply_to(found),
+        )
+
+
+def _parts(data: bytes) -> list[bytes]:
+    """The messages of a compound. One that was cut off at its end loses the last ones."""
+    if len(data) < 2 or len(data) < 2 + 2 * data[1]:
+        raise DecodeError("shape")
+    at = 2 + 2 * data[1]
+    parts: list[bytes] = []
+    for place in range(2, at, 2):
+        size = int.from_bytes(data[place : place + 2], "big")
+        if at + size > len(data):
+            break
+        parts.append(data[at : at + size])
+        at += size
+    return parts
+
+
+def _found(data: bytes) -> Found:
+    try:
+        value = read(data[1:], raw=True)
+    except ValueError:
+        raise DecodeError("msgpack") from None
+    return fields.found(value)
+
+
+def _reply_to(found: Found) -> Address | None:
+    if not (found.get(b"SourceAddr") and found.get(b"SourcePort")):
+        return None
+    return fields.address(found, b"SourceAddr", b"SourcePort")
+
+
+def _accusation(kind: type[Suspect | Dead]) -> Callable[[MemberlistCodec, Found], Message]:
+    return lambda _, found: kind(
+        fields.incarnation(found), fields.member(found, b"Node"), fields.member(found, b"From")
+    )
+
+
+_READERS: Final[dict[int, Callable[[MemberlistCodec, Found], Message]]] = {
+    PING: MemberlistCodec.ping,
+    INDIRECT_PING: MemberlistCodec.indirect_ping,
+    ACK: lambda _, f: Ack(fields.number(f, b"SeqNo"), fields.data(f, b"Payload")),
+    NACK: lambda _, f: Nack(fields.number(f, b"SeqNo")),
+    SUSPECT: _accusation(Suspect),
+    ALIVE: lambda _, f: Alive(*fields.claim(f, b"Node")),
+    DEAD: _accusation(Dead),
+}
+
+
+def _compound(parts: Sequence[bytes]) -> bytes:
+    sizes = b"".join(len(part).to_bytes(2, "big") for part in parts)
+    return bytes((COMPOUND, len(parts))) + sizes + b"".join(parts)
+
+
+def _map(kind: int, **values: object) -> bytes:
+    """Go sorts the names, and so do those who call this."""
+    return bytes((kind,)) + write(values)
+
+
+def _accuse(kind: int) -> Callable[[Any], bytes]:
+    return lambda m: _map(kind, From=m.accuser, Incarnation=m.incarnation, Node=m.name)
+
+
+def _leave(m: Leave) -> bytes:
+    """A goodbye, and a ping: the answer to that one says that both have come."""
+    goodbye = _map(DEAD, From=m.name, Incarnation=m.incarnation, Node=m.name)
+    return _compound([goodbye, _map(PING, SeqNo=m.sequence, SourceNode=m.name)])
+
+
+_WRITERS: Final[dict[type, Callable[[Any], bytes]]] = {
+    Ping: lambda m: _map(PING, Node=m.target, SeqNo=m.sequence, SourceNode=m.source),
+    IndirectPing: lambda m: _map(
+        INDIRECT_PING,
+        Nack=m.want_nack,
+        Node=m.target,
+        Port=m.address.port,
+        SeqNo=m.sequence,
+        SourceNode=m.source,
+        Target=pack_host(m.address),
+    ),
+    Ack: lambda m: _map(ACK, Payload=m.payload or None, SeqNo=m.sequence),
+    Nack: lambda m: _map(NACK, SeqNo=m.sequence),
+    Suspect: _accuse(SUSPECT),
+    Dead: _accuse(DEAD),
+    Alive: lambda m: _map(
+        ALIVE,
+        Addr=pack_host(m.address),
+        Incarnation=m.incarnation,
+        Meta=m.meta,
+        Node=m.name,
+        Port=m.address.port,
+        Vsn=m.versions,
+    ),
+    Leave: _leave,
+    Broadcast: lambda m: bytes((USER,)) + m.payload,
+    UserMessage: lambda m: bytes((USER,)) + m.payload,
+}
+"""Without the messages of repair, of services, of long broadcasts and of conflicts: the settings of
+this wire switch off what makes them."""

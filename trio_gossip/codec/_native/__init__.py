@@ -1,0 +1,1 @@
+"""The native wire: CBOR arrays in datagrams and in frames."""

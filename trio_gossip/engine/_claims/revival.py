@@ -1,0 +1,295 @@
+"""Members that are said to be back are asked themselves.
+
+Others hold a member alive that this node has declared failed. Two ways lead here. A peer's table
+says alive what we hold dead at that incarnation: a partition has healed, or the peer is behind. And
+hearsay says alive, above its tombstone, a member that we have reaped: perhaps it is back, perhaps
+the teller was away and does not know of its end. In both cases the member itself is asked, at a low
+rate, until it speaks. It answers the accusation with its own claim, at first hand; or it
+acknowledges the ping, and then the hearsay is believed. So nothing is gossiped about the dead half
+of a cluster, and nobody is admitted on the word of a sleeper.
+
+The search for lost members (``repair/rejoin``) could ask these too. But it exchanges tables with
+each member that answers: 30 members would heal as fast, with fifteen times as many exchanges.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from trio_gossip._model.events import Reason
+from trio_gossip._model.members import MemberState
+from trio_gossip._util.lru import LRUDict
+from trio_gossip.engine._probe import RESERVED, Probe
+from trio_gossip.engine.membership._records import claimed_member
+
+if TYPE_CHECKING:
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.members import Member
+    from trio_gossip.codec.messages import Alive, Claim
+    from trio_gossip.engine._claims.admission import Admission
+    from trio_gossip.engine._claims.builder import ClaimBuilder
+    from trio_gossip.engine._claims.origin import Origin
+    from trio_gossip.engine._probe import ProbeTable, Way
+    from trio_gossip.engine.membership._table import Tombstone
+
+ASKED_MAX: Final = 4096
+"""Buried members that are asked at once whether they are back; further ones are asked when the next
+exchange tells of them."""
+
+TRIES: Final = 4
+"""Packets to each buried member; at 25 % loss one of 250 members gets none. Without an answer it
+stays buried until the next exchange tells of it."""
+
+AGAIN: Final = 0.5
+"""Seconds between two of them."""
+
+BY_STREAM: Final = 2
+"""With which of them a stream is opened as well to a member that was here for a moment only:
+perhaps no datagrams pass."""
+
+PACE: Final = 0.05
+"""Seconds between two batches."""
+
+BATCH: Final = 10
+"""Packets of a batch: 200 a second, whatever the size of the lost half."""
+
+BACK_MAX: Final = 4096
+"""Returned members that are remembered. Beyond it the oldest return is forgotten: what that member
+tells of strangers is believed at once."""
+
+BRIEF_SECONDS: Final = 60.0
+"""A member that fails so soon after it has appeared may be able to call others while nobody can
+call it. That process has to answer before it counts as alive once more."""
+
+AWAY_SECONDS: Final = 30.0
+"""Seconds for which a member that is back may spread stale news: its rumours and its table are from
+before."""
+
+
+class _Asked(Probe):
+    """One member that may be back.
+
+    Attributes:
+        held: what it has to refute.
+        claim, names, reason: the hearsay that is believed when it answers, and where it came from.
+    """
+
+    def __init__(
+        self,
+        askings: ProbeTable,
+        name: str,
+        address: Address,
+        held: Claim | None,
+        is_there: Callable[[_Asked], None],
+    ) -> None:
+        super().__init__(askings, name, address, RESERVED)
+        self._is_there = is_there
+        self.held = held
+        self.claim: Alive | None = None
+        self.names: tuple[str, ...] = ()
+        self.reason = Reason.SYNCED
+        self.tries = 0
+        self.due = self.began
+
+    def answered(self, way: Way) -> None:
+        self._is_there(self)
+
+
+class RevivalCheck:
+    """Asks members that may be back, and notes those that are."""
+
+    def __init__(
+        self,
+        askings: ProbeTable,
+        admission: Admission,
+        known: ClaimBuilder,
+        accept: Callable[[Alive, Reason], None],
+    ) -> None:
+        self._node = askings.node
+        self._askings = askings
+        self._known = known
+        self._accept = accept
+        self._admission = admission
+        self._asked: OrderedDict[str, _Asked] = OrderedDict()
+        self._back: LRUDict[str, float] = LRUDict()
+        self._appeared: LRUDict[str, float] = LRUDict()
+        self._brief: LRUDict[str, int] = LRUDict()
+        """Members that were here for a moment only, and their lives."""
+        self._next = -math.inf
+
+    def __contains__(self, name: str) -> bool:
+        """True while ``name`` is asked whether it is there."""
+        return name in self._asked
+
+    def __len__(self) -> int:
+        return len(self._asked)
+
+    # -- what is said of the buried -----------------------------------------------------
+
+    def held_against(self, claim: Alive, address: Address, origin: Origin) -> None:
+        """Old news of a member that was last at this address. If it comes from the member itself,
+        restarted with a low incarnation, it must hear what is held against it, or it stays out for
+        ever. If a peer's table has it, the member is asked.
+        """
+        held = self._known.against(claim.name)
+        assert held is not None, "old news of nobody"
+        if origin.address == claim.address:
+            origin.answer(self._node, claim.name, held)
+        elif origin.reason is Reason.SYNCED and address == claim.address:
+            self.ask(held, address)
+
+    def must_verify(self, claim: Alive, stone: Tombstone | None, origin: Origin) -> bool:
+        """True for hearsay of a newcomer that may be long gone: an exchange brought it, and we
+        have reaped the name; or the teller was away itself.
+        """
+        if stone is not None and self.has_to_answer(claim, stone.state, origin):
+            return True
+        if origin.address == claim.address:
+            return False
+        if stone is not None and self.is_from_elsewhere(claim, origin):
+            return True
+        if origin.peer == claim.name:
+            return False
+        if stone is not None and origin.reason is Reason.SYNCED:
+            return True
+        teller = origin.peer
+        if origin.address is not None:
+            teller = self._node.table.name_at(origin.address)
+        back = self._back.get(teller) if teller is not None else None
+        return back is not None and self._node.now - back < AWAY_SECONDS
+
+    def is_from_elsewhere(self, claim: Alive, origin: Origin) -> bool:
+        """True when a member says itself where it is, and says so from another place. Perhaps its
+        host has another address by now, and nobody can reach it where it believes to be.
+        """
+        if origin.peer == claim.name:
+            return origin.host != claim.address.host
+        source = origin.address
+        return source not in (None, claim.address) and not self._node.table.knows_address(source)
+
+    def has_to_answer(self, claim: Alive, state: MemberState, origin: Origin) -> bool:
+        """True for a process that failed when it had been here for a moment only, unless we have
+        called it. Else one that nobody can call would join and fail for ever.
+        """
+        if state is not MemberState.FAILED or not claim.life:
+            return False
+        is_reached = origin.called and origin.is_of(claim)
+        return self._brief.get(claim.name) == claim.life and not is_reached
+
+    def verify(self, claim: Alive, stone: Tombstone | None, origin: Origin) -> None:
+        """Ask the member before the claim is believed."""
+        held = None
+        if stone is not None and stone.state is MemberState.FAILED:
+            held = self._known.against(claim.name)
+        asked = self._asked.get(claim.name)
+        if asked is None:
+            asked = self._begin(claim.name, claim.address, held)
+        if asked is not None and (
+            asked.claim is None or asked.claim.incarnation < claim.incarnation
+        ):
+            if asked.address != claim.address:
+                asked.end()  # an answer from the address before says nothing of this one
+            asked.claim = claim
+            asked.address = claim.address
+            asked.names = origin.vouches_for(claim.name)
+            asked.reason = origin.reason
+
+    def ask(self, held: Claim, address: Address) -> None:
+        """Tell a member what is held against it, until it speaks up or was told often enough."""
+        if held.name not in self._asked:
+            self._begin(held.name, address, held)
+
+    def _begin(self, name: str, address: Address, held: Claim | None) -> _Asked | None:
+        node = self._node
+        if len(self._asked) >= ASKED_MAX:
+            node.counters.bump("returns_full")
+            return None
+        asked = self._asked[name] = _Asked(self._askings, name, address, held, self._answered)
+        self._asked.move_to_end(name, last=False)
+        soon = max(node.now, self._next)
+        if node.timers.deadline(("returns", 0)) > soon:
+            node.timers.set(("returns", 0), soon)
+        return asked
+
+    # -- asking -------------------------------------------------------------------------
+
+    def tick(self) -> None:
+        """Timer: ask the next few, and first those that were not asked yet."""
+        node = self._node
+        self._next = node.now + PACE
+        for _ in range(min(BATCH, len(self._asked))):
+            name, asked = next(iter(self._asked.items()))
+            if asked.due > node.now:
+                break
+            entry = node.table.get(name)
+            if entry is not None and entry.member.is_active:
+                self._drop(name)
+            elif asked.tries == TRIES:
+                self._drop(name)
+                node.counters.bump("return_unanswered")
+                if name in self._brief and entry is not None:
+                    text = f"{name} calls others and does not answer at {asked.address}"
+                    node.outbox.remark("deaf", f"{text}, so that it stays failed")
+            else:
+                self._send(name, asked)
+        if self._asked:
+            first = next(iter(self._asked.values()))
+            node.timers.set(("returns", 0), max(first.due, self._next))
+
+    def _send(self, name: str, asked: _Asked) -> None:
+        node = self._node
+        asked.tries += 1
+        asked.due = node.now + AGAIN
+        self._asked.move_to_end(name)
+        if asked.claim is not None and asked.tries == BY_STREAM and name in self._brief:
+            asked.dial(claimed_member(asked.claim), TRIES * AGAIN)
+        asked.ping(asked.held)
+
+    def _answered(self, asked: _Asked) -> None:
+        """It is there, wherever its packets come from. Whether its own claim found room beside the
+        ack, the table tells.
+        """
+        node, name, claim = self._node, asked.name, asked.claim
+        if claim is None:
+            return  # without hearsay only its own claim says at which incarnation it is
+        self._drop(name)
+        entry = node.table.get(name)
+        if entry is not None and (
+            entry.member.state is MemberState.ALIVE or claim.incarnation <= entry.proven
+        ):
+            return
+        stone = node.table.tombstone(name, now=node.now)
+        if stone is not None and claim.incarnation <= stone.incarnation:
+            return
+        if self._admission.admits(claim, entry, asked.names):
+            node.counters.bump("return_verified")
+            self._accept(claim, asked.reason)
+
+    def _drop(self, name: str) -> None:
+        self._asked.pop(name).end()
+
+    def clear(self) -> None:
+        """Ask nobody any more; those that came back stay remembered."""
+        for name in list(self._asked):
+            self._drop(name)
+        self._node.timers.cancel(("returns", 0))
+
+    # -- those that are back ------------------------------------------------------------
+
+    def member_changed(self, member: Member, was: MemberState | None) -> None:
+        """Note who comes, who comes back, and who fails as soon as it has come."""
+        now, name = self._node.now, member.name
+        if member.is_active:
+            self._appeared.note(name, now, BACK_MAX)
+            if was is MemberState.FAILED:
+                self._back.note(name, now, BACK_MAX)
+                if name in self._asked:
+                    self._drop(name)
+        elif member.state is MemberState.FAILED:
+            if now - self._appeared.get(name, -math.inf) < BRIEF_SECONDS:
+                self._brief.note(name, member.life, BACK_MAX)
+            else:
+                self._brief.pop(name, None)

@@ -1,0 +1,286 @@
+"""The rules of membership: what an alive, a suspect or a dead message changes.
+
+Claims are ordered by incarnation, which only the member itself raises; at one incarnation
+dead beats suspect beats alive. ``membership/_transitions.py`` has the table.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol, TypeVar
+
+import attrs
+
+from trio_gossip._model.events import Reason
+from trio_gossip._model.members import INCARNATION_JUMP_MAX, MemberState
+from trio_gossip.codec.messages import Alive, Dead, Suspect
+from trio_gossip.engine._claims.builder import ClaimBuilder
+from trio_gossip.engine._claims.conflicts import Takeover
+from trio_gossip.engine._claims.revival import RevivalCheck
+from trio_gossip.engine.membership._records import (
+    claim_of,
+    claimed_member,
+    is_another_life,
+    says_the_same,
+    with_state,
+)
+from trio_gossip.engine.membership._transitions import Verdict, verdict_on
+
+if TYPE_CHECKING:
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.members import Member
+    from trio_gossip.engine._claims.admission import Admission
+    from trio_gossip.engine._claims.origin import Origin
+    from trio_gossip.engine._claims.policy import BaseSuspicion, SuspicionPolicy
+    from trio_gossip.engine._claims.refutation import Refutation
+    from trio_gossip.engine._claims.writer import TableWriter
+    from trio_gossip.engine._probe import ProbeTable
+    from trio_gossip.engine.membership._table import Entry
+
+Claim = TypeVar("Claim", Alive, Suspect | Dead)
+
+
+class Search(Protocol):
+    """Looks for members that are lost."""
+
+    def open(self, address: Address, name: str | None) -> object:
+        """Have a member say by stream at which incarnation it is."""
+        ...
+
+
+class Claims:
+    """Weighs what is said of members, and has the table changed by what counts."""
+
+    judge: SuspicionPolicy
+    """Says how long suspects have. It is made later, as it needs these rules."""
+
+    search: Search
+    """Finds members again. It is made later, as what it finds comes here."""
+
+    def __init__(
+        self, askings: ProbeTable, rows: TableWriter, admission: Admission, refutation: Refutation
+    ) -> None:
+        node = self._node = askings.node
+        self._rows = rows
+        self._admission = admission
+        self._refutation = refutation
+        self.takeover = Takeover(askings, admission, refutation, accept=self.accept, ask=self._ask)
+        self.suspicions = rows.suspicions
+        self.known = ClaimBuilder(node, self.suspicions)
+        self.returns = RevivalCheck(askings, admission, self.known, self.accept)
+
+    def _ask(self, address: Address, name: str) -> None:
+        """Have a member say by stream what is true of it."""
+        self.search.open(address, name)
+
+    def _bounded(self, claim: Claim) -> Claim:
+        """What a claim counts for: :data:`~trio_gossip._model.members.INCARNATION_JUMP_MAX`. The
+        member is asked by stream, where its own word counts whole.
+        """
+        node = self._node
+        whole, jump = node.traits.accusation_whole, node.traits.accusation_jump
+        if type(claim) is Alive:
+            whole = jump = INCARNATION_JUMP_MAX
+        if claim.incarnation <= whole:
+            return claim
+        entry = node.table.get(claim.name)
+        if entry is not None:
+            known = entry.proven
+        else:
+            tombstone = node.table.tombstone(claim.name, now=node.now)
+            known = 0 if tombstone is None else tombstone.incarnation
+        if claim.incarnation <= known + jump:
+            return claim
+        node.counters.bump("incarnation_far")
+        if entry not in (None, node.me) and not node.leaving and node.spend_answer():
+            self._ask(entry.member.address, claim.name)
+        return attrs.evolve(claim, incarnation=known + jump)
+
+    # -- alive --------------------------------------------------------------------------
+
+    def alive(self, claim: Alive, origin: Origin) -> None:
+        """A member is said to be alive, at this incarnation, address and meta."""
+        node = self._node
+        if not origin.is_of(claim):
+            claim = self._bounded(claim)
+        if claim.name == node.name:
+            self._refutation.alive_about_me(claim, origin)
+            return
+        entry = node.table.get(claim.name)
+        if entry is None:
+            self._newcomer(claim, origin)
+        elif not node.traits.moves_names and self._is_elsewhere(claim, entry.member):
+            self._refutation.report(entry.member, claim.address, entry.member.address)
+        elif verdict_on(claim, entry) is Verdict.OLD:
+            self._learn_life(claim, entry)
+            self._stale_alive(claim, entry, origin)
+        elif entry.member.state is not MemberState.ALIVE and (
+            self.returns.is_from_elsewhere(claim, origin)
+            or self.returns.has_to_answer(claim, entry.member.state, origin)
+        ):
+            self.returns.verify(claim, None, origin)
+        elif self.takeover.must_verify(claim, entry, origin):
+            self.takeover.verify(claim, entry, origin)
+        elif self._is_admitted(claim, entry, origin):
+            self.takeover.unasked(claim, entry.member.address)
+            self.accept(claim, origin.reason)
+
+    @staticmethod
+    def _is_elsewhere(claim: Alive, member: Member) -> bool:
+        """Whether a name that did not say goodbye is claimed at another address."""
+        return claim.address != member.address and member.state is not MemberState.LEFT
+
+    def _learn_life(self, claim: Alive, entry: Entry) -> None:
+        """Older members passed on a member without its life, and now somebody knows it."""
+        member = entry.member
+        if claim.incarnation == member.incarnation and claim.life and not member.life:
+            self._rows.write(attrs.evolve(member, life=claim.life), Reason.ANNOUNCED)
+
+    def _stale_alive(self, claim: Alive, entry: Entry, origin: Origin) -> None:
+        """What we know is as new or newer. Only the member itself is told so; and of a claim that
+        contradicts ours at the same incarnation, for neither of the two can win: it has to bid.
+        """
+        node = self._node
+        node.counters.bump("alive_stale")
+        held = entry.member
+        # Only what makes the other side move: answering an equal claim with our own view lets
+        # two members that were told different addresses of a third answer each other for ever.
+        news = entry.proven > claim.incarnation or held.state is not MemberState.ALIVE
+        if held.state is MemberState.FAILED or (news and origin.address == claim.address):
+            self.returns.held_against(claim, held.address, origin)
+        contradicts = claim.incarnation == held.incarnation and not says_the_same(claim, held)
+        if contradicts and held.is_active and node.spend_answer():
+            # After a restart at once it may be ours that is of the life before.
+            ours = (claim_of(held),) if is_another_life(claim, held) else ()
+            node.outbox.packet(held.address, held.name, claim, *ours, piggyback=False)
+
+    def _newcomer(self, claim: Alive, origin: Origin) -> None:
+        node = self._node
+        tombstone = node.table.tombstone(claim.name, now=node.now)
+        if tombstone is not None and claim.incarnation <= tombstone.incarnation:
+            node.counters.bump("alive_stale")
+            self.returns.held_against(claim, tombstone.address, origin)
+        elif not self._is_admitted(claim, None, origin):
+            return
+        elif self.returns.must_verify(claim, tombstone, origin):
+            self.returns.verify(claim, tombstone, origin)
+        else:
+            self.accept(claim, origin.reason)
+
+    def _is_admitted(self, claim: Alive, entry: Entry | None, origin: Origin) -> bool:
+        return self._admission.admits(claim, entry, origin.vouches_for(claim.name))
+
+    def accept(self, claim: Alive, reason: Reason) -> None:
+        """Believe a newer alive claim, of a member that is known or not."""
+        rows = self._rows
+        rows.write(claimed_member(claim), reason, claim, rows.grounds(claim.name))
+
+    # -- suspect and dead ---------------------------------------------------------------
+
+    def accusation(
+        self, claim: Suspect | Dead, origin: Origin, tried: tuple[str, ...] = ()
+    ) -> None:
+        """A member is accused of not answering, or declared failed, or says itself that it left."""
+        node = self._node
+        claim = self._bounded(claim)
+        entry = node.table.get(claim.name)
+        verdict = verdict_on(claim, entry)
+        if entry is None:
+            is_suspect = isinstance(claim, Suspect)
+            node.counters.bump("suspect_unknown" if is_suspect else "dead_unknown")
+        elif entry is node.me:
+            self._accused(claim, origin)
+        elif isinstance(claim, Suspect) and claim.accuser == claim.name:
+            node.counters.bump("suspect_of_itself")
+        elif verdict is Verdict.OLD:
+            self._stale_accusation(claim, entry, origin)
+        elif verdict is Verdict.WITNESSED:
+            # It changes nothing, but proves that this incarnation exists: an alive at or below it
+            # is stale.
+            node.table.witness(entry, claim.incarnation)
+        elif isinstance(claim, Dead):
+            self._ended(claim, entry, origin)
+        elif (admitted := self.judge.admitted(claim, origin)) is None:
+            return
+        elif verdict is Verdict.CONFIRMED:
+            self.judge.confirm(admitted, entry, tried)
+        else:
+            self._start_suspicion(admitted, entry, origin, tried)
+
+    def _accused(self, claim: Suspect | Dead, origin: Origin) -> None:
+        """It is this member that is accused."""
+        accusers = self.judge.to_be_told(claim) if isinstance(claim, Suspect) else ()
+        if isinstance(claim, Dead):
+            self._refutation.declared_failed(claim)
+        self._refutation.accused(claim.incarnation, origin, accusers)
+
+    def _stale_accusation(self, claim: Suspect | Dead, entry: Entry, origin: Origin) -> None:
+        """The accuser has not heard of the refutation: tell it, if it told us itself."""
+        node = self._node
+        node.counters.bump("accusation_stale")
+        accuser = node.table.get(claim.accuser)
+        if (
+            entry.member.state is MemberState.ALIVE
+            and accuser is not None
+            and accuser.member.address == origin.address
+        ):
+            origin.answer(node, claim.accuser, claim_of(entry.member))
+
+    def _start_suspicion(
+        self, claim: Suspect, entry: Entry, origin: Origin, tried: tuple[str, ...]
+    ) -> None:
+        """Suspect a member, or suspect it anew: an accusation at a higher incarnation proves
+        that it refuted the former one, so its time starts again.
+        """
+        node = self._node
+        self._rows.drop_suspicion(claim.name)
+        reason = Reason.PROBE_FAILED if claim.accuser == node.name else Reason.ACCUSED
+        if origin.reason is Reason.SYNCED:
+            reason = Reason.SYNCED
+        self._suspect(self.judge.begin(claim, entry, tried), entry, reason)
+
+    def hold(self, suspicion: BaseSuspicion, entry: Entry) -> None:
+        """Suspect a member in private: the application hears of it, and nobody else."""
+        self._suspect(suspicion, entry, Reason.PROBE_FAILED)
+
+    def _suspect(self, suspicion: BaseSuspicion, entry: Entry, reason: Reason) -> None:
+        name, now = entry.member.name, self._node.now
+        self.suspicions[name] = suspicion
+        suspect = with_state(entry.member, MemberState.SUSPECT, suspicion.incarnation)
+        news = None if suspicion.private else suspicion.accusation(name, now)
+        self._rows.write(suspect, reason, news, suspicion.grounds(now))
+
+    def acquit(self, name: str, reason: Reason) -> None:
+        """End a suspicion that nobody else was told of: the member is alive as it was."""
+        entry = self._node.table.get(name)
+        assert entry is not None, "a suspicion outlived its row"
+        alive = with_state(entry.member, MemberState.ALIVE, entry.member.incarnation)
+        self._rows.write(alive, reason, None, self._rows.grounds(name))
+
+    def is_private(self, name: str) -> bool:
+        """Whether this node suspects a member and nobody else was told."""
+        suspicion = self.suspicions.get(name)
+        return suspicion is not None and suspicion.private
+
+    def _ended(self, claim: Dead, entry: Entry, origin: Origin) -> None:
+        node, member = self._node, entry.member
+        if claim.is_goodbye:  # its own word counts more than what others said of it before
+            left = with_state(member, MemberState.LEFT, claim.incarnation)
+            self._rows.write(left, Reason.GOODBYE, claim)
+            return
+        # With the accusation in one packet: the member that found out that a process has ended.
+        is_sudden = member.state is MemberState.SUSPECT and entry.changed_at == node.now
+        accuser = node.table.get(claim.accuser)
+        self.fail(claim, Reason.REPORTED)
+        if is_sudden and accuser is not None and accuser.member.address == origin.address:
+            node.is_told_to_all(claim.name)
+
+    def fail(self, claim: Dead, reason: Reason) -> None:
+        """A member has failed: others say so, or the time of a suspect is over."""
+        entry = self._node.table.get(claim.name)
+        assert entry is not None, "a suspicion outlived its row"
+        grounds = self._rows.grounds(claim.name)
+        if reason is Reason.REPORTED:
+            accusers = tuple(dict.fromkeys((*grounds.accusers, claim.accuser)))
+            grounds = attrs.evolve(grounds, accusers=accusers)
+        failed = with_state(entry.member, MemberState.FAILED, claim.incarnation)
+        self._rows.write(failed, reason, claim, grounds)

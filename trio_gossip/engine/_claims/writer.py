@@ -1,0 +1,210 @@
+"""The one writer of what is believed of other members, and all that follows from a change."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, Protocol
+
+from trio_gossip._model.events import (
+    MemberFailed,
+    MemberJoined,
+    MemberLeft,
+    MemberReaped,
+    MemberRecovered,
+    MemberSuspected,
+    MemberUpdated,
+    Reason,
+)
+from trio_gossip._model.members import MemberState
+from trio_gossip.engine._claims.policy import Grounds
+from trio_gossip.engine.membership._records import is_another_life, with_state
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from trio_gossip._model.members import Member
+    from trio_gossip.codec.messages import Claim
+    from trio_gossip.engine._claims.policy import BaseSuspicion, SuspicionPolicy
+    from trio_gossip.engine._context import Context
+
+_Event = MemberJoined | MemberSuspected | MemberRecovered | MemberFailed | MemberLeft | MemberReaped
+
+_COUNTED: Final[dict[type[_Event], str]] = {
+    MemberJoined: "joined",
+    MemberSuspected: "suspected",
+    MemberRecovered: "recovered",
+    MemberFailed: "failed",
+    MemberLeft: "left",
+    MemberReaped: "reaped",
+}
+
+_EVENTS: Final[dict[MemberState, type[_Event]]] = {
+    MemberState.ALIVE: MemberJoined,
+    MemberState.SUSPECT: MemberSuspected,
+    MemberState.FAILED: MemberFailed,
+    MemberState.LEFT: MemberLeft,
+}
+"""What the application hears when a member comes into a state. If it was active and is alive, it
+hears what :meth:`TableWriter._goes_on` says."""
+
+NO_GROUNDS: Final = Grounds()
+"""Of changes that need none."""
+
+
+class Newcomers(Protocol):
+    """Decides how the others hear of a newcomer."""
+
+    def may_tell(self) -> bool:
+        """Whether to tell them of the one just learned."""
+        ...
+
+
+class Follower(Protocol):
+    """Has something to do when members come and go."""
+
+    def member_changed(self, member: Member, was: MemberState | None) -> None:
+        """A member has come or ended. ``was`` is its state before, also if its row was forgotten
+        since; None for a stranger.
+        """
+        ...
+
+
+class Keeper(Protocol):
+    """Keeps something of each member for as long as that has a row."""
+
+    def forget(self, name: str) -> None:
+        """The row of ``name`` is gone."""
+        ...
+
+
+class TableWriter:
+    """Writes the rows of other members. Of its own the member writes itself, see ``presence``."""
+
+    judge: SuspicionPolicy
+    """Says how long suspects have. It is made later, as it needs the rules."""
+
+    newcomers: Newcomers
+    """Keeps a crowd of them out of gossip. It is made later, as it compares tables."""
+
+    followers: Sequence[Follower]
+    """Hear of changes in this order. They are made later, as some of them write rows."""
+
+    keepers: Sequence[Keeper]
+    """Have to forget a member together with its row."""
+
+    def __init__(self, node: Context) -> None:
+        self._node = node
+        self.suspicions: dict[str, BaseSuspicion] = {}
+        """Of each row that is suspect."""
+
+    def write(
+        self,
+        member: Member,
+        reason: Reason,
+        news: Claim | None = None,
+        grounds: Grounds = NO_GROUNDS,
+    ) -> None:
+        """Believe this of a member from now on.
+
+        What follows comes in this order: its suspicion ends; the row and its timer; the number of
+        members, on which paces depend; the others hear ``news``; the application hears of it; the
+        followers.
+        """
+        node, name, state = self._node, member.name, member.state
+        entry = node.table.get(name)
+        before = None if entry is None else entry.member
+        held = before or node.table.tombstone(name, now=node.now)
+        was = None if held is None else held.state
+        was_active = before is not None and before.is_active
+        has_come = member.is_active and not was_active
+        has_ended = not member.is_active and state is not was
+        if before is not None and before.address != member.address:
+            reason = Reason.TAKEOVER
+
+        if state is not MemberState.SUSPECT:
+            self.drop_suspicion(name)
+        if entry is None:
+            node.table.insert(member, now=node.now, rng=node.rng)
+        else:
+            node.table.replace(entry, member, now=node.now)
+        if has_come:
+            node.timers.cancel(("reap", name))
+        elif has_ended:
+            node.timers.set(("reap", name), node.now + node.config.reap_time)
+        if has_come or has_ended:
+            node.members_changed()
+        if news is not None and (before is not None or self.newcomers.may_tell()):
+            node.tell(news)
+        if before is not None and was_active and state is MemberState.ALIVE:
+            self._goes_on(before, member, reason, grounds)
+        elif state is not was:
+            self._notify(_EVENTS[state], member, reason, grounds)
+        if has_come or has_ended:
+            for follower in self.followers:
+                follower.member_changed(member, was)
+
+    def _goes_on(self, before: Member, member: Member, reason: Reason, grounds: Grounds) -> None:
+        """Tell the application what is new of a member that was active and is alive."""
+        if is_another_life(member, before):
+            ended = with_state(before, MemberState.FAILED, before.incarnation)
+            self._notify(MemberFailed, ended, Reason.RESTARTED, grounds)
+            self._notify(MemberJoined, member, reason)
+            return
+        moved = before.address != member.address
+        if before.state is MemberState.SUSPECT:
+            is_refuted = member.incarnation > before.incarnation and not moved
+            why = Reason.REFUTED if is_refuted else reason
+            self._notify(MemberRecovered, member, why, Grounds(grounds.accusers))
+        if moved or before.meta != member.meta or before.versions != member.versions:
+            node = self._node
+            node.table.version += 1
+            version, score = node.table.version, node.awareness.score
+            node.outbox.notify(
+                MemberUpdated(member, version, reason, health_score=score, previous=before)
+            )
+
+    def reap(self, name: str) -> None:
+        """Timer: forget a member that was failed or left for the reap time; its tombstone stays."""
+        node = self._node
+        entry = node.table.get(name)
+        assert entry is not None, "a row went without its reap timer"
+        if node.table.tombstones_full:
+            node.counters.bump("tombstone_dropped")
+        node.table.bury(entry, now=node.now, keep=node.config.tombstone_time)
+        for keeper in self.keepers:
+            keeper.forget(name)
+        self._notify(MemberReaped, entry.member, Reason.REAPED)
+
+    # -- suspicions ---------------------------------------------------------------------
+
+    def drop_suspicion(self, name: str) -> None:
+        """End the suspicion of a member, if there is one."""
+        suspicion = self.suspicions.pop(name, None)
+        if suspicion is not None:
+            self.judge.dropped(name, suspicion)
+
+    def grounds(self, name: str) -> Grounds:
+        """Why a member is suspected, if it is."""
+        suspicion = self.suspicions.get(name)
+        return NO_GROUNDS if suspicion is None else suspicion.grounds(self._node.now)
+
+    # -- inside -------------------------------------------------------------------------
+
+    def _notify(
+        self, event: type[_Event], member: Member, reason: Reason, grounds: Grounds = NO_GROUNDS
+    ) -> None:
+        node = self._node
+        node.table.version += 1
+        node.counters.bump(f"member_{_COUNTED[event]}")
+        node.outbox.notify(
+            event(
+                member,
+                node.table.version,
+                reason,
+                grounds.accusers,
+                grounds.tried,
+                node.awareness.score,
+                evidence=grounds.evidence,
+                testimony=grounds.testimony,
+                steps=grounds.steps,
+            )
+        )

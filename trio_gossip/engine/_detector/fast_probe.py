@@ -1,0 +1,159 @@
+"""The quick look: has a process ended whose host has just closed a lifeline?
+
+Its host says so twice, to us and to a helper, by refusing a stream; and it answers no ping. Then
+there is nothing to wait for. Anything less clear becomes an ordinary attempt with its usual times.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from trio_gossip._model.failures import Evidence
+from trio_gossip._util.token_bucket import TokenBucket
+from trio_gossip.engine._probe import Probe
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from trio_gossip._model.members import Member
+    from trio_gossip.engine._detector.lifelines import Lifelines
+    from trio_gossip.engine._detector.scheduler import ProbeScheduler
+    from trio_gossip.engine._probe import ProbeTable, Way
+    from trio_gossip.engine.membership._table import Entry
+
+QUICK_LOOKS_PER_SECOND: Final = 20.0
+"""Quick looks that may begin in a second; the probes find the members left out."""
+
+PING_SECONDS: Final = 0.01
+"""Seconds between two pings at least: a single one may get lost, and an answer to any of them is a
+sign of life."""
+
+PINGS_MAX: Final = 8
+"""Pings of one quick look within the time that a live member needs to answer; the next one
+waits."""
+
+NEIGHBOURS: Final = 2
+"""Helpers that have lifelines to the same member, where there are such: they have heard of it."""
+
+REDIALS: Final = 3
+"""Further streams when the first one was taken and broke at once: a host closes the sockets of a
+process one after another, and the one that listens may be the last."""
+
+LOSSY_FACTOR: Final = 8
+"""By how much longer an answer is waited for where much gets lost."""
+
+
+class Look(Probe):
+    """One quick look. ``ended`` hears whether the process is gone; None if that is not clear."""
+
+    def __init__(
+        self, askings: ProbeTable, target: Member, ended: Callable[[Look, bool | None], None]
+    ) -> None:
+        super().__init__(askings, target.name, target.address)
+        self.target = target
+        self._ended = ended
+        self._patience = self._node.round_trips.quick(target.name)
+        """Seconds in which a member that lives has answered."""
+        self._is_unheard = False
+        """Whether its host has said that nobody takes packets there either."""
+        self.findings: dict[str, Evidence] = {}
+        """Those that found the port closed to streams."""
+
+    def begin(self, helpers: list[Entry]) -> None:
+        """Ask in all ways at once."""
+        self.through(helpers, 2 * self._patience, piggyback=False)
+        self.dial(self.target, 2 * self._patience)
+        self.step()
+
+    def step(self) -> None:
+        """Ping again, until it is clear or takes too long to be."""
+        now = self._node.now
+        if self._is_clear:
+            self._finish(is_gone=True)
+        elif now >= self.began + 2 * self._patience and not self._has_ended:
+            self._finish(is_gone=None)
+        else:
+            self.ping()
+            self.wait(now + max(PING_SECONDS, self._patience / PINGS_MAX))
+
+    def answered(self, way: Way) -> None:
+        """It lives, whatever its host says of streams."""
+        self._node.guard.heard()
+        self._finish(is_gone=False)
+
+    def helper_failed(self, helper: str) -> None:
+        if self.nacks[helper] is Evidence.REFUSED:
+            self.findings[helper] = Evidence.REFUSED
+            self._hurry()
+
+    def stream_failed(self, found: Evidence) -> None:
+        if found is Evidence.REFUSED:
+            self.findings = {self._node.name: found, **self.findings}
+            self._hurry()
+        elif found is Evidence.STALLED and self.dials <= REDIALS:
+            self.dial(self.target, 2 * self._patience)
+
+    def port_closed(self) -> None:
+        self._is_unheard = True
+        self._hurry()
+
+    @property
+    def _has_ended(self) -> bool:
+        """We and a helper found its port closed: all that is missing is its silence."""
+        return self._node.name in self.findings and len(self.findings) > 1
+
+    @property
+    def _is_clear(self) -> bool:
+        node = self._node
+        patience = self._patience * (LOSSY_FACTOR if node.losses.is_lossy else 1)
+        return self._has_ended and (self._is_unheard or node.now >= self.began + patience)
+
+    def _hurry(self) -> None:
+        if self._is_clear:
+            self._finish(is_gone=True)
+
+    def _finish(self, *, is_gone: bool | None) -> None:
+        self.end()
+        self._ended(self, is_gone)
+
+
+class FastProbe:
+    """Looks at members whose lifelines have broken, and hands on what is not clear."""
+
+    def __init__(self, askings: ProbeTable, lifelines: Lifelines, scanner: ProbeScheduler) -> None:
+        self._node = askings.node
+        self._askings = askings
+        self._lifelines = lifelines
+        self._scanner = scanner
+        self._tokens = TokenBucket(QUICK_LOOKS_PER_SECOND, QUICK_LOOKS_PER_SECOND)
+        self._looks: dict[str, Look] = {}
+
+    def begin(self, name: str) -> None:
+        """Timer: the host of a member has closed a lifeline, and it is our turn to look."""
+        node = self._node
+        entry = node.table.get(name)
+        if entry is None or not entry.member.is_active or node.leaving or name in self._looks:
+            return
+        if not self._tokens.take(node.now):
+            node.counters.bump("quick_looks_full")
+            return
+        look = Look(self._askings, entry.member, self._ended)
+        if look.number() is not None:
+            node.counters.bump("quick_looks")
+            self._looks[name] = look
+            look.begin(self._helpers(entry.member))
+
+    def _helpers(self, target: Member) -> list[Entry]:
+        node = self._node
+        near = self._lifelines.neighbours(target)[:NEIGHBOURS]
+        names = [entry.member.name for entry in near]
+        others = node.peers(node.config.helpers, besides=target, after=names)
+        return [*near, *(each for each in others if each not in near)][: node.config.helpers]
+
+    def _ended(self, look: Look, is_gone: bool | None) -> None:
+        del self._looks[look.name]
+        if is_gone:
+            self._scanner.inquiry.convict(look.target, look.findings, look.began)
+        elif is_gone is None:
+            self._node.counters.bump("quick_looks_unclear")
+            self._scanner.doubt(look.name)

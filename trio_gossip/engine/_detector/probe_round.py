@@ -1,0 +1,260 @@
+"""An attempt to reach a member on all paths: the time of each step, and what was found."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final
+
+from trio_gossip._model.failures import Evidence
+from trio_gossip._model.members import MemberState
+from trio_gossip.codec.messages import Suspect
+from trio_gossip.engine._probe import Probe, Way
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection
+
+    from trio_gossip._model.members import Member
+    from trio_gossip.engine._claims.rules import Claims
+    from trio_gossip.engine._probe import ProbeTable
+
+UNVERIFIED_STAGES: Final = 2
+"""Further stages with other helpers when neither the target nor any helper was heard of. After them
+nobody is accused."""
+
+GRACE: Final = 0.01
+"""Seconds beyond twice the timeout for nacks that were sent at their last moment."""
+
+
+class Step(Enum):
+    """What an attempt does when its timer fires."""
+
+    REPEAT = auto()
+    """Ping again: one packet may be lost."""
+    WIDEN = auto()
+    """No answer: ask helpers, and try a stream."""
+    REPEAT_WIDE = auto()
+    """Ping again while the helpers try."""
+    JUDGE = auto()
+    """The time of all of them is over."""
+
+
+class Outcome(Enum):
+    """How an attempt ended."""
+
+    ANSWERED = auto()
+    """The member lives."""
+    FOUND = auto()
+    """It did not answer; ``findings`` has the witnesses."""
+    NOTHING = auto()
+    """Nobody at all answered, and by now that says more of us than of the member."""
+
+
+class Probing(Probe):
+    """A probe, by whatever rules: what it finds also says something of the network.
+
+    Attributes:
+        target: the member as it was at the beginning.
+    """
+
+    compares = True
+
+    def __init__(self, askings: ProbeTable, target: Member) -> None:
+        super().__init__(askings, target.name, target.address)
+        self.target = target
+
+    def count(self, way: Way, *, is_prompt: bool) -> None:
+        """Note an answer. If only streams work, that is worth a counter that somebody may watch."""
+        node = self._node
+        if way is not Way.DIRECT:
+            by_stream = way is Way.STREAM
+            node.counters.bump("probe_acked_by_stream" if by_stream else "probe_acked_indirectly")
+            return
+        node.counters.bump("probe_acked")
+        node.answer_times.note(node.now - self.began)
+        if is_prompt:
+            self.judge_network(lost=False)
+
+    def judge_network(self, *, lost: bool) -> None:
+        """Of a suspect there may be no answer at all: its silence says nothing of the network."""
+        if self.target.state is MemberState.ALIVE:
+            self._node.probed(lost=lost)
+
+
+class ProbeRound(Probing):
+    """A member is asked directly, then through helpers and by stream.
+
+    Args:
+        askings: leads the answers here.
+        claims: knows which suspicions are private.
+        target: the member as it is at the beginning.
+        accused: the incarnation that is in doubt.
+        ended: hears when it is over, unless it was ended from outside.
+
+    Attributes:
+        own: what this node itself found by stream.
+        broke: whether its host has closed a lifeline to us, and a quick look got no answer.
+        closed: whether the host did so in order, which is its last word if it is silent now.
+        unheard: seconds for which nothing had been heard of the target at the beginning.
+    """
+
+    def __init__(
+        self,
+        askings: ProbeTable,
+        claims: Claims,
+        target: Member,
+        accused: int,
+        ended: Callable[[ProbeRound, Outcome], None],
+    ) -> None:
+        super().__init__(askings, target)
+        node = self._node
+        self._claims = claims
+        self._ended = ended
+        self._rto = node.round_trips.timeout(target.name, node.awareness.score)
+        self._next = Step.REPEAT
+        self._accuses = False
+        self._stages = 0
+        self._stage: Collection[str] = ()
+        """The helpers that were asked last. Those before them may still say something."""
+        self._used: Collection[str] = ()
+        self.accused = accused
+        self.own = Evidence.SILENT
+        self.broke = self.closed = False
+        self.unheard = 0.0
+
+    def begin(
+        self, *, wide: bool = False, accuses: bool = False, besides: Collection[str] = ()
+    ) -> bool:
+        """Ask for the first time; False when too many questions are open.
+
+        Args:
+            wide: ask helpers at once.
+            accuses: each ping brings what is held against the target, so that it refutes.
+            besides: names of helpers that were asked before; others know more.
+        """
+        if self.number() is None:
+            return False
+        self._accuses, self._used = accuses, tuple(besides)
+        if wide:
+            self._widen()
+        else:
+            self._ask(Step.REPEAT, self.began + self._rto / 2)
+        return True
+
+    def step(self) -> None:
+        match self._next:
+            case Step.REPEAT:
+                self.judge_network(lost=True)
+                self._ask(Step.WIDEN, self.began + self._rto)
+            case Step.WIDEN:
+                self._widen()
+            case Step.REPEAT_WIDE:
+                self._ask(Step.JUDGE, self._node.now + self._rto + GRACE)
+            case _:
+                self._judge()
+
+    def hurry(self) -> None:
+        """Something says that no answer will come: do not wait for it."""
+        if not self._stages:
+            self._widen()
+
+    def _ask(self, then: Step, at: float) -> None:
+        node = self._node
+        entry = node.table.get(self.name)
+        member = self.target if entry is None else entry.member
+        # What was held against it may have been refuted since, and others told us.
+        if (self._accuses and self.accused >= member.incarnation) or (
+            member.state is MemberState.SUSPECT and not self._claims.is_private(self.name)
+        ):
+            # The buddy system: the suspect learns of it from the very ping that it can answer.
+            self.ping(Suspect(max(self.accused, member.incarnation), self.name, node.name))
+        else:
+            self.ping(piggyback=True)
+        self._next = then
+        self.wait(at)
+
+    def _widen(self) -> None:
+        """Ask helpers, and try a stream beside them."""
+        node = self._node
+        self._stages += 1
+        self._ask(Step.REPEAT_WIDE, node.now + self._rto)
+        helpers = node.peers(node.config.helpers, besides=self.target, after=self._used)
+        self._stage = self.through(helpers, 2 * self._rto, piggyback=True)
+        self._used = (*self._used, *self._stage)
+        self.dial(self.target, 2 * self._rto)
+
+    # -- what comes back ----------------------------------------------------------------
+
+    def answered(self, way: Way) -> None:
+        node = self._node
+        self.count(way, is_prompt=self._next is Step.REPEAT)
+        if way is Way.DIRECT:
+            node.round_trips.note(self.name, node.now - self.began, is_late=self._stages > 0)
+        if way is not Way.HELPER:
+            node.paths.answered(self.name, by_stream=way is Way.STREAM)
+        node.awareness.apply(-1)
+        node.guard.heard()
+        self._finish(Outcome.ANSWERED)
+
+    def helper_failed(self, helper: str) -> None:
+        if self._have_all_failed or self.is_clear:
+            self._judge()
+
+    def stream_failed(self, found: Evidence) -> None:
+        self.own = max(self.own, self._node.weighed(found))
+        if self.is_clear:
+            self._judge()
+
+    def port_closed(self) -> None:
+        self.hurry()
+
+    # -- what it means ------------------------------------------------------------------
+
+    @property
+    def _have_all_failed(self) -> bool:
+        """True when every helper of this stage failed: all that can come has come."""
+        return bool(self._stage) and all(name in self.nacks for name in self._stage)
+
+    @property
+    def is_clear(self) -> bool:
+        """True when more answers would change nothing: two paths say that the process is gone."""
+        return self.own is Evidence.REFUSED and Evidence.REFUSED in self.nacks.values()
+
+    @property
+    def _finding(self) -> Evidence:
+        """What this node says of the target."""
+        return Evidence.REFUSED if self.closed and self.own is Evidence.SILENT else self.own
+
+    @property
+    def findings(self) -> dict[str, Evidence]:
+        """Each accuser, this node first, and what it found."""
+        return {self._node.name: self._finding, **self.nacks}
+
+    def _judge(self) -> None:
+        """No answer. What does that say of the target, and what of us?
+
+        Helpers of all stages count: if nobody is left to be asked after others were silent, this
+        node is not the only witness.
+        """
+        node = self._node
+        if self.is_stalled:
+            self.own = node.weighed(Evidence.STALLED)
+        if self.nacks:
+            node.guard.heard()
+            if self._have_all_failed:
+                node.awareness.apply(-1)  # we work; it is the target that does not
+        elif self.helpers and self._finding is not Evidence.REFUSED:
+            node.awareness.apply(+1)
+            node.guard.silent(node.now)
+            if self._stages <= UNVERIFIED_STAGES:
+                node.counters.bump("probe_unverified")
+                self._widen()
+                return
+            if node.now < node.guard.trusted_at:
+                self._finish(Outcome.NOTHING)
+                return
+        node.counters.bump("probe_failed")
+        self._finish(Outcome.FOUND)
+
+    def _finish(self, outcome: Outcome) -> None:
+        self.end()
+        self._ended(self, outcome)

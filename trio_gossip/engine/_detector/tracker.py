@@ -1,0 +1,366 @@
+"""What becomes of a suspect: asked in private, told to all, asked a last time, declared failed."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import attrs
+
+from trio_gossip._model.events import Reason
+from trio_gossip._model.failures import Evidence
+from trio_gossip._model.members import INCARNATION_JUMP_MAX, MemberState
+from trio_gossip.codec.messages import Dead, Suspect
+from trio_gossip.engine._claims.origin import OWN
+from trio_gossip.engine._claims.policy import SuspicionPolicy
+from trio_gossip.engine._context import TOLD_AT_ONCE
+from trio_gossip.engine._detector.reprobe import Reprobe
+from trio_gossip.engine._detector.suspicion import CONFIRMATIONS, GradedSuspicion, Stage
+from trio_gossip.engine.membership._records import STATE_BY_NUMBER, with_state
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from trio_gossip._model.members import Member
+    from trio_gossip.codec.messages import Record
+    from trio_gossip.engine._claims.origin import Origin
+    from trio_gossip.engine._claims.policy import BaseSuspicion
+    from trio_gossip.engine._claims.rules import Claims
+    from trio_gossip.engine._detector.probe_round import ProbeRound
+    from trio_gossip.engine._detector.responder import PingResponder
+    from trio_gossip.engine._probe import ProbeTable
+    from trio_gossip.engine.membership._table import Entry
+
+PRIVATE_MAX: Final = 256
+"""Suspects that are asked in private at once; others are found again by later probes."""
+
+
+class SuspicionTracker(SuspicionPolicy):
+    """The rules for suspects of the evidence detector; ``docs/detector_rules`` has them in order.
+
+    A suspicion begins in private: its accuser goes on asking, since most outages are over soon.
+    Confirmed by a helper it is told to all, with its age. Each member computes the verdict's time
+    from what the accusers found, and asks once more before it declares anything.
+    """
+
+    def __init__(
+        self,
+        askings: ProbeTable,
+        claims: Claims,
+        relay: PingResponder,
+        look: Callable[[Entry, int], None],
+    ) -> None:
+        self._node = askings.node
+        self._askings = askings
+        self._claims = claims
+        self._relay = relay
+        self._look = look
+        """Begins an attempt to reach a member that others doubt."""
+        self._private = 0
+        self._interviews: dict[str, Reprobe] = {}
+        """Of each suspect."""
+
+    @property
+    def suspects(self) -> int:
+        """How many members are suspected."""
+        return len(self._claims.suspicions)
+
+    def shown(self, member: Member) -> Member:
+        if self._claims.is_private(member.name):
+            return with_state(member, MemberState.ALIVE, member.incarnation)
+        return member
+
+    def stop(self) -> None:
+        """This member leaves: it drops its private suspicions."""
+        for name in [name for name in self._claims.suspicions if self._claims.is_private(name)]:
+            self._claims.acquit(name, Reason.UNCONFIRMED)
+
+    # -- what this node found itself ----------------------------------------------------
+
+    def accuse(self, attempt: ProbeRound) -> None:
+        """An attempt has ended without an answer of its target."""
+        node = self._node
+        name = attempt.target.name
+        entry = node.table.get(name)
+        if (
+            entry is None
+            or not entry.member.is_active
+            or entry.member.incarnation > attempt.accused
+            # The name was reaped and forgotten, and began anew far below.
+            or attempt.accused - entry.proven > INCARNATION_JUMP_MAX
+        ):
+            node.counters.bump("findings_outdated")
+            return
+        suspicion = self._claims.suspicions.get(name)
+        fresh = self._suspicion(entry, attempt.accused, attempt.findings, attempt.unheard)
+        fresh.probed = attempt.began
+        fresh.tried = attempt.tried()
+        if (
+            suspicion is not None
+            or fresh.evidence is Evidence.REFUSED
+            or not node.config.quiet
+            or attempt.accused > entry.member.incarnation
+        ):
+            self._claims.accusation(fresh.accusation(name, node.now), OWN, fresh.tried)
+            public = self._find(name)
+            public.probed = min(public.probed, attempt.began)
+        elif self._private >= PRIVATE_MAX:
+            node.counters.bump("private_full")
+        else:
+            fresh.stage = Stage.PRIVATE
+            self._private += 1
+            self._claims.hold(fresh, entry)
+            soon = node.now + node.config.quiet / 2
+            node.timers.set(("suspicion", name), max(soon, fresh.started + node.config.quiet))
+            self._interview(entry, fresh).wait(node.now + node.config.reprobe / 2)
+
+    def date_back(self, name: str, seconds: float) -> None:
+        """Nothing has been heard of a suspect for so long, as our host knows."""
+        suspicion = self._find(name)
+        suspicion.started = min(suspicion.started, self._node.now - seconds)
+        if not suspicion.private:
+            health = self._node.awareness.score
+            self._arm(name, suspicion, suspicion.deadline(self._node.config, health))
+
+    def convict(self, target: Member, findings: dict[str, Evidence], began: float) -> None:
+        """A process has ended, as this node saw for itself and a helper as well. It has no time to
+        refute, for nobody is there; the others hear at once, with the reasons.
+        """
+        node = self._node
+        entry = node.table.get(target.name)
+        if (
+            entry is None
+            or not entry.member.is_active
+            or entry.member.incarnation != target.incarnation
+            or node.leaving
+        ):
+            node.counters.bump("findings_outdated")
+            return
+        member = entry.member
+        suspicion = self._suspicion(entry, member.incarnation, findings, node.now - began)
+        accusation = suspicion.accusation(member.name, node.now)
+        self._claims.accusation(accusation, OWN, ("direct", "relayed", "stream"))
+        suspicion = self._find(member.name)
+        suspicion.probed = min(suspicion.probed, began)
+        verdict = Dead(member.incarnation, member.name, node.name)
+        self._claims.fail(verdict, Reason.ENDED)
+        for peer in node.peers(TOLD_AT_ONCE):
+            address, name = peer.member.address, peer.member.name
+            node.outbox.packet(address, name, accusation, verdict, piggyback=False)
+        node.is_told_to_all(member.name)
+
+    def _suspicion(
+        self, entry: Entry, incarnation: int, found: dict[str, Evidence], age: float = 0.0
+    ) -> GradedSuspicion:
+        node = self._node
+        # A member that took over its address is no witness, and is never asked to be one.
+        others = node.table.active - 2 - node.table.aliases(entry.member)
+        wanted = max(0, min(CONFIRMATIONS, others))
+        first = next(iter(found))
+        suspicion = GradedSuspicion(
+            incarnation, node.now - age, node.now, wanted, {first: found[first]}
+        )
+        for name, evidence in found.items():
+            suspicion.testify(name, evidence)
+        return suspicion
+
+    def _interview(self, entry: Entry, suspicion: GradedSuspicion) -> Reprobe:
+        interview = Reprobe(self._askings, self._claims, self, entry, suspicion)
+        self._interviews[entry.member.name] = interview
+        return interview
+
+    def publish(self, name: str, suspicion: GradedSuspicion) -> None:
+        """Tell the cluster, with the age of the suspicion: the quiet time was not lost."""
+        node = self._node
+        self._private -= 1
+        suspicion.stage = Stage.PUBLIC
+        suspicion.received = node.now
+        # Longer than the quiet time and a few rounds it can only have lived by a fault: a member
+        # that believed such an age would declare at once.
+        suspicion.started = max(suspicion.started, node.now - self._age_max())
+        node.tell(suspicion.accusation(name, node.now))
+        self._arm(name, suspicion, suspicion.deadline(node.config, node.awareness.score))
+        self._interviews[name].go_public()
+
+    def _age_max(self) -> float:
+        config = self._node.config
+        return config.quiet + 4 * config.rto_ceil
+
+    def to_be_told(self, claim: Suspect) -> tuple[str, ...]:
+        return (claim.accuser, *(name for name, _ in claim.others))
+
+    # -- what others say ----------------------------------------------------------------
+
+    def admitted(self, claim: Suspect, origin: Origin) -> Suspect | None:
+        """Names are free, so that only known members add to an accusation; one that is failed
+        here does not even begin one, nor does this node speak through others. An accuser that
+        is not known may have joined just now: it may begin one, as if it had found silence.
+        """
+        if origin is OWN:
+            return claim
+        node = self._node
+        known = self._claims.suspicions.get(claim.name)
+        begun = known is not None and known.incarnation == claim.incarnation
+        found: dict[str, int] = {}
+        for name, evidence in ((claim.accuser, claim.evidence), *claim.others):
+            accuser = node.table.get(name)
+            if name == claim.name:
+                node.counters.bump("suspect_of_itself")
+            elif accuser is node.me:
+                # As a helper we may have said so. It adds nothing to what we know, unless it is
+                # that the process is gone.
+                if not self._relay.said_of(claim.name):
+                    node.counters.bump("accuser_is_me")
+                elif evidence == Evidence.REFUSED:
+                    found[name] = evidence
+            elif accuser is None and (begun or name != claim.accuser):
+                node.counters.bump("accuser_unknown")
+            elif accuser is None:
+                found[name] = Evidence.SILENT
+            elif not accuser.member.is_active:
+                node.counters.bump("accuser_inactive")
+            else:
+                found[name] = evidence if node.config.kernel_evidence else Evidence.SILENT
+        if not found:
+            return None
+        (first, evidence), *others = found.items()
+        return attrs.evolve(claim, accuser=first, evidence=evidence, others=tuple(others))
+
+    def begin(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> GradedSuspicion:
+        node = self._node
+        found = _found(claim)
+        suspicion = self._suspicion(entry, claim.incarnation, found, self._age(claim))
+        suspicion.tried = tried
+        if node.name not in found:
+            suspicion.patience = node.rng.uniform(0.6, 1.2) * node.config.min_public
+        self._arm(claim.name, suspicion, suspicion.deadline(node.config, node.awareness.score))
+        interview = self._interview(entry, suspicion)
+        if node.name in found:
+            interview.wait(node.now)
+        return suspicion
+
+    def _age(self, claim: Suspect) -> float:
+        age = claim.age / 1000
+        if age > self._age_max():
+            self._node.counters.bump("suspect_age_capped")
+        return min(age, self._age_max())
+
+    def confirm(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> None:
+        name = claim.name
+        suspicion = self._find(name)
+        suspicion.tried = tried or suspicion.tried
+        if suspicion.private:
+            for accuser, evidence in _found(claim).items():
+                suspicion.testify(accuser, evidence)
+            self.publish(name, suspicion)
+        else:
+            self.testify(name, suspicion, _found(claim))
+
+    def testify(self, name: str, suspicion: GradedSuspicion, found: dict[str, Evidence]) -> None:
+        """Note what accusers found of a public suspect, and tell others what is new of it."""
+        node = self._node
+        before = suspicion.evidence
+        accuser = node.name in suspicion.found
+        news = [suspicion.testify(who, evidence) for who, evidence in found.items()]
+        if node.name in suspicion.found and not accuser:
+            suspicion.patience = 0.0
+            self._interviews[name].wait(node.now)
+        if any(news):
+            node.tell(suspicion.accusation(name, node.now))
+            node.counters.bump("suspicion_confirmed")
+        due = suspicion.deadline(node.config, node.awareness.score)
+        if suspicion.evidence is before:
+            due = min(due, suspicion.due)
+        self._arm(name, suspicion, due)
+
+    def listed(self, record: Record, entry: Entry | None, origin: Origin) -> bool:
+        """A live member answers, and a dead one is found out by this: no table makes this
+        node an accuser of somebody it has not asked.
+        """
+        del origin
+        state = STATE_BY_NUMBER[record.state]
+        if (
+            entry is None
+            or entry is self._node.me
+            or not entry.member.is_active
+            or state is MemberState.LEFT
+            or record.incarnation < entry.member.incarnation
+            or record.incarnation - entry.proven > INCARNATION_JUMP_MAX
+        ):
+            return False
+        if entry.member.state is MemberState.ALIVE:
+            self._look(entry, record.incarnation)
+        return True
+
+    # -- the verdict --------------------------------------------------------------------
+
+    def _arm(self, name: str, suspicion: GradedSuspicion, due: float) -> None:
+        """Set the time of the final ping, one timeout before the verdict."""
+        node = self._node
+        suspicion.due = due
+        at = due - node.round_trips.timeout(name, node.awareness.score)
+        if suspicion.stage is Stage.PUBLIC or at > node.now:
+            suspicion.stage = Stage.PUBLIC
+            node.timers.set(("suspicion", name), max(node.now, at))
+
+    def expired(self, name: str) -> None:
+        """Timer: the time of a stage is over."""
+        node = self._node
+        suspicion = self._find(name)
+        if suspicion.stage is Stage.PRIVATE:
+            self._interviews[name].ask_others()
+        elif node.now < (not_before := self._trusted_at()):
+            suspicion.stage = Stage.PUBLIC
+            node.timers.set(("suspicion", name), not_before)
+        elif suspicion.stage is Stage.PUBLIC:
+            self._ask_finally(name, suspicion)
+        elif self._interviews[name].heard >= suspicion.final:
+            node.counters.bump("suspicion_extended")
+            suspicion.started = node.now
+            suspicion.stage = Stage.PUBLIC
+            self._arm(name, suspicion, suspicion.deadline(node.config, node.awareness.score))
+        else:
+            self._declare(name, suspicion)
+
+    def _trusted_at(self) -> float:
+        """From when this node may judge others: not just after a stall, nor while it is cut off."""
+        node = self._node
+        if not node.guard.isolated:
+            return node.guard.hold
+        # It may be over at any moment, so that this is looked at again and again.
+        return max(node.guard.hold, min(node.guard.trusted_at, node.now + node.config.reprobe))
+
+    def _ask_finally(self, name: str, suspicion: GradedSuspicion) -> None:
+        node = self._node
+        rto = node.round_trips.timeout(name, node.awareness.score)
+        # Our health may have become worse since this was computed last.
+        due = suspicion.deadline(node.config, node.awareness.score)
+        if due - rto > node.now + 0.001 and due > suspicion.due:
+            self._arm(name, suspicion, due)
+            return
+        suspicion.stage, suspicion.final = Stage.LAST_QUESTION, node.now
+        node.timers.set(("suspicion", name), max(suspicion.due, node.now + rto))
+        self._interviews[name].ask()
+
+    def _declare(self, name: str, suspicion: GradedSuspicion) -> None:
+        node = self._node
+        if suspicion.confirmations < suspicion.wanted:
+            node.counters.bump("suspicion_unconfirmed")
+        verdict = Dead(suspicion.incarnation, name, node.name)
+        self._claims.fail(verdict, Reason.SUSPICION_EXPIRED)
+
+    def dropped(self, name: str, suspicion: BaseSuspicion) -> None:
+        self._private -= suspicion.private
+        self._node.timers.cancel(("suspicion", name))
+        self._interviews.pop(name).end()
+
+    def _find(self, name: str) -> GradedSuspicion:
+        suspicion = self._claims.suspicions[name]
+        assert isinstance(suspicion, GradedSuspicion), "a suspicion by other rules"
+        return suspicion
+
+
+def _found(claim: Suspect) -> dict[str, Evidence]:
+    return {
+        name: Evidence(evidence)
+        for name, evidence in ((claim.accuser, claim.evidence), *claim.others)
+    }

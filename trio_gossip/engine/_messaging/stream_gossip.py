@@ -1,0 +1,79 @@
+"""Gossip for members that no datagram reaches, by stream: a firewall may let only these through."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from trio_gossip._model.errors import LocalProtocolError, RemoteProtocolError
+from trio_gossip.codec import DecodeError
+from trio_gossip.codec.messages import Alive, Announce, Broadcast, Dead, ServiceNews, Suspect
+from trio_gossip.services.base import RequestRefusedError, Service
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.members import Member
+    from trio_gossip.engine._context import Context
+    from trio_gossip.services.base import Host
+
+CARRIER_SERVICE: Final = 11
+"""The code under which members take packets by stream. Older ones refuse them, and get datagrams:
+perhaps only their answers are lost."""
+
+UNDER_WAY_MAX: Final = 64
+"""Packets that are carried at once; further ones are sent as such, and may be lost."""
+
+
+class StreamGossip(Service):
+    """Wraps packets of gossip into requests to those that answer probes by stream only."""
+
+    code = CARRIER_SERVICE
+
+    handlers: Mapping[type, Callable[[Any, Address], None]]
+    """The handler of each type of message."""
+
+    def __init__(self, node: Context) -> None:
+        self._node = node
+        self._under_way = 0
+
+    def attach(self, host: Host) -> None:
+        """See :class:`Service`."""
+        self._host = host
+
+    def call(self, command: object, token: int) -> None:
+        """There are no commands."""
+        raise LocalProtocolError("packets are carried without a command")
+
+    def carry(self, member: Member, packet: bytes) -> bool:
+        """Send a packet by stream; False if it is to go by itself as well, as it may arrive."""
+        node = self._node
+        if self._under_way >= UNDER_WAY_MAX:
+            return False
+        is_alone = node.paths.lacks_datagrams(member.name)
+
+        def ended(answer: bytes | Exception) -> None:
+            self._under_way -= 1
+            if is_alone and isinstance(answer, RemoteProtocolError):  # an older member
+                node.outbox.send(packet, member.address, member.name)
+
+        try:
+            self._host.request(member.name, packet, ended)
+        except LocalProtocolError:  # it is gone, or too many requests are under way
+            return False
+        self._under_way += 1
+        node.counters.bump("packet_carried")
+        return is_alone
+
+    def answer_untrusted(self, payload: bytes, source: str) -> bytes:
+        """Take the gossip in a packet as if it had come as a datagram."""
+        node = self._node
+        try:
+            messages = node.codec.unpack_untrusted(payload)
+        except DecodeError as error:
+            raise RequestRefusedError(f"this packet is {error.reason}") from None
+        assert node.source is not None, "a request has a source"
+        for message in messages:
+            if isinstance(message, Alive | Suspect | Dead | Broadcast | Announce | ServiceNews):
+                self.handlers[type(message)](message, node.source)
+        return b""

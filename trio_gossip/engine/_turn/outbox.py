@@ -1,0 +1,185 @@
+"""Builds the outputs of a turn: the one place where packets are packed."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from trio_gossip.engine.outputs import (
+    CloseExchange,
+    Complete,
+    Deliver,
+    HandOver,
+    Notify,
+    OpenExchange,
+    Output,
+    Remark,
+    SendFrame,
+    SendPacket,
+    WatchExchange,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.events import Event
+    from trio_gossip.codec import Codec
+    from trio_gossip.codec.messages import Message
+    from trio_gossip.engine._queue.lanes import BroadcastQueue
+    from trio_gossip.engine._queue.pace import Pace
+    from trio_gossip.engine._turn.health import Paths
+    from trio_gossip.engine._turn.statistics import Counters
+    from trio_gossip.engine.outputs import ExchangeId, Token
+
+
+class Outbox:
+    """Collects what one turn decided. Emptied by the engine at the end of the turn."""
+
+    __slots__ = (
+        "_codec",
+        "_counters",
+        "_outputs",
+        "_packet_limit",
+        "_part_max",
+        "_paths",
+        "_queue",
+        "commands",
+        "now",
+    )
+
+    def __init__(
+        self,
+        codec: Codec,
+        queue: BroadcastQueue,
+        counters: Counters,
+        packet_limit: int,
+        paths: Paths,
+    ) -> None:
+        self._codec = codec
+        self._queue = queue
+        self._counters = counters
+        self._packet_limit = packet_limit
+        self._paths = paths
+        self._part_max = codec.room(packet_limit).free
+        self._outputs: list[Output] = []
+        self.commands: dict[Token, ExchangeId | None] = {}
+        """Commands of the local program that have not ended, and the stream each one uses."""
+        self.now = 0.0
+        """Engine time of the present turn."""
+
+    def take(self) -> list[Output]:
+        """The outputs of the turn; the next turn starts with none."""
+        outputs = self._outputs
+        self._outputs = []
+        return outputs
+
+    def packet(
+        self,
+        address: Address,
+        peer_name: str | None,
+        *messages: Message,
+        piggyback: bool = True,
+    ) -> None:
+        """Send messages in one packet, filled up with queued news if datagrams reach that member.
+
+        What has no room beside the others goes in a packet of its own. A message that fits none is
+        counted and left out.
+        """
+        encode = self._codec.encode
+        room = self._codec.room(self._packet_limit)
+        parts: list[bytes] = []
+        left: list[Message] = []
+        for message in messages:
+            part = encode(message)
+            if room.take(len(part)):
+                parts.append(part)
+            elif self.fits(part):
+                left.append(message)
+            else:
+                self._counters.bump("message_too_large")
+        if piggyback and self._queue and not (peer_name and self._paths.lacks_datagrams(peer_name)):
+            parts += self._queue.fill(room, self.now, peer_name)
+        if parts:
+            self._outputs.append(SendPacket(self._codec.pack(parts), address, peer_name))
+        if left:
+            self.packets(address, peer_name, left)
+
+    def packets(self, address: Address, peer_name: str | None, messages: Sequence[Message]) -> None:
+        """Send messages, in order, in as many packets as they need, and no queued news."""
+        left = list(messages)
+        while left:
+            del left[: self.first_packet(address, peer_name, left)]
+
+    def first_packet(
+        self, address: Address, peer_name: str | None, messages: Sequence[Message]
+    ) -> int:
+        """Send as many of the messages as one packet takes, in order, and no queued news. Returns
+        how many these are, with those that fit no packet, which are counted and left out.
+        """
+        parts: list[bytes] = []
+        room = self._codec.room(self._packet_limit)
+        done = 0
+        for message in messages:
+            part = self._codec.encode(message)
+            if room.take(len(part)):
+                parts.append(part)
+            elif parts and self.fits(part):
+                break
+            else:
+                self._counters.bump("message_too_large")
+            done += 1
+        if parts:
+            self._outputs.append(SendPacket(self._codec.pack(parts), address, peer_name))
+        return done
+
+    def news_for(self, peer_name: str, pace: Pace | None = None) -> bytes | None:
+        """A packet of queued news alone, see :meth:`BroadcastQueue.fill`; None if there is none."""
+        room = self._codec.room(self._packet_limit)
+        parts = self._queue.fill(room, self.now, peer_name, pace)
+        return self._codec.pack(parts) if parts else None
+
+    def send(self, packet: bytes, address: Address, peer_name: str) -> None:
+        """Send a packet as it is."""
+        self._outputs.append(SendPacket(packet, address, peer_name))
+
+    def fits(self, data: bytes) -> bool:
+        """True when an encoded message fits a packet."""
+        return len(data) <= self._part_max
+
+    def open(self, exchange: ExchangeId, address: Address, peer_name: str | None) -> None:
+        """Ask for a stream."""
+        self._outputs.append(OpenExchange(exchange, address, peer_name))
+
+    def frame(self, exchange: ExchangeId, data: bytes, *, more: bool = False) -> None:
+        """Send an encoded frame."""
+        self._outputs.append(SendFrame(exchange, data, more))
+
+    def close(self, exchange: ExchangeId, *, drain: bool = False, abort: bool = False) -> None:
+        """Close a stream."""
+        self._outputs.append(CloseExchange(exchange, drain, abort))
+
+    def watch(self, exchange: ExchangeId, idle: float) -> None:
+        """Have the system look after an idle stream."""
+        self._outputs.append(WatchExchange(exchange, idle))
+
+    def hand_over(self, exchange: ExchangeId, source: str) -> None:
+        """Leave a stream to the driver."""
+        self._outputs.append(HandOver(exchange, source))
+
+    def notify(self, event: Event) -> None:
+        """Tell the application."""
+        self._outputs.append(Notify(event))
+
+    def remark(self, topic: str, text: str) -> None:
+        """Tell a person, in the log."""
+        self._outputs.append(Remark(topic, text))
+
+    def deliver(self, exchange: ExchangeId, event: Event) -> None:
+        """Tell the application when it has room."""
+        self._outputs.append(Deliver(exchange, event))
+
+    def complete(self, token: Token, result: object = None, error: Exception | None = None) -> None:
+        """End a command of the local program, unless it was abandoned."""
+        if token in self.commands:
+            del self.commands[token]
+            self._outputs.append(Complete(token, result, error))

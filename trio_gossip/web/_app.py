@@ -1,0 +1,241 @@
+"""What stands at the web address of a member."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections import deque
+from collections.abc import Mapping
+from contextlib import suppress
+from importlib.resources import files
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+from starlette.applications import Starlette
+from starlette.responses import JSONResponse, PlainTextResponse, Response
+from starlette.routing import Route
+
+from trio_gossip._model.as_json import event_record, member_record, text_fields
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.members import MemberState
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterable, Iterable
+
+    from starlette.requests import Request
+    from starlette.types import Receive, Scope, Send
+
+    from trio_gossip._api.cluster import Cluster
+    from trio_gossip._api.state import StateItem
+    from trio_gossip._runtime.watch import StateChange
+
+EVENTS_KEPT: Final = 500
+"""Last events that a later reader gets; older ones are forgotten."""
+
+STREAMS_MAX: Final = 32
+"""Readers of the live stream at once; a further one is refused with 503."""
+
+BREATH_SECONDS: Final = 15.0
+"""Seconds between two signs of life on a stream with nothing to tell."""
+
+_POLICY: Final = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:;"
+    " frame-ancestors 'none'; base-uri 'none'; form-action 'none'"
+)
+_STATIC: Final = {
+    "/": ("text/html", ("live.html",)),
+    "/live.js": ("text/javascript", ("live.js",)),
+    "/live.css": ("text/css", ("colours.css", "live.css")),
+}
+
+
+class Site:
+    """A member's view of its cluster, to be looked at. Nothing here changes anything.
+
+    Args:
+        cluster: the member.
+        name: of the cluster; empty where it has none.
+    """
+
+    def __init__(self, cluster: Cluster, name: str) -> None:
+        self._cluster = cluster
+        self._name = name
+        self._events: deque[Mapping[str, Any]] = deque(maxlen=EVENTS_KEPT)
+        self._streams = 0
+        self.app = Starlette(
+            routes=[
+                *(Route(path, self._static) for path in _STATIC),
+                Route("/livez", self._livez),
+                Route("/readyz", self._readyz),
+                Route("/members", self._members),
+                Route("/state", self._state),
+                Route("/shared", self._state),
+                Route("/explain", self._explain),
+                Route("/metrics", self._metrics),
+                Route("/events", self._kept),
+                Route("/stream", Stream(self)),
+            ]
+        )
+
+    async def keep_events(self) -> None:
+        """Remember events for later readers, until the cluster stops."""
+        with self._cluster.events() as events:
+            async for event in events:
+                self._events.append({"time": round(time.time(), 3), **event_record(event)})
+
+    # -- pages --------------------------------------------------------------------------
+
+    async def _static(self, request: Request) -> Response:
+        kind, names = _STATIC[request.url.path]
+        text = "".join(map(_resource, names))
+        policy = {"Content-Security-Policy": _POLICY, "X-Content-Type-Options": "nosniff"}
+        return Response(text, media_type=kind, headers=policy)
+
+    async def _livez(self, _: Request) -> Response:
+        """This process runs, and its event loop too."""
+        return PlainTextResponse("alive\n")
+
+    async def _readyz(self, _: Request) -> Response:
+        """This member is one of a cluster: it has not left, and somebody answers it."""
+        if self._cluster.local.state is MemberState.LEFT:
+            return PlainTextResponse("it has left\n", 503)
+        if self._cluster.is_isolated:
+            return PlainTextResponse("nobody answers it\n", 503)
+        return PlainTextResponse("ready\n")
+
+    async def _members(self, _: Request) -> Response:
+        cluster = self._cluster
+        members = [
+            {**member_record(member), "round_trip": cluster.round_trip(member)}
+            for member in cluster.members()
+        ]
+        for gone in cluster.gone():
+            end = {"since": gone.since, "reason": gone.reason.value, "why": gone.why}
+            members.append({**member_record(gone.member), "round_trip": None, **end})
+        trouble = cluster.trouble()
+        told = {
+            "cluster": self._name,
+            "local": cluster.local.name,
+            "health_score": cluster.health_score,
+            "isolated": cluster.is_isolated,
+            "reached": cluster.reached,
+            "reach_trouble": cluster.statistics().engine.reach_trouble,
+            "trouble": trouble and {"kind": trouble[0], "text": trouble[1]},
+            "members": members,
+        }
+        return JSONResponse(told)
+
+    async def _state(self, request: Request) -> Response:
+        prefix = request.query_params.get("prefix", "")
+        try:
+            view = self._cluster.state if request.url.path == "/state" else self._cluster.shared
+        except LocalProtocolError as error:  # members may speak a wire without it
+            return PlainTextResponse(f"{error}\n", 501)
+        return JSONResponse({"items": _items(view.items(prefix))})
+
+    async def _explain(self, request: Request) -> Response:
+        name = request.query_params.get("name", "")
+        verbose = request.query_params.get("verbose", "0").lower() not in ("0", "false", "no")
+        lines = self._cluster.explain(name, verbose=verbose).splitlines()
+        return JSONResponse({"name": name, "lines": lines})
+
+    async def _kept(self, _: Request) -> Response:
+        return JSONResponse({"events": list(self._events)})
+
+    async def _metrics(self, _: Request) -> Response:
+        try:
+            from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_latest
+
+            from trio_gossip.metrics import ClusterCollector
+        except ModuleNotFoundError:
+            return PlainTextResponse("prometheus-client is not installed\n", 501)
+        registry = CollectorRegistry()
+        registry.register(ClusterCollector(self._cluster))
+        return Response(generate_latest(registry), media_type=CONTENT_TYPE_LATEST)
+
+    # -- the stream ---------------------------------------------------------------------
+
+    async def stream(self, receive: Receive, send: Send) -> None:
+        """Tell events and changes of state as server-sent events, as long as somebody reads."""
+        if self._streams >= STREAMS_MAX:
+            refusal = PlainTextResponse(f"{STREAMS_MAX} others read it already\n", 503)
+            await refusal({"type": "http"}, receive, send)
+            return
+        self._streams += 1
+        try:
+            headers = [
+                (b"content-type", b"text/event-stream"),
+                (b"cache-control", b"no-store"),
+                (b"x-accel-buffering", b"no"),  # nginx would keep events back until it has many
+            ]
+            await send({"type": "http.response.start", "status": 200, "headers": headers})
+            async with trio.open_nursery() as nursery:
+                told, waiting = trio.open_memory_channel[Mapping[str, Any]](0)
+                cluster = self._cluster
+                nursery.start_soon(_until_gone, receive, nursery.cancel_scope)
+                nursery.start_soon(_pass_events, cluster, told)
+                with suppress(LocalProtocolError):  # where members speak a wire without it
+                    nursery.start_soon(_pass_changes, "state", cluster.state.changes(), told)
+                    nursery.start_soon(_pass_changes, "shared", cluster.shared.changes(), told)
+                await _send_all(waiting, send)
+                nursery.cancel_scope.cancel()
+        finally:
+            self._streams -= 1
+
+
+class Stream:
+    """``/stream`` as an application of its own: starlette's responses know nothing of nurseries."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        del scope
+        await self._site.stream(receive, send)
+
+
+async def _until_gone(receive: Receive, scope: trio.CancelScope) -> None:
+    while (await receive())["type"] != "http.disconnect":
+        pass
+    scope.cancel()
+
+
+async def _pass_events(cluster: Cluster, told: trio.MemorySendChannel[Mapping[str, Any]]) -> None:
+    with cluster.events() as events:
+        async for event in events:
+            await told.send({"time": round(time.time(), 3), **event_record(event)})
+    await told.aclose()
+
+
+async def _pass_changes(
+    plane: str,
+    changes: AsyncIterable[StateChange],
+    told: trio.MemorySendChannel[Mapping[str, Any]],
+) -> None:
+    async for change in changes:
+        value = None if change.value is None else text_fields("value", change.value)["value"]
+        item = {"owner": change.owner, "key": change.key, "value": value}
+        await told.send({"event": "state_changed", "plane": plane, **item})
+
+
+async def _send_all(waiting: trio.MemoryReceiveChannel[Mapping[str, Any]], send: Send) -> None:
+    while True:
+        data = b": still here\n\n"
+        with trio.move_on_after(BREATH_SECONDS):
+            try:
+                data = f"data: {json.dumps(await waiting.receive())}\n\n".encode()
+            except trio.EndOfChannel:
+                await send({"type": "http.response.body", "body": b""})
+                return
+        await send({"type": "http.response.body", "body": data, "more_body": True})
+
+
+def _resource(name: str) -> str:
+    return files("trio_gossip.web").joinpath("static", name).read_text(encoding="utf-8")
+
+
+def _items(items: Iterable[StateItem]) -> list[dict[str, Any]]:
+    return [
+        {"key": item.key, "owner": item.owner, **text_fields("value", item.value)} for item in items
+    ]
