@@ -33,6 +33,9 @@ TESTS = (
     "tests/util",
     *(f"tests/testing/{each}" for each in ("simulation", "checkers", "scenarios")),
 )
+NOT_QUICK = ("slow", "long", "peers")
+QUICK = " and ".join(f"not {mark}" for mark in NOT_QUICK)
+"""The marker expression of ``make test``."""
 SECONDS = 100
 """A test that goes on for longer hangs because of the bug."""
 
@@ -136,7 +139,7 @@ def main() -> None:
         parser.error(f"there is no planted bug named {', '.join(sorted(unknown))}")
     names = options.names or every
     command = [sys.executable, "-m", "pytest", "-q", "-s", "-p", __spec__.name]
-    command += ["-m", "not slow and not long"]
+    command += ["-m", QUICK]
     workers = [
         subprocess.Popen(
             [*command, *TESTS],

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import re
+import subprocess
 import sys
 
 import pytest
 
 from tests.mutants import CATALOGUE, POINTS, THEMES, Mutant, Patch, PatchError
+from tests.mutants.noticing import NOT_QUICK, NOTICED, QUICK
+from tests.project.files import ROOT
 from trio_gossip.codec._native import codec, frames
 from trio_gossip.engine._claims.conflicts import Takeover
 from trio_gossip.engine._claims.rules import Claims
@@ -18,10 +22,6 @@ from trio_gossip.engine.membership._table import Membership
 
 KEBAB = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*")
 BY_NAME = {mutant.name: mutant for mutant in CATALOGUE}
-
-every_mutant = pytest.mark.parametrize(
-    "mutant", CATALOGUE, ids=[mutant.name for mutant in CATALOGUE]
-)
 
 
 def inventory() -> dict[tuple[str, str], object]:
@@ -42,6 +42,20 @@ def inventory() -> dict[tuple[str, str], object]:
     return found
 
 
+def collect_quick_tests(files: set[str]) -> set[str]:
+    """Return the ids of the tests that `make test` selects in these files."""
+    collected = subprocess.run(
+        [sys.executable, "-m", "pytest", "--collect-only", "-q", "-m", QUICK, *sorted(files)],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+    )
+    assert collected.returncode in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED), (
+        collected.stdout + collected.stderr
+    )
+    return set(collected.stdout.splitlines())
+
+
 def test_there_are_many_bugs_and_each_has_a_name_of_its_own() -> None:
     assert len(CATALOGUE) >= 75
     assert len(BY_NAME) == len(CATALOGUE)
@@ -52,11 +66,29 @@ def test_every_theme_and_every_mended_point_has_bugs() -> None:
     assert {mutant.point for mutant in CATALOGUE} - {None} == set(POINTS)
 
 
-@every_mutant
-def test_a_bug_says_what_it_is_and_where_it_comes_from(mutant: Mutant) -> None:
-    assert KEBAB.fullmatch(mutant.name)
-    assert mutant.description.endswith(".")
-    assert mutant.why
+def test_every_bug_says_what_it_is_and_where_it_comes_from() -> None:
+    for mutant in CATALOGUE:
+        assert KEBAB.fullmatch(mutant.name), mutant.name
+        assert mutant.description.endswith("."), mutant.name
+        assert mutant.why, mutant.name
+
+
+def test_every_bug_is_noticed_by_a_quick_test(request: pytest.FixtureRequest) -> None:
+    noticed = json.loads(NOTICED.read_text())
+    assert noticed.keys() == BY_NAME.keys(), "run `make mutants`"
+    missing = set(noticed.values()) - {
+        item.nodeid
+        for item in request.session.items
+        if not any(item.get_closest_marker(name) for name in NOT_QUICK)
+    }
+    if missing:  # this run may have collected only a part of the suite
+        missing -= collect_quick_tests({test.partition("::")[0] for test in missing})
+    assert not missing, "remove the mark from these tests, or run `make mutants`"
+
+
+def test_bugs_are_tried_against_the_tests_that_make_test_selects() -> None:
+    recipe = (ROOT / "Makefile").read_text().partition("\ntest:")[2].partition("\n\n")[0]
+    assert f'-m "{QUICK}"' in recipe
 
 
 def test_every_bug_can_be_planted_and_leaves_nothing_behind() -> None:
