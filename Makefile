@@ -17,12 +17,13 @@ HANGS := -o faulthandler_timeout=1200 -o faulthandler_exit_on_timeout=true
 SEEDS ?= 1000
 MINUTES ?= 10
 
-.PHONY: help demo test test-all peers seeds soak mutants fuzz lint format cover bench docs clean
+.PHONY: help demo test test-long test-all peers seeds soak mutants fuzz lint format cover bench docs clean
 
 help:
 	@echo "make demo    three agents on loopback: one dies, returns, one leaves"
-	@echo "make test    the test suite (five to nine minutes on two cores)"
-	@echo "make test-all  the same with its long tests (about twice as long)"
+	@echo "make test    the quick tests (under three minutes on two cores)"
+	@echo "make test-long the tests marked long, real servers included (about ten minutes)"
+	@echo "make test-all  the quick and the long tests in one run"
 	@echo "make peers   members in Go and Prometheus on loopback, fetched if they are missing (Debian)"
 	@echo "make seeds   $(SEEDS) seeds of simulated clusters with faults (SEEDS=n)"
 	@echo "make soak    fresh seeds for $(MINUTES) minutes; failing ones are shrunk (MINUTES=n)"
@@ -62,10 +63,14 @@ demo: $(STAMP)
 	$(BIN)/trio-gossip demo
 
 # Where Python may not keep what it compiled, each program that a test starts compiles all anew.
-test test-all: export PYTHONDONTWRITEBYTECODE =
+test test-long test-all: export PYTHONDONTWRITEBYTECODE =
 
+# Lists the tests that took over a second, as candidates for the mark `long`, without failing.
 test: $(STAMP)
-	$(PYTEST) -m "not slow and not long and not peers" $(HANGS)
+	$(PYTEST) -m "not slow and not long and not peers" $(HANGS) --durations=0 --durations-min=1
+
+test-long: $(SERVERS_STAMP)
+	$(PYTEST) -m "long and not slow and not peers" $(HANGS)
 
 test-all: $(SERVERS_STAMP)
 	$(PYTEST) -m "not slow and not peers" $(HANGS)

@@ -90,6 +90,10 @@ def test_the_continuous_integration_lints_and_then_calls_the_command_of_the_read
     assert "\nmake lint\nmake test\n" in (ROOT / ".ci" / "run").read_text()
 
 
+def test_the_continuous_integration_goes_on_with_the_long_tests_and_the_peers():
+    assert "\nmake test\nmake test-long\nmake peers" in (ROOT / ".ci" / "run").read_text()
+
+
 def test_nobody_is_told_to_install_the_project_from_an_index_where_it_is_not():
     package = project_files(ROOT / "trio_gossip", ".py")
     for path in (*FILES, ROOT / "CHANGELOG.rst", *PAGES, *package):

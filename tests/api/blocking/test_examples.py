@@ -35,6 +35,7 @@ def names(a):
     return {member.name for member in a.members()}
 
 
+@pytest.mark.long  # only the long tier installs fastapi
 def test_a_worker_of_fastapi_is_a_member_while_it_serves(run):
     pytest.importorskip("fastapi")
     a, run_example = run
@@ -51,6 +52,7 @@ def test_a_worker_of_fastapi_is_a_member_while_it_serves(run):
     a.wait_member(name, state="left")
 
 
+@pytest.mark.long  # only the long tier installs flask
 def test_a_worker_of_flask_is_a_member_from_its_first_request_on(run):
     pytest.importorskip("flask")
     a, run_example = run
