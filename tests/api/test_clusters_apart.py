@@ -9,6 +9,7 @@ from tests.runtime.world import host_of, names_of, seed_of, soon
 from trio_gossip import JoinError
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", ["at once", "later"])
 async def test_the_address_of_a_dead_member_leads_to_no_other_cluster(world, restarts):
     """A cluster manager gives it to the next pod, whosever that is."""
@@ -23,6 +24,7 @@ async def test_the_address_of_a_dead_member_leads_to_no_other_cluster(world, res
     assert names_of(x) == names_of(y) == names_of(z) == ["x", "y", "z"]
 
 
+@pytest.mark.long
 async def test_a_member_that_is_still_alone_at_such_an_address_is_left_alone(world):
     a, _ = await world.cluster_of("ab")
     await world.kill("b")
@@ -41,6 +43,7 @@ async def test_a_person_makes_two_clusters_one(world):
     assert names_of(a) == ["a", "b", "x", "y"]
 
 
+@pytest.mark.long
 async def test_members_of_clusters_with_two_names_never_meet(world, caplog):
     a, b = await world.cluster_of("ab", cluster="shop")
     x, y = await world.cluster_of("xy", cluster="bank")
@@ -53,6 +56,7 @@ async def test_members_of_clusters_with_two_names_never_meet(world, caplog):
     assert told, "and its own log says so as well"
 
 
+@pytest.mark.long
 async def test_a_member_of_the_same_name_in_another_cluster_is_not_taken_for_the_dead_one(world):
     a, b, _ = await world.cluster_of("abc", cluster="shop")
     await world.kill("c")
@@ -63,6 +67,7 @@ async def test_a_member_of_the_same_name_in_another_cluster_is_not_taken_for_the
     assert names_of(other) == ["c"]
 
 
+@pytest.mark.long
 async def test_a_cluster_gets_its_name_one_member_after_the_other(world):
     await world.cluster_of("ab")
     for name in "ab":
@@ -73,6 +78,7 @@ async def test_a_cluster_gets_its_name_one_member_after_the_other(world):
         assert names_of(named) == ["a", "b"]
 
 
+@pytest.mark.long
 async def test_a_member_without_a_name_leads_no_two_clusters_into_each_other(world):
     """A monitor that was given a seed of each."""
     a, b = await world.cluster_of("ab", cluster="shop")

@@ -207,6 +207,7 @@ async def test_a_subscription_without_any_room_is_refused(world, limit):
         a.events(limit=limit)
 
 
+@pytest.mark.long
 async def test_a_subscriber_that_never_reads_costs_nobody_anything(world):
     a, b = await world.cluster_of("ab")
     with a.events(limit=2), a.events() as events:

@@ -12,6 +12,7 @@ def gone(cluster):
     return [(each.member.name, each.member.state) for each in cluster.gone()]
 
 
+@pytest.mark.long
 async def test_the_gone_stay_listed_with_time_and_reason_until_their_time_is_over(gossip_network):
     async with gossip_network.clusters(*"abcd", gone_time=300.0) as (a, _, c, _):
         await c.leave()
@@ -31,6 +32,7 @@ async def test_the_gone_stay_listed_with_time_and_reason_until_their_time_is_ove
         assert gone(a) == []
 
 
+@pytest.mark.long
 async def test_a_member_that_is_back_is_not_gone(gossip_network):
     async with gossip_network.clusters(*"abc") as (a, _, _):
         await gossip_network.crash("b")
@@ -55,6 +57,7 @@ async def test_each_kind_of_silence_has_its_words(gossip_network, fault, why):
             assert a.gone()[0].why.startswith(why)
 
 
+@pytest.mark.long
 async def test_those_that_leave_do_not_push_out_one_that_failed(gossip_network, monkeypatch):
     monkeypatch.setattr("trio_gossip._runtime.history.GONE_MAX", 2)
     monkeypatch.setattr("trio_gossip._runtime.history.MEMBERS_KEPT", 2)
@@ -68,6 +71,7 @@ async def test_those_that_leave_do_not_push_out_one_that_failed(gossip_network, 
         assert "b failed" in a.explain("b")
 
 
+@pytest.mark.long
 async def test_all_that_are_reached_forget_a_member(gossip_network):
     async with gossip_network.clusters(*"abcd") as (a, _, c, d):
         await gossip_network.crash("b")
@@ -92,6 +96,7 @@ async def test_among_members_in_go_only_this_one_forgets(gossip_network):
         assert (gone(a), gone(c)) == ([], [("b", "left")])
 
 
+@pytest.mark.long
 async def test_without_a_name_the_last_changes_of_all_are_told_in_order(gossip_network):
     async with gossip_network.clusters(*"abc") as (a, _, c):
         await gossip_network.crash("b")
@@ -113,6 +118,7 @@ async def test_of_too_many_changes_the_number_is_told(gossip_network, monkeypatc
         assert (first, len(lines)) == ("3 earlier changes are left out", LINES_MAX)
 
 
+@pytest.mark.long
 async def test_cut_off_and_slow_are_told_apart(gossip_network, monkeypatch):
     lag = LoopLag()  # of the machine that runs this test otherwise
     monkeypatch.setattr("trio_gossip._runtime.loop_lag.Lag.snapshot", lambda _: lag)
@@ -140,6 +146,7 @@ def on_time(monkeypatch):
     monkeypatch.setattr("trio_gossip._runtime.loop_lag.Lag.snapshot", lambda _: LoopLag())
 
 
+@pytest.mark.long
 async def test_of_three_one_is_killed_and_then_another_is_cut_off(gossip_network, on_time):
     async with gossip_network.clusters(*"abc") as (_, b, _):
         await gossip_network.crash("c")
@@ -168,6 +175,7 @@ async def test_two_that_are_killed_at_once_are_not_taken_for_dead_hosts(gossip_n
         assert [each.why[:13] for each in a.gone()] == 2 * ["its host says"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("detector", ["evidence", "memberlist"])
 async def test_cut_off_lasts_until_nobody_is_missed(gossip_network, on_time, detector):
     names = "abcdefgh"

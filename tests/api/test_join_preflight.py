@@ -36,6 +36,7 @@ async def test_who_is_not_taken_hears_so_and_believes_nothing(gossip_network):
         assert all(len(cluster.members()) == 2 for cluster in clusters)
 
 
+@pytest.mark.long
 async def test_a_name_comes_to_a_new_address_once_the_old_one_is_forgotten(gossip_network):
     async with gossip_network.clusters("a", "b", "c", wire="memberlist") as (one, *_):
         await gossip_network.crash("b")
@@ -47,6 +48,7 @@ async def test_a_name_comes_to_a_new_address_once_the_old_one_is_forgotten(gossi
         await gossip_network.wait_agreed()
 
 
+@pytest.mark.long
 def test_two_clusters_stay_two_when_one_gets_an_address_of_the_other():
     simulation = Simulation()
     for name, seed in (("a", "a"), ("b", "a"), ("c", "a")):

@@ -212,6 +212,7 @@ async def test_who_has_left_changes_no_keys(sealed):
 # -- several at once, and calls that are given up --------------------------------------------------
 
 
+@pytest.mark.long
 async def test_a_cancelled_change_is_made_everywhere_or_nowhere(sealed):
     clusters = await sealed.cluster("abcde")
     outcomes = set()
@@ -243,6 +244,7 @@ async def absent_during_a_rotation(sealed, grace, *, leaked=False):
     return [a, b], c
 
 
+@pytest.mark.long
 async def test_who_was_away_is_brought_up_within_the_grace(sealed):
     (a, b), c = await absent_during_a_rotation(sealed, 3600.0)
     assert sealed.rings["c"].list() == (OLD,)
@@ -252,6 +254,7 @@ async def test_who_was_away_is_brought_up_within_the_grace(sealed):
     assert [answer.primary for answer in report.answers.values()] == [NEW.fingerprint] * 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("grace", "leaked"), [(60.0, False), (3600.0, True)])
 async def test_who_was_away_for_longer_or_has_a_key_that_leaked_stays_outside(
     sealed, grace, leaked

@@ -20,6 +20,7 @@ def active(cluster):
     return sorted(member.name for member in cluster.members())
 
 
+@pytest.mark.long
 async def test_a_member_ends_and_returns(gossip_network):
     async with gossip_network.clusters(*NAMES, wire="memberlist") as clusters:
         await gossip_network.crash(NAMES[2])
@@ -56,6 +57,7 @@ async def test_messages_arrive(gossip_network):
     assert [len(event.payload) for event in found if type(event) is MessageReceived] == [100_000, 5]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [Suspect, Dead])
 async def test_the_last_incarnation_ends_nobody(gossip_network, kind):
     lie = MemberlistCodec("x", 300).encode(kind(2**32 - 1, NAMES[2], NAMES[1]))
@@ -131,6 +133,7 @@ async def test_a_job_has_an_owner_that_is_alive(gossip_network):
         assert ran.is_set()
 
 
+@pytest.mark.long
 async def test_nobody_is_asked_for_what_a_go_member_would_not_understand(gossip_network):
     """Members that miss messages, are reached badly or stand still ask much on the native wire;
     here the codec has no words for it, and raises.
@@ -146,6 +149,7 @@ async def test_nobody_is_asked_for_what_a_go_member_would_not_understand(gossip_
         assert all(cluster.reached == "unknown" for cluster in clusters)
 
 
+@pytest.mark.long
 async def test_a_compressed_table_is_taken_over_as_it_comes(gossip_network):
     """As a member in Go sends it: all of it in a few kilobytes, and nothing after it."""
     count = 1500

@@ -21,6 +21,7 @@ from trio_gossip import (
 # -- broadcasts ------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("faults", [{}, {"loss": 0.1, "duplicate": 0.3, "reorder": 0.3}])
 async def test_each_member_delivers_each_broadcast_once(nursery, faults):
     world = World(nursery)

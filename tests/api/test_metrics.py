@@ -60,6 +60,7 @@ async def test_metrics_follow_the_cluster(gossip_network):
         assert len(found) >= 60
 
 
+@pytest.mark.long
 async def test_a_failed_member_is_named_long_after_it_was_reaped(gossip_network):
     async with gossip_network.clusters("a", 'b"1"', "c") as (a, _, _):
         await gossip_network.crash('b"1"')
@@ -83,6 +84,7 @@ async def test_two_clusters_in_one_process_do_not_hide_each_other(gossip_network
         assert generate_latest(registry).count(b"# TYPE trio_gossip_members gauge") == 1
 
 
+@pytest.mark.long
 async def test_packets_are_counted_by_the_layer_that_carries_them():
     network, key = MemoryNetwork(), Key.generate()
     async with AsyncExitStack() as stack:
@@ -105,6 +107,7 @@ async def test_packets_are_counted_by_the_layer_that_carries_them():
         assert not sum(count for (name, *_), count in found.items() if "dropped" in name)
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_they_are_read_from_another_thread_and_are_none_after_the_end():
     async with (

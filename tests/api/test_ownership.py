@@ -65,11 +65,13 @@ def test_who_owns_a_key_never_changes():
     assert found == {"": "éabdc", "nightly-report": "dbcéa", "ключ": "cabéd", "7": "bcdaé"}
 
 
+@pytest.mark.long
 def test_the_first_owner_is_the_same_for_every_count():
     ranking = Ranking(NAMES)
     assert all(ranking.owners(key, 1) == ranking.owners(key, 3)[:1] for key in KEYS)
 
 
+@pytest.mark.long
 def test_a_death_moves_the_keys_of_the_dead_and_no_other():
     before, after = Ranking(NAMES), Ranking(NAMES[:40] + NAMES[41:])
     heirs = Counter()
@@ -98,6 +100,7 @@ async def test_all_members_name_the_same_owners(five):
     assert len(five[0].owners("job", 9)) == 5
 
 
+@pytest.mark.long
 async def test_a_job_goes_to_the_next_owner_when_the_first_one_dies(gossip_network, five, nursery):
     first, second = names_of(five[0].owners("job", 2))
     work = await play(nursery, five)
@@ -107,6 +110,7 @@ async def test_a_job_goes_to_the_next_owner_when_the_first_one_dies(gossip_netwo
     assert work.begun == {first: 1, second: 1}
 
 
+@pytest.mark.long
 async def test_a_suspect_keeps_its_job(gossip_network, five, nursery):
     first, second = names_of(five[0].owners("job", 2))
     work = await play(nursery, five)
@@ -117,6 +121,7 @@ async def test_a_suspect_keeps_its_job(gossip_network, five, nursery):
     assert work.begun == {first: 1}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("majority_of", [None, 5])
 async def test_only_the_majority_goes_on_if_that_is_wanted(
     gossip_network, five, nursery, majority_of
@@ -145,6 +150,7 @@ async def test_a_cluster_that_has_outgrown_its_size_is_told_of(five, nursery, ca
     assert "5 members are alive, more than majority_of=4" in caplog.text
 
 
+@pytest.mark.long
 async def test_who_is_alone_stops_before_others_begin(gossip_network, five, nursery):
     first, second = names_of(five[0].owners("job", 2))
     work = await play(nursery, five, majority_of=5)
@@ -154,6 +160,7 @@ async def test_who_is_alone_stops_before_others_begin(gossip_network, five, nurs
     assert work.most == 1
 
 
+@pytest.mark.long
 async def test_a_paused_owner_shares_its_job_until_it_is_back(gossip_network, five, nursery):
     first, second = names_of(five[0].owners("job", 2))
     work = await play(nursery, five, majority_of=5)
@@ -165,6 +172,7 @@ async def test_a_paused_owner_shares_its_job_until_it_is_back(gossip_network, fi
     assert work.begun == {first: 1, second: 1}
 
 
+@pytest.mark.long
 async def test_who_leaves_hands_over_at_once_and_may_come_back(gossip_network, five, nursery):
     first, second = names_of(five[0].owners("job", 2))
     work = await play(nursery, five)
@@ -177,6 +185,7 @@ async def test_who_leaves_hands_over_at_once_and_may_come_back(gossip_network, f
     assert work.at == [first]
 
 
+@pytest.mark.long
 async def test_only_members_with_the_tag_own_a_job(gossip_network, five, nursery):
     assert five[0].owners("job", tag="role=worker") == []
     a, b, *_ = five
@@ -192,6 +201,7 @@ async def test_only_members_with_the_tag_own_a_job(gossip_network, five, nursery
     assert work.at == [second]
 
 
+@pytest.mark.long
 async def test_a_job_that_comes_back_waits_for_the_end_of_its_last_run(
     gossip_network, five, nursery
 ):

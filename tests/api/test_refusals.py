@@ -102,6 +102,7 @@ async def test_a_seed_that_has_left_says_so(world):
     assert text == "10.0.0.1:7946 refused us (leaving): a is leaving"
 
 
+@pytest.mark.long
 async def test_a_full_table_takes_no_more_but_keeps_what_it_has(world):
     a = await world.start("a", members_max=2)
     b = await world.start("b")

@@ -45,6 +45,7 @@ INCARNATIONS = {"same": 1000, "newer": 1001, "older": 1}
 MANY = "abcdefghijklmnop"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("place", "incarnation", "members"),
     [
@@ -71,6 +72,7 @@ async def test_a_process_restarted_at_once_is_alive_everywhere_within_two_second
     assert names_of(again) == sorted(members)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("members", ["ab", "abcde", MANY])
 async def test_a_process_restarted_at_once_that_joins_nobody_is_not_alone_for_minutes(
     world, members
@@ -85,6 +87,7 @@ async def test_a_process_restarted_at_once_that_joins_nobody_is_not_alone_for_mi
             await trio.sleep(0.01)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("port", [7946, 7999])
 @pytest.mark.parametrize("state", ["suspect", "failed", "reaped"])
 async def test_a_process_restarted_after_it_was_missed_is_alive_within_two_seconds(
@@ -138,6 +141,7 @@ async def test_a_whole_cluster_that_restarts_finds_itself_again(world):
         await world.wait_agreed(again)
 
 
+@pytest.mark.long
 async def test_a_twin_is_a_conflict_on_both_sides(world):
     a, b, _ = await world.cluster_of("abc")
     twin = await world.start("twin", host="10.0.7.7", config=config_of("b"))

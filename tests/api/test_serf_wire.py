@@ -35,6 +35,7 @@ async def test_a_member_looks_like_an_agent(clusters):
     assert clusters[1].local.meta == b"\xff\x80"
 
 
+@pytest.mark.long
 async def test_events_reach_every_other_member_once(gossip_network, clusters):
     with clusters[1].events() as events, clusters[0].events() as own:
         clusters[0].broadcast(b"now", name="deploy")
@@ -46,6 +47,7 @@ async def test_events_reach_every_other_member_once(gossip_network, clusters):
         assert await anext(own) == MessageReceived("", b"last")
 
 
+@pytest.mark.long
 async def test_a_trace_says_what_serf_says(gossip_network, clusters):
     clusters[1].answers("load")(answer)
     clusters[0].broadcast(b"now", name="deploy")
@@ -87,6 +89,7 @@ async def test_calls_that_ask_the_same_in_one_moment_share_one_question(clusters
     assert clock.time == before + 1
 
 
+@pytest.mark.long
 async def test_answers_arrive_where_datagrams_get_lost(gossip_network, clusters):
     clusters[1].answers("load")(answer)
     gossip_network.set_faults(loss=0.05)
@@ -102,6 +105,7 @@ def test_a_receipt_that_comes_after_the_answer_changes_nothing():
     assert call.answer == b"answer"
 
 
+@pytest.mark.long
 async def test_a_question_takes_as_long_as_its_caller_waits(gossip_network, clusters):
     @clusters[1].answers("slow")
     async def slow(question):
@@ -126,6 +130,7 @@ async def test_a_function_that_raises_is_called_again_and_has_its_places_back(cl
     assert "no disk" in caplog.text
 
 
+@pytest.mark.long
 async def test_who_waits_for_a_member_that_fails_hears_of_it(gossip_network, clusters):
     with trio.fail_after(3000):
         async with trio.open_nursery() as nursery:
@@ -187,6 +192,7 @@ async def test_what_serf_has_no_room_for_says_so_at_the_call(clusters):
         await one.ask_any("role=none", "a")
 
 
+@pytest.mark.long
 async def test_a_member_leaves_returns_and_leaves(gossip_network, clusters):
     for _ in range(2):
         assert await clusters[1].leave() == 3
@@ -195,6 +201,7 @@ async def test_a_member_leaves_returns_and_leaves(gossip_network, clusters):
         await gossip_network.wait_agreed()
 
 
+@pytest.mark.long
 async def test_who_joins_instead_of_leaving_stays(gossip_network, clusters):
     with trio.move_on_after(0.1):
         await clusters[1].leave()
@@ -217,6 +224,7 @@ async def test_who_buries_a_live_member_hears_of_it_also_where_there_is_nobody_e
         assert serf._statuses[NAMES[0]] == 31
 
 
+@pytest.mark.long
 async def test_members_that_missed_an_event_hear_of_it_later(gossip_network, clusters):
     with clusters[1].events() as events:
         with gossip_network.pause(NAMES[1]):

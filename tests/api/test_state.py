@@ -20,6 +20,7 @@ async def settled(*clusters, key, value, of=None):
                 await anext(changes)
 
 
+@pytest.mark.long
 async def test_a_key_of_one_member_is_read_by_all_and_goes_with_it(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):
         a.state.set("load", b"0.5")
@@ -54,6 +55,7 @@ async def test_the_last_writer_of_a_shared_key_wins_everywhere(gossip_network):
         await settled(a, b, key="leader", value=None)
 
 
+@pytest.mark.long
 async def test_a_newcomer_has_all_state_soon_after_its_join(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, _):
         await gossip_network.crash("c")
@@ -87,6 +89,7 @@ async def test_changes_begin_with_what_there_is_and_miss_nothing(gossip_network)
             assert await anext(changes) == StateChange("a", "x/3", b"three")
 
 
+@pytest.mark.long
 async def test_a_reader_that_sleeps_holds_one_entry_for_each_key(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         with a.state.changes() as changes:
@@ -110,6 +113,7 @@ async def test_changes_end_with_the_cluster(gossip_network):
         a.state.set("k", b"v")
 
 
+@pytest.mark.long
 async def test_bad_input_gets_one_clear_line(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         with pytest.raises(LocalProtocolError, match="65537 bytes is over the limit"):
@@ -224,6 +228,7 @@ async def test_writing_the_same_value_again_changes_nothing(gossip_network):
                 assert not changes._pending
 
 
+@pytest.mark.long
 async def test_a_program_that_runs_for_a_moment_again_and_again_is_heard_each_time(gossip_network):
     """From its 17th run on, whatever it wrote or deleted was lost."""
     async with gossip_network.clusters("a", "b") as (a, b):
@@ -236,6 +241,7 @@ async def test_a_program_that_runs_for_a_moment_again_and_again_is_heard_each_ti
             await trio.sleep(2.0)
 
 
+@pytest.mark.long
 async def test_state_arrives_also_where_datagrams_are_blocked(gossip_network):
     """Pings that nobody answers find no difference, so exchanges have to bring state along."""
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):

@@ -10,6 +10,7 @@ from trio_gossip._model.tags import has_tags, pack_tags, unpack_tags
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), max_size=8)
 
 
+@pytest.mark.long
 @given(st.dictionaries(TEXTS.filter(bool), TEXTS))
 def test_tags_come_back_as_they_were(tags):
     assert unpack_tags(pack_tags(tags)) == tags

@@ -37,6 +37,7 @@ async def test_it_goes_on_alone_while_no_seed_answers(caplog):
     assert "they are retried in the background" in caplog.text
 
 
+@pytest.mark.long
 async def test_it_goes_on_alone_while_its_seed_is_busy(caplog):
     hasty = Config.local(name="b", stream_timeout=0.6)
     async with open_member("a", HERE) as a:
@@ -53,6 +54,7 @@ async def test_a_name_that_is_taken_is_an_error():
                 raise AssertionError("it went on")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wrap", [lambda each: each, lambda each: BaseExceptionGroup("", [each])])
 async def test_ctrl_c_says_goodbye_also_out_of_a_nursery_of_the_block(wrap):
     async with open_member("a", HERE) as a:

@@ -34,6 +34,7 @@ async def a(usual):
         yield a
 
 
+@pytest.mark.long
 async def test_they_find_each_other(a):
     async with open_member("b", HERE, cluster="shop") as b:
         assert {member.name for member in b.members()} == {"a", "b"}
@@ -41,6 +42,7 @@ async def test_they_find_each_other(a):
             await a.wait_member("b")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bind", ["0.0.0.0", pytest.param("[::]", marks=needs_ipv6)])
 async def test_other_hosts_are_not_told_loopback(bind, usual):
     async with open_member("a", f"{bind}:0") as a:
@@ -56,6 +58,7 @@ async def test_another_cluster_is_left_alone(a, caplog):
     assert "a belongs to the cluster 'shop'" in caplog.text
 
 
+@pytest.mark.long
 async def test_the_second_application_of_a_host_finds_its_own(a, usual):
     async with open_member("b", f"{HERE}:0", cluster="bank") as b:
         usual(a.local.address.port, b.local.address.port)
@@ -63,6 +66,7 @@ async def test_the_second_application_of_a_host_finds_its_own(a, usual):
             assert {member.name for member in c.members()} == {"b", "c"}
 
 
+@pytest.mark.long
 async def test_who_gets_the_usual_port_finds_those_that_came_before(a, usual):
     with trio.socket.socket() as free:
         await free.bind((HERE, 0))
@@ -98,6 +102,7 @@ async def test_a_name_that_the_neighbour_has_is_an_error(a):
     assert isinstance(caught.value.exceptions[0], NameTakenError)
 
 
+@pytest.mark.long
 async def test_a_refusal_by_a_seed_stays_an_error(a):
     async with open_member("x", f"{HERE}:0", cluster="bank") as x:
         with pytest.raises(JoinError, match="belongs to the cluster 'bank'"):

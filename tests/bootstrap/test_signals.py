@@ -77,6 +77,7 @@ with closing("outside"):
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("prefix", "code"),
     [
@@ -109,6 +110,7 @@ trio.run(main)
 """
 
 
+@pytest.mark.long
 async def test_several_members_leave_wherever_they_are():
     ends = dict.fromkeys("abc", MemberLeft)
     assert await run(SEVERAL, *ends) == (-signal.SIGTERM, [], "", ends)
@@ -128,6 +130,7 @@ trio.run(main)
 """
 
 
+@pytest.mark.long
 async def test_a_second_one_ends_it_at_once():
     assert await run(TWICE, "a") == (-signal.SIGTERM, [], "", {"a": MemberFailed})
 
@@ -146,6 +149,7 @@ finally:
 """
 
 
+@pytest.mark.long
 async def test_an_error_on_the_way_out_is_shown():
     code, lines, errors, ends = await run(MISTAKE, "a")
     assert (code, lines, ends) == (1, ["closed inside"], {"a": MemberLeft})
@@ -176,6 +180,7 @@ trio.run(main)
 """
 
 
+@pytest.mark.long
 async def test_handlers_of_the_program_count_whenever_they_are_set():
     ends = dict.fromkeys("abcd", MemberLeft)
     assert await run(OWN_HANDLERS, *ends) == (0, ["done"], "", ends)
@@ -202,5 +207,6 @@ trio.run(trio.to_thread.run_sync, trio.run, main, show)
 """
 
 
+@pytest.mark.long
 async def test_children_threads_and_what_comes_after_a_member_are_as_they_were():
     assert await run(ELSEWHERE) == (0, ["True"] * 3, "", {})

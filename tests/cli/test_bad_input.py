@@ -166,6 +166,7 @@ def test_an_ipv6_address_that_can_be_read_in_one_way_only_is_taken(text):
     assert endpoint(text) == parse_address(text)
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_a_port_in_use_is_one_line_of_a_real_process():
     with socket.create_server(("127.0.0.1", 0)) as taken:
@@ -175,6 +176,7 @@ def test_a_port_in_use_is_one_line_of_a_real_process():
     assert f"cannot bind {address}: address already in use" in done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_an_unreadable_option_is_one_line_of_a_real_process():
     done = run_to_end(*GOOD, "--join", "\udcff\n:1")

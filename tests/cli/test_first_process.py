@@ -37,6 +37,7 @@ sys.exit(own.returncode)
 """
 
 
+@pytest.mark.long
 def test_orphans_are_reaped_and_own_children_are_not():
     done = run_first(ORPHANS)
     assert (done.returncode, done.stderr) == (7, "")

@@ -10,6 +10,7 @@ MAIN = "\nfrom trio_gossip.cli import main\nmain()"
 AGENT = ("agent", "--name", "a", "--bind", "127.0.0.1:0")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("code", "absent"),
     [
@@ -26,6 +27,7 @@ def test_what_is_not_needed_is_not_loaded(code, absent):
     assert done.stdout == "[]\n", done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("missing", "option"), [("click", "agent"), ("rich", "demo"), ("click", "--help")]
 )
@@ -70,6 +72,7 @@ sys.argv = ["trio-gossip", "--loud"]
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("code", [INTERRUPTED_IMPORT, INTERRUPTED_RUN], ids=["import", "run"])
 def test_an_early_interrupt_is_one_line(code):
     """In the first fifth of a second it once was a traceback through the imports."""
@@ -77,6 +80,7 @@ def test_an_early_interrupt_is_one_line(code):
     assert (done.returncode, done.stderr) == (130, "trio-gossip: interrupted\n")
 
 
+@pytest.mark.long
 def test_an_interrupt_while_the_process_ends_does_not_change_how_it_ends():
     done = run_python(INTERRUPTED_END + MAIN)
     assert done.returncode == 2

@@ -19,6 +19,7 @@ from trio_gossip.cli.terminal import TOGETHER_SECONDS, LineOutput, LineSplitter,
 # -- lines in ---------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @given(st.lists(st.binary(max_size=8).map(lambda piece: piece.replace(b"\r", b"")), max_size=20))
 def test_the_pieces_make_no_difference(pieces):
     whole = b"".join(pieces)

@@ -33,6 +33,7 @@ PACKETS = [bytes.fromhex(code) for _, code in vectors.MESSAGES]
 STREAMS = [bytes.fromhex(code) for _, code in vectors.FRAMES]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("packet", PACKETS, ids=bytes.hex)
 def test_every_single_byte_of_a_packet_may_be_anything(packet):
     for at in range(len(packet)):
@@ -163,6 +164,7 @@ def test_weapons_are_refused_wherever_they_stand(items):
     assert [item.hex() for item in items if not refused_everywhere(item)] == []
 
 
+@pytest.mark.long
 def test_every_tag_from_0_to_70000_is_refused_wherever_it_stands():
     for tag in range(70_001):
         field = head(6, tag) + b"\x01"
@@ -271,6 +273,7 @@ PLAIN = st.integers(0, 2**33) | st.binary(max_size=30) | st.text(max_size=30) | 
 HEADS = st.sampled_from([0x00, 0x17, 0x18, 0x1A, 0x41, 0x57, 0x58, 0x61, 0x77, 0x78, 0x81, 0xF6])
 
 
+@pytest.mark.long
 @given(st.lists(PLAIN, max_size=26).map(dumps) | st.binary(min_size=1, max_size=40), st.data())
 @example(b"\x98\x01\x00", None)
 def test_the_short_way_never_reads_anything_else_than_cbor2(data, draw):

@@ -59,6 +59,7 @@ def alive(**changes):
     return b"\4" + msgpack.packb({**ALIVE, **changes}, use_bin_type=False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", PACKETS)
 def test_packets_of_go_are_read_whatever_befalls_one_byte(name):
     packet = PACKETS[name]
@@ -69,6 +70,7 @@ def test_packets_of_go_are_read_whatever_befalls_one_byte(name):
         outcome(packet[:at])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", STREAMS)
 def test_streams_of_go_are_read_whatever_befalls_one_byte(name):
     stream = STREAMS[name]
@@ -158,6 +160,7 @@ def test_layers_in_each_other_have_an_end():
     assert len(CODEC.unpack_untrusted(CODEC.pack([nack] * PACKET_PARTS_MAX))) == PACKET_PARTS_MAX
 
 
+@pytest.mark.long
 def test_a_packet_that_stands_for_too_much_is_refused():
     assert outcome(compressed(b"\x08" + bytes(1400))) == "ok"
     assert outcome(compressed(b"\x08" + bytes(10**6))) == "compression"

@@ -76,6 +76,7 @@ def test_what_was_compressed_comes_back_however_it_is_cut(letters):
     assert found == plain
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [1, 1000, 10**6])
 def test_a_compressed_table_is_read_as_it_comes(size):
     records, data = table(3000)
@@ -86,6 +87,7 @@ def test_a_compressed_table_is_read_as_it_comes(size):
     assert most < 500  # a turn does so much, whatever has come
 
 
+@pytest.mark.long
 def test_few_bytes_that_stand_for_many_take_no_room():
     """A message of nothing but zeros is a proper one; what it needs must not follow its length."""
     size = 1_000_000

@@ -97,6 +97,7 @@ def test_every_message_and_every_frame_has_a_code_a_vector_and_a_strategy():
 # -- whatever is in them ---------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", strategies.messages_by_type, ids=lambda kind: kind.__name__)
 @given(data=st.data())
 @settings(max_examples=60)
@@ -105,6 +106,7 @@ def test_a_message_comes_back_as_it_was(kind, data):
     assert codec.unpack_untrusted(codec.pack([codec.encode(message)])) == [message]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", strategies.frames_by_type, ids=lambda kind: kind.__name__)
 @given(data=st.data())
 @settings(max_examples=60)
@@ -123,6 +125,7 @@ def test_as_many_members_as_a_frame_may_hold_fit_its_length(frame):
     assert FrameDecoder().feed_untrusted(encoded) == [frame]
 
 
+@pytest.mark.long
 @given(strategies.addresses)
 def test_an_address_comes_back_as_it_was(address):
     assert read_address(pack_address(address)) == address

@@ -37,6 +37,7 @@ def _fill(limit, parts):
     return taken
 
 
+@pytest.mark.long
 @given(
     limit=st.integers(2, 2000),
     parts=st.lists(st.integers(2, 120).map(lambda size: b"p" * size), max_size=60),
@@ -45,6 +46,7 @@ def test_a_part_is_taken_exactly_when_it_fits(limit, parts):
     _fill(limit, parts)
 
 
+@pytest.mark.long
 @given(
     size=st.integers(2, 9),
     target=st.sampled_from([21, 22, 23, 24, 252, 253, 254, 255, 256]),
@@ -68,6 +70,7 @@ def test_no_packet_takes_more_messages_than_a_receiver_accepts():
         assert codec.unpack_untrusted(codec.pack(taken)) == [Dead(1, "b", "a")] * expected
 
 
+@pytest.mark.long
 @given(limit=st.integers(900, 1400), messages=st.lists(strategies.messages, max_size=40))
 def test_whatever_was_packed_within_the_limit_is_unpacked_in_order(limit, messages):
     taken = _fill(limit, [codec.encode(message) for message in messages])

@@ -8,6 +8,7 @@ import pytest
 from tests.engine.bench import CODEC, Bench, address_of, alive, bench_of_three
 from tests.engine.clusters import STRANGER, active, cluster, forge
 from tests.engine.exchanging import record, refusal_of
+from tests.tiers import first_quick
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.events import MemberFailed, MessageReceived
 from trio_gossip._model.failures import RefusalReason
@@ -210,7 +211,7 @@ def test_a_claim_beyond_the_bound_at_first_hand_is_not_asked_for_again():
     assert active(world, "x") == {"x", "v"}
 
 
-@pytest.mark.parametrize("seed", range(150))
+@pytest.mark.parametrize("seed", first_quick(20, range(150)))
 def test_whatever_was_forged_members_come_to_rest(seed):
     """A search for pairs of answers that answer each other."""
     rng = random.Random(f"rest {seed}")
@@ -276,7 +277,7 @@ def outage(world, rng):
             world.join(name, "x" if what == "restart" else "v")
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", first_quick(10, range(60)))
 def test_whatever_was_forged_a_member_that_lives_comes_back(seed):
     """Also where all that others remember of it is a tombstone, and where nobody remembers it."""
     rng = random.Random(f"back {seed}")

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.engine.clusters import active, cluster, split, states
+from tests.tiers import first_quick
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import LocalProtocolError
@@ -48,7 +49,7 @@ def test_a_mass_restart_leaves_no_black_hole():
     assert world.run_until(world.agree, 5.0)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", first_quick(1, range(5)))
 def test_a_split_cluster_heals_without_any_action(seed):
     names = [f"n{number}" for number in range(8)]
     world = cluster(*names, seed=seed)
@@ -140,7 +141,7 @@ def test_a_live_member_keeps_its_name_and_both_sides_hear_of_the_conflict():
     assert [event.other for event in twin.seen(NameConflict)] == [holder.address]
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", first_quick(3, range(20)))
 def test_no_restart_waits_for_the_next_push_pull_because_gossip_missed_somebody(seed):
     """At N=8 the transmit limit of 4 let one restart in twenty wait up to 21 seconds."""
     world = cluster(*[f"n{number}" for number in range(8)], seed=seed)
@@ -151,6 +152,7 @@ def test_no_restart_waits_for_the_next_push_pull_because_gossip_missed_somebody(
     assert world.run_until(world.agree, 2.0)
 
 
+@pytest.mark.long
 def test_a_paused_process_declares_nobody_dead():
     world = cluster(*[f"n{number}" for number in range(6)])
     for seconds in (2.0, 5.0, 30.0):

@@ -2,6 +2,7 @@
 
 import random
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -97,6 +98,7 @@ def check_invariants(bench):
     assert versions == sorted(set(versions))
 
 
+@pytest.mark.long
 @SLOW
 @given(
     st.lists(
@@ -123,6 +125,7 @@ def test_any_sequence_of_well_formed_packets_keeps_the_invariants(steps):
     assert statistics.user_queue <= 16
 
 
+@pytest.mark.long
 @given(st.binary(max_size=200))
 def test_random_bytes_are_counted_and_dropped(data):
     bench = Bench()
@@ -133,6 +136,7 @@ def test_random_bytes_are_counted_and_dropped(data):
     assert sum(count for name, count in counters.items() if name.startswith("packet_")) == 1
 
 
+@pytest.mark.long
 @given(st.integers(0, 2**32), MESSAGES)
 def test_mutated_packets_do_no_harm(seed, message):
     rng = random.Random(seed)
@@ -145,6 +149,7 @@ def test_mutated_packets_do_no_harm(seed, message):
     check_invariants(bench)
 
 
+@pytest.mark.long
 @SLOW
 @given(
     st.lists(

@@ -125,6 +125,7 @@ def test_cancelled_timers_do_not_pile_up():
     assert drain(timers, 1e9) == [("a", 0)]
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 5), st.one_of(st.none(), st.floats(0, 9)))))
 def test_timers_agree_with_a_simple_model(steps):
     timers, model = Timers(), {}
@@ -166,6 +167,7 @@ def test_a_restarted_origin_counts_anew_and_its_former_life_is_over():
     assert not seen.is_new("a", 2, 1)
 
 
+@pytest.mark.long
 @given(st.integers(0, 2**32), st.integers(1, 400))
 def test_seen_agrees_with_a_set_inside_the_window(seed, size):
     rng = random.Random(seed)

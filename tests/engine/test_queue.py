@@ -2,6 +2,7 @@
 
 import math
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -168,6 +169,7 @@ def test_answers_with_little_room_do_not_use_up_the_turns_of_a_long_user_message
     assert sent >= 8
 
 
+@pytest.mark.long
 @given(
     st.lists(st.integers(100, 1000), min_size=1, max_size=20),
     st.floats(0.0, 0.5),
@@ -202,6 +204,7 @@ def test_three_lanes_that_compete_each_get_their_share():
     assert [kinds.count(kind) for kind in (b"m", b"n", b"u")] == [6, 3, 3]
 
 
+@pytest.mark.long
 @given(
     st.lists(st.integers(4, 300), max_size=40),
     st.lists(st.integers(4, 300), max_size=40),

@@ -34,6 +34,7 @@ def test_the_corpus_has_what_the_messages_of_today_look_like(target):
         assert (CORPUS / target / name).read_bytes() == data, name
 
 
+@pytest.mark.long
 def test_the_corpus_stays_small():
     assert {path.parent.name for path in project_files(CORPUS)} == set(TARGETS) == set(SEEDS)
     for target in TARGETS:
@@ -81,6 +82,7 @@ def _wound(data, wounds):
     return data
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("target", TARGETS)
 @SLOW
 @given(st.data())
@@ -88,6 +90,7 @@ def test_a_good_input_gone_wrong_does_no_harm(target, data):
     TARGETS[target](data.draw(wounded(target)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("target", TARGETS)
 @SLOW
 @given(st.binary(max_size=1) | st.binary(max_size=400), st.lists(STEPS, max_size=8))
@@ -95,6 +98,7 @@ def test_any_bytes_and_any_steps_do_no_harm(target, first, steps):
     TARGETS[target](first + b"".join(steps))
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 255), st.binary(max_size=300)), max_size=STEPS_MAX))
 def test_steps_are_read_as_they_were_written(steps):
     assert list(read_steps(b"".join(step(op, chunk) for op, chunk in steps))) == steps

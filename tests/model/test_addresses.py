@@ -86,6 +86,7 @@ def test_what_is_no_address_gets_one_line_that_says_why(text, message):
     assert "\n" not in str(caught.value)
 
 
+@pytest.mark.long
 @given(
     st.text(max_size=30) | st.from_regex(r"\[?[0-9a-f:.]{1,20}\]?(:[0-9]{1,7})?", fullmatch=True)
 )
@@ -108,6 +109,7 @@ def test_the_default_port_is_the_callers_to_choose(port):
     assert parse_address("host").port == PORT_DEFAULT
 
 
+@pytest.mark.long
 @given(strategies.addresses)
 def test_what_an_address_prints_is_read_back(address):
     assume(not address.host.startswith("["))  # no DNS name; only the in-memory network takes it

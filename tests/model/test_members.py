@@ -78,6 +78,7 @@ def test_what_is_no_name_gets_a_few_words(name, fault):
     assert name_fault(name) == fault
 
 
+@pytest.mark.long
 @given(strategies.names | st.text(max_size=300))
 def test_a_member_may_have_exactly_the_names_that_others_accept(name):
     # Text with half a surrogate never reaches the decoder: the CBOR around it is refused.

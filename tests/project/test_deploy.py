@@ -244,6 +244,7 @@ def read(address: str, token: str = "") -> str:
         return answer.read().decode()
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_the_agent_answers_the_probes_without_a_token(monkeypatch, tmp_path):
     monkeypatch.setenv(TOKEN, SECRET)
@@ -296,6 +297,7 @@ async def of_a_member_that_misses_another():
         return {name: exposed(generate_latest(registry).decode())[name]}
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_an_agent_has_the_metrics_and_labels_that_are_asked_for(tmp_path, secrets):
     control = str(tmp_path / "a.sock")
@@ -321,6 +323,7 @@ async def test_an_agent_has_the_metrics_and_labels_that_are_asked_for(tmp_path, 
         assert labels.issuperset(named), (query, shown)
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_the_health_check_asks_no_proxy(tmp_path):
     control = str(tmp_path / "a.sock")
@@ -336,6 +339,7 @@ async def test_the_health_check_asks_no_proxy(tmp_path):
             await in_thread(partial(tool, sys.executable, *words, env=os.environ | proxy))
 
 
+@pytest.mark.long
 @needs("openssl")
 @pytest.mark.sockets
 async def test_members_with_certificates_of_the_script_are_a_cluster(tmp_path):
@@ -378,6 +382,7 @@ def unused_address() -> str:
         return f"127.0.0.1:{sock.getsockname()[1]}"
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 @pytest.mark.parametrize("recipe", ["compose", "kubernetes"])
 async def test_the_program_joins_answers_the_probes_and_leaves_when_it_is_stopped(recipe, secrets):

@@ -161,6 +161,7 @@ def test_each_snippet_of_the_quick_start_has_its_imports(block: str):
         assert used <= defined | set(vars(builtins))
 
 
+@pytest.mark.long
 def test_the_cache_of_the_quick_start_catches_up_after_a_partition():
     (block,) = [each for each in QUICK_START if "def mirror" in each]
     snippet: dict = {}
@@ -282,6 +283,7 @@ def shown_limits(page: str) -> list[str]:
     return [name for table in tables for name in table.split()]
 
 
+@pytest.mark.long
 def test_every_bound_in_the_code_stands_once_in_the_page_of_limits():
     modules = shown_limits("limits.rst")
     for name in bounds.limits():
@@ -320,6 +322,7 @@ def test_every_bound_in_the_pages_exists_in_the_code():
             assert bounds.bound(name)
 
 
+@pytest.mark.long
 def test_a_bound_that_is_gone_is_noticed():
     with pytest.raises(LookupError):
         bounds.bound("trio_gossip.engine._detector.responder.NO_SUCH_MAX")

@@ -41,6 +41,7 @@ def test_the_package_alone_loads_nothing_of_anybody() -> None:
     assert _loaded("import trio_gossip").isdisjoint({*HEAVY, "trio", "asyncio", "attrs", "cbor2"})
 
 
+@pytest.mark.long
 def test_opening_a_cluster_loads_no_command_line_no_cryptography_and_no_transport() -> None:
     statement = "from trio_gossip import open_cluster"
     by_trio = _loaded("import trio, attrs, cbor2")
@@ -73,6 +74,7 @@ for name in it.__all__:
 """
 
 
+@pytest.mark.long
 def test_each_name_of_the_transports_is_there_when_no_other_was_wanted() -> None:
     assert "trio_gossip_transports" in _loaded(EACH_ALONE)
 

@@ -71,6 +71,7 @@ def metadata(built: Built) -> Message:
         return Parser().parsestr(wheel.read(name).decode())
 
 
+@pytest.mark.long
 def test_the_wheel_holds_two_packages_and_nothing_beside_them(built: Built):
     tops = {name.partition("/")[0] for name in names(built)}
     version = PROJECT["project"]["version"]
@@ -81,10 +82,12 @@ def test_the_wheel_holds_two_packages_and_nothing_beside_them(built: Built):
     }
 
 
+@pytest.mark.long
 def test_both_packages_say_that_they_are_typed(built: Built):
     assert {"trio_gossip/py.typed", "trio_gossip_transports/py.typed"} <= set(names(built))
 
 
+@pytest.mark.long
 def test_the_wheel_holds_every_module_and_no_test_or_cache(built: Built):
     expected = {
         str(path.relative_to(root))
@@ -101,6 +104,7 @@ def test_the_wheel_holds_every_module_and_no_test_or_cache(built: Built):
     assert code - typed == expected | data
 
 
+@pytest.mark.long
 def test_the_wheel_carries_the_licence_in_its_modern_form(built: Built):
     about = metadata(built)
     assert about["License-Expression"] == "MIT OR Apache-2.0"
@@ -115,6 +119,7 @@ def test_the_licence_file_holds_both_texts():
     assert text.count("Apache License") > 1
 
 
+@pytest.mark.long
 def test_the_command_line_is_an_extra_and_has_its_script(built: Built):
     about = metadata(built)
     needs = about.get_all("Requires-Dist") or []
@@ -128,6 +133,7 @@ def test_the_command_line_is_an_extra_and_has_its_script(built: Built):
     assert "[pytest11]\ntrio_gossip = trio_gossip.testing.plugin" in entries
 
 
+@pytest.mark.long
 def test_the_packages_can_be_imported_out_of_the_wheel(built: Built):
     code = (
         "import sys; sys.path.insert(0, sys.argv[1])\n"
@@ -145,6 +151,7 @@ def test_the_packages_can_be_imported_out_of_the_wheel(built: Built):
     assert all(line.startswith(str(built.wheel)) for line in done.stdout.split())
 
 
+@pytest.mark.long
 def test_the_source_archive_holds_what_is_needed_to_test_and_to_build_the_pages(built: Built):
     for name in ("Makefile", "constraints.txt", "README.md", "LICENSE", "CHANGELOG.rst"):
         assert (built.unpacked / name).is_file(), name
@@ -188,6 +195,7 @@ def test_the_pins_name_no_index_and_no_address():
     assert all(re.fullmatch(r"[\w.+!]+", version) for version in pins().values())
 
 
+@pytest.mark.long
 def test_the_wheel_needs_the_python_that_the_make_file_asks_for(built: Built):
     assert metadata(built)["Requires-Python"] == ">=3.11"
     assert "sys.version_info < (3, 11)" in (ROOT / "Makefile").read_text()

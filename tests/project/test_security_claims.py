@@ -208,6 +208,7 @@ async def say(transport: Transport, what: bytes) -> None:
     await trio.sleep(1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", MODES)
 async def test_the_table_says_what_each_can_do(mode, autojump_clock: trio.testing.MockClock):
     on_path, off_path, _, key_thief, certificate_thief = CELLS[mode]

@@ -67,6 +67,7 @@ def test_a_shared_value_reaches_both_versions(cluster, version, size):
     cluster.all_tell("StateChange", f"key {value}")
 
 
+@pytest.mark.long
 @of_each_version
 def test_who_says_goodbye_has_left_for_everybody(cluster, version):
     gone = cluster.leave(f"{version}-2")
@@ -75,6 +76,7 @@ def test_who_says_goodbye_has_left_for_everybody(cluster, version):
     cluster.all_tell("MemberJoined", again, but=f"{version}-2")
 
 
+@pytest.mark.long
 @of_each_version
 def test_who_is_killed_has_failed_for_everybody_until_it_is_back(cluster, version):
     dead = cluster.kill(f"{version}-2")
@@ -84,6 +86,7 @@ def test_who_is_killed_has_failed_for_everybody_until_it_is_back(cluster, versio
     cluster.all_count_each_other()
 
 
+@pytest.mark.long
 @of_each_version
 def test_who_is_restarted_at_once_is_counted_by_everybody(cluster, version):
     """Some may call it failed before it is back. To others it is a member all the time."""
@@ -92,6 +95,7 @@ def test_who_is_restarted_at_once_is_counted_by_everybody(cluster, version):
     cluster.all_count_each_other()
 
 
+@pytest.mark.long
 def test_a_member_that_knows_no_questions_says_so(tmp_path_factory):
     versions = {"between": unpack(BETWEEN, tmp_path_factory.mktemp("between")), "new": ROOT}
     with closing(MixedCluster(versions, size=1)) as cluster:
@@ -102,6 +106,7 @@ def test_a_member_that_knows_no_questions_says_so(tmp_path_factory):
         cluster.all_count_each_other()
 
 
+@pytest.mark.long
 def test_all_state_is_the_same_when_a_rolling_update_is_over(tmp_path_factory):
     """Each version writes, changes and deletes keys, also such as another one wrote."""
     versions = {"new": ROOT}

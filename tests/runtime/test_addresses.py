@@ -59,6 +59,7 @@ async def test_a_host_without_an_address_tells_others_none_of_its_own(world, cap
     assert b.local.incarnation <= 1002, "and says so once"
 
 
+@pytest.mark.long
 async def test_a_member_at_which_nobody_answers_is_not_alive_again_and_again(world, caplog):
     """Its packets arrive, but it tells the address of another network."""
     a = await world.start("a")
@@ -72,6 +73,7 @@ async def test_a_member_at_which_nobody_answers_is_not_alive_again_and_again(wor
     assert "has declared this member failed: no answer from 10.9.9.9:7946" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_process_that_stood_still_is_told_so_and_not_that_its_address_is_wrong(
     gossip_network, caplog
 ):

@@ -14,6 +14,7 @@ import trio
 
 from tests.runtime.life import run
 from tests.runtime.world import catching, config_of, seed_of, until
+from tests.tiers import first_quick
 from trio_gossip import (
     JoinError,
     LocalProtocolError,
@@ -35,6 +36,7 @@ def _collect_garbage():
         gc.collect()
 
 
+@pytest.mark.long
 def test_an_undisturbed_life_ends_well():
     for how in ("open", "serve"):
         outcome = run(how=how)
@@ -103,6 +105,7 @@ def leaves(error):
     return [error]
 
 
+@pytest.mark.long
 def test_a_hook_that_raises_at_any_time_ends_the_life_with_its_own_error():
     for kind in (KeyError, OSError, trio.BrokenResourceError, trio.ClosedResourceError):
         times = 0
@@ -117,7 +120,7 @@ def test_a_hook_that_raises_at_any_time_ends_the_life_with_its_own_error():
         assert times > 1
 
 
-@pytest.mark.parametrize("step", range(0, 40, 3))
+@pytest.mark.parametrize("step", first_quick(1, range(0, 40, 3)))
 async def test_an_error_raised_in_the_block_after_any_step_arrives_as_itself(world, step):
     b = await world.start("b")
     error = KeyError(step)

@@ -60,6 +60,7 @@ async def test_draining_a_flood_does_not_itself_make_timers_late(world, seconds)
     assert [alarm for alarm in alarms if alarm.member.name in MEMBERS] == []
 
 
+@pytest.mark.long
 async def test_names_that_a_stranger_makes_up_fill_the_table_to_its_bound_and_accuse_nobody(world):
     clusters = await world.cluster_of("abc", members_max=64)
     alarms = world.listen(clusters, MemberSuspected, MemberFailed)

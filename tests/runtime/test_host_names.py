@@ -106,6 +106,7 @@ async def refuse():
     raise ConnectionRefusedError
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("dead", "fail", "most"),
     [(0, refuse, 3), (2, refuse, 5), (3, trio.sleep_forever, 15), (999, refuse, 1000)],
@@ -120,6 +121,7 @@ async def test_of_a_name_with_a_thousand_addresses_a_few_are_dialled(world, dead
     assert dead < len(transport.dialled) <= most
 
 
+@pytest.mark.long
 async def test_members_dial_different_addresses_of_a_name(world):
     """Else those few would be asked by all, and halves of a cluster could miss each other."""
     await world.start("b")
@@ -131,6 +133,7 @@ async def test_members_dial_different_addresses_of_a_name(world):
     assert len(dialled) > 20
 
 
+@pytest.mark.long
 async def test_a_name_with_a_thousand_addresses_is_not_the_only_seed_that_is_remembered(world):
     transport = Thousand(world.network.transport("10.0.0.1"), 10**6, refuse)
     a = await world.start("a", transport=transport)
@@ -151,6 +154,7 @@ async def test_a_name_whose_addresses_all_fail_has_one_error(world):
     assert str(error) in ("10.0.0.77:1: refused", "10.0.0.78:1: refused")
 
 
+@pytest.mark.long
 async def test_a_name_that_cannot_be_resolved_for_a_while_stays_remembered(world, caplog):
     names = use_names(gossip=["10.0.0.77"])
     a = await start_a(world)
@@ -182,6 +186,7 @@ async def test_pods_that_a_service_names_later_form_one_cluster(world):
         await b.wait_member("d")
 
 
+@pytest.mark.long
 async def test_an_address_that_has_left_the_answer_is_no_seed_any_more(world):
     names = use_names(gossip=["10.0.0.77"])
     a = await start_a(world)

@@ -135,6 +135,7 @@ async def test_more_seeds_than_are_dialled_at_once_are_all_tried(world, monkeypa
     assert [result.joined for result in results] == [False] * len(seeds) + [True]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("remember", [True, False])
 async def test_a_seed_that_is_not_to_be_remembered_is_tried_once(world, remember):
     a = await world.start("a")
@@ -202,6 +203,7 @@ async def test_a_join_that_is_given_up_leaves_no_stream_and_no_command(world):
     assert [result.joined for result in await a.join([seed_of("b")])] == [True]
 
 
+@pytest.mark.long
 async def test_what_the_cluster_holds_is_there_when_join_returns(world):
     """It came a moment later: who set a default for what was missing overwrote what was there."""
     a = await world.start("a")

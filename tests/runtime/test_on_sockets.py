@@ -153,6 +153,7 @@ def test_a_life_that_is_cancelled_at_any_step_leaves_no_socket(part):
     assert descriptors() == before
 
 
+@pytest.mark.long
 async def test_strangers_that_open_lifelines_in_the_names_of_members_change_nothing():
     """Nothing tells them from members that live on the same host, but that they lead to nothing."""
     async with AsyncExitStack() as stack:
@@ -253,6 +254,7 @@ trio.run(main)
 """
 
 
+@pytest.mark.long
 async def test_a_process_that_was_stopped_for_a_while_blames_nobody():
     """Only a process can stand still alone: it wakes up with answers that nobody gave."""
     with trio.fail_after(PATIENCE):
@@ -296,6 +298,7 @@ trio.run(main)
 """
 
 
+@pytest.mark.long
 async def test_a_forked_child_does_not_keep_its_dead_parent_alive():
     """With the sockets of its parent it did, for eleven seconds, and kept the port for longer."""
     with trio.fail_after(PATIENCE):
@@ -366,6 +369,7 @@ async def three_agents(folder, options_of):
         yield agents, sockets
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["plain", "sealed", "tls"])
 async def test_a_killed_process_has_ended_and_a_goodbye_is_no_failure(mode, tmp_path):
     async with three_agents(tmp_path, lambda name: (security(mode, tmp_path, name), {})) as started:

@@ -22,6 +22,7 @@ def events(network, since, kind):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("closed", "reached", "cure"),
     [
@@ -46,6 +47,7 @@ async def test_closed_ports_make_nobody_flap(gossip_network, caplog, closed, rea
         assert {name for name, _ in events(gossip_network, calm, "MessageReceived")} == hears
 
 
+@pytest.mark.long
 async def test_a_member_that_nobody_answers_does_not_say_that_it_is_reached(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, _, _):
         await gossip_network.run_for(SETTLED)
@@ -58,6 +60,7 @@ async def test_a_member_that_nobody_answers_does_not_say_that_it_is_reached(goss
         assert a.reached == "yes"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("closed", [{"streams": True}, {"target": "d"}], ids=["udp", "deaf"])
 async def test_a_member_that_is_gone_is_missed_where_no_helper_can_answer(gossip_network, closed):
     """Helpers answer by datagram. Nobody was believed, so that the dead came back for ever."""
@@ -72,6 +75,7 @@ async def test_a_member_that_is_gone_is_missed_where_no_helper_can_answer(gossip
         assert not events(gossip_network, calm, "MemberSuspected")
 
 
+@pytest.mark.long
 async def test_where_only_streams_pass_a_member_that_soon_failed_is_back_as_soon(gossip_network):
     """It has to answer first. All asked it by datagram alone, for minutes."""
     gossip_network.firewall(streams=True)
@@ -87,6 +91,7 @@ async def test_where_only_streams_pass_a_member_that_soon_failed_is_back_as_soon
         assert all(other.member("e").is_active for other in others)
 
 
+@pytest.mark.long
 async def test_where_only_streams_pass_halves_that_forgot_each_other_heal(gossip_network):
     """The seed never heard what was held against it, and stayed out for ever."""
     gossip_network.firewall(streams=True)
@@ -97,6 +102,7 @@ async def test_where_only_streams_pass_halves_that_forgot_each_other_heal(gossip
         await gossip_network.wait_agreed(*members, within=200)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moves", [False, True], ids=["always", "while they run"])
 async def test_a_host_that_is_gone_fails_as_fast_where_packets_come_from_elsewhere(
     gossip_network, moves
@@ -140,6 +146,7 @@ async def telling(network, addresses):
         yield members
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("address", "owners", "wrong"),
     [("172.17.0.2", "cd", "d"), ("127.0.1.1", "abcd", "d"), ("127.0.1.1", "abcd", "a")],
@@ -162,6 +169,7 @@ async def test_a_member_that_tells_an_address_of_others_is_told_its_own(
         assert not events(gossip_network, calm, "Member")
 
 
+@pytest.mark.long
 async def test_members_that_nobody_reaches_are_done_with_each_other(gossip_network):
     """As containers without a published port. What helpers found was sent to the wrong address as
     well, so that they suspected each other for ever.

@@ -30,6 +30,7 @@ class OnlyWhenAsked(WrappedTransport):
         raise AssertionError
 
 
+@pytest.mark.long
 async def test_an_answer_that_waits_in_the_socket_counts_before_the_question_times_out(world):
     transport = OnlyWhenAsked(world.network.transport("10.0.0.1"))
     a = await world.start("a", transport=transport)
@@ -121,6 +122,7 @@ async def stuffed(world):
     return a, transport
 
 
+@pytest.mark.long
 async def test_a_ping_behind_two_thousand_rumours_is_answered_before_they_are_read(world):
     a, transport = await stuffed(world)
     rumours = [packet_of(Broadcast("b", 5, number, b"x")) for number in range(1, 2001)]
@@ -154,6 +156,7 @@ async def test_a_call_wakes_a_loop_that_sleeps_for_long(world):
     assert trio.current_time() - start == pytest.approx(0.0015)  # a moment for more news
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pause", [1.0, 30.0, 3600.0])
 async def test_a_process_that_was_paused_declares_nobody_failed(world, pause):
     clusters = await world.cluster_of("abcd")
@@ -190,6 +193,7 @@ async def test_a_silly_packet_is_counted_and_changes_nothing(world):
     assert a.members() == (a.local,)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("state", "before", "seconds"), [("failed", MemberSuspected, 1.0), ("reaped", MemberFailed, 30)]
 )

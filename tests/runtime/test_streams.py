@@ -72,6 +72,7 @@ async def test_who_sends_ever_so_little_does_not_hold_a_stream_for_ever(world, p
     assert a.statistics().streams == 0
 
 
+@pytest.mark.long
 async def test_beyond_the_cap_silent_streams_make_room_and_are_counted(world):
     a = await world.start("a")
     stranger = await world.stranger()
@@ -228,6 +229,7 @@ async def test_a_message_that_is_refused_while_it_waits_for_a_reader_is_let_go(w
             raise AssertionError(await events.__anext__())
 
 
+@pytest.mark.long
 async def test_a_peer_that_does_not_read_the_middle_of_our_answer_is_dropped(world):
     a = await world.start("a", **QUIET)
     await fill_table(world)
@@ -253,6 +255,7 @@ async def fill_table(world):
     return sizes[1]
 
 
+@pytest.mark.long
 async def test_a_peer_that_does_not_read_our_last_frame_is_dropped_as_well(world):
     """The exchange had ended for the engine when its last frame was queued, so that nobody
     watched the writing any more: 256 such peers, and no stream was accepted ever again.

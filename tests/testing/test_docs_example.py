@@ -48,6 +48,7 @@ def test_the_mended_program_passes_with_a_hundred_seeds():
     assert "500 passed" in outputs.tests("CAREFUL", "--gossip-seeds=100").splitlines()
 
 
+@pytest.mark.long
 def test_a_majority_mends_the_lasting_partition():
     told = outputs.tests("MAJORITY", "-k", "in_a_partition")
     assert "1 passed, 4 deselected" in told.splitlines()
@@ -62,6 +63,7 @@ def test_some_seeds_show_the_race_and_the_page_replays_one_of_them():
     assert f"seed {SEED_SHOWN}; to see it again" in shown("replay")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", outputs.PROGRAMS)
 def test_the_pages_show_what_the_programs_print(name: str):
     assert shown(name) == outputs.program(name), AGAIN

@@ -60,6 +60,7 @@ def test_the_fixture_works_whatever_pytest_trio_is_told(
     run(pytester).assert_outcomes(passed=1)
 
 
+@pytest.mark.long
 def test_a_test_is_repeated_over_seeds_and_one_that_does_not_use_the_network_is_not(
     pytester: pytest.Pytester,
 ):
@@ -145,6 +146,7 @@ def test_the_command_of_a_failure_can_be_pasted_though_the_test_has_a_quote_in_i
     assert shlex.split(command) == ["pytest", test, "--gossip-seed=17"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("option", "message"),
     [
@@ -249,6 +251,7 @@ def test_a_hook_option_that_pluggy_lacked_before_1_2_ended_every_run_of_such_pro
     assert not any(each.get("wrapper") for each in options)
 
 
+@pytest.mark.long
 def test_the_error_of_another_plugin_is_not_blamed_on_this_one(pytester: pytest.Pytester):
     pytester.makeconftest("def pytest_runtest_makereport(): raise KeyError('of another plugin')")
     pytester.makepyfile("def test_of_something_else(): pass")
@@ -257,6 +260,7 @@ def test_the_error_of_another_plugin_is_not_blamed_on_this_one(pytester: pytest.
     assert "Plugin: trio_gossip" not in text
 
 
+@pytest.mark.long
 def test_loading_the_plugin_loads_nothing_that_a_project_would_notice() -> None:
     script = "import sys, trio_gossip.testing.plugin; print(*sys.modules)"
     done = subprocess.run(

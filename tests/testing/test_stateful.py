@@ -34,6 +34,7 @@ class Plain(ClusterMachine):
     nodes = 4
 
 
+@pytest.mark.long
 def test_a_sound_library_survives_whatever_hypothesis_does() -> None:
     run_state_machine_as_test(Plain, settings=FEW)
 
@@ -106,6 +107,7 @@ class Followed(ClusterMachine):
     runs: list[int] = []
 
 
+@pytest.mark.long
 def test_a_machine_follows_its_members_from_birth_to_death() -> None:
     Followed.runs.clear()
     run_state_machine_as_test(Followed, settings=settings(FEW, max_examples=15))
@@ -113,6 +115,7 @@ def test_a_machine_follows_its_members_from_birth_to_death() -> None:
     assert max(Followed.runs) > 5, "somebody was restarted"
 
 
+@pytest.mark.long
 def test_what_may_happen_can_be_restricted_to_mild_things() -> None:
     class Mild(ClusterMachine):
         kinds = GENTLE
@@ -149,6 +152,7 @@ class FailsAtTheEnd(Failing):
         assert not self.crashed(), "somebody crashed"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("machine", [FailsBetween, FailsAtTheEnd])
 def test_whatever_fails_the_report_has_the_steps_and_the_scenario(
     machine: type[ClusterMachine],
@@ -181,6 +185,7 @@ except ModuleNotFoundError as error:
 """
 
 
+@pytest.mark.long
 def test_without_hypothesis_all_else_can_be_imported_and_the_machine_says_what_it_needs() -> None:
     done = subprocess.run(
         [sys.executable, "-c", WITHOUT_HYPOTHESIS],
@@ -193,6 +198,7 @@ def test_without_hypothesis_all_else_can_be_imported_and_the_machine_says_what_i
     assert done.stdout == "ClusterMachine needs Hypothesis: pip install hypothesis\n"
 
 
+@pytest.mark.long
 def test_a_kind_that_nobody_knows_is_named() -> None:
     class Odd(ClusterMachine):
         kinds = ("crash", "earthquake")

@@ -64,6 +64,7 @@ async def talk(made):
     await until(lambda: all(made.messages["c", payload] == 1 for payload in payloads))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "wrap", [sealed, memberlist, tls, sealed_over_tls, tls_over_sealed, *PACKETS_OVER_TLS]
 )
@@ -99,6 +100,7 @@ async def test_a_cluster_lives_and_notices_who_dies_and_who_is_back(
                 await soon(cluster.ping, name)
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 @pytest.mark.parametrize("wrap", [tls, over])
 async def test_a_cluster_lives_on_sockets_and_notices_who_dies(wrap):
@@ -155,6 +157,7 @@ async def test_together_with_sealing_both_must_be_right(wrap, autojump_clock):
         assert right.receive_packets_nowait() == []
 
 
+@pytest.mark.long
 async def test_who_has_no_certificate_of_the_ca_does_not_join(autojump_clock):
     network = MemoryNetwork()
     async with (
@@ -200,6 +203,7 @@ async def test_who_uses_the_name_of_another_neither_joins_nor_is_joined(wrap, au
 # -- keys that come and go ----------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_encryption_is_rolled_in_member_by_member_without_a_suspicion(autojump_clock):
     async with town() as made:
         for name in "abc":
@@ -232,6 +236,7 @@ async def rings_of_three(made):
     return rings
 
 
+@pytest.mark.long
 async def test_keys_are_rotated_in_a_running_cluster_without_a_suspicion(autojump_clock):
     async with town() as made:
         rings = await rings_of_three(made)
@@ -250,6 +255,7 @@ async def test_keys_are_rotated_in_a_running_cluster_without_a_suspicion(autojum
         assert {ring.list() for ring in rings.values()} == {(Key(K3),)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_cut_off", [False, True], ids=["left", "cut off"])
 async def test_a_member_that_was_away_during_a_rotation_comes_back(is_cut_off, autojump_clock):
     async with town() as made:

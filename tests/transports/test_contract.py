@@ -133,11 +133,13 @@ class TestMemberlistWithoutLabel(TestMemberlist):
 # -- TLS --------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 class TestTLSOnSockets(OnSockets):
     def wrap(self, inner, name):
         return TLSTransport(inner, *named(name))
 
 
+@pytest.mark.long
 @on_autojump_clock
 class TestTLSInMemory(InMemory):
     wrap = TestTLSOnSockets.wrap
@@ -166,10 +168,12 @@ class PacketsOverTLS(OnSockets):
         await super().test_a_flood_does_not_starve_other_tasks()
 
 
+@pytest.mark.long
 class TestPacketsOverTLSOnSockets(PacketsOverTLS):
     pass
 
 
+@pytest.mark.long
 @on_autojump_clock
 class TestPacketsOverTLSInMemory(PacketsOverTLS, InMemory):
     pass

@@ -47,6 +47,7 @@ async def sealed_town():
         assert made.alarms == []
 
 
+@pytest.mark.long
 async def test_junk_of_every_kind_is_counted_and_accuses_nobody(autojump_clock):
     async with sealed_town() as (made, stranger):
         chance = random.Random(6)
@@ -88,6 +89,7 @@ async def test_junk_of_every_kind_is_counted_and_accuses_nobody(autojump_clock):
         await trio.sleep(20)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_slow", [False, True], ids=["silent", "a byte a second"])
 async def test_streams_that_never_shake_hands_hold_their_places_for_the_timeout_only(
     autojump_clock, is_slow
@@ -121,6 +123,7 @@ async def test_streams_that_never_shake_hands_hold_their_places_for_the_timeout_
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_joins_without_a_key_make_nobody_known(autojump_clock):
     async with sealed_town() as (made, stranger):
         a = made.clusters["a"]

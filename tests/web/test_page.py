@@ -77,6 +77,7 @@ async def test_it_tells_what_the_member_knows(gossip_network):
         assert (await ask(app, "/nothing"))[0] == 404
 
 
+@pytest.mark.long
 async def test_a_member_that_is_cut_off_is_alive_and_not_ready(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, _, _):
         app = Guard(Site(a, "").app, "", 7980)
@@ -233,6 +234,7 @@ def shows(browser, text, selector="main"):
     return time.monotonic() - began
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_a_person_sees_who_comes_who_dies_and_whether_the_agent_answers(browser):
     hostile = "<img src=x onerror=alert(1)>"
@@ -270,6 +272,7 @@ async def test_a_person_sees_who_comes_who_dies_and_whether_the_agent_answers(br
         await shown("live", "#link")
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_a_person_on_call_sees_who_died_and_that_the_member_is_cut_off(browser, monkeypatch):
     pod = "payments-checkout-service-production-eu-west-1-7d9f8b6c5d-"

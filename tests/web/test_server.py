@@ -115,6 +115,7 @@ async def test_after_an_error_of_its_own_it_goes_on(monkeypatch, caplog):
     assert "idle clients of the web address are disconnected: none left" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_crowd_of_idle_clients_is_in_nobodys_way(monkeypatch, caplog):
     monkeypatch.setattr(server, "PATIENCE_SECONDS", math.inf)
     async with serving() as connect:

@@ -36,6 +36,7 @@ def under_asyncio(function):
     return test
 
 
+@pytest.mark.long
 @under_asyncio
 async def test_the_cluster_is_the_same_and_what_waits_can_be_cancelled(a):
     async with open_member("b", HERE, join=[a.local.address]) as b:
@@ -74,6 +75,7 @@ async def test_a_start_can_be_cancelled(a, caplog):
     assert not caplog.text
 
 
+@pytest.mark.long
 @under_asyncio
 async def test_functions_answer_in_the_loop_of_the_program(a):
     loop, begun, cancelled = asyncio.get_running_loop(), asyncio.Event(), asyncio.Event()

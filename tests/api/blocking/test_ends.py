@@ -194,6 +194,7 @@ sys.exit(-child.exitcode)
 }
 
 
+@pytest.mark.long
 def test_how_processes_end_and_what_the_others_see():
     ends = {}
     with start_member("a", HERE) as a, a.events() as events:

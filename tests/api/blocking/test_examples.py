@@ -65,6 +65,7 @@ def test_a_worker_of_flask_is_a_member_from_its_first_request_on(run):
             assert len(found) == 2
 
 
+@pytest.mark.long
 def test_a_script_with_threads_does_all_that_it_says(run, capsys):
     _, run_example = run
     run_example("script_threads.py")

@@ -36,6 +36,7 @@ def b(a):
         yield cluster.within(SOON)
 
 
+@pytest.mark.long
 def test_threads_have_the_calls_of_a_cluster(a):
     with a.events() as events:
         assert [member.name for member in events.members] == ["a"]
@@ -59,6 +60,7 @@ def test_threads_have_the_calls_of_a_cluster(a):
             call()
 
 
+@pytest.mark.long
 def test_functions_answer_in_threads(a, b):
     begun, go_on = threading.Event(), threading.Event()
 
@@ -92,6 +94,7 @@ def test_functions_answer_in_threads(a, b):
             pass
 
 
+@pytest.mark.long
 def test_all_are_asked_at_once(a, b):
     for each in (a, b):
         each.update_tags({"role": "worker"})
@@ -108,6 +111,7 @@ def test_all_are_asked_at_once(a, b):
     assert list(replies.missing) == ["a"]
 
 
+@pytest.mark.long
 def test_a_job_runs_in_the_thread_of_its_owner(a, b):
     key = next(key for key in map(str, range(100)) if a.owners(key) == [b.local])
     done = []
@@ -186,6 +190,7 @@ def test_what_is_read_during_a_turn_is_read_again_after_it(a):
     assert tries == [threading.current_thread().name, "trio-gossip"]
 
 
+@pytest.mark.long
 def test_a_slow_reader_is_told_that_it_missed_something(a):
     with start_member("b", HERE, join=[a.local.address]) as b:
         a.wait_member("b")

@@ -56,6 +56,7 @@ async def test_two_agents_meet_and_one_says_goodbye():
         assert bob.errors == b""
 
 
+@pytest.mark.long
 async def test_a_line_of_standard_input_reaches_the_others_once():
     async with pair() as (ann, bob):
         await bob.type(b"one\n\nto be contin")
@@ -68,6 +69,7 @@ async def test_a_line_of_standard_input_reaches_the_others_once():
         assert not [each for each in await ann.rest() if each["event"] == "message_received"]
 
 
+@pytest.mark.long
 async def test_a_long_line_arrives_and_one_that_is_too_long_is_named_and_passed_over():
     async with pair() as (ann, bob):
         await bob.type(b"x" * 3000 + b"\n" + b"y" * 70_000 + b"\nshort\n")
@@ -78,6 +80,7 @@ async def test_a_long_line_arrives_and_one_that_is_too_long_is_named_and_passed_
         assert "a line of more than 65536 bytes is too long" in line
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [(), ("--leave-at-eof",)], ids=["stays", "leaves"])
 async def test_the_end_of_standard_input_ends_the_agent_only_where_it_is_said(options):
     async with pair(*options) as (ann, bob):
@@ -121,6 +124,7 @@ async def test_a_long_file_as_the_input_of_an_agent_alone_is_read_to_its_end(lin
         assert b"no other member is here" in ann.errors
 
 
+@pytest.mark.long
 async def test_a_terminal_as_standard_input_works_like_a_pipe():
     ours, theirs = os.openpty()
     try:
@@ -134,6 +138,7 @@ async def test_a_terminal_as_standard_input_works_like_a_pipe():
         os.close(theirs)
 
 
+@pytest.mark.long
 async def test_a_seed_that_refuses_is_a_warning_and_the_agent_goes_on():
     async with agent("ann") as (_, address):
         pass  # nobody listens there any more
@@ -146,6 +151,7 @@ async def test_a_seed_that_refuses_is_a_warning_and_the_agent_goes_on():
         assert await bob.end() == 0
 
 
+@pytest.mark.long
 async def test_a_second_signal_stops_at_once():
     """The seed has been killed, so that the goodbye waits for an answer until the second signal."""
     async with agent("ann") as (ann, address):
@@ -163,6 +169,7 @@ async def test_a_second_signal_stops_at_once():
             assert b"Traceback" not in bob.errors
 
 
+@pytest.mark.long
 async def test_a_reader_that_goes_away_is_told_what_it_missed_when_it_is_back(tmp_path):
     path = tmp_path / "pipe"
     os.mkfifo(path)
@@ -197,6 +204,7 @@ async def test_a_reader_that_goes_away_is_told_what_it_missed_when_it_is_back(tm
 CLOSED = [(0,), (1,), (2,), (0, 1, 2)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("closed", CLOSED, ids=["<&-", ">&-", "2>&-", "all"])
 async def test_standard_streams_that_are_closed_are_no_trouble(closed, tmp_path):
     def close() -> None:
@@ -219,6 +227,7 @@ async def test_standard_streams_that_are_closed_are_no_trouble(closed, tmp_path)
     assert {"member_joined", "member_left"} <= {*events}
 
 
+@pytest.mark.long
 async def test_nothing_that_is_printed_stops_an_agent_whose_standard_error_nobody_reads():
     """Log lines and a command that prints without end once filled the pipe, and it stood still."""
     reader, writer = os.pipe()
@@ -239,6 +248,7 @@ async def test_nothing_that_is_printed_stops_an_agent_whose_standard_error_nobod
     os.close(reader)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("usual", [signal.SIG_DFL, signal.SIG_IGN], ids=["plain", "nohup"])
 async def test_a_terminal_that_closes_is_a_goodbye_but_not_after_nohup(usual):
     async with pair(preexec_fn=lambda: signal.signal(signal.SIGHUP, usual)) as (ann, bob):
@@ -265,6 +275,7 @@ async def test_an_agent_whose_output_nobody_reads_still_leaves_gracefully():
         assert await bob.end() == 0
 
 
+@pytest.mark.long
 async def test_without_json_the_lines_are_for_people():
     options = ["agent", "--name", "ann", "--bind", "127.0.0.1:0", "--leave-at-eof"]
     async with running(*options) as ann:
@@ -277,6 +288,7 @@ async def test_without_json_the_lines_are_for_people():
         assert await ann.end() == 0
 
 
+@pytest.mark.long
 async def test_debug_lines_go_to_standard_error():
     options = ["--log-level", "debug", "agent", "--name", "ann", "--bind", "127.0.0.1:0"]
     async with running(*options, "--json", "--join", "127.0.0.1:9") as ann:

@@ -51,6 +51,7 @@ async def three(tmp_path):
         yield agents
 
 
+@pytest.mark.long
 async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(tmp_path):
     async with three(tmp_path) as (a, b, c):
         (old,) = fingerprints(tmp_path / "a.keys")
@@ -91,6 +92,7 @@ async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(tmp_path)
             assert not seen & {"member_suspected", "member_failed"}
 
 
+@pytest.mark.long
 async def test_certificates_are_reloaded_and_a_goodbye_is_asked_for(tmp_path):
     files = write_member(tmp_path, "a")
     tls = ["--tls-cert", files.certificate, "--tls-key", files.key, "--tls-ca", files.ca]
@@ -109,6 +111,7 @@ async def test_certificates_are_reloaded_and_a_goodbye_is_asked_for(tmp_path):
         assert not path.exists()
 
 
+@pytest.mark.long
 async def test_a_cluster_lives_without_udp(tmp_path):
     options = {}
     for name in "ab":
@@ -128,6 +131,7 @@ async def test_a_cluster_lives_without_udp(tmp_path):
         assert told["statistics"]["transport"]["inner"]["packets_sent"] == 0
 
 
+@pytest.mark.long
 async def test_the_socket_goes_with_the_agent_and_a_dead_one_s_is_replaced(tmp_path):
     path = tmp_path / "a.sock"
     async with agent("a", "--control", str(path)) as (a, _):
@@ -141,6 +145,7 @@ async def test_the_socket_goes_with_the_agent_and_a_dead_one_s_is_replaced(tmp_p
     assert not path.exists()
 
 
+@pytest.mark.long
 async def test_an_agent_with_another_key_stays_outside_and_says_why(tmp_path):
     for name in "ab":
         assert run("keygen", "--out", tmp_path / name).exit_code == 0

@@ -95,6 +95,7 @@ async def bother(openers, gossip, chance, held):
                 sender.sendto(said[:DATAGRAM_BYTES], gossip)
 
 
+@pytest.mark.long
 async def test_clumsy_clients_are_nobodys_trouble(tmp_path):
     path = tmp_path / "a.sock"
     async with (

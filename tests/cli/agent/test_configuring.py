@@ -110,6 +110,7 @@ def test_what_is_typed_counts_more_than_the_environment_and_that_more_than_a_fil
     assert found["answers"] == ("a=echo 1", "b=cat")
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_a_command_is_run_for_each_event_in_order(tmp_path):
     heard = tmp_path / "heard"
@@ -126,6 +127,7 @@ async def test_a_command_is_run_for_each_event_in_order(tmp_path):
     assert b"ended with 3 (member_left)" in agent.errors
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_systemd_hears_that_an_agent_is_ready_and_that_it_stops(tmp_path, monkeypatch):
     with trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_DGRAM) as listening:

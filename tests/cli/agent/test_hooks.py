@@ -104,6 +104,7 @@ async def test_who_asks_a_command_that_fails_reads_why(command, why):
         await answer(*command)
 
 
+@pytest.mark.long
 async def test_a_command_that_hangs_ends_with_all_that_it_has_started(monkeypatch, tmp_path):
     monkeypatch.setattr(hooks, "HANDLER_SECONDS", 0.5)
     os.mkfifo(pipe := tmp_path / "pipe")

@@ -80,6 +80,7 @@ def agent_on(host, name, *options, listen="0.0.0.0:7946"):
     return running("agent", *bound, *options, prefix=host.prefix)
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_an_agent_is_where_its_host_is_also_after_that_has_moved():
     with hosts(2) as (first, second):
@@ -100,6 +101,7 @@ async def test_an_agent_is_where_its_host_is_also_after_that_has_moved():
                 assert moved["member"]["address"] == "10.9.0.77:7946"
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_a_killed_member_is_missed_also_when_its_packets_come_from_another_address():
     """Hosts have another temporary IPv6 address each day, and go on to answer at the former."""
@@ -123,6 +125,7 @@ async def test_a_killed_member_is_missed_also_when_its_packets_come_from_another
                     assert failed["member"]["address"] == "[fd00::3]:7946"
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_a_member_behind_a_firewall_is_told_what_to_open():
     """What it sends keeps the way open for datagrams, so that all others see it alive."""
@@ -139,6 +142,7 @@ async def test_a_member_behind_a_firewall_is_told_what_to_open():
                 assert told == ["started", "member_joined", "member_joined", "message_received"]
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_virtual_machines_that_all_have_one_address_tell_another():
     """Each VM of Vagrant has 10.0.2.15, which leads out and to none of the others."""

@@ -68,6 +68,7 @@ async def test_a_stranger_that_has_the_address_by_now_is_not_joined(gossip_netwo
             assert names_in(file) == ["a"], "nobody is lost while it is alone"
 
 
+@pytest.mark.long
 async def test_it_looks_until_somebody_answers_and_keeps_those_that_fail(gossip_network, file):
     async with gossip_network.clusters("a", "b") as (a, _):
         file.write_text(f"{a.local.address} a\n")
@@ -130,6 +131,7 @@ def test_what_is_no_snapshot_is_refused_and_left_alone(file, tmp_path):
     assert "no writable folder" in said(tmp_path / "missing" / "members")
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_an_agent_comes_back_while_its_seed_is_gone(file):
     async with agent("seed", "--no-control") as (seed, at):

@@ -76,6 +76,7 @@ def answer(cluster):
         await trio.sleep_forever()
 
 
+@pytest.mark.long
 async def test_the_answer_of_one_member_is_exact_for_another_program(asked):
     result = await asked("web-1", "echo", "-", given="\x1b[2J\r\n" * 20_000)
     assert result.exit_code == 2
@@ -83,6 +84,7 @@ async def test_the_answer_of_one_member_is_exact_for_another_program(asked):
     assert (result.exit_code, result.stdout_bytes) == (0, b"\x1b[2J\r\n" * 9_000)
 
 
+@pytest.mark.long
 async def test_all_with_a_tag_answer_line_by_line_and_none_can_act_on_a_terminal(asked):
     result = await asked("--tag", "role=web", "echo", "one\x1b[2J\n\ttwo\rweb-3: false")
     lines = ["one\\x1b[2J", "        two", "web-3: false"]
@@ -92,6 +94,7 @@ async def test_all_with_a_tag_answer_line_by_line_and_none_can_act_on_a_terminal
     assert result.exit_code == 0
 
 
+@pytest.mark.long
 async def test_who_did_not_answer_is_told_at_last(asked):
     why = "trio-gossip: web-2: ValueError: no \\x1b way\n"
     result = await asked("--tag", "role=web", "fail on 2")
@@ -114,6 +117,7 @@ async def test_nobody_is_waited_for_longer_than_wanted(cluster, autojump_clock, 
     assert trio.current_time() == before + 7
 
 
+@pytest.mark.long
 async def test_json_has_whole_answers_and_reasons(asked):
     result = await asked("--tag", "role=web", "fail on 2", "--json")
     found = [json.loads(line) for line in result.stdout.splitlines()]
@@ -124,6 +128,7 @@ async def test_json_has_whole_answers_and_reasons(asked):
     assert (result.exit_code, result.stderr) == (1, "")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "why"),
     [

@@ -164,6 +164,7 @@ async def wait_until_timed_out(server):
             await trio.sleep(0.5)
 
 
+@pytest.mark.long
 async def test_hundreds_that_say_or_read_nothing_are_in_nobodys_way(path):
     async def endless(command, _):
         await trio.lowlevel.checkpoint()

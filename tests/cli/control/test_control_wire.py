@@ -44,12 +44,14 @@ def framed(body: bytes) -> bytes:
     return len(body).to_bytes(4, "big") + body
 
 
+@pytest.mark.long
 @given(st.lists(st.lists(PLAIN, max_size=22), max_size=5))
 def test_what_is_packed_is_read_again(arrays):
     data = b"".join(pack(*items) for items in arrays)
     assert all_of(data) == [[VERSION, *items] for items in arrays]
 
 
+@pytest.mark.long
 @given(st.lists(PLAIN, max_size=22), st.integers(1, 7))
 def test_pieces_of_any_size_make_the_same_array(items, size):
     frames, data, found = Frames(), pack(*items), []
@@ -144,6 +146,7 @@ TREES = st.recursive(
 ).filter(lambda tree: isinstance(tree, dict))
 
 
+@pytest.mark.long
 @given(TREES)
 def test_a_tree_survives_its_rows(tree):
     data = b"".join(pack(*row) for row in rows_of(tree))
@@ -156,6 +159,7 @@ def test_a_long_list_is_cut_and_not_an_error():
     assert tree_from([items]) == {"many": list(range(len(items) - 3))}
 
 
+@pytest.mark.long
 @given(st.lists(st.lists(st.one_of(PLAIN, st.sampled_from(["value", "list", "tree", "a", 1, 2])))))
 def test_rows_of_another_program_are_a_tree_or_one_kind_of_error(rows):
     with suppress(ControlWireError):

@@ -116,6 +116,7 @@ async def test_an_agent_of_an_earlier_version_is_listed_too(tmp_path):
         assert "10.0.0.2:7946  failed" in await told("members", "--control", tmp_path / "a.sock")
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_a_death_is_seen_explained_and_forgotten():
     a, b, c = (POD + each for each in "abc")
@@ -145,6 +146,7 @@ async def test_a_death_is_seen_explained_and_forgotten():
         assert "no member that answered lists" in await told("forget", c, *ours, code=1)
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_monitor_prints_the_events_of_an_agent_until_it_ends():
     async with agent("a") as (a, at), running("monitor", "--json") as monitor:
@@ -166,6 +168,7 @@ async def test_monitor_prints_the_events_of_an_agent_until_it_ends():
         assert await monitor.end() == 0
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_monitors_leave_room_for_other_commands(folder):
     async with agent("a"):

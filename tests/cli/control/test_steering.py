@@ -31,6 +31,7 @@ async def told(*options, code=0):
     return done.stdout.removesuffix("\n")
 
 
+@pytest.mark.long
 async def test_a_cluster_is_seen_and_steered_without_saying_where():
     async with AsyncExitStack() as agents:
         first, address = await agents.enter_async_context(agent("web/1", "--tag", "role=web"))
@@ -59,6 +60,7 @@ async def test_a_cluster_is_seen_and_steered_without_saying_where():
         assert await told("owners", "job", "--tag", "role", code=1) == ""
 
 
+@pytest.mark.long
 async def test_an_event_of_serf_goes_out_by_its_name():
     async with AsyncExitStack() as agents:
         first, address = await agents.enter_async_context(agent("a", "--wire", "serf"))
@@ -70,6 +72,7 @@ async def test_an_event_of_serf_goes_out_by_its_name():
         assert (event["name"], event["payload"]) == ("deploy", "v2")
 
 
+@pytest.mark.long
 async def test_agents_answer_by_commands_and_are_busy_when_these_are(tmp_path):
     busy = trio.Event()
 
@@ -101,6 +104,7 @@ async def test_agents_answer_by_commands_and_are_busy_when_these_are(tmp_path):
         waiting.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_changes_are_shown_as_they_come():
     async with agent("a"), running("shared", "watch", "--json") as watch:
         for value in (b"1", b"2"):
@@ -110,6 +114,7 @@ async def test_changes_are_shown_as_they_come():
         assert json.loads(await watch.line())["value"] is None
 
 
+@pytest.mark.long
 async def test_of_several_agents_one_has_to_be_named(tmp_path):
     async with agent("a"), agent("b"):
         result = run("members")

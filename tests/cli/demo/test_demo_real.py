@@ -26,6 +26,7 @@ def is_gone(pid: int) -> bool:
     return False
 
 
+@pytest.mark.long
 def test_the_demo_really_works_and_leaves_nothing_running():
     done = run_to_end("demo", "--profile", "local", "--json")
     objects = [json.loads(line) for line in done.stdout.splitlines()]
@@ -74,6 +75,7 @@ async def started_pids(demo) -> list[int]:
     return [(await demo.event("started", key="step"))["seen"]["pid"] for _ in range(3)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 async def test_an_interrupted_demo_ends_its_agents_and_exits_with_1(number):
     async with running("demo", "--json") as demo:
@@ -87,6 +89,7 @@ async def test_an_interrupted_demo_ends_its_agents_and_exits_with_1(number):
         assert demo.errors == b""
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="waits for a process of somebody else")
 async def test_an_agent_does_not_outlive_a_demo_that_is_killed():
     """Alone, it has nothing to print, so that no broken pipe tells it."""
@@ -102,6 +105,7 @@ async def test_an_agent_does_not_outlive_a_demo_that_is_killed():
     assert not nursery.cancel_scope.cancelled_caught
 
 
+@pytest.mark.long
 async def test_a_demo_whose_reader_goes_away_ends_quietly():
     async with running("demo", "--profile", "local") as demo:
         assert await demo.line() == "A cluster forms"
@@ -110,6 +114,7 @@ async def test_a_demo_whose_reader_goes_away_ends_quietly():
         assert demo.errors == b""
 
 
+@pytest.mark.long
 def test_agents_that_cannot_start_fail_the_demo_with_their_own_words(tmp_path):
     """The agents find a broken package first: as after an interrupted installation."""
     broken = tmp_path / "sitecustomize.py"

@@ -31,6 +31,7 @@ simulate = partial(run, "simulate")
 # -- the same run -----------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_the_digest_is_the_same_in_two_processes_under_two_hash_seeds():
     first, second = (
@@ -42,6 +43,7 @@ def test_the_digest_is_the_same_in_two_processes_under_two_hash_seeds():
     assert re.fullmatch(r"digest: [0-9a-f]{32}", first.stdout.splitlines()[-1])
 
 
+@pytest.mark.long
 def test_recording_and_slices_of_time_do_not_change_the_run(monkeypatch):
     plain = Scene(PLAN).play()
     kept = Scene(PLAN, Trace(), lambda phase, share: None).play()
@@ -52,6 +54,7 @@ def test_recording_and_slices_of_time_do_not_change_the_run(monkeypatch):
     assert finer.digest == Scene(attrs.evolve(PLAN, kill=0, seconds=3.0)).play().digest
 
 
+@pytest.mark.long
 def test_another_seed_is_another_run_in_which_others_die():
     runs = [Scene(attrs.evolve(PLAN, seed=seed, kill=1)).play() for seed in range(4)]
     assert len({outcome.digest for outcome in runs}) == 4
@@ -61,6 +64,7 @@ def test_another_seed_is_another_run_in_which_others_die():
 # -- the report -------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_the_figures_are_those_of_the_events():
     """Each against what the applications of the processes were told, and in plain words."""
     scene = Scene(PLAN)
@@ -106,6 +110,7 @@ def test_the_figures_are_those_of_the_events():
     assert outcome.suspicions == len(wrong)
 
 
+@pytest.mark.long
 def test_traffic_is_that_of_the_trace():
     trace = Trace()
     outcome = Scene(PLAN, trace).play()
@@ -116,6 +121,7 @@ def test_traffic_is_that_of_the_trace():
     assert outcome.seconds * 9 < outcome.node_seconds < outcome.seconds * 12
 
 
+@pytest.mark.long
 def test_text_and_json_say_the_same():
     outcome = Scene(PLAN).play()
     told = tell_plan(outcome)
@@ -168,6 +174,7 @@ def test_a_run_that_ends_too_early_does_not_pass(seconds, kill, parts):
     assert result.stdout.splitlines()[-2].startswith("failed: after")
 
 
+@pytest.mark.long
 def test_json_is_one_object_with_the_digest_and_no_real_time():
     result = simulate(*SMALL, "--json")
     assert result.exit_code == 0
@@ -198,6 +205,7 @@ def test_a_full_disk_costs_the_file_and_not_the_report(option):
     assert result.stderr == "trio-gossip: cannot write /dev/full: no space left on device\n"
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 @pytest.mark.parametrize("options", [(), ("--trace", "-"), ("--json",)])
 def test_a_full_standard_output_is_named(options):
@@ -225,6 +233,7 @@ def test_a_bar_is_drawn_on_a_terminal_only(monkeypatch, capsys):
     assert capsys.readouterr().err == ""
 
 
+@pytest.mark.long
 def test_the_sample_in_the_pages_is_what_is_printed():
     """Nothing in it depends on the machine: rules, members and digest are those of the version."""
     page = (Path(__file__).parents[3] / "docs" / "cli.rst").read_text()

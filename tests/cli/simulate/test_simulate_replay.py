@@ -59,6 +59,7 @@ def complainers(monkeypatch):
 # -- replay -----------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_a_replay_is_the_same_run_and_can_be_watched(file, tmp_path):
     page, trace = tmp_path / "out.html", tmp_path / "out.trace"
     result = simulate("--replay", file, "--html", page, "--trace", trace)
@@ -74,6 +75,7 @@ def test_a_replay_is_the_same_run_and_can_be_watched(file, tmp_path):
     assert (record["digest"], record["steps_done"]) == (digest, {})
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_a_scenario_with_faults_is_the_same_under_two_hash_seeds(tmp_path):
     path = tmp_path / "scenario.json"

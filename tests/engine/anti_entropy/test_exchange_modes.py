@@ -153,6 +153,7 @@ def test_other_modes_are_no_setting(mode):
         Config.lan(name="a", exchange=mode)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", EXCHANGE_MODES)
 def test_exchanges_alone_bring_a_change_to_everybody(mode):
     world = Simulation(3, loss=1.0)
@@ -169,6 +170,7 @@ def test_exchanges_alone_bring_a_change_to_everybody(mode):
     assert world.run_until(known, 60.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", EXCHANGE_MODES)
 def test_without_summaries_state_follows_the_exchanges_of_tables(mode, monkeypatch):
     monkeypatch.setattr(Paths, "answered", lambda *_, **__: None)  # else gossip goes by stream
@@ -254,6 +256,7 @@ def test_while_sums_agree_most_exchanges_are_left_out_and_now_and_then_one_is_no
     assert bench.count("sync_skipped") - before == 2 * SKIPPED_MAX
 
 
+@pytest.mark.long
 def test_a_cluster_at_rest_hardly_exchanges_tables():
     world = Simulation(1)
     world.start_converged(["a", "b", "c"])

@@ -62,6 +62,7 @@ def test_a_process_that_is_late_compares_later():
     assert made.messages(BucketSums)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("loss", [0.0, 0.1])
 def test_all_start_at_once_and_hear_of_each_other_about_once(loss):
     names = [f"n{number}" for number in range(100)]

@@ -87,6 +87,7 @@ def test_of_two_members_one_looks_for_the_other_at_once_when_it_has_failed():
     assert tries(lonely("c"), 15.0) >= 5
 
 
+@pytest.mark.long
 def test_all_members_together_look_as_often_whatever_their_number():
     counts = []
     for size in (2, 20):
@@ -102,6 +103,7 @@ def test_in_the_end_they_look_once_in_each_interval():
     assert tries(bench, 3600.0) == pytest.approx(3600 / 2 / 5.0, rel=0.2)
 
 
+@pytest.mark.long
 def test_with_many_lost_ones_each_is_asked_more_rarely():
     names = [f"n{number}" for number in range(3 * rejoin.MANY)]
     bench = lonely(*names, rejoin_interval=5.0)

@@ -290,6 +290,7 @@ def test_a_member_that_crashes_does_not_make_the_network_lossy():
             assert not process.engine._node.losses.is_lossy
 
 
+@pytest.mark.long
 def test_where_a_quarter_of_all_packets_is_lost_everybody_notices():
     world = Simulation(1, loss=0.25)
     world.start_converged([f"n{number:02}" for number in range(10)])

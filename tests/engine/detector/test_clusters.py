@@ -48,6 +48,7 @@ def isolate(world, name, *, hears=False, speaks=False):
 # -- when all know ----------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("count", "runs"), [(5, 6), (30, 6), pytest.param(30, 100, marks=pytest.mark.slow)]
 )
@@ -65,6 +66,7 @@ def test_all_know_of_a_killed_process_within_two_and_a_half_seconds(count, runs)
     assert sum(took) / runs < 2.0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("count", "runs"), [(5, 4), (30, 4), pytest.param(30, 60, marks=pytest.mark.slow)]
 )
@@ -106,6 +108,7 @@ def test_a_process_whose_port_another_member_has_was_thought_to_stand_still():
 # -- who is forgiven --------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seconds", [0.5, 2.0, 5.0, 9.0])
 def test_a_process_that_stands_still_for_nine_seconds_is_forgiven(seconds):
     for seed in range(3):
@@ -118,6 +121,7 @@ def test_a_process_that_stands_still_for_nine_seconds_is_forgiven(seconds):
         assert world.agree()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seconds", [1.0, 2.0, 3.9])
 def test_a_network_that_is_silent_for_four_seconds_is_forgiven(seconds):
     for seed in range(3):
@@ -142,6 +146,7 @@ def test_a_short_outage_is_told_to_nobody():
     assert reasons <= {"answered", "unconfirmed"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("count", "seconds"), [(30, 30.0), pytest.param(30, 600.0, marks=pytest.mark.slow)]
 )
@@ -152,6 +157,7 @@ def test_a_network_that_loses_a_packet_in_four_kills_nobody(count, seconds):
     assert not failures(world)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("count", "blocked", "seconds"),
     [(24, 6, 8.0), pytest.param(128, 32, 32.0, marks=pytest.mark.slow)],
@@ -169,6 +175,7 @@ def test_members_that_are_blocked_together_take_no_healthy_one_for_dead(count, b
     assert not [(who, whom) for who, whom in failures(world) if whom not in victims]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("way", "victims"), [("speaks", [{"n003"}]), ("hears", [{"n003"}, set()])])
 def test_a_member_that_can_only_speak_or_only_hear_kills_nobody(way, victims):
     world = peace(20, 1)
@@ -180,6 +187,7 @@ def test_a_member_that_can_only_speak_or_only_hear_kills_nobody(way, victims):
 # -- wrong verdicts ---------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_a_member_wrongly_buried_is_back_within_two_probe_intervals():
     for seed in range(4):
         world = peace(12, seed)

@@ -54,6 +54,7 @@ def is_failed(world, name):
 # -- delaying ---------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_accusing_everybody_all_the_time_made_them_wait_for_the_dead_six_times_as_long():
     """Each refutation lowered the health of who had to refute, and bad health gives others time."""
     world = cluster(*MEMBERS)
@@ -71,6 +72,7 @@ def test_accusing_everybody_all_the_time_made_them_wait_for_the_dead_six_times_a
     assert world.run_until(lambda: is_failed(world, "x"), 7.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("accused", [False, True])
 def test_who_speaks_for_a_dead_member_delays_its_failure_while_it_goes_on(accused):
     """A refutation, or an accusation that only makes sense after one, begins its time anew."""

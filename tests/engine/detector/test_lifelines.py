@@ -97,6 +97,7 @@ def test_the_next_two_on_the_ring_are_dialled_one_after_another():
         assert [each.peer_name for each in bench.opened()] == nearest[:count]
 
 
+@pytest.mark.long
 def test_while_it_is_held_nothing_is_sent_and_nothing_ends_it():
     bench = held(*OTHERS)
     bench.wait(10_000.0)

@@ -137,6 +137,7 @@ def test_the_only_member_on_another_host_is_believed_alone():
     assert bench.engine.reached is Reached.NO
 
 
+@pytest.mark.long
 def test_no_single_member_proposes_an_address():
     bench = reaching("a", "b", "liar", scan_interval=0.5)
     lie = Trial(datagrams=False, streams=False, seen=ELSEWHERE)
@@ -192,6 +193,7 @@ def test_a_helper_that_speaks_nonsense_is_counted():
     assert bench.count("packet_cbor") + bench.count("packet_shape") == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("comes_in", [True, False])
 def test_probes_that_only_streams_answer_tell_of_closed_ports(comes_in):
     bench = reaching("a", "b", scan_interval=0.5)

@@ -103,12 +103,14 @@ def test_it_falls_with_the_logarithm_of_the_accusers():
     assert times == [24.0, pytest.approx(4.0), pytest.approx(4.0)]
 
 
+@pytest.mark.long
 @given(configs, wanted, st.lists(evidence, min_size=1, max_size=9), st.integers(0, 7))
 def test_bad_health_never_makes_it_shorter(config, wanted, found, health):
     made = suspicion(*found, wanted=wanted)
     assert made.duration(config, health) <= made.duration(config, health + 1)
 
 
+@pytest.mark.long
 @given(configs, wanted, testimonies, st.integers(0, 7), names)
 def test_a_confirmation_of_the_same_class_never_makes_it_longer(
     config, wanted, testimony, health, name
@@ -120,6 +122,7 @@ def test_a_confirmation_of_the_same_class_never_makes_it_longer(
         assert made.deadline(config, health) <= before
 
 
+@pytest.mark.long
 @given(configs, wanted, st.integers(0, 7), st.lists(evidence, min_size=1, max_size=9))
 def test_it_is_never_shorter_than_the_floor_of_its_class_nor_longer_than_the_longest(
     config, wanted, health, found
@@ -161,6 +164,7 @@ def test_only_what_changes_something_is_worth_telling():
     assert made.testify("c", REFUSED), "the second one does"
 
 
+@pytest.mark.long
 @given(wanted, st.dictionaries(names, evidence, min_size=1, max_size=9), st.randoms())
 def test_the_order_in_which_accusers_are_heard_does_not_matter(wanted, found, rng):
     """Up to the number that is kept, and for those that say that the process is gone always."""
@@ -176,6 +180,7 @@ def test_the_order_in_which_accusers_are_heard_does_not_matter(wanted, found, rn
     assert one.deadline(LAN, 0) == other.deadline(LAN, 0)
 
 
+@pytest.mark.long
 @given(wanted, testimonies)
 @settings(max_examples=200)
 def test_hearing_everything_again_changes_nothing(wanted, testimony):
@@ -201,6 +206,7 @@ def test_what_is_told_has_the_first_accuser_first_and_the_age_in_milliseconds():
     assert made.accusation("x", 1e9).age == AGE_MS_MAX
 
 
+@pytest.mark.long
 @given(wanted, testimonies, st.floats(0, 1e6))
 def test_what_is_told_comes_back_whole(wanted, testimony, age):
     made = merged(testimony, wanted)

@@ -307,6 +307,7 @@ def play(table, steps):
 steps_drawn = st.lists(st.tuples(st.integers(0, 5), st.integers(0, 4), st.integers(0, 3)))
 
 
+@pytest.mark.long
 @settings(max_examples=60, deadline=None)
 @given(steps=steps_drawn)
 def test_the_tally_follows_every_change_of_a_table(steps):

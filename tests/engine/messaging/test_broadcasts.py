@@ -7,6 +7,7 @@ import pytest
 
 from tests.engine.bench import address_of, bench_of_three
 from tests.engine.messaging.test_lazy_push import LONG, give
+from tests.tiers import first_quick
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.events import MessageReceived
 from trio_gossip.codec.messages import (
@@ -226,6 +227,7 @@ def bench_of_sender(count, size):
     return bench
 
 
+@pytest.mark.long
 def test_a_packet_with_questions_brings_only_a_few_packets():
     """One of 270 bytes, which may be forged, had a member send 400 packets to another one."""
     bench = bench_of_sender(512, 950)
@@ -466,7 +468,7 @@ def test_senders_are_forgotten_when_there_are_too_many(monkeypatch):
     assert got(bench) == [b"1", b"3", b"of c"]
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", first_quick(3, range(20)))
 def test_whatever_comes_late_or_never_the_order_is_kept_and_nothing_is_held_for_ever(seed):
     rng = random.Random(seed)
     bench = ordered()

@@ -317,6 +317,7 @@ def test_a_service_of_the_application_has_no_commands_for_it():
         bench.engine.call_service(lazy_push.PARCELS_SERVICE, None, token=1, now=bench.now)
 
 
+@pytest.mark.long
 def test_a_long_broadcast_reaches_all_and_crosses_each_member_about_once():
     simulation = Simulation(5, latency=(0.0005, 0.0015), loss=0.05)
     names = [f"n{number:02}" for number in range(40)]

@@ -6,6 +6,7 @@ import pytest
 
 from tests.engine.bench import UNPROBED, Bench, address_of, alive
 from tests.engine.exchanging import refusal_of
+from tests.tiers import first_quick
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import (
@@ -33,7 +34,7 @@ from trio_gossip.codec.messages import (
 from trio_gossip.testing import Simulation
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", first_quick(1, range(5)))
 def test_a_broadcast_reaches_the_others_and_none_twice(seed):
     world = Simulation(seed, duplicate=0.3, reorder=0.3)
     names = [f"n{number}" for number in range(12)]

@@ -73,6 +73,7 @@ async def test_the_asker_of_a_killed_member_knows_at_once(gossip_network, trio_o
     assert notes == ["b begins 1", "b stops 1"]
 
 
+@pytest.mark.long
 async def test_in_a_partition_the_membership_ends_the_wait(gossip_network, trio_of):
     a, *_ = trio_of
     began = gossip_network.now
@@ -147,6 +148,7 @@ async def test_all_are_asked_and_who_did_not_answer_is_known(gossip_network, tri
     assert isinstance(replies.missing["b"], PeerUnreachableError)
 
 
+@pytest.mark.long
 async def test_a_talk_that_is_not_needed_ends_and_begins_again(gossip_network, trio_of):
     a, b, *_ = trio_of
     await a.ask("b", "slow")
@@ -167,6 +169,7 @@ async def test_a_member_that_leaves_still_answers_what_it_has_begun(trio_of, nur
     assert await a.ask("b", "slow") == b"b for a"
 
 
+@pytest.mark.long
 async def test_a_restarted_member_is_asked_on_a_new_stream(gossip_network, trio_of):
     a, *_, notes = trio_of
     await a.ask("b", "slow")
@@ -175,6 +178,7 @@ async def test_a_restarted_member_is_asked_on_a_new_stream(gossip_network, trio_
     assert await a.ask("b", "slow") == b"b for a"
 
 
+@pytest.mark.long
 async def test_large_questions_and_answers_cross(gossip_network, trio_of, nursery):
     a, b, *_ = trio_of
 
@@ -193,6 +197,7 @@ async def test_large_questions_and_answers_cross(gossip_network, trio_of, nurser
     assert answers == [200_000] * 100
 
 
+@pytest.mark.long
 async def test_a_long_question_has_a_long_answer(trio_of):
     a, b, *_ = trio_of
 
@@ -202,6 +207,7 @@ async def test_a_long_question_has_a_long_answer(trio_of):
     assert await b.ask("b", "turn", b"me") == b"em"
 
 
+@pytest.mark.long
 async def test_a_quiet_asker_makes_room_for_another_one(monkeypatch, trio_of, nursery):
     monkeypatch.setattr("trio_gossip._runtime.rpc.server.TALKS_MAX", 1)
     a, _, c, _ = trio_of
@@ -311,6 +317,7 @@ async def size_of(question):
     return str(len(question.payload)).encode()
 
 
+@pytest.mark.long
 async def test_a_long_payload_delays_no_short_one(gossip_network, trio_of, nursery):
     a, b, *_ = trio_of
     b.answers("turn")(turn)
@@ -329,6 +336,7 @@ async def test_a_long_payload_delays_no_short_one(gossip_network, trio_of, nurse
         assert gossip_network.now - began < 0.005
 
 
+@pytest.mark.long
 async def test_long_payloads_take_turns(gossip_network, trio_of, nursery):
     a, b, *_ = trio_of
     b.answers("size")(size_of)
@@ -344,6 +352,7 @@ async def test_long_payloads_take_turns(gossip_network, trio_of, nursery):
     assert ended == [b"100000", b"9000000", b"10000000"]
 
 
+@pytest.mark.long
 async def test_a_function_that_always_raises_does_not_fill_the_log(trio_of, caplog):
     a, b, *_ = trio_of
     for _ in range(100):
@@ -353,6 +362,7 @@ async def test_a_function_that_always_raises_does_not_fill_the_log(trio_of, capl
     assert counted(b, "asked_raised") == counted(a, "ask_raised") == [100]
 
 
+@pytest.mark.long
 async def test_who_waits_gets_the_first_place_in_turn(gossip_network, trio_of, nursery):
     a, _, c, notes = trio_of
     ended = []
@@ -372,6 +382,7 @@ async def test_who_waits_gets_the_first_place_in_turn(gossip_network, trio_of, n
     assert len(notes) == 10, "each is begun once"
 
 
+@pytest.mark.long
 async def test_who_waits_gets_the_place_of_a_worker_that_comes(gossip_network, nursery):
     async with gossip_network.clusters("a", "b") as (a, b):
         answers = []
@@ -389,6 +400,7 @@ async def test_who_waits_gets_the_place_of_a_worker_that_comes(gossip_network, n
         assert answers == [b"2"]
 
 
+@pytest.mark.long
 async def test_a_place_that_nobody_takes_goes_to_the_next(gossip_network, trio_of, nursery):
     a, _, c, notes = trio_of
     for _ in range(4):

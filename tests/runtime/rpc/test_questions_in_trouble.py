@@ -101,6 +101,7 @@ async def lost(member, name):
         await member.ask("b", name)
 
 
+@pytest.mark.long
 async def test_a_function_that_hangs_keeps_its_places_and_no_others(gossip_network, members):
     a, b = members
     async with trio.open_nursery() as nursery:
@@ -116,6 +117,7 @@ async def test_a_function_that_hangs_keeps_its_places_and_no_others(gossip_netwo
     assert counters(b) == {"asked_busy": 1, "asked_answered": 1, "asked_withdrawn": 2}
 
 
+@pytest.mark.long
 async def test_a_storm_of_questions_is_answered_or_refused(gossip_network, members, nursery):
     a, b = members
     ended = []
@@ -134,6 +136,7 @@ async def test_a_storm_of_questions_is_answered_or_refused(gossip_network, membe
     assert b.health_score == a.health_score == 0
 
 
+@pytest.mark.long
 async def test_two_members_that_send_each_other_much_at_once_do_not_block(
     gossip_network, members, nursery
 ):
@@ -207,6 +210,7 @@ async def test_harmless_nonsense_is_passed_over(gossip_network, members):
     ]
 
 
+@pytest.mark.long
 async def test_who_asks_and_does_not_read_is_given_up(gossip_network, members):
     _, b = members
     questions = [wire.Ask(number, "echo", bytes(10_000)) for number in range(100)]

@@ -53,11 +53,13 @@ REQUESTS = st.one_of(
 GOOD = [1, 1, 1, 5, b"idid", b"secret", False]
 
 
+@pytest.mark.long
 @given(REQUESTS)
 def test_a_request_comes_back_as_it_was(request):
     assert decode_request_untrusted(encode_request(request)) == request
 
 
+@pytest.mark.long
 @given(st.text(max_size=300), st.lists(IDS, min_size=1, max_size=IDS_MAX + 2))
 def test_an_answer_comes_back_printable_and_within_its_bounds(error, ids):
     answer = decode_answer_untrusted(encode_answer(error, tuple(ids)))

@@ -182,6 +182,7 @@ def test_a_question_with_more_names_than_fit_goes_out_in_parts(world, serf, host
     assert found == names
 
 
+@pytest.mark.long
 def test_there_is_a_bound_for_open_questions_and_for_their_size(world, serf):
     with pytest.raises(LocalProtocolError, match="1024 bytes"):
         world.ask(NAMES[1], payload=bytes(1000))

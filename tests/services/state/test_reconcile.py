@@ -1,5 +1,7 @@
 """Comparisons of the state service: they end, whatever a peer answers, and stay within bounds."""
 
+import pytest
+
 from tests.services.state.world import StateWorld
 from trio_gossip._model.errors import RemoteProtocolError
 from trio_gossip.services._state import rate_limit
@@ -64,6 +66,7 @@ def test_only_so_many_comparisons_run_at_once_and_old_ones_give_way():
     world.settle()
 
 
+@pytest.mark.long
 def test_who_asks_too_much_is_refused_for_a_while():
     world = StateWorld()
     payload = encode_ask(Ask(Scope.STATE))

@@ -183,6 +183,7 @@ def ask_misled(simulation, asker, helper, target):
     simulation.run(2.0)
 
 
+@pytest.mark.long
 def test_a_helper_that_holds_the_target_elsewhere_troubles_no_checker():
     story = Story(*ALL)
     story.form()
@@ -215,6 +216,7 @@ def test_small_clusters_trouble_no_checker_either(seed: int, detector: str):
     assert story.findings.violations == []
 
 
+@pytest.mark.long
 def test_checkers_change_nothing_in_a_run():
     digests = set()
     for checkers in ((), ALL):

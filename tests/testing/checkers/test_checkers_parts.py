@@ -175,6 +175,7 @@ def failures_seen(*, excused):
     return story.findings.counts["no-false-failure"]
 
 
+@pytest.mark.long
 def test_who_is_excused_may_be_declared_failed_and_may_declare_others_failed():
     assert failures_seen(excused=False) > 9
     assert failures_seen(excused=True) == 0

@@ -30,6 +30,7 @@ def all_say_that_they_have_the_same(monkeypatch):
     return "form work settle"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "break_it"), CASES)
 def test_a_broken_engine_is_noticed(name, break_it, monkeypatch):
     assert notices(name, break_it, monkeypatch)
@@ -52,12 +53,14 @@ def ordered():
     return findings
 
 
+@pytest.mark.long
 def test_an_order_that_is_kept_is_no_reason_to_object():
     findings = ordered()
     assert findings.checked["broadcasts-in-order"] > 500
     assert not findings.violations
 
 
+@pytest.mark.long
 def test_an_order_that_is_not_kept_is_noticed():
     with BUGS["what-overtakes-is-not-held-back"].applied():
         assert ordered().counts["broadcasts-in-order"]

@@ -71,12 +71,14 @@ def play(checkers: list[type] = STATE, **changes: object) -> Findings:
     return findings
 
 
+@pytest.mark.long
 def test_an_engine_that_keeps_state_breaks_no_rule() -> None:
     findings = play([*STATE, Quiescence])
     assert not findings.violations
     assert findings.idle() == []
 
 
+@pytest.mark.long
 def test_nothing_is_demanded_of_members_without_summaries() -> None:
     assert "state-agrees" in play(summaries=False).idle()
 
@@ -96,6 +98,7 @@ def test_a_digest_that_says_nothing_is_noticed(monkeypatch: pytest.MonkeyPatch) 
     assert play().counts["state-agrees"] > 0
 
 
+@pytest.mark.long
 def test_state_that_pings_do_not_compare_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(StatePlane, "digest", property(lambda self: 0))
     assert play().counts["state-agrees"] > 0
@@ -167,6 +170,7 @@ def test_records_that_are_not_counted_are_noticed() -> None:
     assert findings.counts["state-bounded"] > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("times", [1, 4])
 def test_each_exchange_may_fetch_both_planes_where_pings_do_not_compare(
     times: int, monkeypatch: pytest.MonkeyPatch

@@ -37,6 +37,7 @@ def story(seed: int, *, loss: float = 0.1) -> GossipNetwork:
     return network
 
 
+@pytest.mark.long
 def test_the_same_seed_gives_the_same_run_and_another_one_another() -> None:
     first, again, other = story(1), story(1), story(2)
     assert first.trace.diff(again.trace) == ""
@@ -45,6 +46,7 @@ def test_the_same_seed_gives_the_same_run_and_another_one_another() -> None:
     assert first.digest() != story(1, loss=0.2).digest()
 
 
+@pytest.mark.long
 def test_a_program_that_opens_its_clusters_repeats_itself_when_its_configs_have_seeds() -> None:
     """As the documentation of the kit says; without them no two runs were alike."""
 
@@ -104,6 +106,7 @@ async def two(gossip_network, nursery):
     return 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("attempt", range(4))
 async def test_what_fixtures_do_before_the_test_has_no_influence(
     gossip_network, one, two, nursery, attempt

@@ -9,6 +9,7 @@ from trio_gossip import JoinError, LocalProtocolError, MemberState
 from trio_gossip.testing.kit import wire
 
 
+@pytest.mark.long
 async def test_a_crashed_member_says_no_goodbye_and_is_gone_at_once(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):
         streams = gossip_network.statistics().streams_opened
@@ -54,6 +55,7 @@ async def test_a_restart_of_a_running_member_kills_it_first(gossip_network):
         assert [each.name for each in a.members()] == ["a", "b"]
 
 
+@pytest.mark.long
 async def test_a_restart_does_not_make_one_cluster_of_two(gossip_network):
     async with gossip_network.clusters("a", "b"), gossip_network.clusters("x", "y") as (x, _):
         again = await gossip_network.restart("a")
@@ -116,6 +118,7 @@ async def test_a_restart_that_reaches_nobody_says_so_and_goes_on_trying(gossip_n
         assert [each.name for each in alone.members()] == ["b"]
 
 
+@pytest.mark.long
 async def test_a_paused_member_is_silent_and_then_does_everything_at_once(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):
         await gossip_network.run_for(3)

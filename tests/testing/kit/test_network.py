@@ -12,6 +12,7 @@ from trio_gossip import Cluster, Config, ConfigError, JoinError, LocalProtocolEr
 from trio_gossip.testing import GossipNetwork, RealTimeWarning
 
 
+@pytest.mark.long
 async def test_in_the_block_everybody_sees_everybody(gossip_network):
     names = [f"node-{number}" for number in range(12)]
     async with gossip_network.clusters(*names) as clusters:
@@ -149,6 +150,7 @@ async def test_members_of_a_users_own_nursery_and_of_its_task(gossip_network, nu
     assert heard == [b"hello"], "and the iteration has ended with the member"
 
 
+@pytest.mark.long
 async def test_a_wait_for_what_never_comes_ends(gossip_network):
     gossip_network.patience = 100
     with pytest.raises(trio.TooSlowError, match="100 virtual seconds in one block"):  # noqa: PT012 - the block raises at its end
@@ -161,6 +163,7 @@ async def test_a_wait_for_what_never_comes_ends(gossip_network):
         await trio.sleep(300)
 
 
+@pytest.mark.long
 async def test_members_that_cannot_agree_say_who_does_not_see_whom(gossip_network):
     async with gossip_network.clusters("a", "b", "c"):
         gossip_network.isolate("c")
@@ -249,6 +252,7 @@ async def test_a_transport_of_the_user_suffers_the_same_faults(gossip_network):
         assert [data for data, _ in await other.receive_packets()] == [b"kept"]
 
 
+@pytest.mark.long
 def test_packets_of_a_second_run_do_not_wait_for_the_time_at_which_the_first_one_ended() -> None:
     network = GossipNetwork(latency=0.01)
 

@@ -25,6 +25,7 @@ async def helper(cluster) -> None:
     await cluster.wait_member("zz")  # a helper waits
 
 
+@pytest.mark.long
 async def test_it_names_the_innermost_line_of_the_test(gossip_network):
     gossip_network.patience = 50
     with pytest.raises(trio.TooSlowError) as caught:
@@ -54,6 +55,7 @@ async def test_it(members, nursery):
 """
 
 
+@pytest.mark.long
 def test_it_finds_a_test_whose_block_is_in_a_fixture(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(test_it=FIXTURE)
     result = pytester.runpytest_subprocess("-p", "no:cacheprovider")

@@ -11,9 +11,12 @@ from tests.testing.page.page_traces import HOSTILE, by_hand, event
 from trio_gossip.testing.page import make_page
 
 PROGRAM = find_browser()
-pytestmark = pytest.mark.skipif(
-    PROGRAM is None, reason="no browser: chromium or google-chrome must be in PATH"
-)
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(
+        PROGRAM is None, reason="no browser: chromium or google-chrome must be in PATH"
+    ),
+]
 
 
 @pytest.fixture(scope="module")

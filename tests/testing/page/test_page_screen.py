@@ -14,9 +14,12 @@ from trio_gossip.testing.checkers.base import Findings, Violation
 from trio_gossip.testing.page import make_page
 
 PROGRAM = find_browser()
-pytestmark = pytest.mark.skipif(
-    PROGRAM is None, reason="no browser: chromium or google-chrome must be in PATH"
-)
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(
+        PROGRAM is None, reason="no browser: chromium or google-chrome must be in PATH"
+    ),
+]
 
 
 @pytest.fixture(scope="module")
@@ -47,7 +50,6 @@ def colours_of(png: bytes) -> int:
     return len(set(zlib.decompress(data)))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("width", "height"), [(1280, 800), (1920, 1080), (600, 900)])
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 def test_a_real_run_fits_the_screen(browser, page, width, height, scheme):

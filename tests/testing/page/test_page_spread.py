@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -72,6 +73,7 @@ class Model:
         return [states.count(State.SUSPECT), knowing, len(states)]
 
 
+@pytest.mark.long
 @given(STEPS)
 def test_counts_are_those_of_a_look_at_everything(steps):
     spread, model = Spread(), Model()
@@ -88,6 +90,7 @@ def test_counts_are_those_of_a_look_at_everything(steps):
                 assert counts == model.gone(rumour.subject), (step, rumour)
 
 
+@pytest.mark.long
 @given(STEPS)
 def test_a_rumour_is_closed_when_everybody_knows(steps):
     spread = Spread()

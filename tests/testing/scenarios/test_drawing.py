@@ -28,6 +28,7 @@ def drawn() -> list[Scenario]:
     return [random_scenario(seed) for seed in range(SEEDS)]
 
 
+@pytest.mark.long
 def test_every_kind_comes_often_and_half_of_the_seeds_are_gentle(drawn: list[Scenario]) -> None:
     kinds = Counter(step.kind for scenario in drawn for step in scenario.steps)
     profiles = Counter(scenario.profile for scenario in drawn)
@@ -40,6 +41,7 @@ def test_every_kind_comes_often_and_half_of_the_seeds_are_gentle(drawn: list[Sce
     assert min(profiles[name] for name in ("lan", "fast", "safe", "wan", "local")) > 0.05 * SEEDS
 
 
+@pytest.mark.long
 def test_a_gentle_scenario_has_nothing_that_excuses_a_wrong_detector() -> None:
     for seed in range(300):
         scenario = random_scenario(seed, gentle=True)
@@ -49,6 +51,7 @@ def test_a_gentle_scenario_has_nothing_that_excuses_a_wrong_detector() -> None:
         assert loss_of(scenario.links) <= LOSS_MILD
 
 
+@pytest.mark.long
 def test_a_rough_scenario_may_have_everything() -> None:
     drawn: Counter[str] = Counter()
     for seed in range(200):
@@ -58,6 +61,7 @@ def test_a_rough_scenario_may_have_everything() -> None:
     assert set(drawn) == set(KINDS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("setting", "value", "share"),
     [("eager_copies", 0, 1 / 8), ("lazy_bytes", 65536, 1 / 2), ("detector", "memberlist", 1 / 3)],

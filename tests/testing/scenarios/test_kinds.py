@@ -244,6 +244,7 @@ def test_a_link_is_cut_only_where_two_others_can_pass_things_on() -> None:
         KINDS["one-way-cut"].begin(made, cut)
 
 
+@pytest.mark.long
 def test_newcomers_of_a_storm_are_no_reason_to_take_away_more_members() -> None:
     made = stage()
     storm = Step(at=1.0, kind="join-storm", names=("n00",), amount=16.0, seconds=30.0)

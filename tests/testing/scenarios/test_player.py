@@ -33,6 +33,7 @@ def test_a_scenario_plays_the_same_twice() -> None:
     assert sum(first.applied.values()) + sum(first.skipped.values()) == len(scenario.steps)
 
 
+@pytest.mark.long
 def test_looking_changes_nothing() -> None:
     """Checkers and a trace that is kept see the run that would be without them."""
     scenario = random_scenario(ROUGH, nodes=FEW, gentle=False)
@@ -41,6 +42,7 @@ def test_looking_changes_nothing() -> None:
     assert any(" fault " in line for line in trace.lines())
 
 
+@pytest.mark.long
 def test_another_seed_is_another_run() -> None:
     assert play(short()).digest != play(short(seed=2)).digest
 
@@ -87,6 +89,7 @@ def test_the_report_counts_what_was_done() -> None:
     assert next(iter(report.lines())).startswith("seed 1: 5 members, digest ")
 
 
+@pytest.mark.long
 def test_what_a_step_began_is_over_at_the_calm() -> None:
     class Look(Checker):
         name = "look"

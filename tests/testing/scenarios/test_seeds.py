@@ -24,6 +24,7 @@ RARE = {"gone-is-known", "healing", "announced-to-all", "buried-comes-back"}
 REGRESSIONS = sorted((Path(__file__).parent / "regressions").glob("*.json"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "first",
     [0, *(pytest.param(first, marks=pytest.mark.long) for first in range(CHUNK, SEEDS, CHUNK))],

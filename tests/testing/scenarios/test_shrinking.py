@@ -117,6 +117,7 @@ def test_it_takes_no_more_trials_than_it_may() -> None:
     assert fails(small)
 
 
+@pytest.mark.long
 def test_it_is_a_function_of_its_arguments() -> None:
     def fails(scenario: Scenario) -> bool:
         return hash_of(scenario) % 3 != 0 and len(scenario.steps) >= 2

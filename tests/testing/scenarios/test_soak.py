@@ -30,6 +30,7 @@ def test_fixed_seeds_are_played_and_counted(capsys, tmp_path) -> None:
     assert not (tmp_path / "saved").exists()
 
 
+@pytest.mark.long
 def test_no_time_is_over_at_once_and_seeds_from_the_clock_are_printed(
     capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -116,6 +117,7 @@ def test_a_failing_run_is_shrunk_shown_and_saved(monkeypatch, tmp_path) -> None:
     assert f"trio-gossip simulate --replay {tmp_path / 'new' / f'seed-{seed}.json'}" in text
 
 
+@pytest.mark.long
 def test_only_the_first_failing_runs_are_shrunk(monkeypatch, tmp_path) -> None:
     monkeypatch.setattr(soak, "play", failing_play)
     reports = [report for n in range(200) if (report := soak.run_seed(n)).violations]
@@ -142,6 +144,7 @@ def test_failing_seeds_make_the_command_fail(monkeypatch, capsys, tmp_path) -> N
     assert "failing seeds: 3" in capsys.readouterr().out
 
 
+@pytest.mark.long
 def test_an_interrupt_ends_the_runs_and_prints_the_totals(monkeypatch, capsys, tmp_path) -> None:
     """As if Ctrl-C came after the first run."""
     told: list[str] = []

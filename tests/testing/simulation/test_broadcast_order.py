@@ -47,6 +47,7 @@ def test_each_member_gets_all_broadcasts_of_each_sender_in_order(seed: int) -> N
             assert heard(simulation, name, sender) == list(range(200)), (name, sender)
 
 
+@pytest.mark.long
 def test_who_was_cut_off_goes_on_in_order_with_what_it_can_still_get() -> None:
     """What was sent meanwhile is asked for; of what nobody gives, it waits for none for long."""
     simulation = clustered(1, loss=0.0)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import attrs
+import pytest
 
 from tests.engine.clusters import states
 from trio_gossip._model.addresses import Address
@@ -45,6 +46,7 @@ class Kinds(Observer):
         self.kinds.update(map(type, CODEC.unpack_untrusted(data)))
 
 
+@pytest.mark.long
 def test_a_cluster_at_rest_stays_at_rest_and_copies_nothing() -> None:
     world, _ = converged()
     world.run(10.0)  # each finds out how it is reached
@@ -62,6 +64,7 @@ def test_a_cluster_at_rest_stays_at_rest_and_copies_nothing() -> None:
         assert private_rows(process) == [process.name]
 
 
+@pytest.mark.long
 def test_all_learn_that_one_crashed_and_later_forget_it() -> None:
     world, base = converged()
     world.run(3.0)
@@ -98,6 +101,7 @@ def test_all_learn_new_metadata_and_a_goodbye() -> None:
         assert sorted(private_rows(process)) == sorted(["n2", "n5", name])
 
 
+@pytest.mark.long
 def test_members_come_back_and_new_ones_come() -> None:
     world, _ = converged()
     world.crash("n3")
@@ -121,6 +125,7 @@ def test_members_come_back_and_new_ones_come() -> None:
     assert world.agree()
 
 
+@pytest.mark.long
 def test_a_run_on_a_shared_base_can_be_repeated() -> None:
     def run(seed: int) -> list[object]:
         world, _ = converged(seed)

@@ -9,6 +9,7 @@ from collections import defaultdict
 import msgpack
 import pytest
 
+from tests.tiers import first_quick
 from trio_gossip import Config, JoinError, NameTakenError, open_cluster
 from trio_gossip._model.addresses import Address
 from trio_gossip.codec._memberlist import MemberlistCodec
@@ -120,7 +121,7 @@ def told(claim):
     return data.replace(short, b"\xb0" + bytes(10) + b"\xff\xff" + short[1:])
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_quick(1, range(3)))
 def test_all_that_is_sent_in_a_rough_time_can_be_read(seed):
     simulation, go = formed(seed, loss=0.1, duplicate=0.05)
     for number in range(400):

@@ -6,6 +6,7 @@ import msgpack
 import pytest
 
 from tests.testing.simulation.test_never_on_memberlist import COMPOUND, DEAD, NAMES, USER, GoMember
+from tests.tiers import first_quick
 from trio_gossip.codec._memberlist.serf import SERF_SERVICE
 from trio_gossip.services._serf.events import Announce
 from trio_gossip.services._serf.queries import Ask
@@ -61,7 +62,7 @@ class Agent(GoMember):
         assert len(data) < {EVENT: 512, QUERY: 1024, RESPONSE: 1024}.get(kind, 400)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_quick(1, range(3)))
 def test_all_that_is_told_in_a_rough_time_does_agents_no_harm(seed):
     simulation = Simulation(seed, loss=0.1, duplicate=0.05)
     agent = Agent(simulation)

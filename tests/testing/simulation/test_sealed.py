@@ -83,6 +83,7 @@ def test_a_message_by_stream_arrives_whole_and_is_nowhere_in_the_clear() -> None
     assert not any(b"a word in the clear" in each for each in looking.on_streams)
 
 
+@pytest.mark.long
 def test_a_packet_has_room_for_its_seal() -> None:
     simulation = Simulation(1, sealing=NativeSealing([key_of(1)]))
     looking = Looking()
@@ -210,6 +211,7 @@ def _refusing(accepted, engine):
     return refuse
 
 
+@pytest.mark.long
 def test_equal_seeds_give_equal_runs_and_a_sealed_one_is_another() -> None:
     steps = (
         Step(at=2.0, kind="rotate-keys", names=("n01",), amount=0.5, seconds=20.0),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -10,6 +11,7 @@ from trio_gossip._model.addresses import Address
 from trio_gossip._model.members import Member, MemberState
 
 
+@pytest.mark.long
 @given(st.integers(1, 40), st.integers(0, 5), st.integers(0, 2**32))
 def test_each_round_of_the_walk_meets_every_member_once(size: int, more: int, seed: int) -> None:
     table, rng = table_of(size, seed)
@@ -28,6 +30,7 @@ def test_each_round_has_another_order() -> None:
     assert len(rounds) == 20
 
 
+@pytest.mark.long
 @given(st.integers(1, 30), st.lists(st.integers(0, 4), max_size=9), st.integers(0, 2**32))
 def test_a_newcomer_is_met_in_this_round_or_in_the_next_and_nobody_is_left_out_for_it(
     size: int, pauses: list[int], seed: int
@@ -46,6 +49,7 @@ def test_a_newcomer_is_met_in_this_round_or_in_the_next_and_nobody_is_left_out_f
     assert set(walk(table, rng, len(table))) == everybody
 
 
+@pytest.mark.long
 def test_a_newcomer_has_any_place_in_the_round() -> None:
     waits = []
     for seed in range(300):
@@ -58,6 +62,7 @@ def test_a_newcomer_has_any_place_in_the_round() -> None:
     assert sum(wait >= 41 for wait in waits) > 50  # its place was passed: the next round
 
 
+@pytest.mark.long
 @given(
     st.integers(2, 20),
     st.integers(0, 5),

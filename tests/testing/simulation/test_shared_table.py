@@ -146,6 +146,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.long
 @given(STEPS, st.integers(0, 2**32))
 def test_any_sequence_of_changes_does_what_it_does_to_a_plain_table_and_stays_private(
     steps: list[tuple[int, str, Member]], seed: int

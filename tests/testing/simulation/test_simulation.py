@@ -71,6 +71,7 @@ def test_one_seed_one_digest() -> None:
     assert digests[0] == digests[1] != digests[2]
 
 
+@pytest.mark.long
 def test_by_reference_nothing_is_decided_otherwise() -> None:
     told = []
     for codec in (None, ByReferenceCodec()):
@@ -216,6 +217,7 @@ def test_a_corrupted_packet_that_still_makes_sense_is_dropped_as_by_a_checksum()
 # -- a converged start ------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_a_converged_start_is_quiet_and_works() -> None:
     simulation = Simulation(1)
     names = [f"n{number}" for number in range(20)]

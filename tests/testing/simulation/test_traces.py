@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import pytest
+
 from tests.testing.simulation.forming import cluster
 from trio_gossip import Address
 from trio_gossip.codec import NativeCodec
@@ -73,6 +75,7 @@ class Everything(Observer):
         self._count("injected")
 
 
+@pytest.mark.long
 def test_an_observer_sees_every_step_and_disturbs_none() -> None:
     watched = Everything()
     digests = []

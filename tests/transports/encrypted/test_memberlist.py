@@ -80,6 +80,7 @@ def test_the_golden_bytes_of_packets_and_streams(vector):
 # -- labels and keys --------------------------------------------------------------------
 
 
+@pytest.mark.long
 @given(st.sampled_from(KEYS), LABELS, st.binary(max_size=1400))
 def test_what_was_sealed_opens_also_in_version_0_as_often_as_one_likes(key, label, data):
     """The format has no replay protection: this is documented, not wished for."""
@@ -220,6 +221,7 @@ def test_garbage_never_raises_never_opens_and_is_counted_once(label, data, head)
         assert sum(one.counts.values()) == 1
 
 
+@pytest.mark.long
 @given(LABELS, st.binary(max_size=100), st.data())
 def test_a_packet_with_any_part_missing_or_changed_does_not_open(label, data, draw):
     one = sealer(label=label)

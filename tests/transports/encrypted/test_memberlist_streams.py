@@ -43,6 +43,7 @@ def broken(one, data, words):
     return caught.value
 
 
+@pytest.mark.long
 @given(LABELS, st.lists(st.binary(max_size=200), max_size=5), st.lists(st.integers(0, 99)))
 def test_content_crosses_both_ways_however_it_is_cut(label, contents, sizes):
     ours, theirs = opener(label=label), end(label=label)
@@ -185,6 +186,7 @@ def test_after_a_good_frame_damage_is_called_damage():
     assert one.outgoing == b""
 
 
+@pytest.mark.long
 @given(LABELS, st.booleans(), st.booleans(), st.lists(st.binary(max_size=99), max_size=5))
 def test_garbage_raises_nothing_else_and_yields_nothing(label, accepted, takes_plain, pieces):
     for head in (b"", label_header(label), label_header(label) + b"\x0a\0\0"):
@@ -198,6 +200,7 @@ def test_garbage_raises_nothing_else_and_yields_nothing(label, accepted, takes_p
             assert not one.may_end_here
 
 
+@pytest.mark.long
 @given(st.binary(min_size=1, max_size=50), st.data())
 def test_a_changed_frame_never_opens(content, draw):
     data = bytearray(frame(content))

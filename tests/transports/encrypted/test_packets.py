@@ -135,6 +135,7 @@ def take(window, counter):
     return new
 
 
+@pytest.mark.long
 @given(st.lists(st.integers(0, 3 * WINDOW), max_size=300))
 def test_the_window_is_a_set_with_a_lower_end(counters):
     window = Window()
@@ -235,6 +236,7 @@ def test_no_secret_is_in_any_repr_and_nothing_is_pickled():
 # -- bytes from anybody -------------------------------------------------------------------
 
 
+@pytest.mark.long
 @settings(max_examples=500)
 @given(st.sampled_from([HELLO, WELCOME, DATA, RESET, NOTICE]), st.booleans(), st.binary())
 def test_any_bytes_behind_a_true_beginning_open_to_nothing(kind, knows, rest):
@@ -245,6 +247,7 @@ def test_any_bytes_behind_a_true_beginning_open_to_nothing(kind, knows, rest):
         assert receiver.open(bytes((kind,)) + KEY.id + token + rest, A, 0.0).packets == []
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(
     st.sampled_from([HELLO, WELCOME, RESET]),
@@ -267,6 +270,7 @@ def test_any_handshake_of_who_has_the_key_harms_nobody(kind, boot, counter, body
     assert b.open(sealed(a, "b", b"all is well"), A, 2.0).packets == [b"all is well"]
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(st.binary(max_size=64), st.integers(0, 2**48 - 1))
 def test_any_counter_of_who_has_the_key_is_taken_once(content, counter):

@@ -52,6 +52,7 @@ def to(member):
     return lambda rows: [(data, source, there) for data, source, target in rows if target != there]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "changed",
     [
@@ -66,6 +67,7 @@ def test_none_is_accepted_by_members_that_went_on(changed):
     assert play(later(), changed(recorded()[1])) == 0
 
 
+@pytest.mark.long
 def test_none_is_accepted_by_members_that_have_all_restarted():
     wire = Wire(a=sealer(), b=sealer(), c=sealer())
     for _ in range(2):  # the second time they know the senders by their old hellos

@@ -251,6 +251,7 @@ def test_an_opener_breaks_off_where_an_acceptor_makes_no_sense(kind, content, wo
 # -- anything ---------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @settings(max_examples=400)
 @given(st.booleans(), st.booleans(), st.lists(st.binary(max_size=60), max_size=6))
 def test_any_bytes_are_nothing_or_a_sealed_stream_error(is_shaken, accepted, pieces):
@@ -264,6 +265,7 @@ def test_any_bytes_are_nothing_or_a_sealed_stream_error(is_shaken, accepted, pie
         assert len(sealer._buffer) <= RECORD_BYTES_MAX + 100
 
 
+@pytest.mark.long
 @settings(max_examples=200)
 @given(st.lists(st.tuples(st.sampled_from(b"\0\1\2\3\4"), st.binary(max_size=70)), max_size=8))
 def test_any_records_of_who_has_the_key_are_content_or_a_sealed_stream_error(records):

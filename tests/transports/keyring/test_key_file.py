@@ -83,6 +83,7 @@ def test_junk_is_refused_in_one_line_that_holds_nothing_of_it(path, content, wor
     assert not any(each in told for each in ("secret-but", ONE, "\n"))
 
 
+@pytest.mark.long
 @given(st.binary(max_size=300) | st.text(max_size=100).map(str.encode))
 def test_any_content_is_keys_or_a_value_error(tmp_path_factory, content):
     path = put(tmp_path_factory.getbasetemp() / "any", content)

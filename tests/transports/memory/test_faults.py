@@ -94,6 +94,7 @@ async def test_to_turn_one_fault_up_leaves_the_fate_of_other_packets():
 STEPS = ["send", "send", "send", "wait", "cut", "heal", "drain", "restart", "reborn"]
 
 
+@pytest.mark.long
 @given(
     seed=st.integers(0, 2**32),
     chances=st.fixed_dictionaries(dict.fromkeys(("loss", "duplicate", "reorder"), st.floats(0, 1))),

@@ -176,6 +176,7 @@ async def test_a_dial_that_ends_as_the_transport_closes_leaks_nothing(here, monk
 # -- accepting --------------------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_the_backlog_holds_more_than_256_streams(here, there):
     with trio.fail_after(10):
         streams = [await here.open_stream(there.local_address) for _ in range(300)]
@@ -206,6 +207,7 @@ async def test_a_connection_that_failed_in_the_queue_is_skipped_and_counted(here
     assert here.statistics().streams_accepted == 1
 
 
+@pytest.mark.long
 async def test_out_of_files_accepting_waits_longer_each_time(here, autojump_clock, caplog):
     autojump_clock.autojump_threshold = 0.05  # the sockets are real and need a moment
     lacking = [errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM] * 3

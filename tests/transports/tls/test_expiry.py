@@ -53,6 +53,7 @@ def ends(folder, leaf, *trusted):
     return {end.whose: round((end.at - today) / DAY) for end in read_ends(certificate, ca)}
 
 
+@pytest.mark.long
 async def test_it_is_told_two_weeks_before_a_day_before_and_when_it_is_over(
     tmp_path, clock, caplog, autojump_clock
 ):

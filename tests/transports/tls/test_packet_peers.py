@@ -34,6 +34,7 @@ from trio_gossip_transports._tls.packets.link import FrameReader, frame
 in_virtual_time = pytest.mark.usefixtures("autojump_clock")
 
 
+@pytest.mark.long
 @given(st.lists(st.binary(max_size=300)), st.lists(st.integers(1, 700)), st.binary(max_size=1))
 def test_frames_are_the_same_however_they_are_cut(sent, cuts, rest):
     reader = FrameReader()
@@ -249,6 +250,7 @@ def deafen(stream):
     )
 
 
+@pytest.mark.long
 @needs_linux
 async def test_a_connection_whose_way_was_cut_is_soon_made_anew(monkeypatch):
     """The kernel takes megabytes and sends them again for a quarter of an hour, less and less

@@ -189,6 +189,7 @@ async def test_idle_connections_are_closed_by_the_side_that_opened_them(street):
     assert await received(b)
 
 
+@pytest.mark.long
 async def test_packets_keep_a_connection_open_but_not_beyond_its_life(street):
     a, b = street.member("a"), street.member("b")
     for number in range(int(packets.LIFE_SECONDS / 30) + 10):

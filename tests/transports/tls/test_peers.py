@@ -9,6 +9,7 @@ import pytest
 import trio
 import trio.testing
 
+from tests.tiers import first_quick
 from tests.transports.tls_helpers import (
     CA,
     OTHER_CA,
@@ -241,7 +242,7 @@ def first_words(context, heard=b"", **side):
     return outgoing.read()
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", first_quick(1, range(2)))
 async def test_garbage_from_diallers_ends_nothing_but_itself(seed, caplog, pair):
     rng = random.Random(seed)
     hello = first_words(named("a")[1])
@@ -259,6 +260,7 @@ async def test_garbage_from_diallers_ends_nothing_but_itself(seed, caplog, pair)
     assert all(each.levelname == "WARNING" for each in caplog.records)
 
 
+@pytest.mark.long
 async def test_garbage_from_acceptors_is_an_error_of_that_dial():
     rng = random.Random(1)
 
