@@ -22,7 +22,7 @@ MINUTES ?= 10
 help:
 	@echo "make demo    three agents on loopback: one dies, returns, one leaves"
 	@echo "make test    the quick tests (under three minutes on two cores)"
-	@echo "make test-long the tests marked long, real servers included (about ten minutes)"
+	@echo "make test-long the tests marked long, real servers included (about 15 minutes)"
 	@echo "make test-all  the quick and the long tests in one run"
 	@echo "make peers   members in Go and Prometheus on loopback, fetched if they are missing (Debian)"
 	@echo "make seeds   $(SEEDS) seeds of simulated clusters with faults (SEEDS=n)"
