@@ -16,8 +16,8 @@ from weakref import WeakSet
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip_transports._encrypted.sealing.base import Opened, Trouble
-from trio_gossip_transports._encrypted.sealing.budget import Budget
 from trio_gossip_transports._encrypted.sealing.receivers import NONCE_BYTES, Receivers
 from trio_gossip_transports._encrypted.sealing.senders import BOOT_BYTES, Sender, Senders
 
@@ -105,12 +105,12 @@ class NativeSealer:
         self._tokens = self._receivers.tokens
         # A bucket for each kind, so that a flood of one does not hold up the others.
         self._budgets = {
-            HELLO: Budget(_HELLOS_PER_SECOND, _HELLOS_PER_SECOND),
-            WELCOME: Budget(_ANSWERS_PER_SECOND, _ANSWERS_PER_SECOND),
-            RESET: Budget(_RESETS_PER_SECOND, _RESETS_PER_SECOND),
+            HELLO: TokenBucket(_HELLOS_PER_SECOND, _HELLOS_PER_SECOND),
+            WELCOME: TokenBucket(_ANSWERS_PER_SECOND, _ANSWERS_PER_SECOND),
+            RESET: TokenBucket(_RESETS_PER_SECOND, _RESETS_PER_SECOND),
         }
-        self._resets = Budget(_RESETS_PER_SECOND, _RESETS_PER_SECOND)
-        self._notices = Budget(_NOTICES_PER_SECOND, _NOTICES_PER_SECOND)
+        self._resets = TokenBucket(_RESETS_PER_SECOND, _RESETS_PER_SECOND)
+        self._notices = TokenBucket(_NOTICES_PER_SECOND, _NOTICES_PER_SECOND)
         self._new_boot()
         _sealers.add(self)
 
