@@ -16,7 +16,6 @@ turn and its performance have no checkpoint between them, so that no lock is nee
 from __future__ import annotations
 
 import logging
-import math
 import random
 import sys
 import time
@@ -53,7 +52,7 @@ from trio_gossip._runtime.streams import StreamTasks
 from trio_gossip._runtime.subscription import Subscriptions
 from trio_gossip._runtime.watch import StateChangesRegistry
 from trio_gossip._util.inbox import Inbox
-from trio_gossip._util.lru import LRUDict
+from trio_gossip._util.throttle import LogThrottle
 from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip.engine import Engine
 from trio_gossip.engine._messaging.sequence import LIFE_STEP
@@ -218,7 +217,7 @@ class Driver:
         self._last_token = 0
         self._waiting: trio.CancelScope | None = None
         self._dead = False
-        self._remarked: LRUDict[str, tuple[float, float]] = LRUDict()
+        self._throttle = LogThrottle(REMARK_SECONDS, REMARK_SECONDS_MAX, REMARKS_MAX)
         """When a line was written on each topic, and the seconds until the next one."""
         self._lines = TokenBucket(LINES_PER_SECOND, LINES_BURST)
         self._unlogged = 0
@@ -380,12 +379,7 @@ class Driver:
 
     def remark(self, remark: Remark, error: BaseException | None = None) -> None:
         """One line for a person, now and then; with the traceback of an error."""
-        now = trio.current_time()
-        last, pause = self._remarked.get(remark.topic, (-math.inf, 0.0))
-        if now - last >= pause:
-            goes_on = now - last < 2.0 * pause
-            pause = min(2.0 * pause, REMARK_SECONDS_MAX) if goes_on else REMARK_SECONDS
-            self._remarked.note(remark.topic, (now, pause), REMARKS_MAX)
+        if self._throttle.admits(remark.topic, trio.current_time()):
             logger.warning("%s", remark.text, exc_info=error)
 
     def _perform(self, output: Output) -> None:

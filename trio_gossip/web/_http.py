@@ -17,6 +17,7 @@ import trio
 from starlette.responses import PlainTextResponse
 
 from trio_gossip._util.fork import close_in_children
+from trio_gossip._util.throttle import LogThrottle
 
 if TYPE_CHECKING:
     import socket
@@ -60,7 +61,7 @@ class Server:
         self.waiting: dict[trio.CancelScope, None] = {}
         """Connections whose client has to do something; first the one that keeps us longest."""
         self._listening = listening
-        self._remarked: dict[str, float] = {}
+        self._throttle = LogThrottle(REMARK_SECONDS)
 
     async def run(self) -> None:
         """Serve until cancelled, and begin anew if anything here fails."""
@@ -108,9 +109,7 @@ class Server:
             await trio.aclose_forcefully(stream)
 
     def _remark(self, text: str, *values: object, error: Exception | None = None) -> None:
-        now = trio.current_time()
-        if now - self._remarked.get(text, -math.inf) >= REMARK_SECONDS:
-            self._remarked[text] = now
+        if self._throttle.admits(text, trio.current_time()):
             logger.warning(text, *values, exc_info=error)
 
 

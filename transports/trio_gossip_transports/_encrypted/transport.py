@@ -9,6 +9,7 @@ import attrs
 import trio
 
 from trio_gossip._model.failures import DialFailure
+from trio_gossip._util.throttle import LogThrottle
 from trio_gossip.transport import DialError, Packet, Refused, Transport, abort_stream, nothing
 from trio_gossip_transports._encrypted.sealing.base import Trouble
 from trio_gossip_transports._encrypted.sealing.memberlist import MemberlistSealer
@@ -136,7 +137,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         if inner.packet_limit < max(PACKET_LIMIT_MIN, self._sealer.overhead + 1):
             raise ValueError(f"packets of {inner.packet_limit} bytes have no room for encryption")
         self._stream_counts: dict[str, int] = {}
-        self._logged: dict[str, float] = {}
+        self._throttle = LogThrottle(TROUBLE_SECONDS)
         self._is_closed = False
 
     @property
@@ -331,8 +332,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
 
     def _tell(self, peer: str, trouble: str, now: float) -> None:
         """One line for a person, now and then."""
-        if now - self._logged.get(trouble, float("-inf")) >= TROUBLE_SECONDS:
-            self._logged[trouble] = now
+        if self._throttle.admits(trouble, now):
             _log.warning("%s %s", peer, trouble)
 
     async def resolve(self, address: Address) -> list[Address]:

@@ -11,12 +11,11 @@ import math
 import os
 import re
 import stat
-import tempfile
-from contextlib import suppress
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from trio_gossip._util.atomic_file import write_atomically
 from trio_gossip_transports._keyring.key import Key
 
 if TYPE_CHECKING:
@@ -148,7 +147,6 @@ def write_keys(
     Raises:
         OSError: it cannot be written; a former file is as it was.
     """
-    target = Path(path)
     keys = tuple(keys)
     # What stood above a key that is gone may be about the whole file.
     lines = [line for key, each in comments.items() if key and key not in keys for line in each]
@@ -158,27 +156,4 @@ def write_keys(
     text += "".join(f"{_RETIRED} {until:.0f} {key.text}\n" for key, until in retired)
     text += "".join(f"{_FORMER} {key_id.hex()}\n" for key_id in former)
     text += "".join(f"{line}\n" for line in comments.get(None, ()))
-    descriptor, name = tempfile.mkstemp(dir=target.parent or Path(), prefix=f".{target.name}.")
-    try:
-        with open(descriptor, "w", encoding="utf-8") as file:  # noqa: PTH123 - a descriptor
-            os.fchmod(descriptor, stat.S_IRUSR | stat.S_IWUSR)
-            file.write(f"{_HEAD}\n{text}")
-            file.flush()
-            os.fsync(descriptor)
-        Path(name).replace(target)
-    except BaseException:
-        Path(name).unlink(missing_ok=True)
-        raise
-    _sync_folder(target.parent)
-
-
-def _sync_folder(folder: Path) -> None:
-    """Have the new name of the file survive a loss of power, where the file system can do that. The
-    file is written by now, whatever happens here.
-    """
-    with suppress(OSError):
-        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+    write_atomically(Path(path), f"{_HEAD}\n{text}")

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import logging
-import math
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from trio_gossip._util.fork import close_in_children
+from trio_gossip._util.throttle import LogThrottle
 from trio_gossip_transports._sockets.addresses import address_of
 from trio_gossip_transports._sockets.errors import OUT_OF_RESOURCES, TRANSIENT, name_of
 from trio_gossip_transports._util import ConflictDetector
@@ -48,7 +48,7 @@ class Accepter:
         self.errors: Counter[str] = Counter()
         self._tcp = tcp
         self._closed = closed
-        self._quiet_until = -math.inf
+        self._throttle = LogThrottle(_QUIET_SECONDS)
         self._in_a_row = 0
         self._busy = ConflictDetector("another task is already accepting streams")
 
@@ -80,9 +80,8 @@ class Accepter:
                         self.errors[name_of(error)] += 1
                     if error.errno in OUT_OF_RESOURCES:
                         # The connection stays in the queue, so the socket stays readable.
-                        if trio.current_time() >= self._quiet_until:
+                        if self._throttle.admits("out of resources", trio.current_time()):
                             _logger.warning("cannot accept a stream (%s); trying again", error)
-                            self._quiet_until = trio.current_time() + _QUIET_SECONDS
                         with trio.move_on_after(delay):
                             await self._closed.wait()
                             self._check_open()

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, Literal
 import attrs
 import trio
 
+from trio_gossip._util.throttle import LogThrottle
 from trio_gossip.transport import DialError, Packet, Refused, Transport, nothing
 from trio_gossip_transports._tls.accept import TLSAccepter
 from trio_gossip_transports._tls.contexts import check_contexts, ends_of
@@ -115,7 +116,7 @@ class TLSTransport(Transport[TLSStatistics]):
         self._reloads = 0
         self._dial_faults: dict[str, int] = {}
         self._accept_faults: dict[str, int] = {}
-        self._logged: dict[TLSFault, float] = {}
+        self._throttle = LogThrottle(FAULT_SECONDS)
         self._expiry = Expiry(ends_of(server_context))
         self._accepter = TLSAccepter(inner, self._welcome, self._accept_failed, self._takes)
 
@@ -290,9 +291,7 @@ class TLSTransport(Transport[TLSStatistics]):
 
     def _tell(self, peer: str, error: HandshakeError) -> None:
         """One line for a person, now and then."""
-        now = trio.current_time()
-        if now - self._logged.get(error.fault, float("-inf")) >= FAULT_SECONDS:
-            self._logged[error.fault] = now
+        if self._throttle.admits(error.fault, trio.current_time()):
             _log.warning("%s %s", peer, error)
 
     # -- the rest -----------------------------------------------------------------------

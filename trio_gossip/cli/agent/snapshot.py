@@ -6,7 +6,6 @@ import json
 import logging
 import os
 import re
-import tempfile
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -17,6 +16,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.events import MessageReceived
 from trio_gossip._model.members import Member, MemberState, name_fault
 from trio_gossip._runtime.join import parse_seed
+from trio_gossip._util.atomic_file import write_atomically
 from trio_gossip.cli.agent.config_file import read_text
 from trio_gossip.cli.terminal import BadInputError, describe_os_error
 
@@ -175,7 +175,9 @@ class Snapshot:
         text = "".join(f"{address} {_written(name)}\n" for name, address in known.items())
         try:
             # In a thread: a disk that hangs must not hold up a probe.
-            await trio.to_thread.run_sync(self._replace, f"{HEAD}\n{text}", abandon_on_cancel=True)
+            await trio.to_thread.run_sync(
+                write_atomically, self._path, f"{HEAD}\n{text}", abandon_on_cancel=True
+            )
         except (OSError, RuntimeError) as error:
             if not self._has_failed:
                 reason = describe_os_error(error)
@@ -183,15 +185,3 @@ class Snapshot:
             self._has_failed = True
         else:
             self._written, self._has_failed = known, False
-
-    def _replace(self, text: str) -> None:
-        """The file has the new text or the one before, whenever the power goes."""
-        descriptor, name = tempfile.mkstemp(dir=self._path.parent, prefix=f".{self._path.name}.")
-        try:
-            with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-                file.write(text)
-                file.flush()
-                os.fsync(descriptor)
-            Path(name).replace(self._path)
-        finally:
-            Path(name).unlink(missing_ok=True)
