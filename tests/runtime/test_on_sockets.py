@@ -5,13 +5,14 @@ how the end of a real process is seen by the others.
 import gc
 import importlib
 import json
+import logging
 import os
 import signal
 import socket
 import subprocess
 import sys
 import warnings
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -238,13 +239,21 @@ async def line_of(process, beginning):
 
 
 STANDS_STILL = """
-import sys, trio
+import faulthandler, logging, signal, sys, trio
 from trio_gossip import Config, open_cluster
 from trio_gossip_transports import open_socket_transport
+
+logging.basicConfig(level=logging.DEBUG, format="child %(asctime)s %(name)s %(message)s")
 
 async def main():
     async with await open_socket_transport("127.0.0.1", 0) as transport:
         async with open_cluster(Config.local(name="child"), transport) as cluster:
+            def report(*_):
+                state = cluster.members(), cluster.explain("a"), cluster.statistics()
+                print("child:", *state, sep="\\n", file=sys.stderr, flush=True)
+
+            signal.signal(signal.SIGUSR1, report)
+            faulthandler.register(signal.SIGUSR1, chain=True)  # works even if Python is stuck
             await cluster.join([sys.argv[1]])
             print("joined", flush=True)
             await trio.to_thread.run_sync(sys.stdin.readline)
@@ -254,20 +263,46 @@ trio.run(main)
 """
 
 
+@asynccontextmanager
+async def reporting_on_failure(cluster, process):
+    """Print the state of a member and of its ``STANDS_STILL`` child if the block fails."""
+    try:
+        yield
+    except BaseException:
+        print("a:", cluster.members(), cluster.explain("child"), cluster.statistics(), sep="\n")
+        print(f"child {process.pid}: exit code {process.poll()}")
+        for thread in Path(f"/proc/{process.pid}/task").glob("*"):  # noqa: ASYNC240 - not a disk
+            for name in ("status", "wchan"):
+                with suppress(OSError):
+                    print(thread / name, (thread / name).read_text(), sep="\n")
+        process.send_signal(signal.SIGUSR1)  # it prints its stacks and its table
+        process.send_signal(signal.SIGCONT)
+        with trio.move_on_after(2) as scope:
+            scope.shield = True
+            await process.wait()
+        raise
+
+
 @pytest.mark.long
-async def test_a_process_that_was_stopped_for_a_while_blames_nobody():
+async def test_a_process_that_was_stopped_for_a_while_blames_nobody(caplog):
     """Only a process can stand still alone: it wakes up with answers that nobody gave."""
+    caplog.set_level(logging.DEBUG)
+    caplog.handler.setFormatter(logging.Formatter("a %(asctime)s %(name)s %(message)s"))
     with trio.fail_after(PATIENCE):
         async with member("a") as a, trio.open_nursery() as nursery:
             process = await start_child(nursery, STANDS_STILL, str(a.local.address))
-            await line_of(process, "joined")
-            process.send_signal(signal.SIGSTOP)
-            await a.wait_member("child", state="suspect")
-            process.send_signal(signal.SIGCONT)
-            await a.wait_member("child", state="alive")  # it refutes
-            await trio.sleep(2)  # two more of its probes
-            await process.stdin.send_all(b"stop\n")
-            output = await line_of(process, "explain")
+            async with reporting_on_failure(a, process):
+                await line_of(process, "joined")
+                await a.wait_member("child")
+                logging.getLogger(__name__).info("SIGSTOP")
+                process.send_signal(signal.SIGSTOP)
+                await a.wait_member("child", state="suspect")
+                logging.getLogger(__name__).info("SIGCONT")
+                process.send_signal(signal.SIGCONT)
+                await a.wait_member("child", state="alive")  # it refutes
+                await trio.sleep(2)  # two more of its probes
+                await process.stdin.send_all(b"stop\n")
+                output = await line_of(process, "explain")
             assert "suspected" not in output
             assert "joined" in output
 
