@@ -80,10 +80,10 @@ peers: $(STAMP)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -q -m peers tests/peers
 
 seeds: $(STAMP)
-	$(BIN)/python -m trio_gossip.testing.scenarios.soak --seeds $(SEEDS) --first 0 --jobs $(JOBS)
+	$(BIN)/python -m tests.soak --seeds $(SEEDS) --first 0 --jobs $(JOBS)
 
 soak: $(STAMP)
-	$(BIN)/python -m trio_gossip.testing.scenarios.soak --minutes $(MINUTES) --jobs $(JOBS)
+	$(BIN)/python -m tests.soak --minutes $(MINUTES) --jobs $(JOBS)
 
 mutants: $(STAMP)
 	$(BIN)/python -m tests.mutants.noticing --jobs $(JOBS)

@@ -24,11 +24,11 @@ import harness
 from exchange_plot import Curve, draw
 from harness import Measure, print_measures, print_note
 
+from tests.by_reference import ByReferenceCodec
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Frame, Record, SyncMembers
 from trio_gossip.engine._queue.pace import push_pull_scale
 from trio_gossip.testing import Simulation
-from trio_gossip.testing.simulation.sharing import ByReferenceCodec
 
 MODES = ("push", "pull", "push-pull")
 LEGS = {"push": 1, "pull": 2, "push-pull": 2}

@@ -18,8 +18,8 @@ import time
 import harness
 from harness import Measure, print_measures
 
+from tests.by_reference import ByReferenceCodec
 from trio_gossip.testing import Simulation
-from trio_gossip.testing.simulation.sharing import ByReferenceCodec
 
 RULES = "memberlist's rules"
 """No lifelines and one probe a second, as in the clusters for which the aims were set."""

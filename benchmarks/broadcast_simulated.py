@@ -12,12 +12,12 @@ from typing import Any
 
 from harness import Measure, percentile, print_measures, print_note
 
+from tests.by_reference import ByReferenceCodec
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.events import Event, MemberUpdated, MessageReceived
 from trio_gossip.codec.messages import Broadcast
 from trio_gossip.testing import Observer, Simulation
 from trio_gossip.testing.simulation.process import Process
-from trio_gossip.testing.simulation.sharing import ByReferenceCodec
 
 MODES: dict[str, dict[str, Any]] = {"eager": {}, "rounds": {"eager_copies": 0}}
 LATENCY = (0.0005, 0.0015)

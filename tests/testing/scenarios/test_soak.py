@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from trio_gossip.testing.scenarios import soak
+from tests import soak
 from trio_gossip.testing.scenarios.kinds import KINDS
 from trio_gossip.testing.scenarios.player import Report
 from trio_gossip.testing.scenarios.scenario import Scenario
@@ -179,7 +179,7 @@ def test_an_interrupt_of_the_shrinking_prints_the_totals_too(monkeypatch, capsys
 
 TALKATIVE = """
 import sys
-from trio_gossip.testing.scenarios import soak
+from tests import soak
 
 soak._PROGRESS_SECONDS = 0.0
 sys.exit(soak.main(["--jobs", "2"]))

@@ -8,6 +8,7 @@ from itertools import pairwise
 
 import pytest
 
+from tests.by_reference import ByReferenceCodec
 from tests.testing.simulation.forming import cluster
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.config.settings import Config
@@ -17,7 +18,6 @@ from trio_gossip.codec import NativeCodec
 from trio_gossip.engine import Output
 from trio_gossip.testing import Observer, Simulation
 from trio_gossip.testing.simulation.process import Process
-from trio_gossip.testing.simulation.sharing import ByReferenceCodec
 
 pytestmark = pytest.mark.long
 

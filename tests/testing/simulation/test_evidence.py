@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.testing.simulation.forming import cluster
+from tests.testing.simulation.open_streams import open_streams
 from trio_gossip._model.events import MemberFailed
 from trio_gossip._model.failures import DialFailure
 from trio_gossip.codec.messages import StreamPing
@@ -246,7 +247,7 @@ def test_streams_to_a_host_that_is_gone_stand_still_until_patience_ends() -> Non
         simulation.run(5.0)  # the streams of the join have ended
         receiver = simulation.processes["b"]
         token = simulation.command("a", "send_reliable", "b", b"x" * 1_000_000)
-        assert simulation.run_until(lambda: simulation._runtime.pipes.open_at(receiver) > 0, 1.0)
+        assert simulation.run_until(lambda: open_streams(simulation, receiver) > 0, 1.0)
         simulation.crash("b", host=host)
         began = simulation.now
         results = simulation.processes["a"].results

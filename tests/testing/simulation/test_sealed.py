@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.testing.simulation.open_streams import open_streams
 from tests.testing.simulation.rotation import sealed_cluster
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.events import MessageReceived
@@ -180,10 +181,9 @@ def test_a_stream_that_is_cut_in_its_handshake_fails_at_both_ends() -> None:
     (token,) = simulation.join("b", "a")
     simulation.run(5.0)
     assert "reset" in str(simulation.processes["b"].results[token].error)
-    pipes = simulation._runtime.pipes
-    assert isinstance(pipes, SealedPipes)
-    assert not pipes.open_at(simulation.processes["a"])
-    assert not pipes.open_at(simulation.processes["b"])
+    assert isinstance(simulation._runtime.pipes, SealedPipes)
+    assert not open_streams(simulation, simulation.processes["a"])
+    assert not open_streams(simulation, simulation.processes["b"])
 
 
 def test_a_refusal_that_comes_before_the_key_waits_for_it() -> None:
@@ -195,7 +195,7 @@ def test_a_refusal_that_comes_before_the_key_waits_for_it() -> None:
     (token,) = simulation.join("b", "a")
     simulation.run(5.0)
     assert "no more" in str(simulation.processes["b"].results[token].error)
-    assert not simulation._runtime.pipes.open_at(process)
+    assert not open_streams(simulation, process)
 
 
 def _refusing(accepted, engine):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.testing.simulation.forming import cluster
+from tests.testing.simulation.open_streams import open_streams
 from trio_gossip import Address
 from trio_gossip._model.events import MemberFailed, MemberLeft, MessageReceived
 from trio_gossip.codec import NativeCodec
@@ -136,7 +137,7 @@ def test_a_reliable_message_arrives_whole_and_in_order() -> None:
     simulation.run(5.0)
     assert simulation.processes["a"].results[token].error is None
     assert [event.payload for event in simulation.processes["b"].seen(MessageReceived)] == [payload]
-    assert simulation._runtime.pipes.open_at(simulation.processes["a"]) == 0
+    assert open_streams(simulation, simulation.processes["a"]) == 0
 
 
 @pytest.mark.parametrize("fault", ["dial_refuse", "dial_hang", "stream_cut"])
@@ -150,14 +151,14 @@ def test_streams_that_fail_are_told_of_and_leave_nothing_open(fault: str) -> Non
     simulation.links.change(**{fault: 0.0})
     simulation.run(12.0)  # whatever the engines began meanwhile
     for process in simulation.processes.values():
-        assert simulation._runtime.pipes.open_at(process) == 0
+        assert open_streams(simulation, process) == 0
 
 
 def test_a_cut_in_the_middle_of_a_stream_swallows_the_rest_also_after_it() -> None:
     simulation = cluster("a", "b")
     token = simulation.command("a", "send_reliable", "b", b"x" * 1_000_000)
     receiver = simulation.processes["b"]
-    assert simulation.run_until(lambda: simulation._runtime.pipes.open_at(receiver) > 0, 1.0)
+    assert simulation.run_until(lambda: open_streams(simulation, receiver) > 0, 1.0)
     simulation.links.cut([("a", "b")])
     simulation.run(0.5)
     assert simulation.injected["stream_stall"] > 0

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.by_reference import ByReferenceCodec
 from tests.testing.simulation.forming import cluster
 from trio_gossip import Address, Config, ConfigError
 from trio_gossip._model.events import MemberJoined
@@ -19,7 +20,6 @@ from trio_gossip.testing import LinkFaults, Simulation
 from trio_gossip.testing.simulation.arguments import CALLS, COMMANDS
 from trio_gossip.testing.simulation.links import Links, Spoiled
 from trio_gossip.testing.simulation.process import Schedule
-from trio_gossip.testing.simulation.sharing import ByReferenceCodec
 
 CODEC = NativeCodec()
 

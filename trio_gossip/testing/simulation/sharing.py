@@ -1,8 +1,8 @@
-"""What lets thousands of engines fit into one process: they share rows of members, and messages.
+"""What lets thousands of engines fit into one process: they share rows of members.
 
 With a table of its own for each, N engines that know each other need memory for N * N rows. Here
 one :class:`TableBase` is made for all, and a :class:`SharedTable` keeps only what its node sees
-otherwise: at rest one row, the node's own. :class:`ByReferenceCodec` spares them the parsing.
+otherwise: at rest one row, the node's own.
 """
 
 from __future__ import annotations
@@ -13,8 +13,6 @@ from typing import TYPE_CHECKING, NoReturn
 import attrs
 
 from trio_gossip._model.members import MemberState
-from trio_gossip.codec import NativeCodec
-from trio_gossip.codec._native.frames import FrameDecoder
 from trio_gossip.engine.membership._digest import Tally
 from trio_gossip.engine.membership._table import Entry, Membership
 
@@ -24,7 +22,6 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.addresses import Address
     from trio_gossip._model.members import Member
-    from trio_gossip.codec.messages import Frame, Message
 
 
 class SharedEntry(Entry):
@@ -269,66 +266,3 @@ class SharedTable(Membership):
             rest = [entry for entry in rows if entry is not None and wanted(entry)]
             return rng.sample(rest, min(count, len(rest)))
         return chosen
-
-
-class _EncodedMessage(bytes):
-    """A message with its real encoding, so that packets are filled as they would be."""
-
-    message: Message
-
-
-class _Packet(bytes):
-    """A packet with its real bytes."""
-
-    messages: list[Message]
-
-
-class _Frame(bytes):
-    """A frame of a stream, of one byte: nothing is filled up to a limit there."""
-
-    frame: Frame
-
-
-class ByReferenceCodec(NativeCodec):
-    """The native wire, but nothing is parsed: the receiver gets the sender's objects.
-
-    For runs of thousands of nodes. What was damaged on its way is parsed as ever. Two things
-    are not as in a real run: streams carry one byte for each frame, and can break only between
-    frames. Whatever tests the wire must not use this.
-    """
-
-    def encode(self, message: Message) -> bytes:
-        """Encode one message, and remember it."""
-        encoded = _EncodedMessage(super().encode(message))
-        encoded.message = message
-        return encoded
-
-    def pack(self, parts: Sequence[bytes]) -> bytes:
-        """Join encoded messages, and remember them."""
-        packet = _Packet(super().pack(parts))
-        packet.messages = [part.message for part in parts if isinstance(part, _EncodedMessage)]
-        return packet
-
-    def unpack_untrusted(self, data: bytes) -> list[Message]:
-        """The messages that were packed; foreign bytes are parsed."""
-        if isinstance(data, _Packet):
-            return list(data.messages)
-        return super().unpack_untrusted(data)
-
-    def encode_frame(self, frame: Frame) -> bytes:
-        """Remember a frame."""
-        encoded = _Frame(b"\0")
-        encoded.frame = frame
-        return encoded
-
-    def stream_decoder(self, *, accepted: bool) -> FrameDecoder:
-        """A decoder of frames by reference."""
-        return _ReferenceDecoder()
-
-
-class _ReferenceDecoder(FrameDecoder):
-    def feed_untrusted(self, data: bytes) -> list[Frame]:
-        """The frame that was encoded; foreign bytes are parsed."""
-        if isinstance(data, _Frame):
-            return [data.frame]
-        return super().feed_untrusted(data)

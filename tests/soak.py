@@ -1,4 +1,4 @@
-"""Many random scenarios on all cores: ``python -m trio_gossip.testing.scenarios.soak``.
+"""Many random scenarios on all cores: ``python -m tests.soak``.
 
 With ``--minutes`` it takes fresh seeds until the time is over, with ``--seeds`` a fixed number. It
 ends with what was simulated and injected. Each failing run is shrunk, shown, and saved for
