@@ -264,11 +264,17 @@ trio.run(main)
 
 
 @asynccontextmanager
-async def reporting_on_failure(cluster, process):
-    """Print the state of a member and of its ``STANDS_STILL`` child if the block fails."""
+async def reporting_on_failure(cluster, process, caplog):
+    """Print the state of a member and of its ``STANDS_STILL`` child if the block fails.
+
+    The deadline is here because one around the nursery would end the child before it can report.
+    """
     try:
-        yield
-    except BaseException:
+        with trio.fail_after(PATIENCE):
+            yield
+    except Exception:
+        timed = logging.Formatter("a %(asctime)s %(name)s %(message)s")
+        print(*map(timed.format, caplog.records), sep="\n")
         print("a:", cluster.members(), cluster.explain("child"), cluster.statistics(), sep="\n")
         print(f"child {process.pid}: exit code {process.poll()}")
         for thread in Path(f"/proc/{process.pid}/task").glob("*"):  # noqa: ASYNC240 - not a disk
@@ -277,8 +283,7 @@ async def reporting_on_failure(cluster, process):
                     print(thread / name, (thread / name).read_text(), sep="\n")
         process.send_signal(signal.SIGUSR1)  # it prints its stacks and its table
         process.send_signal(signal.SIGCONT)
-        with trio.move_on_after(2) as scope:
-            scope.shield = True
+        with trio.move_on_after(2):
             await process.wait()
         raise
 
@@ -287,11 +292,10 @@ async def reporting_on_failure(cluster, process):
 async def test_a_process_that_was_stopped_for_a_while_blames_nobody(caplog):
     """Only a process can stand still alone: it wakes up with answers that nobody gave."""
     caplog.set_level(logging.DEBUG)
-    caplog.handler.setFormatter(logging.Formatter("a %(asctime)s %(name)s %(message)s"))
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(2 * PATIENCE):
         async with member("a") as a, trio.open_nursery() as nursery:
             process = await start_child(nursery, STANDS_STILL, str(a.local.address))
-            async with reporting_on_failure(a, process):
+            async with reporting_on_failure(a, process, caplog):
                 await line_of(process, "joined")
                 await a.wait_member("child")
                 logging.getLogger(__name__).info("SIGSTOP")
