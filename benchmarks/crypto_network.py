@@ -7,9 +7,7 @@ from __future__ import annotations
 
 import argparse
 import statistics
-import sys
 import time
-from pathlib import Path
 
 import trio
 from harness import Measure, print_note
@@ -89,15 +87,10 @@ async def _pour(name: str, megabytes: int) -> tuple[float, float]:
 # -- clusters of processes --------------------------------------------------------------
 
 
-def _worker(children: Children, name: str, sealing: str) -> Child:
-    path = Path(__file__).resolve().parent / "sealed_worker.py"
-    return children.start(name, [sys.executable, str(path), sealing])
-
-
 def _cluster(children: Children, sealing: str, count: int) -> list[Child]:
     """Processes that are one cluster."""
     names = [f"{sealing}-{at}-16-chars"[:16] for at in range(count)]
-    members = [_worker(children, name, sealing) for name in names]
+    members = [children.worker(name, sealing) for name in names]
     addresses = [
         children.ask(child, "open", names=[child.name])["addresses"][child.name]
         for child in members

@@ -8,17 +8,15 @@ record, and one of them may ping the flooded member as an application would.
 from __future__ import annotations
 
 import json
-import os
 import random
-import time
 from collections import Counter
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
 import harness  # noqa: F401  # makes the project importable
 import trio
+from worker import serve
 
 from trio_gossip import (
     Address,
@@ -250,21 +248,5 @@ class Host:
             self._lateness.append(trio.current_time() - self._due)
 
 
-async def main() -> None:
-    async with trio.open_nursery() as nursery:
-        host = Host(nursery)
-        rest = b""
-        async with trio.lowlevel.FdStream(os.dup(0)) as commands:
-            async for data in commands:
-                *lines, rest = (rest + data).split(b"\n")
-                for line in lines:
-                    values = json.loads(line)
-                    name = values.pop("do")
-                    do: Callable[..., Awaitable[dict[str, Any]]] = getattr(host, name)
-                    answer = {"done": name, "at": time.monotonic(), **await do(**values)}
-                    print(json.dumps(answer), flush=True)
-        nursery.cancel_scope.cancel()
-
-
 if __name__ == "__main__":
-    trio.run(main)
+    trio.run(serve, Host)

@@ -112,13 +112,13 @@ class Children:
             child.process.wait()
         self._open.clear()
 
-    def worker(self, name: str) -> Child:
+    def worker(self, name: str, sealing: str = "plain") -> Child:
         """Start a process that hosts clusters and does what it is told; see ``worker.py``.
 
         It ends by itself when its standard input does, should this process be killed.
         """
         path = Path(__file__).resolve().parent / "worker.py"
-        return self.start(name, [sys.executable, str(path)])
+        return self.start(name, [sys.executable, str(path), sealing])
 
     def agent(self, name: str, *options: str, port: int = 0) -> Child:
         """Start ``trio-gossip agent``; it leaves when this process is gone."""

@@ -1,14 +1,18 @@
 """A process that hosts members and does what it is told on standard input, a JSON object a line.
 
 Started by ``processes.Children.worker``. For each command ``{"do": NAME, ...}`` one line
-``{"done": NAME, ...}`` comes back when it is done. Times are ``time.monotonic()``, which all
-processes of one host share.
+``{"done": NAME, "at": BEGIN, ...}`` comes back when it is done. Times are ``time.monotonic()``,
+which all processes of one host share.
+
+An argument ``native`` or ``memberlist`` has the members seal what they send in that format. The key
+is a known one: everything stays on the loopback interface.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import sys
 import time
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -17,7 +21,8 @@ import harness  # noqa: F401  # makes the project importable
 import trio
 
 from trio_gossip import Cluster, Config, JoinError, MessageReceived, serve_cluster
-from trio_gossip_transports import open_socket_transport
+from trio_gossip.transport import Transport
+from trio_gossip_transports import EncryptedTransport, Keyring, open_socket_transport
 
 CHECKPOINT_EVERY = 32
 """Datagrams sent between two checkpoints: the sender's only pace."""
@@ -26,7 +31,8 @@ CHECKPOINT_EVERY = 32
 class Worker:
     """The members of this process, by name."""
 
-    def __init__(self, nursery: trio.Nursery) -> None:
+    def __init__(self, nursery: trio.Nursery, sealing: str = "plain") -> None:
+        self._sealing = sealing
         self._nursery = nursery
         self._clusters: dict[str, Cluster] = {}
         self._living: dict[trio.CancelScope, trio.Event] = {}
@@ -45,10 +51,16 @@ class Worker:
     ) -> None:
         with trio.CancelScope() as scope:
             ended = self._living[scope] = trio.Event()
-            async with await open_socket_transport("127.0.0.1", 0) as transport:
+            async with await self._open_transport() as transport:
                 config = Config.lan(name=name, **changes)
                 await serve_cluster(config, transport, task_status=task_status)
         ended.set()
+
+    async def _open_transport(self) -> Transport:
+        transport = await open_socket_transport("127.0.0.1", 0)
+        if self._sealing == "plain":
+            return transport
+        return EncryptedTransport(transport, Keyring([bytes(32)]), b"bench", self._sealing)
 
     async def close(self) -> dict[str, Any]:
         """Stop at once, without a goodbye."""
@@ -185,9 +197,10 @@ class Worker:
         return {"sent": sent, "seconds": time.monotonic() - started}
 
 
-async def main() -> None:
+async def serve(make_worker: Callable[[trio.Nursery], object]) -> None:
+    """Call a method of the worker for each command, until standard input ends."""
     async with trio.open_nursery() as nursery:
-        worker = Worker(nursery)
+        worker = make_worker(nursery)
         rest = b""
         async with trio.lowlevel.FdStream(os.dup(0)) as commands:
             async for data in commands:
@@ -196,9 +209,10 @@ async def main() -> None:
                     values = json.loads(line)
                     name = values.pop("do")
                     do: Callable[..., Awaitable[dict[str, Any]]] = getattr(worker, name)
-                    print(json.dumps({"done": name, **await do(**values)}), flush=True)
+                    answer = {"done": name, "at": time.monotonic(), **await do(**values)}
+                    print(json.dumps(answer), flush=True)
         nursery.cancel_scope.cancel()
 
 
 if __name__ == "__main__":
-    trio.run(main)
+    trio.run(serve, lambda nursery: Worker(nursery, *sys.argv[1:]))
