@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import re
 import sys
+from importlib import import_module
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 # The tables are made from the code beside these pages, not from an installed version of it.
 sys.path[:0] = [str(ROOT), str(ROOT / "transports"), str(ROOT / "docs" / "_ext")]
+
+# autodoc reads the docstrings of attributes from the source of a class's module, so classes keep
+# their real modules while the pages are built.
+import_module("trio_gossip._util.exports").exported_from = lambda _package: lambda cls: cls
 
 project = "trio-gossip"
 author = "The trio-gossip contributors"

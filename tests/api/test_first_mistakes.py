@@ -16,9 +16,10 @@ from trio_gossip import (
     LocalProtocolError,
     PeerUnreachableError,
     open_cluster,
+    open_member,
 )
 from trio_gossip.engine import Engine
-from trio_gossip_transports import MemoryNetwork, open_member, open_socket_transport
+from trio_gossip_transports import MemoryNetwork, open_socket_transport
 
 
 def test_under_asyncio_it_says_what_it_needs():

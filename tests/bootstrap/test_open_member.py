@@ -3,8 +3,8 @@
 import pytest
 import trio
 
-from trio_gossip import Config, JoinError, MemberFailed, MemberLeft
-from trio_gossip_transports import Key, Keyring, open_member
+from trio_gossip import Config, JoinError, MemberFailed, MemberLeft, open_member
+from trio_gossip_transports import Key, Keyring
 
 pytestmark = pytest.mark.sockets
 

@@ -6,10 +6,10 @@ import pytest
 import trio
 
 from tests.transports.sockets.helpers import needs_ipv6
-from trio_gossip import Config, JoinError, NameTakenError
+from trio_gossip import Config, JoinError, NameTakenError, open_member
 from trio_gossip._bootstrap import ports
 from trio_gossip._model.addresses import Address, parse_address
-from trio_gossip_transports import Key, Keyring, open_member
+from trio_gossip_transports import Key, Keyring
 
 pytestmark = pytest.mark.sockets
 

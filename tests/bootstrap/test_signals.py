@@ -9,8 +9,7 @@ import pytest
 import trio
 
 from tests.cli.processes import AS_PROCESS_1, PATIENCE, environment, needs_containers
-from trio_gossip import MemberFailed, MemberLeft
-from trio_gossip_transports import open_member
+from trio_gossip import MemberFailed, MemberLeft, open_member
 
 pytestmark = pytest.mark.sockets
 
@@ -21,7 +20,7 @@ import os, signal, sys
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 import trio
-from trio_gossip_transports import open_member
+from trio_gossip import open_member
 
 signal.alarm(60)
 member = partial(open_member, bind="127.0.0.1:0", join=sys.argv[1:])

@@ -8,6 +8,7 @@ import attrs
 import pytest
 
 from trio_gossip._model.addresses import Address
+from trio_gossip._model.config import detector, settings
 from trio_gossip._model.config.detector import DetectorConfig
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.config.validation import (
@@ -288,9 +289,9 @@ def test_the_last_legal_values_are_legal(changes):
     config(**changes)
 
 
-def documented(kind):
+def documented(module, kind):
     """Each annotated attribute of a class with the text below it."""
-    tree = ast.parse(inspect.getsource(inspect.getmodule(kind)))
+    tree = ast.parse(inspect.getsource(module))
     [body] = [n.body for n in tree.body if isinstance(n, ast.ClassDef) and n.name == kind.__name__]
     for node, below in zip(body, [*body[1:], None], strict=True):
         if isinstance(node, ast.AnnAssign):
@@ -298,6 +299,6 @@ def documented(kind):
 
 
 def test_every_field_has_a_line_that_explains_it():
-    lines = {**dict(documented(DetectorConfig)), **dict(documented(Config))}
+    lines = {**dict(documented(detector, DetectorConfig)), **dict(documented(settings, Config))}
     assert list(lines) == [field.name for field in attrs.fields(Config)]
     assert [name for name, text in lines.items() if not text or len(text) < 20] == []

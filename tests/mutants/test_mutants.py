@@ -32,7 +32,7 @@ def inventory() -> dict[tuple[str, str], object]:
             continue
         for key, value in list(vars(module).items()):
             found[name, key] = value
-            if isinstance(value, type) and value.__module__ == name:
+            if isinstance(value, type) and value.__module__.startswith("trio_gossip"):
                 found.update(
                     ((f"{name}.{key}", attribute), stored)
                     for attribute, stored in vars(value).items()

@@ -6,8 +6,7 @@ import pytest
 import trio
 
 from tests.peers.programs import PATIENCE, PORT, alertmanager, needs_alertmanager, new_host, until
-from trio_gossip import Config, MessageReceived
-from trio_gossip_transports import open_member
+from trio_gossip import Config, MessageReceived, open_member
 
 pytestmark = [pytest.mark.peers, needs_alertmanager]
 

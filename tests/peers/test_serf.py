@@ -13,9 +13,9 @@ import pytest
 import trio
 
 from tests.peers.programs import PATIENCE, PORT, config, needs_serf, new_host, serf, until
-from trio_gossip import MessageReceived, open_cluster
+from trio_gossip import MessageReceived, open_cluster, open_member
 from trio_gossip._util.messagepack import write
-from trio_gossip_transports import Key, Keyring, open_member, open_socket_transport
+from trio_gossip_transports import Key, Keyring, open_socket_transport
 
 pytestmark = [pytest.mark.peers, needs_serf]
 

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from tests.peers.programs import PATIENCE, PORT, needs_serf, new_host, serf, until
-from trio_gossip import Config, MessageReceived
-from trio_gossip_transports import Key, Keyring, open_member
+from trio_gossip import Config, MessageReceived, open_member
+from trio_gossip_transports import Key, Keyring
 
 pytestmark = [pytest.mark.peers, needs_serf]
 

@@ -30,10 +30,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.cli.certificate_files import write_member
 from tests.cli.processes import ANY_PORT, PATIENCE, agent, environment, run, run_to_end
 from tests.project.files import ROOT, project_files
-from trio_gossip import Config, open_cluster
+from trio_gossip import Config, open_cluster, open_member
 from trio_gossip.cli.commands import commands
 from trio_gossip.metrics import PREFIX, ClusterCollector
-from trio_gossip_transports import MemoryNetwork, open_member
+from trio_gossip_transports import MemoryNetwork
 
 DOCS = ROOT / "docs"
 FILES = DOCS / "deploy"

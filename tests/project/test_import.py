@@ -58,7 +58,7 @@ def test_opening_a_cluster_loads_no_asyncio_that_trio_does_not_load() -> None:
 
 def test_a_member_in_plain_loads_nothing_for_certificates_and_no_cryptography() -> None:
     """What reads certificates loads ``email``."""
-    loaded = _loaded("from trio_gossip_transports import open_member")
+    loaded = _loaded("from trio_gossip import open_member")
     assert loaded.isdisjoint({"email", "cryptography"})
 
 

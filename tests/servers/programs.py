@@ -2,7 +2,7 @@
 
 import os
 
-from trio_gossip_transports import open_member, start_member
+from trio_gossip import open_member, start_member
 
 
 def arguments():

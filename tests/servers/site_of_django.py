@@ -4,7 +4,7 @@ import programs
 from django.http import HttpResponse
 from django.urls import path
 
-from trio_gossip_transports import start_member
+from trio_gossip import start_member
 
 
 def index(request):

@@ -3,7 +3,7 @@
 import programs
 from celery import Celery
 
-from trio_gossip_transports import start_member
+from trio_gossip import start_member
 
 app = Celery(
     broker_url="filesystem://",

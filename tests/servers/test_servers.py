@@ -13,8 +13,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from trio_gossip import GossipError, MemberFailed, MemberLeft
-from trio_gossip_transports import start_member
+from trio_gossip import GossipError, MemberFailed, MemberLeft, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
@@ -153,7 +152,7 @@ def test_a_worker_of_celery_leaves_at_sigterm(server):
 
 def test_a_cell_of_a_notebook_runs_twice_and_is_changed(server, monkeypatch):
     jupyter = pytest.importorskip("jupyter_client")
-    start = "import programs; from trio_gossip_transports import start_member; "
+    start = "import programs; from trio_gossip import start_member; "
     start += "a = start_member(**programs.arguments()"
     manager, client = jupyter.manager.start_new_kernel(
         cwd=str(server.folder), env=server.environment

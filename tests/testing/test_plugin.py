@@ -270,4 +270,9 @@ def test_loading_the_plugin_loads_nothing_that_a_project_would_notice() -> None:
     ours = {name for name in loaded if name.startswith("trio_gossip")}
     assert loaded.isdisjoint({"trio", "attrs", "cbor2", "hypothesis", "asyncio"})
     assert "trio_gossip.testing.plugin" in ours
-    assert ours <= {"trio_gossip", "trio_gossip.testing", "trio_gossip.testing.plugin"}
+    assert ours <= {
+        "trio_gossip",
+        "trio_gossip._moved",
+        "trio_gossip.testing",
+        "trio_gossip.testing.plugin",
+    }

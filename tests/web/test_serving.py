@@ -9,9 +9,9 @@ import sys
 import pytest
 import trio
 
+from trio_gossip import open_member, start_member
 from trio_gossip.web import serve_page
 from trio_gossip.web._serve import TAKEN_SECONDS
-from trio_gossip_transports import open_member, start_member
 
 HERE = "127.0.0.1:0"
 

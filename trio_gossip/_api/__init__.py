@@ -1,1 +1,1 @@
-"""The objects that applications call. They check arguments and call the runtime."""
+"""The objects that applications call, which check arguments and pass them to the runtime."""

@@ -36,6 +36,7 @@ from trio_gossip._runtime.rpc.connection import check_name
 from trio_gossip._runtime.rpc.replies import Replies
 from trio_gossip._runtime.rpc.server import ANSWERS_DEFAULT
 from trio_gossip._runtime.subscription import EVENTS_DEFAULT, Subscription
+from trio_gossip._util.exports import exported_from
 from trio_gossip.transport import Told_co, Transport
 
 if TYPE_CHECKING:
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.rpc.server import Answering
 
 
+@exported_from("trio_gossip")
 class Cluster(OwnersMixin, DiagnosticsMixin, Generic[Told_co]):
     """One member of a cluster, alive. Made by :func:`open_cluster` and :func:`serve_cluster`.
 

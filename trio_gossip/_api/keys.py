@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias, runtime_checkable
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.keystore import KEY_ID_BYTES
+from trio_gossip._util.exports import exported_from
 from trio_gossip.services._keys.report import KeyReport
 from trio_gossip.services._keys.service import KEYS_SERVICE, KeyCommand
 from trio_gossip.services._keys.wire import KeyOperation
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.driver import Driver
 
 
+@exported_from("trio_gossip")
 @runtime_checkable
 class KeyObject(Protocol):
     """An object that is a key, as ``trio_gossip_transports.Key`` is one."""
@@ -36,6 +38,7 @@ KeyLike: TypeAlias = bytes | str | KeyObject
 """A key as bytes, as base64 text, or as an object."""
 
 
+@exported_from("trio_gossip")
 class ClusterKeys:
     """Changes the keys of every active member, or of none. See :attr:`Cluster.keys`.
 

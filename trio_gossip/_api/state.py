@@ -10,6 +10,7 @@ import attrs
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.members import Member
+from trio_gossip._util.exports import exported_from
 from trio_gossip.services._state.records import Scope
 from trio_gossip.services._state.service import STATE_SERVICE, StateWrite
 
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from trio_gossip.services._state.records import Record
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class StateItem:
     """A key and its value.
@@ -112,6 +114,7 @@ class _View:
         driver.tell(driver.engine.call_service, STATE_SERVICE, write)
 
 
+@exported_from("trio_gossip")
 class ClusterState(_View):
     """Keys of members: each writes its own, all read all. See :attr:`Cluster.state`.
 
@@ -163,6 +166,7 @@ class ClusterState(_View):
         return member
 
 
+@exported_from("trio_gossip")
 class ClusterShared(_View):
     """Keys of the cluster: every member writes them, and the last writer wins, by a hybrid logical
     clock and then by name. See :attr:`Cluster.shared`.

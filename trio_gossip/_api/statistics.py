@@ -9,11 +9,13 @@ from typing import Any, Generic
 import attrs
 
 from trio_gossip._runtime.loop_lag import LoopLag
+from trio_gossip._util.exports import exported_from
 from trio_gossip._util.histogram import Histogram
 from trio_gossip.engine import EngineStatistics
 from trio_gossip.transport import Told_co
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class ClusterStatistics(Generic[Told_co]):
     """A snapshot of everything that is counted.

@@ -1,1 +1,1 @@
-"""Builds a member in one call: sockets, keys, a cluster, seeds, signals."""
+"""The setup of a member in one call: sockets, keys, the cluster, seeds and signals."""

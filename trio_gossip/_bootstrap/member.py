@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
     Opened = AbstractAsyncContextManager[Cluster[SocketStatistics | EncryptedStatistics]]
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("trio_gossip_transports.member")
 
 P = ParamSpec("P")
 

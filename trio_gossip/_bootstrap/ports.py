@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.addresses import Address
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("trio_gossip_transports.neighbours")
 
 NEXT_PORTS: Final = range(17946, 17962)
 """Ports for further processes of one host, in this order; when all are taken, any other. Programs

@@ -1,1 +1,1 @@
-"""Immutable values, errors and settings that every layer shares. No trio."""
+"""Immutable values, errors and settings that every layer shares, without trio."""

@@ -7,6 +7,8 @@ import re
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from trio_gossip._util.exports import exported_from
+
 PORT_DEFAULT = 7946
 """The port that memberlist and Serf made customary."""
 
@@ -18,6 +20,7 @@ ADDRESSES_KEPT: Final = 4096
 Beyond it the least used is worked out again."""
 
 
+@exported_from("trio_gossip")
 class Address(NamedTuple):
     """One reachable place. A tuple, so that it hashes and compares in C and socket
     calls accept it as it is.

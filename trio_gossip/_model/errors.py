@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from trio_gossip._util.exports import exported_from
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from trio_gossip._model.events import JoinResult
 
 
+@exported_from("trio_gossip")
 class GossipError(Exception):
     """Base of every error that trio-gossip raises on purpose."""
 
 
+@exported_from("trio_gossip")
 class LocalProtocolError(GossipError):
     """The caller's own misuse: a payload too large, an unknown member, a clock run backwards.
 
@@ -21,6 +25,7 @@ class LocalProtocolError(GossipError):
     """
 
 
+@exported_from("trio_gossip")
 class BroadcastRateError(LocalProtocolError):
     """This member broadcasts more than ``broadcast_rate`` and ``broadcast_burst`` allow.
 
@@ -38,6 +43,7 @@ class BroadcastRateError(LocalProtocolError):
         return str(self.args[0])
 
 
+@exported_from("trio_gossip")
 class RemoteProtocolError(GossipError):
     """A peer answered an exchange with a refusal or with something that makes no sense.
 
@@ -45,6 +51,7 @@ class RemoteProtocolError(GossipError):
     """
 
 
+@exported_from("trio_gossip")
 class PeerBusyError(RemoteProtocolError):
     """A peer has no room for another exchange now.
 
@@ -52,6 +59,7 @@ class PeerBusyError(RemoteProtocolError):
     """
 
 
+@exported_from("trio_gossip")
 class NameTakenError(RemoteProtocolError):
     """Another process of the cluster has this member's name.
 
@@ -59,6 +67,7 @@ class NameTakenError(RemoteProtocolError):
     """
 
 
+@exported_from("trio_gossip")
 class QuestionRefusedError(RemoteProtocolError):
     """A member did not take a question: it is busy, knows no such name, or is of a version that
     knows no questions.
@@ -67,6 +76,7 @@ class QuestionRefusedError(RemoteProtocolError):
     """
 
 
+@exported_from("trio_gossip")
 class AnswerError(RemoteProtocolError):
     """What answers a question raised an error, which the text names.
 
@@ -74,6 +84,7 @@ class AnswerError(RemoteProtocolError):
     """
 
 
+@exported_from("trio_gossip")
 class PeerUnreachableError(GossipError):
     """A member did not answer a ping or could not be dialled in time, or is gone. Nobody's fault.
 
@@ -88,6 +99,7 @@ class PeerUnreachableError(GossipError):
         self.may_have_begun = may_have_begun
 
 
+@exported_from("trio_gossip")
 class ConfigError(GossipError, ValueError):
     """A configuration that cannot work; the message names the fields and the reason.
 
@@ -95,6 +107,7 @@ class ConfigError(GossipError, ValueError):
     """
 
 
+@exported_from("trio_gossip")
 class JoinError(GossipError, ExceptionGroup[Exception]):
     """No seed could be joined. Holds one error for each seed, in the order given.
 

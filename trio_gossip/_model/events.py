@@ -10,8 +10,10 @@ import attrs
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.failures import Evidence
 from trio_gossip._model.members import Member
+from trio_gossip._util.exports import exported_from
 
 
+@exported_from("trio_gossip")
 class Reason(StrEnum):
     """Why a member's state changed in this process's view."""
 
@@ -47,6 +49,7 @@ class Reason(StrEnum):
     """It had been failed or left for the reap time."""
 
 
+@exported_from("trio_gossip")
 class Delivery(StrEnum):
     """How a message travelled."""
 
@@ -86,11 +89,13 @@ class _MemberChange:
     steps: tuple[tuple[str, float], ...] = attrs.field(default=(), kw_only=True)
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class MemberJoined(_MemberChange):
     """A member became alive that was unknown, failed or left before."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class MemberUpdated(_MemberChange):
     """A live member changed its meta, address or versions; ``previous`` is what it was."""
@@ -98,31 +103,37 @@ class MemberUpdated(_MemberChange):
     previous: Member | None = None
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class MemberSuspected(_MemberChange):
     """Probes of a member failed. It is still a member and may refute."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class MemberRecovered(_MemberChange):
     """A suspected member refuted."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class MemberFailed(_MemberChange):
     """A member was declared failed."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class MemberLeft(_MemberChange):
     """A member left, and said so itself."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class MemberReaped(_MemberChange):
     """A failed or left member was removed from the table."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class NameConflict:
     """Two live processes claim one name. Both see this event, and so does the member that found
@@ -141,6 +152,7 @@ class NameConflict:
     holder: Address | None = attrs.field(default=None, eq=False)
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class ContactLost:
     """Nobody answers this process, neither members nor helpers: it considers itself isolated.
@@ -150,11 +162,13 @@ class ContactLost:
     """
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class ContactRegained:
     """Somebody answered again."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class MessageReceived:
     """A message of the application arrived.
@@ -172,6 +186,7 @@ class MessageReceived:
     name: str = ""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class Lagged:
     """This subscriber was too slow: ``missed`` events were dropped for it, here.
@@ -199,6 +214,7 @@ Event: TypeAlias = (
 """Everything that a subscription yields."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class JoinResult:
     """What became of one seed.

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from enum import IntEnum, StrEnum
 
+from trio_gossip._util.exports import exported_from
 
+
+@exported_from("trio_gossip")
 class DialFailure(StrEnum):
     """How an attempt to open or use a stream ended. An input of the engine."""
 
@@ -65,6 +68,7 @@ class Outcome(IntEnum):
     """There is a place for the question, which is to be asked now."""
 
 
+@exported_from("trio_gossip")
 class Evidence(IntEnum):
     """What is known of a member that does not answer; the number is the wire value.
 
@@ -84,6 +88,7 @@ class Evidence(IntEnum):
         return self.name.lower()
 
 
+@exported_from("trio_gossip")
 class Reached(StrEnum):
     """How others reach a member."""
 

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
+from trio_gossip._util.exports import exported_from
+
 KEY_ID_BYTES: Final = 4
 """Length of a key's id, which names it where it may be read by everybody."""
 
 
+@exported_from("trio_gossip")
 class KeyStore(Protocol):
     """The keys of one member. A transport that encrypts gives one out as its ``keyring``.
 

@@ -9,6 +9,7 @@ import attrs
 
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.tags import unpack_tags
+from trio_gossip._util.exports import exported_from
 
 NAME_BYTES_MAX: Final = 255
 """Longest member name in UTF-8 bytes; one length byte in memberlist's own wire formats. A longer
@@ -35,6 +36,7 @@ LIFE_MAX: Final = 2**52 - 1
 counts as not known."""
 
 
+@exported_from("trio_gossip")
 class MemberState(StrEnum):
     """The public life of a member. Compares equal to its plain text value."""
 
@@ -56,6 +58,7 @@ _ACTIVE: Final = (MemberState.ALIVE, MemberState.SUSPECT)
 """To look up a member of an enum takes longer than the comparison, which is made for each row."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen(slots=True, weakref_slot=False)
 class Versions:
     """The six version bytes of memberlist: what a member can speak and what it does.
@@ -88,6 +91,7 @@ VERSIONS_DEFAULT: Final = Versions().pack()
 """The version bytes of a member that sets nothing; shared, so that it costs memory once."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen(slots=True, weakref_slot=False)
 class Member:
     """A snapshot of one member, never changed after it was made.
@@ -124,6 +128,7 @@ class Member:
         return unpack_tags(self.meta)
 
 
+@exported_from("trio_gossip")
 @attrs.frozen(slots=True, weakref_slot=False)
 class Candidate(Member):
     """What the ``admit`` hook of :class:`~trio_gossip.Config` is asked about.

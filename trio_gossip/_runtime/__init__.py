@@ -1,1 +1,1 @@
-"""The trio tasks of one member. They perform what the engine decides."""
+"""The trio tasks of one member, which perform what the engine decides."""

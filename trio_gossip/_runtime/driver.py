@@ -78,7 +78,7 @@ if TYPE_CHECKING:
     from trio_gossip.services.base import Service
     from trio_gossip.transport import Packet, Transport
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("trio_gossip.driver")
 
 VIRTUAL_WALL: Final = 1_700_000_000.0
 """Where the wall clock of virtual time begins: a run must not depend on the day."""

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
     from trio_gossip.transport import Transport
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("trio_gossip.exposure")
 
 
 def warn_if_open(transport: Transport) -> None:

@@ -10,6 +10,7 @@ from trio_gossip._model.describe import ago, change_of, finding_of, numbers_of, 
 from trio_gossip._model.events import MemberFailed, MemberLeft, MemberReaped, MemberSuspected
 from trio_gossip._model.failures import Evidence
 from trio_gossip._model.members import Member, MemberState
+from trio_gossip._util.exports import exported_from
 from trio_gossip._util.lru import LRUDict
 
 if TYPE_CHECKING:
@@ -32,6 +33,7 @@ forgotten (``gone_dropped``)."""
 _OF_HOSTS: Final = (Evidence.REFUSED, Evidence.STALLED)
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class GoneMember:
     """A member that has failed or left, and is not back.

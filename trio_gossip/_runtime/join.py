@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.driver import Driver
     from trio_gossip.transport import Transport
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("trio_gossip.joining")
 
 JOINS_AT_ONCE: Final = 256
 """Addresses that one ``join`` dials at the same time; further ones wait for their turn."""

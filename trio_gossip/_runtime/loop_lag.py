@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Final
 import attrs
 import trio
 
+from trio_gossip._util.exports import exported_from
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
@@ -16,6 +18,7 @@ SMOOTHING: Final = 1 / 16
 """Weight of the newest pass in the smoothed lag."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class LoopLag:
     """How long what was due had to wait for this process, in seconds.

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from trio_gossip.engine.outputs import ExchangeId, OpenExchange
     from trio_gossip.transport import Transport
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("trio_gossip.conduits")
 
 INBOUND_MAX: Final = 256
 """Streams that peers may have open with us; further ones are closed at once

@@ -11,6 +11,7 @@ import trio
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.events import Event, Lagged, MessageReceived
 from trio_gossip._runtime.iterator import BufferedIterator
+from trio_gossip._util.exports import exported_from
 
 if TYPE_CHECKING:
     from trio_gossip._model.members import Member
@@ -27,6 +28,7 @@ LOOK_AGAIN: Final = 0.5
 """Seconds after which a message that waits for room looks whether the full reader still exists."""
 
 
+@exported_from("trio_gossip")
 class Subscription(BufferedIterator[Event]):
     """Events from the moment of :meth:`Cluster.events` on. A sync context manager and an
     async iterator; iteration ends when the cluster stops or the subscription is closed.

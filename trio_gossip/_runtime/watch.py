@@ -11,6 +11,7 @@ import attrs
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.iterator import BufferedIterator
+from trio_gossip._util.exports import exported_from
 from trio_gossip.services._state.records import Scope
 
 if TYPE_CHECKING:
@@ -23,6 +24,7 @@ CHANGES_SUBSCRIPTIONS_MAX: Final = 1024
 ``LocalProtocolError``."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class StateChange:
     """A key has another value than before. Writing the same one again changes nothing.
@@ -39,6 +41,7 @@ class StateChange:
     value: bytes | None = attrs.field(repr=reprlib.repr)
 
 
+@exported_from("trio_gossip")
 class StateChanges(BufferedIterator[StateChange]):
     """An iteration over changes: first all keys as they are, then each that changes. A sync context
     manager and an async iterator; it ends when the cluster stops or it is closed.

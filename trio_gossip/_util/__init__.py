@@ -1,1 +1,1 @@
-"""Small helpers that know nothing of the protocol. No trio."""
+"""Small helpers that know nothing of the protocol or of trio."""

@@ -7,10 +7,13 @@ from typing import Final
 
 import attrs
 
+from trio_gossip._util.exports import exported_from
+
 BOUNDS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
 """Seconds up to which durations are counted together."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class Histogram:
     """How often something took how long.

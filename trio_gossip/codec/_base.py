@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
+from trio_gossip._util.exports import exported_from
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from trio_gossip.codec.messages import Frame, Message
 
 
+@exported_from("trio_gossip.codec")
 class DecodeError(ValueError):
     """Bytes from the network that are not what they should be. The peer's fault.
 
@@ -24,6 +27,7 @@ class DecodeError(ValueError):
         self.reason = reason
 
 
+@exported_from("trio_gossip.codec")
 class Room(Protocol):
     """The space that is left in one packet."""
 
@@ -37,6 +41,7 @@ class Room(Protocol):
         ...
 
 
+@exported_from("trio_gossip.codec")
 class StreamDecoder(Protocol):
     """Turns the bytes of one direction of one stream into frames.
 
@@ -58,6 +63,7 @@ class StreamDecoder(Protocol):
         ...
 
 
+@exported_from("trio_gossip.codec")
 class Codec(Protocol):
     """One wire format. Pure: no state that one message leaves for the next."""
 

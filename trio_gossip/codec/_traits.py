@@ -7,8 +7,10 @@ from typing import Final
 import attrs
 
 from trio_gossip._model.members import INCARNATION_JUMP_MAX, INCARNATION_MAX
+from trio_gossip._util.exports import exported_from
 
 
+@exported_from("trio_gossip.codec")
 @attrs.frozen(kw_only=True)
 class Traits:
     """The defaults are those of the native wire, and of codecs that have no ``traits``."""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.failures import Reached
 from trio_gossip._model.members import Member, MemberState
+from trio_gossip._util.exports import exported_from
 from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._registry import codec_for
@@ -157,6 +158,7 @@ TIMERS_MAX: Final = 64
 """Deadlines served in one turn; should more be due, the driver yields in between."""
 
 
+@exported_from("trio_gossip.engine")
 class Engine(EngineView):
     """One member of a cluster, without any input or output of its own.
 

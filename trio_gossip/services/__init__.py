@@ -1,1 +1,1 @@
-"""What rides on the core: services, as pure as the engine that carries them."""
+"""Sans-IO protocols that the engine carries: shared state, key rotation and Serf."""

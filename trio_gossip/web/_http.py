@@ -45,7 +45,7 @@ _PAUSE: Final = 0.1
 
 _T = TypeVar("_T")
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("trio_gossip.web.server")
 
 
 class Server:

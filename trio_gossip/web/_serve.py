@@ -33,7 +33,7 @@ TOKEN_CHARACTERS_MIN: Final = 16
 TAKEN_SECONDS: Final = 2.0
 """Between two tries to have an address that another process has."""
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("trio_gossip.web.serving")
 
 
 @asynccontextmanager

@@ -9,8 +9,7 @@ from contextlib import suppress
 import pytest
 import trio
 
-from trio_gossip import AnswerError, JoinError, MessageReceived
-from trio_gossip_transports import open_member, start_member
+from trio_gossip import AnswerError, JoinError, MessageReceived, open_member, start_member
 
 pytestmark = pytest.mark.sockets
 

@@ -7,8 +7,7 @@ import sys
 
 import pytest
 
-from trio_gossip import MemberFailed, MemberLeft
-from trio_gossip_transports import start_member
+from trio_gossip import MemberFailed, MemberLeft, start_member
 
 pytestmark = pytest.mark.sockets
 
@@ -21,7 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from trio_gossip import LocalProtocolError
-from trio_gossip_transports import open_member, start_member
+from trio_gossip import open_member, start_member
 
 signal.alarm(60)
 name, seed = sys.argv[1:]

@@ -7,7 +7,7 @@ import pytest
 
 import trio_gossip
 from tests.project.files import ROOT
-from trio_gossip_transports import open_member, start_member
+from trio_gossip import open_member, start_member
 
 pytestmark = pytest.mark.sockets
 

@@ -6,8 +6,7 @@ import select
 import pytest
 import trio
 
-from trio_gossip import AnswerError, Config, LocalProtocolError
-from trio_gossip_transports import open_member, start_member
+from trio_gossip import AnswerError, Config, LocalProtocolError, open_member, start_member
 
 pytestmark = pytest.mark.sockets
 

@@ -14,8 +14,8 @@ from trio_gossip import (
     MemberLeft,
     MessageReceived,
     QuestionRefusedError,
+    start_member,
 )
-from trio_gossip_transports import start_member
 
 pytestmark = pytest.mark.sockets
 

@@ -6,8 +6,16 @@ right calls have the asserted types, and each wrong one is an error that is expe
 
 from typing import assert_type
 
-from trio_gossip import BlockingCluster, Event, Member, MemberJoined, Question, StateChange
-from trio_gossip_transports import open_member, start_member
+from trio_gossip import (
+    BlockingCluster,
+    Event,
+    Member,
+    MemberJoined,
+    Question,
+    StateChange,
+    open_member,
+    start_member,
+)
 
 
 def double(number: int) -> float:

@@ -276,7 +276,7 @@ async def test_garbage_from_acceptors_is_an_error_of_that_dial():
 
 
 async def test_one_line_a_minute_for_each_kind_of_fault(caplog):
-    caplog.set_level(logging.WARNING, "trio_gossip_transports._tls.transport")
+    caplog.set_level(logging.WARNING, "trio_gossip_transports.tls")
     async with Pair(expired("a"), named("b")) as pair:
         for _ in range(5):
             with pytest.raises(DialError):

@@ -9,6 +9,7 @@ import attrs
 import trio
 
 from trio_gossip._model.failures import DialFailure
+from trio_gossip._util.exports import exported_from
 from trio_gossip._util.throttle import LogThrottle
 from trio_gossip.transport import DialError, Packet, Refused, Transport, abort_stream, nothing
 from trio_gossip_transports._encrypted.sealing.base import Trouble
@@ -53,9 +54,10 @@ _NO_DROPS: Final = frozenset(
 )
 """Counters of a sealer that tell of handshakes and peers, and of no datagram that was lost."""
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("trio_gossip_transports.encrypted")
 
 
+@exported_from("trio_gossip_transports")
 @attrs.frozen
 class EncryptedStatistics:
     """What an :class:`EncryptedTransport` did.
@@ -77,6 +79,7 @@ class EncryptedStatistics:
         return {kind: count for kind, count in self.packets.items() if kind not in _NO_DROPS}
 
 
+@exported_from("trio_gossip_transports")
 class EncryptedTransport(Transport[EncryptedStatistics]):
     """Encrypts and authenticates all packets and streams with the keys of a keyring.
 

@@ -7,12 +7,14 @@ import binascii
 import secrets
 from typing import Final, Self
 
+from trio_gossip._util.exports import exported_from
 from trio_gossip_transports._keyring.hkdf import expand, extract
 
 KEY_SIZES: Final = (16, 24, 32)
 """Bytes of AES-128, AES-192 and AES-256."""
 
 
+@exported_from("trio_gossip_transports")
 class Key:
     """A secret of 16, 24 or 32 bytes that all members of a cluster share.
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, Self
 
 import attrs
 
+from trio_gossip._util.exports import exported_from
 from trio_gossip_transports._keyring.file import read_key_file, write_keys
 from trio_gossip_transports._keyring.key import Key
 
@@ -36,13 +37,15 @@ FELLOWS_SECONDS: Final = 600.0
 """How long a member that fetched new keys hands them on to others with its former key; not longer
 than the grace. Later they have to dial a member that was there."""
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("trio_gossip_transports.keyring")
 
 
+@exported_from("trio_gossip_transports")
 class KeyringError(ValueError):
     """A change of a keyring that is not allowed. The caller's fault; the ring is as it was."""
 
 
+@exported_from("trio_gossip_transports")
 @attrs.frozen
 class Retired:
     """A removed key until ``until``, in monotonic seconds."""
@@ -51,6 +54,7 @@ class Retired:
     until: float
 
 
+@exported_from("trio_gossip_transports")
 @attrs.frozen
 class KeyringSnapshot:
     """All keys at one moment. Never changed, so that every thread and task may read it.
@@ -94,6 +98,7 @@ def _since_boot() -> float:
     return time.monotonic() if boot is None else time.clock_gettime(boot)
 
 
+@exported_from("trio_gossip_transports")
 class Keyring:
     """Up to eight keys. The first one is the primary: it encrypts; all of them decrypt.
 

@@ -10,6 +10,7 @@ import attrs
 import trio
 
 from trio_gossip._model.addresses import Address
+from trio_gossip._util.exports import exported_from
 from trio_gossip.transport import Packet
 from trio_gossip_transports._memory.links import Faults, Path, Signal
 from trio_gossip_transports._memory.streams import MemoryStream
@@ -18,6 +19,7 @@ _REFUSALS_MAX = 1024
 """Refusals that wait to be read; further ones are dropped."""
 
 
+@exported_from("trio_gossip_transports")
 @attrs.frozen
 class MemoryStatistics:
     """What happened to datagrams, and the dials that failed.

@@ -15,6 +15,7 @@ import attrs
 import trio
 
 from trio_gossip._model.addresses import PORT_DEFAULT, Address
+from trio_gossip._util.exports import exported_from
 from trio_gossip.transport import Transport
 from trio_gossip_transports._memory.fabric import Endpoint, Fabric, MemoryStatistics
 from trio_gossip_transports._memory.links import FaultChanges, Faults
@@ -27,6 +28,7 @@ Host: TypeAlias = str | Address | Transport
 """How the fault calls name a host: by its name, an address on it or a transport on it."""
 
 
+@exported_from("trio_gossip_transports")
 class MemoryNetwork:
     """Connects transports of one process. By default no faults, and 0.5 ms of latency.
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, cast
 import trio
 
 from trio_gossip._model.addresses import Address
+from trio_gossip._util.exports import exported_from
 from trio_gossip.transport import Packet, Refused, Transport
 from trio_gossip_transports._memory.fabric import MemoryStatistics
 from trio_gossip_transports._memory.links import Signal
@@ -33,6 +34,7 @@ _BACKLOG: Final = 256
 """Streams that nobody has accepted yet; more dials wait for room, as with a kernel's queue."""
 
 
+@exported_from("trio_gossip_transports")
 class MemoryTransport(Transport[MemoryStatistics]):
     """One endpoint of a :class:`MemoryNetwork`; made by :meth:`MemoryNetwork.transport`.
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.addresses import Address
 
-_logger = logging.getLogger(__name__)
+_logger = logging.getLogger("trio_gossip_transports.accepting")
 
 _ACCEPT_DELAY_MIN: Final = 0.005
 _ACCEPT_DELAY_MAX: Final = 1.0

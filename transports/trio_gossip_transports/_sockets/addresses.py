@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 SocketAddress: TypeAlias = tuple[str, int] | tuple[str, int, int, int]
 """IPv4: host and port. IPv6: flow label and number of the interface as well."""
 
-_logger = logging.getLogger(__name__)
+_logger = logging.getLogger("trio_gossip_transports.socket_addresses")
 
 _CACHED_ADDRESSES_MAX = 4096
 """Addresses kept in each direction; beyond it all are forgotten. A cluster of that size fits; a

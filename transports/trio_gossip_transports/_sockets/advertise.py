@@ -14,7 +14,7 @@ from trio_gossip_transports._sockets.addresses import address_of, parse_literal
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
 
-_logger = logging.getLogger(__name__)
+_logger = logging.getLogger("trio_gossip_transports.advertising")
 
 # Addresses kept for documentation: a route to them is a route to "somewhere else".
 _ELSEWHERE = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}

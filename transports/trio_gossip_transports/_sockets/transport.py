@@ -15,6 +15,7 @@ import attrs
 import trio
 
 from trio_gossip._model.addresses import PORT_DEFAULT, Address, canonical_host
+from trio_gossip._util.exports import exported_from
 from trio_gossip._util.fork import close_in_children
 from trio_gossip.transport import Packet, Refused, Transport
 from trio_gossip_transports._sockets.accept import Accepter
@@ -43,6 +44,7 @@ PACKET_LIMIT_MAX: Final = 65_507
 """Most that UDP over IPv4 can carry. A ``packet_limit`` above it raises :exc:`ValueError`."""
 
 
+@exported_from("trio_gossip_transports")
 @attrs.frozen
 class SocketStatistics:
     """What a :class:`SocketTransport` did since it was opened.
@@ -141,6 +143,7 @@ async def open_socket_transport(
         raise
 
 
+@exported_from("trio_gossip_transports")
 class SocketTransport(Transport[SocketStatistics]):
     """UDP and TCP on one port; made by :func:`open_socket_transport`.
 

@@ -32,7 +32,7 @@ HANDSHAKES_PER_HOST_MAX: Final = 128
 READY_MAX: Final = 128
 """Streams that nobody has accepted yet; beyond them, new ones wait in the queue below."""
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("trio_gossip_transports.tls_accepting")
 
 
 @attrs.define(eq=False)

@@ -7,8 +7,10 @@ from enum import StrEnum
 from typing import Final
 
 from trio_gossip._model.failures import DialFailure
+from trio_gossip._util.exports import exported_from
 
 
+@exported_from("trio_gossip_transports")
 class TLSFault(StrEnum):
     """Why a handshake failed. The value names the counter."""
 

@@ -25,7 +25,7 @@ _CURES: Final = {
     "authority": "all members need certificates of a new CA",
 }
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("trio_gossip_transports.tls_expiry")
 
 
 @attrs.frozen

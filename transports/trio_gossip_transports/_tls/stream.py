@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import trio
 
+from trio_gossip._util.exports import exported_from
 from trio_gossip.transport import abort_stream, watch_stream
 
 if TYPE_CHECKING:
@@ -19,6 +20,7 @@ FAREWELL_SECONDS: Final = 1.0
 """How long closing, and refusing, may take to tell the peer."""
 
 
+@exported_from("trio_gossip_transports")
 class TLSStream(trio.abc.Stream):
     """A stream after a successful TLS handshake, with the names of the peer.
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, Literal
 import attrs
 import trio
 
+from trio_gossip._util.exports import exported_from
 from trio_gossip._util.throttle import LogThrottle
 from trio_gossip.transport import DialError, Packet, Refused, Transport, nothing
 from trio_gossip_transports._tls.accept import TLSAccepter
@@ -32,9 +33,10 @@ PACKET_LIMIT: Final = 1400
 FAULT_SECONDS: Final = 60.0
 """A kind of fault of peers is logged once in so many seconds; the rest is counted."""
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("trio_gossip_transports.tls")
 
 
+@exported_from("trio_gossip_transports")
 @attrs.frozen
 class TLSStatistics:
     """What a :class:`TLSTransport` did.
@@ -62,9 +64,10 @@ class TLSStatistics:
     reloads: int
     packets: TLSPacketStatistics | None
     inner: object
-    certificate_ends: Mapping[str, float]
+    certificate_ends: Mapping[str, float] = attrs.field(factory=dict[str, float])
 
 
+@exported_from("trio_gossip_transports")
 class TLSTransport(Transport[TLSStatistics]):
     """Streams under mutual TLS 1.3; datagrams stay unencrypted.
 

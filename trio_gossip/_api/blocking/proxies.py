@@ -32,6 +32,7 @@ from trio_gossip._model.events import Event
 from trio_gossip._model.members import Member
 from trio_gossip._runtime.rpc.server import ANSWERS_DEFAULT, Question
 from trio_gossip._runtime.watch import StateChange
+from trio_gossip._util.exports import exported_from
 
 if TYPE_CHECKING:
     from typing import TypeVarTuple
@@ -404,6 +405,7 @@ class ClusterProxy(_Proxy):
         return cast("Result", self._program.run_owning(run, function, *args))
 
 
+@exported_from("trio_gossip")
 class BlockingCluster(ClusterProxy):
     """A :class:`Cluster` for threads: every method may be called in any of them, and what is async
     there blocks here. It lives until it is closed, or the process ends.

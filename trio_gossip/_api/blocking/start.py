@@ -16,7 +16,7 @@ from trio_gossip._api.blocking.proxies import BlockingCluster, ClusterProxy
 from trio_gossip._api.blocking.thread import ClusterThread
 from trio_gossip._api.cluster import Cluster
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("trio_gossip.outside.starting")
 
 
 class _Started:

@@ -25,7 +25,7 @@ from trio_gossip._api.cluster import Cluster
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.exceptions import raise_unwrapped
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("trio_gossip.outside.thread")
 
 codecs.lookup("idna")  # loads a module, which the first socket would do while the program may fork
 

@@ -7,8 +7,10 @@ from typing import Literal, TypedDict
 
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.members import Candidate, Member, Versions
+from trio_gossip._util.exports import exported_from
 
 
+@exported_from("trio_gossip")
 class ConfigChanges(TypedDict, total=False):
     """Settings of :class:`~trio_gossip.Config` but the name, each with its type."""
 
@@ -95,3 +97,7 @@ class ConfigChanges(TypedDict, total=False):
     allowed_networks: tuple[str, ...]
     seed: int | None
     incarnation: int | None
+
+
+Changes = ConfigChanges
+"""The name that released programs import."""

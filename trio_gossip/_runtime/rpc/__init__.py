@@ -1,1 +1,1 @@
-"""Questions and answers: calls multiplexed over one stream for each peer."""
+"""RPC: calls between members, multiplexed over one connection for each peer."""

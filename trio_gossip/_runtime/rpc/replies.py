@@ -7,11 +7,13 @@ from typing import TYPE_CHECKING
 
 from trio_gossip._model.errors import GossipError
 from trio_gossip._runtime.iterator import BufferedIterator
+from trio_gossip._util.exports import exported_from
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
 
 
+@exported_from("trio_gossip")
 class Replies(BufferedIterator[tuple[str, bytes]]):
     """An async iterator of names and answers; see :meth:`.Cluster.ask_all`.
 

@@ -13,6 +13,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.failures import Outcome, RefusalReason
 from trio_gossip._runtime.callbacks import call_async, check_function
 from trio_gossip._runtime.rpc.connection import NONSENSE, MemoryBudget, RpcConnection
+from trio_gossip._util.exports import exported_from
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec.messages import Answer, Ask, AwaitPlace, Refusal, ServiceAnswer, Withdraw
 from trio_gossip.engine.outputs import Remark
@@ -38,6 +39,7 @@ ERROR_CHARACTERS: Final = 200
 """Characters of what a function raised that travel to the caller. The log has all of it."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class Question:
     """What another member asks.

@@ -1,1 +1,1 @@
-"""A member as a process of its own."""
+"""The agent: a member that runs as a process of its own."""

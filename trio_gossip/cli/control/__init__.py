@@ -1,1 +1,1 @@
-"""Questions to a running agent, by its control socket."""
+"""The control socket of an agent, and the commands that use it."""

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from cbor2 import dumps
 
+from trio_gossip._util.exports import exported_from
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._native import fields
 from trio_gossip.codec._native.cbor import load_arrays_untrusted, load_short_array
@@ -97,6 +98,7 @@ class PacketRoom:
         return True
 
 
+@exported_from("trio_gossip.codec")
 class NativeCodec:
     """The :class:`~trio_gossip.codec._base.Codec` of the native wire.
 

@@ -1,1 +1,1 @@
-"""Two members bring together what they know otherwise."""
+"""Anti-entropy: push/pull and digest comparisons that reconcile two members' tables."""

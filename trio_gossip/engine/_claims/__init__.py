@@ -1,1 +1,1 @@
-"""What is believed of members, and why."""
+"""Membership updates (alive, suspect, dead): which are accepted, and what they change."""

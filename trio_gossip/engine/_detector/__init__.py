@@ -1,1 +1,1 @@
-"""Finding silent members, and what becomes of them."""
+"""The failure detector: probes, suspicions and the verdicts that follow from them."""

@@ -1,1 +1,1 @@
-"""Messages of the application: broadcasts, long ones, missed ones, those to one member."""
+"""Application messages: broadcasts, recovery of missed ones, and direct messages."""

@@ -1,1 +1,1 @@
-"""What is to be told to all: in which order, how often, how soon again."""
+"""The broadcast queue: the order, retransmit limit and pace of gossiped updates."""

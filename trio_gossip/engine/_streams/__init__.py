@@ -1,1 +1,1 @@
-"""Conversations by stream: their places, their patience, their end."""
+"""The engine's side of stream exchanges: sessions, their limits and their timeouts."""

@@ -1,1 +1,1 @@
-"""What one turn works with: time, deadlines, open questions, packets that go out."""
+"""The tools of one engine turn: clock, timers, local health, statistics and the outbox."""

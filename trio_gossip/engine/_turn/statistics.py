@@ -6,9 +6,11 @@ from collections.abc import Mapping
 
 import attrs
 
+from trio_gossip._util.exports import exported_from
 from trio_gossip._util.histogram import Histogram
 
 
+@exported_from("trio_gossip.engine")
 @attrs.frozen
 class EngineStatistics:
     """A snapshot; counts are since the start.

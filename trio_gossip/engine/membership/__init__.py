@@ -1,4 +1,4 @@
-"""The cluster as far as this member knows it: the table, its sums, its circle."""
+"""The membership table, with its digest, its ring and its state transitions."""
 
 from trio_gossip.engine.membership._table import Entry, Membership, Tombstone
 

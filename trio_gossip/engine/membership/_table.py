@@ -9,6 +9,7 @@ import attrs
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.members import Member, MemberState
+from trio_gossip._util.exports import exported_from
 from trio_gossip.engine.membership._digest import Tally
 
 if TYPE_CHECKING:
@@ -22,6 +23,7 @@ TOMBSTONES_MAX: Final = 4096
 forgotten: very old news could bring it back, to be suspected anew, and it is looked for no more."""
 
 
+@exported_from("trio_gossip.engine.membership")
 @attrs.define(slots=True, weakref_slot=False, eq=False)
 class Entry:
     """One row. ``member`` is immutable and may be shared; the rest is this node's own view.
@@ -49,6 +51,7 @@ class Entry:
         self.proven = incarnation
 
 
+@exported_from("trio_gossip.engine.membership")
 @attrs.frozen(slots=True)
 class Tombstone:
     """What is left of a reaped member until ``expires``: enough to know old news as old, and
@@ -62,6 +65,7 @@ class Tombstone:
     expires: float
 
 
+@exported_from("trio_gossip.engine.membership")
 class Membership:
     """The table behind a narrow interface: rows are read by all, changed only through here.
 

@@ -1,1 +1,1 @@
-"""The keys of the whole cluster are changed from one member, everywhere or nowhere."""
+"""Cluster-wide key rotation, coordinated by one member and applied everywhere or nowhere."""

@@ -8,11 +8,13 @@ from typing import Final
 import attrs
 
 from trio_gossip._model.errors import GossipError
+from trio_gossip._util.exports import exported_from
 
 NAMED_MAX: Final = 5
 """Members that an error names; the report has them all."""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class KeyAnswer:
     """What one member said.
@@ -33,6 +35,7 @@ class KeyAnswer:
         return self.keys[0] if self.keys else ""
 
 
+@exported_from("trio_gossip")
 @attrs.frozen
 class KeyReport:
     """The answers of all members that were active.
@@ -53,6 +56,7 @@ class KeyReport:
         return tuple(name for name, answer in self.answers.items() if not answer.ok)
 
 
+@exported_from("trio_gossip")
 class KeyChangeError(GossipError):
     """A change of the cluster's keys that was refused, or that not every member has made.
 

@@ -1,1 +1,1 @@
-"""Serf on memberlist's wire: intents, events, questions and keys, as its agents in Go know them."""
+"""Serf's protocol on memberlist's wire: intents, user events, queries and keys."""

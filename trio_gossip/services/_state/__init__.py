@@ -1,1 +1,1 @@
-"""Small records that every member holds alike in the end: written anywhere, newest wins."""
+"""Replicated key-value state: eventually consistent, and the last writer wins."""

@@ -1,1 +1,1 @@
-"""What must hold in every run, each rule in a class of its own."""
+"""Invariants that every simulated run must keep, each in a class of its own."""

@@ -11,6 +11,7 @@ import trio
 
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.failures import DialFailure
+from trio_gossip._util.exports import exported_from
 from trio_gossip.transport import Refused, classify_dial_error
 from trio_gossip_transports._tls.packets.inbox import Inbox
 from trio_gossip_transports._tls.packets.link import (
@@ -56,9 +57,10 @@ GRACE_SECONDS: Final = 30.0
 _HELLO: Final = b"\x01"
 """How the first frame from the dialling side begins; its port in two bytes follows."""
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("trio_gossip_transports.tls_packets")
 
 
+@exported_from("trio_gossip_transports")
 @attrs.frozen
 class TLSPacketStatistics:
     """What became of packets over TLS connections.
@@ -88,8 +90,8 @@ class TLSPacketStatistics:
     closed: Mapping[str, int]
     links: int
     inbox: int
-    bytes_sent: int
-    bytes_received: int
+    bytes_sent: int = 0
+    bytes_received: int = 0
 
     @property
     def packets_sent(self) -> int:

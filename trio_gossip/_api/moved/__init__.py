@@ -1,1 +1,0 @@
-"""Module paths that earlier versions documented. Each file only re-exports."""
