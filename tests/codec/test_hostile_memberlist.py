@@ -192,8 +192,8 @@ def test_no_packet_gets_more_parts_than_their_number_has_room_for():
 
 def test_a_stream_that_went_wrong_in_a_later_turn_wants_no_further_one():
     reader = CODEC.stream_decoder(accepted=True)
-    state = b"\6\x82\xa5Nodes\0\xacUserStateLen\xce\0\xff\xff\xff"
-    reader.feed_untrusted(compressed(state + bytes(50_000))[:-3] + bytes(3))
+    opening = b"\x08\x81\xaaUserMsgLen\xce\0\xff\xff\xff"
+    reader.feed_untrusted(compressed(opening + bytes(50_000))[:-3] + bytes(3))
     assert reader.is_behind
     while reader.is_behind:
         with suppress(DecodeError):

@@ -13,6 +13,7 @@ from trio_gossip._model.addresses import Address
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._memberlist import MemberlistCodec, streams
 from trio_gossip.codec._memberlist.lzw import Expander, expand
+from trio_gossip.codec._memberlist.serf import SerfCodec
 from trio_gossip.codec._memberlist.streams import SLICE_BYTES, VALUE_BYTES_MAX
 from trio_gossip.codec.messages import (
     MessageChunk,
@@ -28,15 +29,16 @@ VERSIONS = bytes((1, 5, 2, 0, 0, 0))
 CODEC = MemberlistCodec("me", 375)
 
 
-def table(count):
+def table(count, state=b""):
     records = [Record(f"m{number}", HERE, b"role", VERSIONS, 5, 0) for number in range(count)]
-    frames = [SyncOpen("", HERE, joining=True, count=count), SyncMembers(records), SyncEnd(count)]
+    opening = SyncOpen("", HERE, joining=True, count=count, state_size=len(state))
+    frames = [opening, SyncMembers(records), SyncEnd(count, state=state)]
     return records, b"".join(map(CODEC.encode_frame, frames))
 
 
-def read_all(data, size):
+def read_all(data, size, codec=CODEC):
     """What a stream says whose bytes come in pieces of a size, and the most frames of one turn."""
-    reader = CODEC.stream_decoder(accepted=True)
+    reader = codec.stream_decoder(accepted=True)
     found, most = [], 0
     for at in range(0, len(data), size):
         frames = reader.feed_untrusted(data[at : at + size])
@@ -134,6 +136,24 @@ def test_a_stream_that_makes_no_sense_is_refused_by_reason(data, reason):
 
 def test_a_compressed_stream_that_goes_on_and_on_is_given_up(monkeypatch):
     monkeypatch.setattr(streams, "EXPANDED_MAX", 10 * SLICE_BYTES)
-    state = b"\x06\x82\xa5Nodes\x00\xacUserStateLen\xce\xff\xff\xff\xff"
+    opening = CODEC.encode_frame(MessageOpen("", "me", 2**32 - 1))
     with pytest.raises(DecodeError, match="compression"):
-        read_all(compressed(state + bytes(11 * SLICE_BYTES)), 16_384)
+        read_all(compressed(opening + bytes(11 * SLICE_BYTES)), 16_384)
+
+
+@pytest.mark.parametrize("size", [100, 10**6])
+def test_unwanted_state_is_read_to_its_end_without_being_expanded(monkeypatch, size):
+    monkeypatch.setattr(streams, "EXPANDED_MAX", 2 * SLICE_BYTES)
+    records, data = table(3, random.Random(1).randbytes(4 * SLICE_BYTES))
+    packed = compressed(data)
+    found, _ = read_all(packed, size)
+    assert found[1:] == [SyncMembers(records), SyncEnd(3)]
+    assert read_all(packed[:-1], size)[0] == found[:-1]
+
+
+@pytest.mark.parametrize("pack", [bytes, compressed])
+def test_only_serf_keeps_the_state_after_a_table(pack):
+    state = b"state" * SLICE_BYTES
+    data = pack(table(3, state)[1])
+    assert read_all(data, 1000, SerfCodec("me", 375))[0][-1].state == state
+    assert read_all(data, 1000)[0][-1].state == b""

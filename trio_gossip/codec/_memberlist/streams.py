@@ -34,7 +34,8 @@ SEALED, LABELLED = 10, 244
 
 EXPANDED_MAX: Final = 32 * 1024 * 1024
 """Bytes that a compressed stream may stand for; one that stands for more is refused. They are
-expanded as they come, and never held together."""
+expanded as they come, and never held together. Application state that is skipped does not
+count, as it is not expanded."""
 
 SLICE_BYTES: Final = 16 * 1024
 """So much is expanded in one turn: a few bytes may stand for millions."""
@@ -122,6 +123,9 @@ class StreamReader:
         self._fed = 0
         self._steps = self._begin()
         self.is_behind = False
+        self._withheld_end: SyncEnd | None = None
+        """Set when only unwanted state remains. The reader of the compressed bytes then drops the
+        rest of them and yields this frame."""
 
     @property
     def buffered(self) -> int:
@@ -186,13 +190,21 @@ class StreamReader:
 
     def _bytes(self, size: int) -> Generator[Wanted, None, bytes]:
         """So many bytes between values."""
-        found = b""
+        found = bytearray()
         while len(found) < size:
             piece = self._unpacker.read_bytes(size - len(found))
             found += piece
             if not piece:
                 yield Wanted.BYTES
-        return found
+        return bytes(found)
+
+    def _skip(self, size: int) -> Generator[Wanted, None, None]:
+        """Drop so many bytes as they arrive."""
+        while size:
+            piece = self._unpacker.read_bytes(min(size, SLICE_BYTES))
+            size -= len(piece)
+            if not piece:
+                yield Wanted.BYTES
 
     def _next(self, read: Callable[[], Value]) -> Generator[Wanted, None, Value]:
         """What ``read`` gives, once all of it is there."""
@@ -227,6 +239,11 @@ class StreamReader:
                 raise DecodeError("compression")
             if plain:
                 yield from reader.feed_untrusted(plain)
+                if reader._withheld_end is not None:
+                    # Closing before the peer has written everything would make it log an error.
+                    yield from self._skip(left)
+                    yield reader._withheld_end
+                    break
                 yield Wanted.TURN
             elif expander.has_ended:
                 break
@@ -275,16 +292,14 @@ class StreamReader:
                 records = []
         if records:
             yield SyncMembers(records)
-        is_wanted = state <= self._state_max
-        kept = bytearray()
-        while state:  # of the program there: what it has to say is for programs of its kind
-            piece = self._unpacker.read_bytes(min(state, SLICE_BYTES))
-            state -= len(piece)
-            if is_wanted:
-                kept += piece
-            if not piece:
-                yield Wanted.BYTES
-        yield SyncEnd(count + len(records), state=bytes(kept))
+        count += len(records)
+        if state <= self._state_max:
+            yield SyncEnd(count, state=(yield from self._bytes(state)))
+        elif self._is_expanded:
+            self._withheld_end = SyncEnd(count)
+        else:
+            yield from self._skip(state)
+            yield SyncEnd(count)
 
 
 def _read_record(found: Found) -> Record:
