@@ -10,6 +10,7 @@ from trio_gossip._model.addresses import Address
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.services._serf import filters
 from trio_gossip.services._serf.events import Announce
+from trio_gossip.services._serf.pattern_syntax import PatternError
 from trio_gossip.services._serf.queries import DETOURS_MAX, QUERIES_MAX, Ask, Reply
 from trio_gossip.services._serf.service import Serf
 
@@ -300,30 +301,22 @@ def test_a_pattern_means_what_it_means_to_agents(pattern, value, is_for):
     assert filters.fits([by_tag("role", pattern)], "a", {"role": value}) is is_for
 
 
-@pytest.mark.parametrize(
-    "told",
-    [
-        b"",
-        b"\2\x80",
-        b"\0\xc1",
-        by_tag("role", "("),
-        by_tag("role", ")"),
-        by_tag("role", "[[:alpha:]]"),
-        by_tag("role", "(a+)+$"),
-        by_tag("role", "(a|a)" * 20),
-        by_tag("role", "a*" * 10),
-        by_tag("role", r"(a)\1"),
-        by_tag("role", "(?=a)"),
-        by_tag("role", "a{9999}"),
-    ],
-)
-def test_a_filter_that_makes_no_sense_or_takes_too_long_fits_nobody(told):
+@pytest.mark.parametrize("told", [b"", b"\2\x80", b"\0\xc1"])
+def test_a_malformed_filter_fits_nobody(told):
     with pytest.raises(DecodeError, match="filter"):
-        filters.fits([told], "a", {"role": "a" * 30 + "!"})
+        filters.fits([told], "a", {"role": "web"})
 
 
-def test_a_question_with_such_a_filter_is_still_passed_on(world, serf, host):
-    serf.news_untrusted(query(Filters=[by_tag("role", "(a+)+$")]), NAMES[1])
+def test_the_patterns_of_a_question_share_one_budget():
+    costly = by_tag("role", "a{0,1000}")
+    assert filters.fits([costly], "a", {})
+    with pytest.raises(PatternError, match="steps"):
+        filters.fits([costly] * 16, "a", {})
+
+
+def test_a_question_with_a_refused_pattern_is_logged_and_still_passed_on(world, serf, host):
+    serf.news_untrusted(query(Filters=[by_tag("role", "(?=a)")]), NAMES[1])
+    assert "the tag pattern '(?=a)' is refused" in host.remarks["tag pattern"]
     assert host.counters == {"serf_filter": 1}
     assert host.told
     assert not world.asked

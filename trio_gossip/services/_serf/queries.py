@@ -15,6 +15,7 @@ from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist.fields import pack_host
 from trio_gossip.services._serf import filters
 from trio_gossip.services._serf.clock import Clock, Heard
+from trio_gossip.services._serf.pattern_syntax import PatternError
 from trio_gossip.services._serf.wire import (
     ACK,
     CONFLICT,
@@ -228,6 +229,10 @@ class Questions:
                 self._answer(query)
         except DecodeError as error:
             self._host.bump(f"serf_{error.reason}")
+        except PatternError as error:
+            self._host.bump("serf_filter")
+            text = f"the query {query.name[:100]!r} is not answered, because {error}"
+            self._host.remark("tag pattern", text)
         return not query.flags & QUIET
 
     def _answer(self, query: Query) -> None:
