@@ -302,3 +302,9 @@ def test_every_field_has_a_line_that_explains_it():
     lines = {**dict(documented(detector, DetectorConfig)), **dict(documented(settings, Config))}
     assert list(lines) == [field.name for field in attrs.fields(Config)]
     assert [name for name, text in lines.items() if not text or len(text) < 20] == []
+
+
+def test_a_pickle_gets_defaults_for_the_settings_that_it_lacks():
+    config = Config.__new__(Config)
+    config.__setstate__({"name": "a", "gossip_nodes": 5})
+    assert config == Config(name="a", gossip_nodes=5)

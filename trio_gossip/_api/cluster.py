@@ -276,7 +276,7 @@ class Cluster(OwnersMixin, DiagnosticsMixin, Generic[Told_co]):
         """Send a message to every other member by gossip; each delivers it once.
 
         Best effort: members that are away do not get it later. It is not delivered to this
-        member itself.
+        member itself. On memberlist's wire a broadcast can arrive several times, also here.
 
         Args:
             payload: at most 65,536 bytes. One of more than ``lazy_bytes`` is announced, and

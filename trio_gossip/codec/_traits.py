@@ -41,6 +41,8 @@ class Traits:
     """Codes of services that live by news alone, and so have members all the same."""
     moves_names: bool = True
     """Members believe that a name has moved before its former address was given up."""
+    numbered_broadcasts: bool = True
+    """A broadcast carries its origin and a number, by which its copies are recognised."""
 
 
 NATIVE: Final = Traits()

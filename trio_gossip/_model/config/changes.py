@@ -97,6 +97,7 @@ class ConfigChanges(TypedDict, total=False):
     allowed_networks: tuple[str, ...]
     seed: int | None
     incarnation: int | None
+    relay_broadcasts: bool
 
 
 Changes = ConfigChanges

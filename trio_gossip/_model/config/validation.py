@@ -83,7 +83,7 @@ _SECONDS = (
     "state_tombstone_time",
     "state_clock_skew",
 )
-_FLAGS = ("stream_pings", "summaries", "kernel_evidence", "broadcasts_in_order")
+_FLAGS = ("stream_pings", "summaries", "kernel_evidence", "broadcasts_in_order", "relay_broadcasts")
 _HOOKS = ("admit", "stream_ping_filter")
 MEMBERLIST_MESSAGE_BYTES: Final = 4_000_000
 """Longest message by stream on memberlist's wire: members there read one sealed frame."""

@@ -57,6 +57,17 @@ CHUNK_BYTES: Final = 64 * 1024
 """Bytes of a reliable message that are written at once."""
 
 
+class _Direct(bytes):
+    """An encoded message of the application that is meant for its receiver only.
+
+    The wire has one type for these and for broadcasts. A direct message is therefore sent as a
+    compound of one part, which Go members read like any other but do not write. Members in Python
+    recognise that form and do not relay it.
+    """
+
+    __slots__ = ()
+
+
 class Room:
     """Space of one packet: a compound takes two bytes, and two for each of its parts."""
 
@@ -98,6 +109,7 @@ class MemberlistCodec:
         empty_messages=False,
         has_services=False,
         moves_names=False,
+        numbered_broadcasts=False,
     )
 
     def __init__(self, name: str, budget: int) -> None:
@@ -115,7 +127,8 @@ class MemberlistCodec:
 
     def pack(self, parts: Sequence[bytes]) -> bytes:
         """See :class:`~trio_gossip.codec._base.Codec`."""
-        return parts[0] if len(parts) == 1 else _compound(parts)
+        is_bare = len(parts) == 1 and not isinstance(parts[0], _Direct)
+        return parts[0] if is_bare else _compound(parts)
 
     def is_urgent(self, data: bytes) -> bool:
         """Go puts a checksum before gossip, and not before pings and answers."""
@@ -135,7 +148,9 @@ class MemberlistCodec:
         if not data or depth > DEPTH_MAX:
             raise DecodeError("shape")
         kind = data[0]
-        if kind == COMPOUND:
+        if data[:2] == bytes((COMPOUND, 1)) and data[4:5] == bytes((USER,)):  # see _Direct
+            messages.extend(UserMessage("", part[1:]) for part in _parts(data) if part)
+        elif kind == COMPOUND:
             for part in _parts(data):
                 if len(messages) >= PACKET_PARTS_MAX:
                     raise DecodeError("shape")
@@ -150,7 +165,7 @@ class MemberlistCodec:
                 raise DecodeError("compression")
             self._read(expand(packed, PLAIN_BYTES_MAX), messages, 1)
         elif kind == USER:
-            messages.append(UserMessage("", data[1:]))
+            messages.append(UserMessage("", data[1:], may_be_broadcast=True))
         elif kind in _READERS:
             messages.append(_READERS[kind](self, _found(data)))
         else:
@@ -278,7 +293,7 @@ _WRITERS: Final[dict[type, Callable[[Any], bytes]]] = {
     ),
     Leave: _leave,
     Broadcast: lambda m: bytes((USER,)) + m.payload,
-    UserMessage: lambda m: bytes((USER,)) + m.payload,
+    UserMessage: lambda m: _Direct(bytes((USER,)) + m.payload),
 }
 """Without the messages of repair, of services, of long broadcasts and of conflicts: the settings of
 this wire switch off what makes them."""

@@ -26,6 +26,7 @@ from trio_gossip.codec.messages import (
 from trio_gossip.engine._messaging.gaps import GapRecovery
 from trio_gossip.engine._messaging.lazy_push import LazyPush
 from trio_gossip.engine._messaging.ordering import InOrder
+from trio_gossip.engine._messaging.relay import Relay
 from trio_gossip.engine._messaging.sequence import Numbers
 from trio_gossip.engine._streams.exchanges import Exchange, Session, describe, refusal_name
 
@@ -63,6 +64,8 @@ class Messaging:
         self.missed = GapRecovery(node, self._numbers, self.in_order.look, self._is_held)
         self.parcels = LazyPush(node, self._numbers, self.missed, self.in_order.deliver)
         self._rate = TokenBucket(node.config.broadcast_rate, node.config.broadcast_burst)
+        relays = node.config.relay_broadcasts and not node.traits.numbered_broadcasts
+        self._relay = Relay(node) if relays else None
         self.held = 0
         """Bytes of reliable messages that have come and are not delivered yet."""
 
@@ -118,6 +121,8 @@ class Messaging:
         else:
             self.missed.keep(message, key)
             self._queue(message, named)
+            if self._relay is not None:
+                self._relay.sent(payload)
 
     def _overhead(self, message: Broadcast | UserMessage) -> int:
         codec = self._node.codec
@@ -174,8 +179,10 @@ class Messaging:
             raise LocalProtocolError("Serf's wire has no plain messages, but events and questions")
 
     def received(self, message: UserMessage) -> None:
-        """A datagram for the application."""
+        """Deliver a datagram to the application, and relay it if it may be a broadcast."""
         node = self._node
+        if self._relay is not None and message.may_be_broadcast:
+            self._relay.received(message.payload)
         sender = message.sender or node.told_by() or ""  # not every wire says who it is
         node.outbox.notify(MessageReceived(sender, message.payload, Delivery.DATAGRAM))
 

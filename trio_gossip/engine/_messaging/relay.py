@@ -1,0 +1,84 @@
+"""Relaying of broadcasts on memberlist's wire, where only the payload identifies a message."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING, Final
+
+from trio_gossip._util.lru import LRUDict
+from trio_gossip.codec.messages import Broadcast
+
+if TYPE_CHECKING:
+    from trio_gossip.engine._context import Context
+
+SEEN_MAX: Final = 32_768
+"""Payloads whose digests are remembered on memberlist's wire. While the memory is full, new ones
+are delivered but not relayed: forgetting one that still circulates would make it echo."""
+
+SEEN_SECONDS: Final = 60.0
+"""Seconds after the last copy of a payload until the same bytes count as a new broadcast."""
+
+BACKLOG_MAX: Final = 64
+"""Queued broadcasts above which no payload is forgotten. Other members probably have a backlog too,
+so their copies can be later than ``SEEN_SECONDS``."""
+
+
+class Relay:
+    """Passes each new payload on once, with the retransmit limit and queue of all broadcasts.
+
+    A Go program sends a broadcast only a few times and relies on every receiver to repeat it. A
+    member that does not repeat it uses up one of those few copies.
+    """
+
+    def __init__(self, node: Context) -> None:
+        self._node = node
+        self._seen: LRUDict[bytes, float] = LRUDict()
+        """The time of the last copy by digest, the oldest first."""
+
+    def sent(self, payload: bytes) -> None:
+        """Record a broadcast of our own, which replaces a relayed copy that is still queued."""
+        digest = _digest(payload)
+        self._forget_old()
+        self._remember(digest)
+        self._node.queue.user.discard(("relay", digest))
+
+    def received(self, payload: bytes) -> None:
+        """Queue a payload from the present packet for gossip, if it is new."""
+        node = self._node
+        source = node.told_by()
+        if source is None:  # it may come from another cluster that still knows this address
+            node.counters.bump("relay_of_stranger")
+            return
+        data = node.codec.encode(Broadcast("", 0, 0, payload))
+        if not node.outbox.fits(data):
+            node.counters.bump("message_too_large")
+            return
+        digest = _digest(payload)
+        self._forget_old()
+        is_known = digest in self._seen
+        if not self._remember(digest):
+            node.counters.bump("relay_full")
+        elif is_known:
+            node.counters.bump("relay_repeated")
+        elif node.table.active > 2:  # otherwise the sender is the only other member
+            node.counters.bump("relay_queued")
+            node.queue.user.put(("relay", digest), data, source=source)
+            node.wake_gossip()
+
+    def _remember(self, digest: bytes) -> bool:
+        """Record the time of a copy. Return False if there is no room for it."""
+        if digest not in self._seen and len(self._seen) >= SEEN_MAX:
+            return False
+        self._seen.note(digest, self._node.now, SEEN_MAX)
+        return True
+
+    def _forget_old(self) -> None:
+        if len(self._node.queue.user) > BACKLOG_MAX:
+            return
+        cutoff = self._node.now - SEEN_SECONDS
+        while self._seen and next(iter(self._seen.values())) <= cutoff:
+            self._seen.popitem(last=False)
+
+
+def _digest(payload: bytes) -> bytes:
+    return hashlib.blake2b(payload, digest_size=12).digest()
