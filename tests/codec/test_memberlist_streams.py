@@ -141,6 +141,7 @@ def test_a_compressed_stream_that_goes_on_and_on_is_given_up(monkeypatch):
         read_all(compressed(opening + bytes(11 * SLICE_BYTES)), 16_384)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [100, 10**6])
 def test_unwanted_state_is_read_to_its_end_without_being_expanded(monkeypatch, size):
     monkeypatch.setattr(streams, "EXPANDED_MAX", 2 * SLICE_BYTES)

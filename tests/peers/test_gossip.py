@@ -162,18 +162,19 @@ async def test_tag_patterns_select_python_members_as_they_select_agents(tmp_path
         told = await trio.to_thread.run_sync(agent.ask, *words)
         acks[tag, pattern] = set(json.loads(told)["Acks"] or ())
 
+    def query_time():
+        return json.loads(agent.ask("info", "-format=json"))["serf"]["query_time"]
+
     options = [f"-tag={name}={value}" for name, value in TAGS.items()]
     async with (
         serf("go", tmp_path, *options) as agent,
         python_member("py", agent, "serf", tags=TAGS),
     ):
         await until(lambda: agent.sees("py"))
-        for first in range(0, len(cases), 16):
-            async with trio.open_nursery() as nursery:
-                for tag, pattern, _ in cases[first : first + 16]:
-                    nursery.start_soon(query, tag, pattern)
-        expected = {(tag, each): {"go", "py"} if hit else set() for tag, each, hit in cases}
-        for case in expected:  # an agent can lose the acks of queries that it sends at once
-            if acks[case] < expected[case]:
-                await query(*case)
-    assert acks == expected
+        async with trio.open_nursery() as nursery:
+            for tag, pattern, _ in cases:
+                before = query_time()
+                nursery.start_soon(query, tag, pattern)
+                # An agent loses the acks of queries to which it has given the same Lamport time.
+                await until(lambda before=before: query_time() != before)
+    assert acks == {(tag, each): {"go", "py"} if hit else set() for tag, each, hit in cases}
