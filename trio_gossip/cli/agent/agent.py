@@ -171,6 +171,7 @@ class _Agent:
         self._stop = stop
         self._output = LineOutput(1, _warn)
         self._missed = 0
+        self._printing = trio.StrictFIFOLock()
 
     async def run(self) -> None:
         settings = self._settings
@@ -275,13 +276,14 @@ class _Agent:
 
     async def _print(self, record: Mapping[str, Any]) -> None:
         """Print a record, or count it as missed until there is room again."""
-        missed, self._missed = self._missed, 0
-        records = [{"event": "lagged", "missed": missed}, record] if missed else [record]
-        write = json.dumps if self._settings.as_json else to_text
-        now = round(time.time(), 6)
-        lines = "\n".join(write({"time": now, **each}) for each in records)
-        if not await self._output.write_line(lines):
-            self._missed += missed + 1
+        async with self._printing:  # concurrent calls would split one gap into two reports
+            missed, self._missed = self._missed, 0
+            records = [{"event": "lagged", "missed": missed}, record] if missed else [record]
+            write = json.dumps if self._settings.as_json else to_text
+            now = round(time.time(), 6)
+            lines = "\n".join(write({"time": now, **each}) for each in records)
+            if not await self._output.write_line(lines):
+                self._missed += missed + 1
 
     async def _join(self, cluster: Cluster) -> Sequence[JoinResult]:
         """Dial the seeds; those that do not answer are tried again for ever by the engine."""
