@@ -305,3 +305,14 @@ async def test_after_a_restart_with_a_slow_clock_the_former_keys_are_gone(gossip
         with trio.fail_after(10):
             await settled(b, c, key="old", value=None, of="a")
             await settled(b, c, key="new", value=b"w", of="a")
+
+
+async def test_json_that_is_nested_too_deeply_is_a_value_error(gossip_network):
+    value = []
+    for _ in range(100_000):
+        value = [value]
+    async with gossip_network.clusters("a") as (a,):
+        for view in (a.state, a.shared):
+            with pytest.raises(ValueError, match="nested too deeply"):
+                view.set_json("key", value)
+            assert not view.items()

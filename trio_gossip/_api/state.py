@@ -70,15 +70,19 @@ class _View:
         """Write a number, text, list, dict, True, False or None as JSON; otherwise as :meth:`set`.
 
         Raises:
-            TypeError, ValueError: JSON cannot say it.
+            TypeError, ValueError: JSON cannot represent the value, or it is nested too deeply.
         """
-        self._write(key, json.dumps(value, ensure_ascii=False, allow_nan=False).encode())
+        try:
+            text = json.dumps(value, ensure_ascii=False, allow_nan=False)
+        except RecursionError:
+            raise ValueError("the value is nested too deeply for JSON") from None
+        self._write(key, text.encode())
 
     def delete(self, key: str) -> bool:
-        """Delete a key; False when there was none. A deleted key does not come back.
+        """Delete a key; return False if there was none.
 
         Raises:
-            LocalProtocolError: there is no room to remember it, or this member has left.
+            LocalProtocolError: this member has left.
         """
         known = self._record(key, self._writes_of) is not None
         self._write(key, None)
