@@ -23,8 +23,8 @@ from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Ack, Ping
 from trio_gossip.engine import Engine, OpenExchange, SendFrame, SendPacket
 from trio_gossip.services._state.reconcile import Comparison, answer_untrusted
-from trio_gossip.services._state.records import HybridClock, Record, Scope
-from trio_gossip.services._state.store import Store
+from trio_gossip.services._state.records import HybridClock, Record
+from trio_gossip.services._state.shared import SharedStore
 from trio_gossip.testing import Observer, Simulation
 from trio_gossip.testing.checkers.inside import node_of
 from trio_gossip.testing.simulation.sharing import SharedTable, TableBase
@@ -238,9 +238,7 @@ def sync_state(count: int, writers: int, differences: int, seed: int) -> int:
     """Bytes of one comparison."""
     rng = random.Random(seed)
     now_ms = 1_700_000_000_000
-    sides = [
-        Store(Scope.SHARED, name, now_ms << 20, rng=rng, clock=HybridClock(60_000)) for name in "ab"
-    ]
+    sides = [SharedStore(name, now_ms << 20, rng=rng, clock=HybridClock(60_000)) for name in "ab"]
     missing = set(rng.sample(range(count), differences))
     for number in range(count):
         writer, version = f"member-{number % writers:04}", number // writers + 1

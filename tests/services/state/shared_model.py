@@ -1,0 +1,236 @@
+"""Shared keys under wrong clocks, lone members, long splits, restarts and full tables.
+
+The model judges a run by what users did, in true time, and not by the rules of the product.
+"""
+
+import random
+from types import SimpleNamespace
+
+import attrs
+
+from trio_gossip._model import errors
+from trio_gossip.services._state import reconcile, records, wire
+from trio_gossip.services._state.shared import SharedStore
+from trio_gossip.services._state.store import Store
+
+THIS = SimpleNamespace(
+    reconcile=reconcile, errors=errors, store=SharedStore, records=records, wire=wire
+)
+"""The parts of one version. Members exchange bytes, so those of another commit can take part."""
+
+HOUR = 3600
+WRONG = [0, 0, 0, -2 * HOUR, 2 * HOUR, -50, 50, 30 * HOUR]
+"""Seconds by which a clock is set wrong."""
+
+
+def order(record):
+    return record.stamp, *record.dot
+
+
+@attrs.define(eq=False)
+class Life:
+    """One life of a member, and for each key the newest deletion by a user that it has held."""
+
+    version: SimpleNamespace
+    keys: Store
+    is_new: bool = True
+    deleted: dict = attrs.field(factory=dict)
+
+    def shown(self):
+        return {record.key: record for record in self.keys.items()}
+
+
+class SharedModel:
+    """A schedule out of a seed; a step is a second.
+
+    Args:
+        seed: of the schedule.
+        versions: of the members, in turn. Keys are owed only to members in the first place.
+        clocks: how likely a clock is set, at each step; one time in five, all are.
+        limits: those of :class:`StateLimits` that are not the usual ones.
+
+    Attributes:
+        broken: ``lost``: a key is nowhere at the end, though nobody deleted it, or it was set by
+            one that knew its last deletion. ``early``, ``late``: a member showed a value again
+            after its deletion, within the tombstone time or after it. ``differ``: members show
+            other keys at the end, though all would fit. ``large``: a table was twice too large.
+    """
+
+    def __init__(self, seed, versions=(THIS,), *, clocks=0.03, **limits):
+        self.rng = random.Random(seed)
+        self.now = 1_800_000_000
+        self.names = [f"n{number}" for number in range(self.rng.randint(4, 6))]
+        self.versions = {name: versions[at % len(versions)] for at, name in enumerate(self.names)}
+        self.judged = self.names[:: len(versions)]
+        self.ttl = self.rng.randint(10, 40)
+        self.limits = {"tombstone_ms": 1000 * self.ttl, **limits}
+        self.clocks, self.wrong = clocks, dict.fromkeys(self.names, 0)
+        self.parts = dict.fromkeys(self.names, 0)
+        self.lives = {name: self._born(name) for name in self.names}
+        self.flying, self.comparisons = [], []
+        self.owed = {}
+        """For each key that has to be there at the end, a value that has to be or be replaced."""
+        self.deletions, self.last_deletion = {}, {}
+        self.broken = set()
+
+    def wall(self, name):
+        return 1000 * (self.now + self.wrong[name]) + 300 * int(name[1:])
+
+    def _born(self, name):
+        version = self.versions[name]
+        made = version.records
+        known = attrs.fields_dict(made.StateLimits)
+        limits = made.StateLimits(**{k: v for k, v in self.limits.items() if k in known})
+        gen = made.first_generation(self.wall(name), self.rng)
+        how = {"rng": random.Random(gen), "clock": made.HybridClock(60_000), "limits": limits}
+        return Life(version, version.store(name, gen, **how))
+
+    def _restart(self, name):
+        """Restart a member. Keys that only this member holds are not owed afterwards."""
+        others = [self.lives[each].shown() for each in self.judged if each != name]
+        for key in self.lives[name].shown().keys() & self.owed.keys():
+            if name in self.judged and not any(
+                key in it and order(it[key]) >= order(self.owed[key]) for it in others
+            ):
+                del self.owed[key]
+        self.lives[name] = self._born(name)
+
+    def _set_clock(self, name, wrong):
+        self.wrong[name] = wrong
+        self.lives[name].keys.clock.put_back(self.wall(name))
+        self.lives[name].keys.leave_future(self.wall(name))
+
+    def _faults(self):
+        rng, name = self.rng, self.rng.choice(self.names)
+        chance = rng.random()
+        if chance < 0.015:
+            self.parts = {each: rng.randint(0, 1) for each in self.names}
+        elif chance < 0.035:
+            self.parts = dict.fromkeys(self.names, 0)
+        elif chance < 0.065:
+            self._restart(name)
+            if chance < 0.05:  # and finds nobody
+                self.parts[name] = self.now
+        if rng.random() < self.clocks:
+            wrong = rng.choice(WRONG)
+            for each in self.names if rng.random() < 0.2 else [name]:
+                self._set_clock(each, wrong)
+
+    def _write(self):
+        rng, name = self.rng, self.rng.choice(self.names)
+        life, chance = self.lives[name], rng.random()
+        mortal = [key for key in life.shown() if not key.startswith("kept")]
+        if chance < 0.5 and mortal:
+            record = life.keys.delete(rng.choice(mortal), now_ms=self.wall(name))
+            self.deletions[record.key, order(record)] = self.now
+            last = self.last_deletion.get(record.key, order(record))
+            self.last_deletion[record.key] = max(last, order(record))
+            self.owed.pop(record.key, None)
+            self._look(life)
+            return
+        key = rng.choice([f"kept{rng.randrange(12)}", rng.choice("abc"), f"once{self.now}"])
+        try:
+            record = life.keys.set(key, b"%d" % rng.getrandbits(30), now_ms=self.wall(name))
+        except life.version.errors.LocalProtocolError:
+            return
+        if name in self.judged and life.deleted.get(key) == self.last_deletion.get(key):
+            self.owed[key] = record
+
+    def _tell(self, name, news):
+        for record in news:
+            payload = wire.encode_news(records.Scope.SHARED, record)
+            for other in self.names:
+                if other != name and self.parts[other] == self.parts[name]:
+                    self.flying += [(other, payload)] * (self.rng.random() < 0.4)
+
+    def _deliver(self):
+        flying, self.flying = self.flying, []
+        self.rng.shuffle(flying)
+        for name, payload in flying:
+            life = self.lives[name]
+            if self.rng.random() < 0.3:
+                self.flying.append((name, payload))
+                continue
+            _, record = life.version.wire.parse_news_untrusted(payload)
+            if life.keys.receive(record, now_ms=self.wall(name)).name == "STORED":
+                self._tell(name, [record])
+
+    def _open(self, asker, giver):
+        life = self.lives[asker]
+        comparison = life.version.reconcile.Comparison(
+            life.keys, is_new=life.is_new, chunk_bytes=1500
+        )
+        return asker, giver, life, comparison
+
+    def _move(self, asker, giver, life, comparison):
+        """Exchange one request and its response; return False at the end."""
+        if self.lives[asker] is not life or self.parts[asker] != self.parts[giver]:
+            return False
+        other = self.lives[giver]
+        answer, _ = other.version.reconcile.answer_untrusted(
+            other.keys, comparison.question, now_ms=self.wall(giver), chunk_bytes=1500
+        )
+        comparison.take(answer, now_ms=self.wall(asker))
+        life.is_new &= not comparison.is_whole
+        return comparison.question is not None
+
+    def _look(self, life):
+        for held in life.keys.slots.held.values():
+            key, now = held.record.key, order(held.record)
+            before = life.deleted.get(key)
+            if (key, now) in self.deletions:
+                life.deleted[key] = max(now, before or now)
+            elif held.record.is_live and before is not None and now < before:
+                is_early = self.now - self.deletions[key, before] < self.ttl - 2  # clocks differ
+                self.broken.add("early" if is_early else "late")
+        if len(life.keys.slots.held) > 2 * life.keys.limits.records:
+            self.broken.add("large")
+
+    def _step(self):
+        self.now += 1
+        self._deliver()
+        for name, life in self.lives.items():
+            life.keys.collect(now_ms=self.wall(name))
+            self._tell(name, life.keys.take_news())
+            self._look(life)
+
+    def run(self, steps=200):
+        """Run with faults, let the cluster settle, and return the promises that were broken."""
+        for _ in range(steps):
+            self._faults()
+            for _ in range(self.rng.randint(0, 2)):
+                self._write()
+            if self.rng.random() < 0.6:
+                self.comparisons.append(self._open(*self.rng.sample(self.names, 2)))
+            self.comparisons = [
+                it for it in self.comparisons if self.rng.random() > 0.05 and self._move(*it)
+            ]
+            self._step()
+        self.calm()
+        shown = [life.shown() for life in self.lives.values()]
+        anywhere = set().union(*shown)
+        if self.owed.keys() - anywhere:
+            self.broken.add("lost")
+        shown = [self.lives[name].shown() for name in self.judged]
+        values = {tuple((key, record.value) for key, record in it.items()) for it in shown}
+        if len(values) > 1 and len(anywhere) <= self.limits.get("records", 65_536):
+            self.broken.add("differ")
+        return self.broken
+
+    def calm(self):
+        """Correct all clocks, and reconcile all pairs until nothing changes."""
+        self.parts = dict.fromkeys(self.names, 0)
+        for name in self.names:
+            if self.wrong[name]:
+                self._set_clock(name, 0)
+        for _ in range(12):
+            before = [life.keys.digest for life in self.lives.values()]
+            for asker, life in self.lives.items():
+                for giver, other in self.lives.items():
+                    if life.keys.digest != other.keys.digest:
+                        comparison = self._open(asker, giver)
+                        while self._move(*comparison):
+                            pass
+            self._step()
+            if before == [life.keys.digest for life in self.lives.values()] and not self.flying:
+                break

@@ -1,0 +1,166 @@
+"""A shared value goes for a newer record of its key, and for nothing else."""
+
+from types import SimpleNamespace
+
+import attrs
+import pytest
+
+from tests.services.state.shared_model import THIS, SharedModel
+from tests.services.state.test_store import COUNTS, LATER, NOW, compare, made, shown, tell
+from tests.services.state.world import START_MS, StateWorld
+from tests.tiers import first_quick
+from trio_gossip.services._state.reconcile import answer_untrusted
+from trio_gossip.services._state.records import Outcome, Record, Scope
+from trio_gossip.services._state.shared import CENTURY_MS, SharedStore
+from trio_gossip.services._state.wire import Sheet, encode_news, encode_sheet, parse_sheet_untrusted
+
+HOUR = 3_600_000
+
+
+def come_and_go(keys, names, now_ms=NOW):
+    for key in names:
+        keys.set(key, b"v", now_ms=now_ms)
+        last = keys.delete(key, now_ms=now_ms)
+    return last
+
+
+def test_a_member_that_was_alone_deletes_only_what_it_deleted():
+    a, alone = made("a"), made("b")
+    a.set("config", b"v", now_ms=NOW - 1)
+    come_and_go(alone, "k")
+    assert alone.collect(now_ms=LATER) == 1
+    compare(alone, a, is_new=True, now_ms=LATER)
+    assert shown(a) == shown(alone) == {"config": b"v"}
+
+
+@pytest.mark.parametrize(("further", "expected"), [("l", {}), ("lm", {"k": b"v"})])
+def test_a_key_comes_back_only_when_its_deletion_is_old_and_not_among_the_newest(further, expected):
+    a, away = made("a", deletions=2), made("b", deletions=2)
+    a.set("k", b"v", now_ms=NOW)
+    tell(a, away)
+    come_and_go(a, "k" + further)
+    assert a.collect(now_ms=NOW + 999) == 0
+    a.collect(now_ms=NOW + HOUR)
+    compare(away, a, now_ms=NOW + HOUR)
+    assert shown(a) == shown(away) == expected
+
+
+@pytest.mark.parametrize("wrong", [-HOUR, HOUR])
+def test_a_write_wins_over_what_its_writer_saw_whatever_the_clocks_say(wrong):
+    a, b = made("a"), made("b")
+    for number, (writer, other, by) in enumerate([(a, b, wrong), (b, a, 0), (a, b, wrong)]):
+        writer.set("k", b"%d" % number, now_ms=10 * HOUR + by)
+        assert tell(writer, other, now_ms=10 * HOUR + wrong - by) == [Outcome.STORED]
+
+
+def test_a_stamp_from_the_future_stays_with_its_key():
+    a, b = made("a"), made("b")
+    a.set("k", b"v", now_ms=NOW + HOUR)
+    tell(a, b)
+    assert b.set("l", b"v", now_ms=NOW).stamp >> 16 == NOW
+    far = Record("a", 10, 2, "k", (NOW + CENTURY_MS + 1) << 16, None)
+    assert b.receive(far, now_ms=NOW) is Outcome.REJECTED
+
+
+def test_a_deletion_by_a_slow_clock_is_not_the_next_to_be_forgotten():
+    a, slow = made("a", deletions=4), made("b", deletions=4)
+    a.set("k", b"v", now_ms=NOW)
+    come_and_go(a, "lmno", NOW + HOUR)
+    compare(slow, a, now_ms=NOW + HOUR)
+    slow.clock.last = 0
+    deletion = slow.delete("k", now_ms=NOW)
+    a.receive(deletion, now_ms=NOW + 2 * HOUR, is_exact=True)
+    assert a.slots.get(("", "k")) == deletion
+
+
+def test_keys_can_come_and_go_for_ever_and_only_the_newest_deletions_are_kept():
+    a, b = (made(name, records=3, owner_records=1, deletions=3) for name in "ab")
+    COUNTS.clear()
+    come_and_go(a, "klmnop")
+    assert COUNTS["state_deletion_evicted"] == 3
+    a.set("q", b"v", now_ms=NOW)
+    tell(a, b)
+    assert [key for _, key in a.slots.held] == [key for _, key in b.slots.held] == list("nopq")
+
+
+def test_an_own_key_is_shown_at_once_after_the_clock_was_put_back():
+    world = StateWorld()
+    for now, value in ((3600.0, b"meanwhile"), (100.0, b"after")):
+        world.now = now
+        world.write("a", "k", value)
+        world.gossip("a", "b")
+        assert world.get("b", "k") == value
+
+
+def test_a_stamp_from_the_future_is_logged_once_and_names_only_its_writer():
+    world = StateWorld("abc")
+    lines = []
+    world.hosts["c"].remark = lambda _, text: lines.append(text)
+    for minutes in range(0, 30, 5):
+        world.now = 60.0 * minutes
+        key = f"k{minutes}"
+        record = Record("a", 10, minutes + 1, key, (START_MS + 3 * HOUR + minutes) << 16, b"v")
+        for name in "bc":
+            world.services[name].news_untrusted(encode_news(Scope.SHARED, record), "a")
+        world.write("b", key, b"w", Scope.SHARED)
+        world.gossip("b", "c")
+        assert world.get("c", key, scope=Scope.SHARED) == b"w"
+    (line,) = lines
+    assert line.startswith("a wrote a shared key with a stamp 3.0 hours ahead")
+
+
+# -- random histories ------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("first", first_quick(1, range(0, 100, 5)))
+def test_no_key_is_lost_or_comes_back_whatever_clocks_and_lone_members_do(first):
+    assert not any(SharedModel(seed).run() for seed in range(first, first + 5))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("limits", [{"deletions": 8}, {"records": 24, "owner_records": 8}])
+def test_where_deletions_are_forgotten_keys_may_come_back_but_none_is_lost(limits):
+    found = set().union(*(SharedModel(seed, **limits).run() for seed in range(40)))
+    assert "late" in found, "nothing was forgotten"
+    assert found <= {"early", "late"}
+
+
+class InfersDeletions(SharedStore):
+    """A store that takes every value older than a forgotten deletion for deleted."""
+
+    def _forget_oldest(self):
+        super()._forget_oldest()
+        for record in self.items():
+            if record.stamp < self._forgotten_stamp:
+                self.drop(("", record.key))
+
+
+def test_the_model_notices_a_store_that_infers_deletions():
+    flawed = SimpleNamespace(**vars(THIS) | {"store": InfersDeletions})
+    assert any("lost" in SharedModel(seed, (flawed,), deletions=8).run() for seed in range(10))
+
+
+# -- members with a horizon invent deletions for the values below it -------------------------------
+
+
+def test_an_old_deletion_is_believed_only_of_who_makes_up_none():
+    for is_exact, expected in ((False, {"k": b"v"}), (True, {})):
+        a = made("a")
+        a.set("k", b"v", now_ms=NOW - 1)
+        records = (Record("old", 10, 2, "k", NOW << 16, None),)
+        sheet = Sheet(Scope.SHARED, records=records, is_exact=is_exact)
+        answer, _ = answer_untrusted(a, encode_sheet(sheet), now_ms=LATER)
+        assert (shown(a), parse_sheet_untrusted(answer).is_exact) == (expected, is_exact)
+
+
+def test_a_deletion_that_was_made_for_another_key_is_undone():
+    a, b = made("a"), made("b")
+    a.set("config", b"v", now_ms=NOW)
+    tell(a, b)
+    horizon = attrs.evolve(come_and_go(a, "k"), key="config")
+    a.take_news()
+    for keys in (a, b):
+        keys.receive(horizon, now_ms=NOW)
+    assert shown(b) == {}, "it cannot know"
+    tell(a, b)
+    assert shown(a) == shown(b) == {"config": b"v"}

@@ -1,0 +1,286 @@
+"""The replica of ``cluster.state``: keys that only their owner writes.
+
+The owner is the authority for its keys, as in Scuttlebutt and chitchat. That makes it safe to infer
+deletions: each owner has a *horizon*, its newest deletion that was forgotten, and an unknown value
+below the horizon is answered with a deletion. If that guess is wrong, the owner writes the key
+again. A new life of the owner, with a larger generation, ends all keys of its earlier lives.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from heapq import heappop, heappush
+from typing import TYPE_CHECKING, Final
+
+import attrs
+
+from trio_gossip._util.lru import LRUDict
+from trio_gossip.services._state.records import (
+    CHANCE_BITS,
+    COUNTER_BITS,
+    Outcome,
+    Record,
+    Scope,
+    Slot,
+    first_generation,
+)
+from trio_gossip.services._state.store import COLLECTED_MAX, Store
+
+if TYPE_CHECKING:
+    from trio_gossip.services._state.wire import Announced
+
+WAITING_MAX: Final = 65_536
+"""Own keys without room that are remembered by their hash; the oldest is forgotten, and counts as
+late when it comes after deletions as young as it were forgotten."""
+
+DELETED_SHARES: Final = 4
+"""A deleted own key is forgotten after so many times as many further writes of its owner as it may
+have keys: gossip of older ones may be under way for seconds."""
+
+REBIRTH_MS: Final = 1000
+"""Milliseconds between two lives that begin because others tell of keys that we never wrote. With
+each, all our keys are written anew."""
+
+
+class OwnStore(Store):
+    """One member's replica of the own keys of all members."""
+
+    scope = Scope.STATE
+
+    def _setup(self) -> None:
+        self._tops: Counter[str] = Counter()
+        """The newest version of each owner's present life."""
+        self._reborn_ms = -REBIRTH_MS
+        self._waiting: LRUDict[int, None] = LRUDict()
+        self._expiring: list[tuple[int, Slot]] = []
+
+    def _next(self, key: str, value: bytes | None, now_ms: int) -> Record:
+        stamp = self.clock.tick(now_ms)
+        return Record(self.name, self.gen, self._tops[self.name] + 1, key, stamp, value)
+
+    def _make_room(self, record: Record, shares: int = 1) -> str:
+        """Forget deletions before their time if that makes room."""
+        slots = self.slots
+        limit = slots.lacks_room(record, shares=shares)
+        if limit and (bare := slots.lacks_room(record, shares=shares, is_bare=True)):
+            return bare
+        while limit and (spare := next(iter(slots.tombstones), None)) is not None:
+            self._collect(slots.held[spare].record)
+            limit = slots.lacks_room(record, shares=shares)
+        return limit
+
+    def _stored(self, record: Record) -> None:
+        if not record.is_live:
+            self._note_expiry(record)
+        self._tops[record.writer] = max(record.version, self._tops[record.writer])
+        while (oldest := self.slots.first_deleted(record.writer)) and self._is_outdated(oldest):
+            self._collect(oldest)
+
+    # -- records of other members ---------------------------------------------------------
+
+    def lacks(self, news: Announced) -> bool:
+        """See :class:`Store`."""
+        is_old = self._life(news.writer) > news.gen
+        if is_old or news.writer == self.name or not self.is_member(news.writer):
+            return False
+        return super().lacks(news)
+
+    def newer(self, record: Record) -> Record | None:
+        """See :class:`Store`. A late value is answered with a deletion."""
+        is_unknown = self._rival(record) is None
+        if is_unknown and record.is_live and self._is_late(record):
+            return self._burial(record)
+        return super().newer(record)
+
+    def _rival(self, record: Record) -> Record | None:
+        if self._life(record.writer) > record.gen:
+            return self._latest(record.writer)
+        return super()._rival(record)
+
+    def _latest(self, owner: str) -> Record | None:
+        """Return any record of the present life of an owner, which ends all earlier lives."""
+        return self.slots.first(owner) or self.horizons.get(owner)
+
+    def _life(self, owner: str) -> int:
+        latest = self._latest(owner)
+        return 0 if latest is None else latest.gen
+
+    def receive(
+        self, record: Record, *, now_ms: int, is_horizon: bool = False, is_exact: bool = False
+    ) -> Outcome:
+        """See :class:`Store`."""
+        ahead = max(record.stamp >> COUNTER_BITS, record.gen >> CHANCE_BITS) - now_ms
+        is_ours = record.writer == self.name
+        if ahead > self.limits.clock_skew_ms and not is_ours:
+            self.bump("state_clock_ahead")
+            self._ahead(record.writer, ahead)
+            return Outcome.REJECTED
+        if not self.is_member(record.writer):
+            self.bump("state_stranger")
+            return Outcome.REJECTED
+        if not is_ours:
+            self.clock.observe(record.stamp)
+        life = self._life(record.writer)
+        if life > record.gen:
+            return Outcome.KNOWN
+        if is_ours:
+            return self._refute(record, now_ms)
+        if life < record.gen:
+            self._end_life(record.writer)
+        if self.is_over(record, now_ms, is_horizon=is_horizon):
+            outcome = self._learn_horizon(record)
+            if outcome is Outcome.STORED:
+                self.bump("state_collected")
+            return outcome
+        held = self.slots.get((record.writer, record.key))
+        if held is not None and self.order(record) <= self.order(held):
+            self.bump("state_old")
+            return Outcome.KNOWN
+        is_shown = held is not None and held.is_live
+        if not is_shown and self._is_late(record) and self.term(record) not in self._waiting:
+            if record.is_live:
+                self.bump("state_late")
+                self._news.append(self._burial(record))
+            return Outcome.KNOWN
+        if self._make_room(record, 2):
+            self.bump("state_full")
+            self._waiting.note(self.term(record), None, WAITING_MAX)
+            return Outcome.REJECTED
+        if self._waiting:
+            self._waiting.pop(self.term(record), None)
+        self._store(record, now_ms)
+        return Outcome.STORED
+
+    def _is_late(self, record: Record) -> bool:
+        """Return whether a deletion of the record's key may have been forgotten here."""
+        horizon = self.horizons.get(record.writer)
+        return horizon is not None and self.order(record) <= self.order(horizon)
+
+    def _burial(self, late: Record) -> Record:
+        """Return the owner's horizon as a deletion of a late value's key."""
+        return attrs.evolve(self.horizons[late.writer], key=late.key)
+
+    def _refute(self, record: Record, now_ms: int) -> Outcome:
+        """Correct what another member reports about one of our own keys."""
+        if (record.gen, record.version) > (self.gen, self._tops[self.name]):
+            # Of a life before the clock was set back, or forged. Others believe the larger one.
+            if abs(now_ms - self._reborn_ms) < REBIRTH_MS:
+                self.bump("state_rebirth_held")
+                return Outcome.REJECTED
+            self._reborn_ms = now_ms
+            self.begin_anew(record.gen + 1 + self.rng.getrandbits(CHANCE_BITS), now_ms)
+        held = self.slots.get((self.name, record.key))
+        if held is not None and self.order(held) >= self.order(record):
+            return Outcome.KNOWN
+        shown = self.get((self.name, record.key))
+        if record.is_live or shown is not None:
+            self.bump("state_refuted")
+            value = None if shown is None else shown.value
+            self._write(self._next(record.key, value, now_ms), now_ms)
+        return Outcome.KNOWN
+
+    def _end_life(self, owner: str) -> None:
+        """Drop everything that an owner wrote in an earlier life."""
+        for record in self.slots.of(owner):
+            self.drop((owner, record.key))
+        self._set_horizon(owner, None)
+        del self._tops[owner]
+
+    def begin_anew(self, gen: int, now_ms: int) -> None:
+        """Continue in another generation, and write all our keys again."""
+        self.bump("state_reborn")
+        ours = [record for record in self.slots.of(self.name) if record.gen == self.gen]
+        for record in ours:
+            if not record.is_live:
+                self.drop((self.name, record.key))
+        self._set_horizon(self.name, None)
+        self.gen = gen
+        del self._tops[self.name]
+        for record in ours:
+            if record.is_live:
+                self._write(self._next(record.key, record.value, now_ms), now_ms)
+
+    # -- forgetting -----------------------------------------------------------------------
+
+    def _is_outdated(self, deletion: Record) -> bool:
+        """Return whether the owner has written so much since that the deletion has to make room."""
+        writes = DELETED_SHARES * self.limits.owner_records
+        return deletion.version <= self._tops[deletion.writer] - writes
+
+    def is_over(self, record: Record, now_ms: int, *, is_horizon: bool = False) -> bool:
+        """See :class:`Store`. For a horizon the sender's clock decides, if it may be right."""
+        if is_horizon:
+            now_ms += self.limits.clock_skew_ms
+        return not record.is_live and (self._expiry(record) <= now_ms or self._is_outdated(record))
+
+    def _note_expiry(self, deletion: Record) -> None:
+        """Schedule a deletion's expiry, and rebuild the heap when most of it is stale."""
+        heappush(self._expiring, (self._expiry(deletion), (deletion.writer, deletion.key)))
+        if len(self._expiring) > 2 * len(self.slots.tombstones) + 64:
+            held = self.slots.held
+            times = [(self._expiry(held[each].record), each) for each in self.slots.tombstones]
+            self._expiring = sorted(times)
+
+    @property
+    def expires_ms(self) -> float:
+        """See :class:`Store`."""
+        return self._expiring[0][0] if self._expiring else math.inf
+
+    def collect(self, *, now_ms: int) -> int:
+        """See :class:`Store`."""
+        count = 0
+        while self.expires_ms <= now_ms and count < COLLECTED_MAX:
+            expiry, slot = heappop(self._expiring)
+            held = self.slots.get(slot)
+            if held is not None and not held.is_live and self._expiry(held) == expiry:
+                self._collect(held)
+                count += 1
+        return count
+
+    def _collect(self, deletion: Record) -> None:
+        self.drop((deletion.writer, deletion.key))
+        self.bump("state_collected")
+        self._learn_horizon(deletion)
+
+    def _learn_horizon(self, deletion: Record) -> Outcome:
+        """Apply a deletion, and keep it only as its owner's horizon."""
+        slot = (deletion.writer, deletion.key)
+        held = self.slots.get(slot)
+        is_news = held is not None and self.order(held) < self.order(deletion)
+        if is_news:
+            self.drop(slot)
+        horizon = self.horizons.get(deletion.writer)
+        if horizon is None or self.order(horizon) < self.order(deletion):
+            self._set_horizon(deletion.writer, deletion)
+            is_news = True
+        return Outcome.STORED if is_news else Outcome.KNOWN
+
+    def _set_horizon(self, owner: str, horizon: Record | None) -> None:
+        before = self.horizons.pop(owner, None)
+        if before is not None or horizon is not None:
+            self._count(owner, "", before, horizon)
+        if horizon is not None:
+            self.horizons[owner] = horizon
+
+    def forget(self, owner: str) -> None:
+        """See :class:`Store`."""
+        if owner != self.name:
+            self._end_life(owner)
+            del self.sums[owner]
+
+    def leave_future(self, now_ms: int) -> None:
+        """Rewrite our records from the future, and drop those of others until they do the same."""
+        for owner, horizon in list(self.horizons.items()):
+            if not self.is_over(horizon, now_ms):
+                self._set_horizon(owner, None)
+        ours: list[Record] = []
+        for slot, held in list(self.slots.held.items()):
+            if self.clock.is_ahead(held.record.stamp, now_ms):
+                self.drop(slot)
+                if held.record.writer == self.name:
+                    ours.append(held.record)
+        if self.gen >> CHANCE_BITS > now_ms + self.limits.clock_skew_ms:
+            self.begin_anew(first_generation(now_ms, self.rng), now_ms)
+        for record in ours:
+            self._write(self._next(record.key, record.value, now_ms), now_ms)

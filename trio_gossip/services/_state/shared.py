@@ -1,0 +1,161 @@
+"""The replica of ``cluster.shared``: keys that every member may write.
+
+Invariant: a value is removed only by a newer record of the same key. A deletion is never inferred
+from absence, so no clock, partition or restart can lose a key that nobody deleted. The price, as in
+Cassandra after ``gc_grace_seconds``, is that a key can come back once its tombstone is forgotten.
+
+Some released versions keep a horizon for shared keys: the newest deletion that they forgot. They
+answer any older value with a copy of that deletion under the value's key. ``is_doubtful`` and
+``_is_invented`` recognise those copies.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+import attrs
+
+from trio_gossip._util.lru import LRUDict
+from trio_gossip.services._state.records import (
+    CHANCE_BITS,
+    COUNTER_BITS,
+    Outcome,
+    Record,
+    Scope,
+    first_generation,
+)
+from trio_gossip.services._state.store import COLLECTED_MAX, Store
+
+CENTURY_MS: Final = 100 * 365 * 86_400_000
+"""A shared key with a stamp further ahead is refused, so that there is always a larger stamp."""
+
+DOTS_MAX: Final = 8192
+"""Deletions of shared keys whose original key is remembered; the oldest is forgotten."""
+
+
+class SharedStore(Store):
+    """One member's replica of the shared keys."""
+
+    scope = Scope.SHARED
+
+    def _setup(self) -> None:
+        self._version = 0
+        self._forgotten_stamp = 0
+        """The largest stamp of a forgotten deletion, which other members may still hold."""
+        self._deleted_keys: LRUDict[tuple[str, int, int], str] = LRUDict()
+        """The key of each recent deletion, by its dot."""
+
+    def _next(self, key: str, value: bytes | None, now_ms: int) -> Record:
+        # Whatever the clock says, a write beats the record that it replaces.
+        held = self.slots.get(("", key))
+        floor = max(held.stamp if held else 0, self._forgotten_stamp)
+        # A slow clock must not make a new deletion the next one to be forgotten.
+        half = (self.limits.deletions + 1) // 2
+        if value is None and 0 < half <= len(self.slots.deleted):
+            floor = max(floor, self._deletion(-half).stamp)
+        stamp = max(self.clock.tick(now_ms), floor + 1)
+        return Record(self.name, self.gen, self._version + 1, key, stamp, value)
+
+    def _make_room(self, record: Record) -> str:
+        return self.slots.lacks_room(record, is_bare=True)
+
+    def _stored(self, record: Record) -> None:
+        if record.writer == self.name:
+            self._version = max(self._version, record.version)
+        if not record.is_live:
+            self._deleted_keys.note(record.dot, record.key, DOTS_MAX)
+            if len(self.slots.deleted) > self.limits.records:
+                self.bump("state_deletion_evicted")
+                self._forget_oldest()
+
+    def receive(
+        self, record: Record, *, now_ms: int, is_horizon: bool = False, is_exact: bool = False
+    ) -> Outcome:
+        """See :class:`Store`."""
+        if not is_exact and self.is_doubtful(record, now_ms):
+            self.bump("state_doubted")
+            return Outcome.KNOWN
+        slot = ("", record.key)
+        held = self.slots.get(slot)
+        if not self._check_stamp(record, held, now_ms):
+            self.bump("state_clock_ahead")
+            return Outcome.REJECTED
+        if held is not None and self.order(record) <= self.order(held):
+            self.bump("state_old")
+            return Outcome.KNOWN
+        # Only the writer checks its own limit: receivers that did would keep different keys.
+        if record.is_live and self.slots.lacks_room(record, shares=0, is_bare=True):
+            self.bump("state_full")
+            return Outcome.REJECTED
+        if self._is_invented(record):
+            self.bump("state_doubted")
+            if held is not None and held.is_live:  # restore it where the deletion was believed
+                self._write(attrs.evolve(held, stamp=record.stamp + 1), now_ms)
+            return Outcome.KNOWN
+        self._store(record, now_ms)
+        if record.is_live:
+            return Outcome.STORED
+        self.collect(now_ms=now_ms)
+        # Gossiping a deletion that is forgotten at once would let it chase its value for ever.
+        return Outcome.STORED if self.slots.get(slot) is record else Outcome.KNOWN
+
+    def _check_stamp(self, record: Record, held: Record | None, now_ms: int) -> bool:
+        """Observe a plausible stamp, report one from the future, and return whether to accept it.
+
+        A stamp from the future does not advance our clock, so it affects only its own key.
+        """
+        ahead_ms = (record.stamp >> COUNTER_BITS) - now_ms
+        if ahead_ms <= self.limits.clock_skew_ms:
+            self.clock.observe(record.stamp)
+            return True
+        # A writer that only outbid an earlier stamp from the future is not at fault.
+        is_inherited = held is not None and record.stamp <= held.stamp + (1 << COUNTER_BITS)
+        if record.writer != self.name and not is_inherited:
+            self._ahead(record.writer, ahead_ms)
+        return ahead_ms <= CENTURY_MS
+
+    def is_doubtful(self, record: Record, now_ms: int) -> bool:
+        """Return whether a record is a deletion that is old enough to be a copy of a horizon."""
+        if record.is_live:
+            return False
+        margin = min(2 * self.limits.clock_skew_ms, self.limits.tombstone_ms // 2)
+        return self._expiry(record) <= now_ms + margin
+
+    def _is_invented(self, record: Record) -> bool:
+        """Return whether a record is a deletion that we know under another key."""
+        return not record.is_live and self._deleted_keys.get(record.dot, record.key) != record.key
+
+    def _deletion(self, index: int) -> Record:
+        """Return a tombstone by its position in the order of stamps."""
+        return self.slots.held[self.slots.deleted[index][1]].record
+
+    @property
+    def expires_ms(self) -> float:
+        """See :class:`Store`. The newest ``limits.deletions`` tombstones never expire."""
+        if len(self.slots.deleted) <= self.limits.deletions:
+            return math.inf
+        return self._expiry(self._deletion(0))
+
+    def collect(self, *, now_ms: int) -> int:
+        """See :class:`Store`."""
+        count = 0
+        while self.expires_ms <= now_ms and count < COLLECTED_MAX:
+            self._forget_oldest()
+            count += 1
+        return count
+
+    def _forget_oldest(self) -> None:
+        deletion = self._deletion(0)
+        self.drop(("", deletion.key))
+        self.bump("state_collected")
+        self._forgotten_stamp = max(self._forgotten_stamp, deletion.stamp)
+
+    def forget(self, owner: str) -> None:
+        """Drop nothing: shared keys outlive their writer."""
+
+    def leave_future(self, now_ms: int) -> None:
+        """Keep all records, but leave a generation from the future, which some versions refuse."""
+        if self.gen >> CHANCE_BITS > now_ms + self.limits.clock_skew_ms:
+            self.gen = first_generation(now_ms, self.rng)
+            self._version = 0
