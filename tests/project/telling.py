@@ -4,6 +4,7 @@
 """
 
 import json
+import os
 import sys
 from contextlib import suppress
 
@@ -104,12 +105,24 @@ async def ping(cluster, name):
             return tell(cluster, "Answered", name)
 
 
+def spoil_gossip(transport):
+    """Make the key ``unheard`` invalid UTF-8 in each datagram, so that only streams carry it."""
+    send = type(transport).send_packet
+
+    def send_spoilt(self, data, *arguments, **keywords):
+        send(self, bytes(data).replace(b"unheard", b"\xffnheard"), *arguments, **keywords)
+
+    type(transport).send_packet = send_spoilt
+
+
 async def main(name, life, port):
+    settings = json.loads(os.environ.get("MEMBER_SETTINGS", "{}"))
     async with (
         await open_socket_transport("127.0.0.1", int(port)) as transport,
-        open_cluster(Config.lan(name=name, meta=life.encode()), transport) as cluster,
+        open_cluster(Config.lan(name=name, meta=life.encode(), **settings), transport) as cluster,
         trio.open_nursery() as nursery,
     ):
+        spoil_gossip(transport)
         await nursery.start(tell_events, cluster)
         nursery.start_soon(tell_shared_values, cluster)
         for package in (trio_gossip, trio_gossip_transports):

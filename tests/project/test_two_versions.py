@@ -142,3 +142,17 @@ def test_all_state_is_the_same_when_a_rolling_update_is_over(tmp_path_factory):
             cluster.do(name, "write-own", "load", "4")
         cluster.all_count_each_other()
         everybody_holds_it("old-1/load=4", "between-1/load=4")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commit", [OLD[:7], BETWEEN, "c5995c5"])
+def test_a_write_that_gossip_loses_is_repaired_between_versions(commit, tmp_path, monkeypatch):
+    """Gossip never carries the key ``unheard``: see ``telling.py``."""
+    monkeypatch.setenv("MEMBER_SETTINGS", '{"push_pull_interval": 2.0}')
+    versions = {"old": unpack(commit, tmp_path), "new": ROOT}
+    with closing(MixedCluster(versions, size=1)) as cluster:
+        cluster.complete()
+        # The later writes come after the exchange of state that belongs to the join.
+        for number, writer in enumerate(["old-1", "new-1"] * 2):
+            cluster.do(writer, "write", "unheard", str(number))
+            cluster.all_tell("StateChange", f"unheard {number}")
