@@ -14,6 +14,8 @@ from trio_gossip._util.exports import exported_from
 from trio_gossip._util.lru import LRUDict
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from trio_gossip._model.events import MemberEvent, Reason
 
 CHANGES_KEPT: Final = 8
@@ -64,11 +66,14 @@ class History:
 
     Attributes:
         silent: the member that was lost last, if not even its host had a word for that.
+        forgetters: other lists of members, such as a snapshot. Each is called with a name that a
+            person wants forgotten, and returns whether it had that name.
     """
 
     def __init__(self, gone_time: float) -> None:
         self._gone_time = gone_time
         self.silent: str | None = None
+        self.forgetters: list[Callable[[str], bool]] = []
         self._changes: LRUDict[str, tuple[_Change, ...]] = LRUDict()
         # Apart, so that the pods of a rolling update do not push out the one that has failed.
         self._gone: dict[MemberState, LRUDict[str, tuple[_Change, float]]] = {
@@ -84,7 +89,7 @@ class History:
             changes = before[-1:]  # pods with ever new names leave only their ends behind
         else:
             changes = (*before, _Change(now, event))[-CHANGES_KEPT:]
-            self.forget(name)
+            self._unlist(name)
         self._changes.note(name, changes, MEMBERS_KEPT)
         if isinstance(event, MemberSuspected | MemberFailed | MemberLeft):
             has_spoken = isinstance(event, MemberLeft) or finding_of(event) in _OF_HOSTS
@@ -97,7 +102,11 @@ class History:
         return oldest is None or change.at - oldest[1][0].at >= self._gone_time
 
     def forget(self, name: str) -> bool:
-        """List a member as gone no more; False if it was not listed."""
+        """Take a member off every list at a person's request; return False if none had it."""
+        had = [forget(name) for forget in (self._unlist, *self.forgetters)]
+        return any(had)
+
+    def _unlist(self, name: str) -> bool:
         return any(gone.pop(name, None) for gone in self._gone.values())
 
     def gone(self, now: float) -> list[GoneMember]:

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from tests.cli.processes import agent, refusal
-from trio_gossip import Config, JoinError, open_cluster
+from trio_gossip import Config, JoinError, MemberState, open_cluster
 from trio_gossip.cli.agent.snapshot import HEAD, Snapshot, _written
 
 pytestmark = pytest.mark.usefixtures("in_this_thread")
@@ -30,15 +30,15 @@ def file(tmp_path):
 
 
 def names_in(file):
-    return [line.partition(" ")[2] for line in file.read_text().splitlines()[1:]]
+    return list(Snapshot(str(file))._known)
 
 
 @asynccontextmanager
-async def restarted(network, file):
+async def restarted(network, file, **changes):
     snapshot = Snapshot(str(file))
     async with (
         network.transport("10.9.9.9") as transport,
-        open_cluster(Config.lan(name="me"), transport) as me,
+        open_cluster(Config.lan(name="me", **changes), transport) as me,
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(snapshot.keep, me)
@@ -56,7 +56,8 @@ async def test_members_are_found_however_the_file_was_saved(gossip_network, file
         async with restarted(gossip_network, file) as me:
             await gossip_network.run_for(10)
             assert len(me.members()) == 3
-            assert sorted(names_in(file)) == ["a", "köln"]
+            assert sorted(names_in(file)[:2]) == ["a", "köln"]
+            assert len(names_in(file)) == 42
 
 
 async def test_a_stranger_that_has_the_address_by_now_is_not_joined(gossip_network, file):
@@ -79,6 +80,85 @@ async def test_it_looks_until_somebody_answers_and_keeps_those_that_fail(gossip_
             await me.wait_member("b")
             await gossip_network.crash("a")
             await gossip_network.run_for(100)
+            assert sorted(names_in(file)) == ["a", "b"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("wire", ["native", "memberlist"])
+async def test_halves_that_boot_apart_become_one(gossip_network, file, wire):
+    async with (
+        gossip_network.clusters("a", wire=wire) as (a,),
+        gossip_network.clusters("c", "d", wire=wire) as (c, d),
+    ):
+        file.write_text("".join(f"{each.local.address} {each.local.name}\n" for each in (a, c, d)))
+        faults = [gossip_network.isolate(name) for name in "cd"]
+        async with restarted(gossip_network, file, wire=wire) as me:
+            await gossip_network.run_for(100)
+            assert {member.name for member in me.members()} == {"a", "me"}
+            assert sorted(names_in(file)) == ["a", "c", "d"]
+            for fault in faults:
+                fault.end()
+            await gossip_network.run_for(100)
+            assert len(a.members()) == len(d.members()) == 4
+            assert "missing" not in file.read_text()
+
+
+@pytest.mark.long
+async def test_the_search_ends_in_time_and_a_restart_does_not_reset_it(gossip_network, file):
+    async with gossip_network.clusters("a") as (a,):
+        file.write_text(f"{a.local.address} a\n10.8.0.1:7946 far\n")
+        async with restarted(gossip_network, file, rejoin_memory=240.0):
+            await gossip_network.run_for(170)
+        assert "far  # missing for 2 min" in file.read_text()
+        async with restarted(gossip_network, file, rejoin_memory=240.0):
+            await gossip_network.run_for(170)
+        assert names_in(file) == ["a"]
+
+
+async def test_time_alone_does_not_count(gossip_network, file):
+    file.write_text("10.8.0.1:7946 far\n")
+    async with restarted(gossip_network, file, rejoin_memory=10.0):
+        await gossip_network.run_for(100)
+    assert names_in(file) == ["far"]
+
+
+@pytest.mark.long
+async def test_members_that_left_or_were_forgotten_are_dropped(gossip_network, file):
+    async with gossip_network.clusters("a", "b", "c") as (a, b, _):
+        file.write_text(f"{a.local.address} a\n10.8.0.1:7946 far\n")
+        async with restarted(gossip_network, file):
+            await gossip_network.run_for(5)
+            await b.leave()
+            await gossip_network.crash("c")
+            await gossip_network.run_for(30)
+            assert sorted(names_in(file)) == ["a", "c", "far"]
+            assert (await a.forget("far"))["me"] is True
+            await a.forget("c")
+            await gossip_network.run_for(2)
+            assert names_in(file) == ["a"]
+
+
+async def test_members_that_are_stopped_together_stay_in_the_file(gossip_network, file):
+    async with gossip_network.clusters("a") as (a,):
+        file.write_text(f"{a.local.address} a\n")
+        async with restarted(gossip_network, file) as me:
+            await gossip_network.run_for(5)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(me.leave)
+                nursery.start_soon(a.leave)
+            await gossip_network.run_for(2)
+            assert me.member("a").state is MemberState.LEFT
+            assert names_in(file) == ["a"]
+
+
+async def test_members_that_are_here_have_room_before_missing_ones(
+    gossip_network, file, monkeypatch
+):
+    monkeypatch.setattr("trio_gossip.cli.agent.snapshot.MEMBERS_MAX", 2)
+    async with gossip_network.clusters("a", "b") as (a, _):
+        file.write_text(f"10.8.0.1:7946 far\n{a.local.address} a\n")
+        async with restarted(gossip_network, file):
+            await gossip_network.run_for(5)
             assert sorted(names_in(file)) == ["a", "b"]
 
 

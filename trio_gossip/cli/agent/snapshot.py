@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 HEAD: Final = "# trio-gossip snapshot 1: an address and a name in each line"
 
 MEMBERS_MAX: Final = 1024
-"""Members in a snapshot. Of more, those that are here are written first, and then those that went
-last; of a longer file the first ones are read."""
+"""Members in a snapshot. Of more, those that are here are written first, then those that failed
+last, and then those that are missing since the start; of a longer file the first ones are read."""
 
 FILE_BYTES_MAX: Final = 1024 * 1024
 """Longest snapshot; a longer file is refused."""
@@ -40,7 +40,10 @@ WRITE_SECONDS: Final = 1.0
 """Seconds between two looks at whether the file has to be written."""
 
 PAUSE_MAX: Final = 30.0
-"""Longest time between two searches, while the agent is alone."""
+"""Longest time between two searches for the members of the file that are still missing."""
+
+_MISSING: Final = re.compile(r"\s# missing for ([0-9]{1,9}) min$")
+"""The comment that carries the time of the search over a restart."""
 
 logger = logging.getLogger(__name__)
 
@@ -63,6 +66,11 @@ def _written(name: str) -> str:
 class Snapshot:
     """Reads the file, looks for the members in it, and keeps it up to date.
 
+    A member of the file is *missing* until it is seen alive. Finding one member says nothing about
+    the others, which may have formed a cluster of their own, so each is looked for until it is
+    found, has left, is forgotten, or was missing for ``rejoin_memory``. That time counts only while
+    the agent runs and has company, so neither a power cut nor a wrong clock empties the file.
+
     Args:
         path: of the file; it need not be there yet.
 
@@ -81,12 +89,16 @@ class Snapshot:
             raise BadInputError(f"--snapshot {path}: it is no plain file")
         if not (self._path.parent.is_dir() and os.access(self._path.parent, os.W_OK | os.X_OK)):
             raise BadInputError(f"--snapshot {path}: {self._path.parent} is no writable folder")
-        self._known = self._parse(read_text("--snapshot", path, FILE_BYTES_MAX)) if is_there else {}
-        self._written = self._known
+        self._known: dict[str, Address] = {}
+        self._missing: dict[str, float] = {}
+        """Seconds for which each missing member has been looked for."""
+        if is_there:
+            self._parse(read_text("--snapshot", path, FILE_BYTES_MAX))
+        self._written = set(self._lines())
+        self._changed = trio.Event()
         self._has_failed = False
 
-    def _parse(self, text: str) -> dict[str, Address]:
-        known: dict[str, Address] = {}
+    def _parse(self, text: str) -> None:
         for number, line in enumerate(text.splitlines(), 1):
             words = line.split(maxsplit=1)
             if not words or words[0].startswith("#"):
@@ -99,29 +111,89 @@ class Snapshot:
                     f"{self._given}:{number}: a line of a snapshot is HOST:PORT NAME; mend it,"
                     " or remove the file"
                 )
-            if len(known) < MEMBERS_MAX:
-                known[name] = address
-        return known
+            if len(self._known) < MEMBERS_MAX:
+                minutes = _MISSING.search(line.rstrip())
+                self._known[name] = address
+                self._missing[name] = 60.0 * int(minutes[1]) if minutes else 0.0
+
+    def _lines(self) -> list[str]:
+        lines: list[str] = []
+        for name, address in self._known.items():
+            minutes = int(self._missing.get(name, 0.0) // 60)
+            comment = f"  # missing for {minutes} min" if minutes else ""
+            lines.append(f"{address} {_written(name)}{comment}\n")
+        return lines
+
+    # -- what is remembered -------------------------------------------------------------
+
+    def _update(self, cluster: Cluster) -> None:
+        """Bring the remembered members up to date with what the cluster knows."""
+        me = cluster.local
+        here = {each.name: each.address for each in cluster.members() if each.name != me.name}
+        gone = [each.member for each in sorted(cluster.gone(), key=lambda each: -each.since)]
+        failed = {each.name: each.address for each in gone if each.state is MemberState.FAILED}
+        dropped = {me.name}
+        # A member that is leaving drops nobody. So when all are stopped together, at least one of
+        # any two keeps the other.
+        if me.is_active:
+            listed = [*gone, *filter(None, map(cluster.member, self._missing))]
+            dropped |= {each.name for each in listed if each.state is MemberState.LEFT}
+        known = here | failed
+        keeps_all = not (here and me.is_active)
+        for name, address in self._known.items():
+            if keeps_all or name in self._missing:
+                known.setdefault(name, address)
+        kept = [each for each in known.items() if each[0] not in dropped]
+        self._known = dict(kept[:MEMBERS_MAX])
+        self._missing = {
+            name: seconds
+            for name, seconds in self._missing.items()
+            if name in self._known and name not in here
+        }
+
+    def _forget(self, name: str) -> bool:
+        """Drop a member; return whether it was remembered."""
+        self._missing.pop(name, None)
+        self._changed.set()
+        return self._known.pop(name, None) is not None
 
     # -- finding them again -------------------------------------------------------------
 
     async def find(self, cluster: Cluster) -> None:
-        """Join those that answer; again and again while this member is alone."""
+        """Join the missing members that answer, again and again until none is missing."""
         pause = WRITE_SECONDS
-        while self._known:
-            waiting = list(self._known.items())
-            while waiting := [each for each in waiting if cluster.member(each[0]) is None]:
-                async with trio.open_nursery() as nursery:
-                    joining = trio.Lock()
-                    for name, address in waiting[:ASKED_AT_ONCE]:
-                        nursery.start_soon(self._try, cluster, name, address, joining)
-                del waiting[:ASKED_AT_ONCE]
+        counted = trio.current_time()
+        self._update(cluster)
+        while self._missing:
+            await self._search(cluster)
+            seconds, counted = trio.current_time() - counted, trio.current_time()
             if len(cluster.members()) > 1:
-                return
-            if pause == WRITE_SECONDS:
+                self._count(seconds, cluster.config.rejoin_memory)
+            elif pause == WRITE_SECONDS:
                 logger.warning("no member of the snapshot answers; they are tried again and again")
             await trio.sleep(pause)
             pause = min(2 * pause, PAUSE_MAX)
+            self._update(cluster)
+
+    async def _search(self, cluster: Cluster) -> None:
+        """Ask for each missing member once."""
+        waiting = list(self._missing)
+        while waiting := [name for name in waiting if name in self._missing]:
+            async with trio.open_nursery() as nursery:
+                joining = trio.Lock()
+                for name in waiting[:ASKED_AT_ONCE]:
+                    nursery.start_soon(self._try, cluster, name, self._known[name], joining)
+            del waiting[:ASKED_AT_ONCE]
+            self._update(cluster)
+
+    def _count(self, seconds: float, limit: float) -> None:
+        """Add to the time of each missing member, and give up on those that reach the limit."""
+        for name in list(self._missing):
+            self._missing[name] += seconds
+            if self._missing[name] >= limit:
+                logger.info("%s of the snapshot was not found, and is not looked for again", name)
+                self._forget(name)
+        self._changed.set()
 
     async def _try(self, cluster: Cluster, name: str, address: Address, joining: trio.Lock) -> None:
         """Only under its name: by now a member of another cluster may have the address."""
@@ -130,7 +202,8 @@ class Snapshot:
         if not await driver.command(driver.engine.look_for, member):
             return
         async with joining:  # the first one mostly tells of all others
-            if cluster.member(name) is None:
+            known = cluster.member(name)
+            if name in self._missing and (known is None or not known.is_active):
                 result = await cluster._joiner.visit(address)  # pyright: ignore[reportPrivateUsage]
                 if result.error is not None:
                     logger.warning("%s of the snapshot cannot be joined: %s", name, result.error)
@@ -141,38 +214,33 @@ class Snapshot:
 
     async def keep(self, cluster: Cluster) -> None:
         """Write the file soon after members have come or gone, until the cluster stops."""
-        changed = trio.Event()
+        cluster._driver.history.forgetters.append(self._forget)  # pyright: ignore[reportPrivateUsage]
 
         async def write() -> None:
-            nonlocal changed
             while True:
                 if not self._has_failed:
-                    await changed.wait()
-                changed = trio.Event()
+                    await self._changed.wait()
+                self._changed = trio.Event()
                 await self.write(cluster)
                 await trio.sleep(WRITE_SECONDS)
 
         async with trio.open_nursery() as nursery:
             with cluster.events() as events:
                 nursery.start_soon(write)
-                changed.set()
+                self._changed.set()
                 async for event in events:
                     if not isinstance(event, MessageReceived):
-                        changed.set()
+                        self._changed.set()
             nursery.cancel_scope.cancel()
 
     async def write(self, cluster: Cluster) -> None:
-        """Write what is known now, if that is new. Nobody is lost while this member is alone."""
-        gone = sorted(cluster.gone(), key=lambda each: -each.since)
-        members = [*cluster.members(), *(each.member for each in gone)]
-        others = [each for each in members if each.name != cluster.local.name]
-        known = {each.name: each.address for each in others[:MEMBERS_MAX]}
-        if not any(each.is_active for each in others):
-            known = dict([*(known | self._written | known).items()][:MEMBERS_MAX])
-        if known == self._written:
+        """Write what is remembered now, if that is new."""
+        self._update(cluster)
+        lines = self._lines()
+        if set(lines) == self._written:
             self._has_failed = False
             return
-        text = "".join(f"{address} {_written(name)}\n" for name, address in known.items())
+        text = "".join(lines)
         try:
             # In a thread: a disk that hangs must not hold up a probe.
             await trio.to_thread.run_sync(
@@ -184,4 +252,4 @@ class Snapshot:
                 logger.warning("%s cannot be written (%s); it is tried again", self._given, reason)
             self._has_failed = True
         else:
-            self._written, self._has_failed = known, False
+            self._written, self._has_failed = set(lines), False
