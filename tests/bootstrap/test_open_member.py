@@ -28,6 +28,15 @@ async def test_it_joins_and_shares_keys_and_a_name(tmp_path):
                 raise AssertionError("it went on")
 
 
+@pytest.mark.parametrize("form", ["{}", " {}\n", '["{}"]'])
+async def test_a_key_in_place_of_its_file_is_not_printed(form):
+    key = Key(bytes(range(32))).text
+    with pytest.raises(FileNotFoundError, match=r"use Keyring\(\[key\]\)") as caught:
+        async with open_member("a", HERE, keyring=form.format(key)):
+            raise AssertionError("it went on")
+    assert key not in f"{caught.value} {caught.value!r}"
+
+
 async def test_it_goes_on_alone_while_no_seed_answers(caplog):
     with trio.socket.socket() as closed:
         await closed.bind(("127.0.0.1", 0))

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import errno
 import logging
+import re
 import time
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Self
 
 import attrs
@@ -90,6 +92,15 @@ class KeyringSnapshot:
             if retired.key.id == key_id and now < retired.until:
                 return retired.key
         return None
+
+
+def _looks_like_key(text: str) -> bool:
+    """Return whether a text is a key, or has padded keys in it as the content of a key file has."""
+    for word in (text, *re.findall(r"[A-Za-z0-9+/]+=", text)):
+        with suppress(ValueError):
+            Key.parse(word)
+            return True
+    return False
 
 
 def _since_boot() -> float:
@@ -302,13 +313,17 @@ class Keyring:
 
         Raises:
             KeyringError: others can read the file, or it holds no keys.
-            OSError: it cannot be read.
+            OSError: it cannot be read. A path that looks like a key is not repeated.
         """
         try:
             file = read_key_file(path)
             ring = cls(file.keys, grace=grace, path=path if autosave else None)
         except ValueError as error:
             raise KeyringError(f"{path}: {error}") from None
+        except OSError as error:
+            if _looks_like_key(str(path)):
+                error.filename = "a key where a file is expected; use Keyring([key])"
+            raise
         ring._remember(file)
         ring._comments = file.comments
         return ring
