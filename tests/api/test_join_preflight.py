@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from trio_gossip import JoinError
+from trio_gossip import Config, JoinError, open_cluster
 from trio_gossip.codec._memberlist import MemberlistCodec
 from trio_gossip.codec.messages import MessageOpen, Record, Refusal, SyncEnd, SyncMembers, SyncOpen
 from trio_gossip.engine._streams import exchanges
@@ -46,6 +46,21 @@ async def test_a_name_comes_to_a_new_address_once_the_old_one_is_forgotten(gossi
         await gossip_network.run_for(120)
         assert one.member("b").address.port == 8000
         await gossip_network.wait_agreed()
+
+
+@pytest.mark.long
+async def test_a_stranger_with_a_familiar_name_is_not_joined(gossip_network):
+    async with gossip_network.clusters("a", "b", "c", wire="memberlist") as (a, b, _):
+        there = b.local.address
+        await gossip_network.crash("b")
+        await gossip_network.run_for(60)
+        async with (
+            gossip_network.transport(there.host) as transport,
+            open_cluster(Config.lan(name="c", wire="memberlist"), transport) as stranger,
+        ):
+            await gossip_network.run_for(200)
+            assert a.statistics().engine.counters["look_refused"]
+            assert len(stranger.members()) == 1
 
 
 @pytest.mark.long

@@ -1,30 +1,16 @@
 """Several processes of one host, none of which was told a port."""
 
-from functools import partial
-
 import pytest
 import trio
 
 from tests.transports.sockets.helpers import needs_ipv6
 from trio_gossip import Config, JoinError, NameTakenError, open_member
-from trio_gossip._bootstrap import ports
-from trio_gossip._model.addresses import Address, parse_address
+from trio_gossip._model.addresses import Address
 from trio_gossip_transports import Key, Keyring
 
 pytestmark = pytest.mark.sockets
 
 HERE = "127.0.0.1"
-
-
-@pytest.fixture
-def usual(monkeypatch):
-    """Make the port of somebody the usual one, and others the next ones."""
-
-    def make_usual(port, *following):
-        monkeypatch.setattr(ports, "parse_address", partial(parse_address, default_port=port))
-        monkeypatch.setattr(ports, "NEXT_PORTS", following)
-
-    return make_usual
 
 
 @pytest.fixture

@@ -68,8 +68,7 @@ BAD_OPTIONS = [
 
 # Of options that go together, the line begins with these words.
 BAD_PAIRS = [
-    (("--label", "x"), "--label needs --keyring: without keys nothing is sealed"),
-    (("--label", ""), "--label needs --keyring"),
+    (("--label", "x" * 256), "--label has 256 bytes, at most 255"),
     (
         ("--wire", "memberlist", "--answer", "a=true"),
         "--answer: memberlist's wire has no questions",

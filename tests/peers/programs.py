@@ -157,9 +157,9 @@ async def serf(
 
 @asynccontextmanager
 async def alertmanager(
-    name: str, folder: Path, *, join: str = ""
+    name: str, folder: Path, *more: str, join: str = ""
 ) -> AsyncGenerator[Alertmanager, None]:
-    """An Alertmanager that answers."""
+    """An Alertmanager that answers, perhaps with ``more`` options."""
     host = new_host()
     settings = folder / "alertmanager.yml"
     settings.write_text("route: {receiver: nobody}\nreceivers: [{name: nobody}]\n")
@@ -171,7 +171,7 @@ async def alertmanager(
         f"--cluster.advertise-address={host}:{PORT}",
     ]
     options += [f"--cluster.peer={join}"] if join else []
-    command = ["prometheus-alertmanager", *options]
+    command = ["prometheus-alertmanager", *options, *more]
     async with _running(Alertmanager, name, host, folder, command) as member:
         await until(member.peers)
         yield member

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, cast
+from typing import TYPE_CHECKING, Generic, cast
 
 import attrs
 import trio
@@ -15,7 +15,7 @@ from trio_gossip._api.keys import ClusterKeys
 from trio_gossip._api.owners import OwnersMixin
 from trio_gossip._api.state import ClusterShared, ClusterState
 from trio_gossip._api.statistics import ClusterStatistics
-from trio_gossip._model.addresses import Address, split_seeds
+from trio_gossip._model.addresses import Address
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import LocalProtocolError, PeerUnreachableError
 from trio_gossip._model.events import (
@@ -30,7 +30,7 @@ from trio_gossip._model.members import Member, MemberState
 from trio_gossip._model.tags import changed_tags, has_tags
 from trio_gossip._runtime.driver import Driver
 from trio_gossip._runtime.exceptions import raise_unwrapped
-from trio_gossip._runtime.join import Joiner, find_soon
+from trio_gossip._runtime.join import Joiner, find_soon, seed_texts
 from trio_gossip._runtime.rpc.balancer import Balancer
 from trio_gossip._runtime.rpc.connection import check_name
 from trio_gossip._runtime.rpc.replies import Replies
@@ -223,7 +223,7 @@ class Cluster(OwnersMixin, DiagnosticsMixin, Generic[Told_co]):
             LocalProtocolError: a seed cannot be parsed; nothing was dialled.
         """
         await self._driver.check_running()
-        texts = _texts(seeds)
+        texts = seed_texts(seeds)
         if not texts:
             self._driver.turn(self._driver.engine.come_back)
             await trio.lowlevel.checkpoint()
@@ -515,17 +515,6 @@ def _name(member: object) -> str:
     if isinstance(member, Member):
         return member.name
     raise TypeError(f"a member or its name is wanted, not {type(member).__name__}")
-
-
-def _texts(seeds: Any) -> list[str]:
-    if seeds.__class__ in (str, bytes, Address) or not hasattr(seeds, "__iter__"):
-        raise TypeError(f"seeds must be a list of texts, not {type(seeds).__name__}")
-    texts: list[str] = []
-    for seed in seeds:
-        if not isinstance(seed, str | Address):
-            raise TypeError(f"a seed is a text or an Address, not {type(seed).__name__}")
-        texts += split_seeds(seed) if isinstance(seed, str) else [str(seed)]
-    return texts
 
 
 def _check_bytes(what: str, value: object) -> None:

@@ -14,11 +14,18 @@ import attrs
 import trio
 
 from trio_gossip._api.cluster import Cluster, open_cluster
-from trio_gossip._bootstrap.ports import find_ports, listen, meet_neighbours
+from trio_gossip._bootstrap.ports import find_ports, listen, may_be_seed, meet_neighbours
 from trio_gossip._bootstrap.signals import goodbye_at_sigterm, interrupt_at_sigterm
 from trio_gossip._model.addresses import parse_address
 from trio_gossip._model.config.settings import Config
-from trio_gossip._model.errors import JoinError, PeerBusyError, PeerUnreachableError
+from trio_gossip._model.errors import (
+    ConfigError,
+    JoinError,
+    NameHeldError,
+    PeerBusyError,
+    PeerUnreachableError,
+)
+from trio_gossip._runtime.join import seed_texts
 from trio_gossip._util.fork import loading
 from trio_gossip.transport import Transport
 from trio_gossip_transports._sockets.transport import SocketStatistics, need_trio
@@ -75,13 +82,15 @@ async def open_member(
     cluster: str = "",
     tags: Mapping[str, str] | None = None,
     keyring: Keyring | str | PathLike[str] | None = None,
+    label: str | bytes = "",
     config: Config | None = None,
     http: str | None = None,
 ) -> AsyncGenerator[Cluster[SocketStatistics | EncryptedStatistics], None]:
     """Be a member of a cluster of other hosts for the length of a block, under trio or asyncio.
 
     It listens, joins and says goodbye in the end, also after Ctrl-C. While no seed answers it goes
-    on alone, and keeps retrying them. Under asyncio it lives in a thread of its own.
+    on alone, and keeps retrying them; also while a Go cluster still holds its name at the address
+    that it had before a restart. Under asyncio it lives in a thread of its own.
 
     SIGTERM cancels the block. Once the member has said goodbye, the program is interrupted as by
     Ctrl-C, so that all its ``finally`` blocks run, and ends as SIGTERM ends it. A second one ends
@@ -92,12 +101,16 @@ async def open_member(
         name: unique in the cluster.
         bind: where to listen, ``"HOST:PORT"``. Without a port it is 7946. If another process of
             this host has that, it is one from 17946 on, and they find each other. Firewalls between
-            hosts must let these ports through too.
+            hosts must let these ports through too. On memberlist's and Serf's wire only ``join`` is
+            joined, and 7946 is left free if all seeds have other ports.
         join: other members, or names that lead to some; ``"gossip.example:7946"``.
         cluster: name of the cluster. Members of clusters with other names are never joined.
         tags: what the others are told of this member, like ``{"role": "worker"}``.
         keyring: keys that all members share, or a file of them. Without them everybody who can send
             to this host can read and forge traffic: keep it on a network that you trust.
+        label: separates clusters, also those that share a key: traffic with another label, or with
+            none, is dropped. At most 255 bytes. It is the agent's ``--label`` and memberlist's
+            ``Label``.
         config: all other settings. ``name``, ``cluster`` and ``tags`` override it.
         http: where a browser finds the live page, ``"127.0.0.1:8080"``; see
             :func:`~trio_gossip.web.serve_page`.
@@ -113,7 +126,10 @@ async def open_member(
     settings = attrs.evolve(
         config, name=name, cluster=cluster or config.cluster, tags=tags or config.tags
     )
-    ports = find_ports(bind, settings)
+    label = _encode_label(label)
+    seeds = seed_texts(join)
+    ports = find_ports(bind, settings, seeds)
+    is_native = settings.wire == "native"
     if isinstance(keyring, str | PathLike):
         with loading:
             from trio_gossip_transports._keyring.keyring import (
@@ -126,21 +142,23 @@ async def open_member(
         await listen(parse_address(bind).host, ports) as sockets,
     ):
         transport: Transport[SocketStatistics | EncryptedStatistics] = sockets
-        if keyring is not None:
+        if keyring is not None or label:
             with loading:
                 from trio_gossip_transports._encrypted.transport import EncryptedTransport
 
-            is_native = settings.wire == "native"
-            transport = EncryptedTransport(
-                sockets, keyring, sealing="native" if is_native else "memberlist"
-            )
+            # Only memberlist's format can carry a label without keys.
+            sealing: Final = "native" if is_native and keyring is not None else "memberlist"
+            transport = EncryptedTransport(sockets, keyring, label, sealing)
+        if not is_native and not may_be_seed(sockets, ports, seeds):
+            settings = attrs.evolve(settings, accept_joins=False)
         async with (
             open_cluster(settings, transport) as member,
             _page(member, http),
         ):
             with block:
-                await meet_neighbours(member, sockets, ports)
-                await _join(member, join)
+                if is_native:  # the other wires have no cluster name that keeps strangers apart
+                    await meet_neighbours(member, sockets, ports)
+                await _join(member, seeds)
                 try:
                     yield member
                 except (KeyboardInterrupt, BaseExceptionGroup) as error:
@@ -148,6 +166,24 @@ async def open_member(
                         with trio.CancelScope(shield=True):
                             await member.leave()
                     raise
+
+
+def _encode_label(label: object) -> bytes:
+    """Check a label and return its bytes, encoded as the agent encodes ``--label``."""
+    if isinstance(label, str):
+        try:
+            label = label.encode(errors="surrogateescape")
+        except UnicodeEncodeError as error:
+            raise ConfigError(f"label cannot be encoded as UTF-8: {error.reason}") from None
+    if not isinstance(label, bytes):
+        raise TypeError(f"label must be a str or bytes, not {type(label).__name__}")
+    if label:
+        with loading:
+            from trio_gossip_transports._encrypted.transport import LABEL_BYTES_MAX
+
+        if len(label) > LABEL_BYTES_MAX:
+            raise ConfigError(f"label has {len(label)} bytes, at most {LABEL_BYTES_MAX}")
+    return label
 
 
 def _page(member: Cluster[Any], http: str | None) -> AbstractAsyncContextManager[object]:
@@ -158,7 +194,7 @@ def _page(member: Cluster[Any], http: str | None) -> AbstractAsyncContextManager
     return serve_page(member, http)
 
 
-_PASSING: Final = (PeerUnreachableError, PeerBusyError)
+_PASSING: Final = (PeerUnreachableError, PeerBusyError, NameHeldError)
 """What may be over when a seed is tried again."""
 
 

@@ -67,6 +67,13 @@ class NameTakenError(RemoteProtocolError):
     """
 
 
+class NameHeldError(RemoteProtocolError):
+    """The cluster still lists this member's name at another address, where nobody answers to it.
+
+    State: nothing was exchanged; the same join works once the cluster has released the name.
+    """
+
+
 @exported_from("trio_gossip")
 class QuestionRefusedError(RemoteProtocolError):
     """A member did not take a question: it is busy, knows no such name, or is of a version that

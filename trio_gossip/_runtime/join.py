@@ -8,12 +8,12 @@ import math
 import re
 from contextlib import suppress
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import attrs
 import trio
 
-from trio_gossip._model.addresses import Address, parse_address
+from trio_gossip._model.addresses import Address, parse_address, split_seeds
 from trio_gossip._model.errors import (
     JoinError,
     LocalProtocolError,
@@ -87,6 +87,18 @@ def _is_literal(host: str) -> bool:
     except ValueError:
         return False
     return True
+
+
+def seed_texts(seeds: Any) -> list[str]:
+    """Return one text for each seed of what a caller gave to ``join``."""
+    if seeds.__class__ in (str, bytes, Address) or not hasattr(seeds, "__iter__"):
+        raise TypeError(f"seeds must be a list of texts, not {type(seeds).__name__}")
+    texts: list[str] = []
+    for seed in seeds:
+        if not isinstance(seed, str | Address):
+            raise TypeError(f"a seed is a text or an Address, not {type(seed).__name__}")
+        texts += split_seeds(seed) if isinstance(seed, str) else [str(seed)]
+    return texts
 
 
 def parse_seed(seed: str) -> Address:

@@ -76,6 +76,7 @@ class ConfigChanges(TypedDict, total=False):
     tombstone_time: float
     rejoin_interval: float
     rejoin_memory: float
+    accept_joins: bool
     leave_timeout: float
     leave_acks: int
     leave_linger: float

@@ -83,13 +83,20 @@ _SECONDS = (
     "state_tombstone_time",
     "state_clock_skew",
 )
-_FLAGS = ("stream_pings", "summaries", "kernel_evidence", "broadcasts_in_order", "relay_broadcasts")
+_FLAGS = (
+    "stream_pings",
+    "summaries",
+    "kernel_evidence",
+    "broadcasts_in_order",
+    "relay_broadcasts",
+    "accept_joins",
+)
 _HOOKS = ("admit", "stream_ping_filter")
 MEMBERLIST_MESSAGE_BYTES: Final = 4_000_000
 """Longest message by stream on memberlist's wire: members there read one sealed frame."""
 
 _ON_MEMBERLIST: Final = (
-    ("cluster", "", ", where clusters are told apart by the label of an EncryptedTransport"),
+    ("cluster", "", ", where clusters are told apart by a label (label=, --label)"),
     ("detector", "memberlist", ", or Go members believe us too soon"),
     ("exchange", "push-pull", ""),
     ("summaries", False, ""),

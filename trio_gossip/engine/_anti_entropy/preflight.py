@@ -11,7 +11,13 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from trio_gossip._model.errors import NameTakenError, PeerUnreachableError, RemoteProtocolError
+from trio_gossip._model.errors import (
+    NameHeldError,
+    NameTakenError,
+    PeerUnreachableError,
+    RemoteProtocolError,
+)
+from trio_gossip._model.failures import DialFailure
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import SyncEnd, SyncMembers, SyncOpen
 from trio_gossip.engine._anti_entropy.push_pull import PUSH_PULL, TableSender
@@ -22,7 +28,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from trio_gossip._model.addresses import Address
-    from trio_gossip._model.failures import DialFailure
     from trio_gossip.codec.messages import Frame, Record, Refusal
     from trio_gossip.engine._anti_entropy.push_pull import PushPull, Synced, TableReader
     from trio_gossip.engine._claims.admission import Admission
@@ -79,6 +84,8 @@ class _Look(Session):
         self._seen(exchange, [], RemoteProtocolError(text))
 
     def failed(self, exchange: Exchange, failure: DialFailure) -> None:
+        if failure is DialFailure.ENDED and not exchange.detail:
+            exchange.detail = "without an answer: does it have another label, or other keys?"
         text = f"{exchange.address}: {describe(exchange, failure)}"
         self._seen(exchange, [], PeerUnreachableError(text))
 
@@ -145,7 +152,7 @@ class JoinPreflight:
                 fail(NameTakenError(f"{address}: {text}"))
             else:
                 text = f"{held.name} was at {held.address}, and stays there for half a minute"
-                fail(RemoteProtocolError(f"{address}: {text}"))
+                fail(NameHeldError(f"{address}: {text}"))
 
         return self._look(address, peer_name, seen)
 

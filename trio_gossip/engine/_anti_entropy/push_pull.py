@@ -256,9 +256,27 @@ class PushPull:
         node = self._node
         if are_other_clusters(cluster, node.cluster):
             return f"{node.name} belongs to {node.called}, and {name} to another one"
-        if invited or any(self._is_known(each) for each in (name, *(r.name for r in records))):
+        if invited:
             return None
-        return f"{node.name} knows none of the {len(records)} members that {name} knows"
+        if node.traits.looks_first:
+            is_ours = any(map(self._is_known_there, records))
+        else:
+            is_ours = any(map(self._is_known, (name, *(record.name for record in records))))
+        if is_ours:
+            return None
+        peer = name or "the peer"
+        return f"{node.name} knows none of the {len(records)} members that {peer} knows"
+
+    def _is_known_there(self, record: Record) -> bool:
+        """Return whether we know a member by its name and its address. Without cluster names, a
+        name alone proves little: staging and production both have a ``worker-1``.
+        """
+        node = self._node
+        if record.name == node.name and not STATE_BY_NUMBER[record.state].is_active:
+            return False  # perhaps a namesake that had our port before
+        entry = node.table.get(record.name)
+        known = node.table.tombstone(record.name, now=node.now) if entry is None else entry.member
+        return known is not None and known.address == record.address
 
     def _is_known(self, name: str) -> bool:
         table = self._node.table
@@ -504,6 +522,8 @@ class PushPullResponder(_Talk):
             self._end(exchange)
 
     def _is_invited(self, frame: SyncEnd) -> bool:
+        if not self._node.config.accept_joins:
+            return not self._reader.records  # a look at our table brings nobody in
         # Older members do not say so when they try a seed again.
         return self._opening.joining or not frame.cluster
 

@@ -1,0 +1,118 @@
+"""On memberlist's and Serf's wire a member joins only what it was told to join."""
+
+import pytest
+import trio
+
+from trio_gossip import Config, JoinError, NameConflict, open_cluster, open_member
+from trio_gossip._bootstrap import ports
+from trio_gossip._bootstrap.member import _join
+
+HERE = "127.0.0.1"
+
+
+def on(wire):
+    return Config.lan(name="x", wire=wire, leave_linger=0.0)
+
+
+def names(cluster):
+    return sorted(member.name for member in cluster.members())
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [("serf", "serf"), ("memberlist", "memberlist"), ("serf", "native"), ("native", "serf")],
+)
+async def test_a_neighbour_is_not_joined(usual, first, second):
+    async with open_member("a", f"{HERE}:0", config=on(first)) as a:
+        usual(a.local.address.port)
+        async with open_member("b", HERE, config=on(second)) as b:
+            assert (names(a), names(b)) == (["a"], ["b"])
+
+
+@pytest.mark.parametrize(
+    ("wire", "seeds", "first"),
+    [
+        ("memberlist", ["alerts:9094"], 17946),
+        ("serf", ["consul:8301", "serf"], 7946),
+        ("serf", [], 7946),
+        ("native", ["gossip:8000"], 7946),
+    ],
+)
+def test_the_port_of_serf_is_left_free_unless_the_cluster_uses_it(wire, seeds, first):
+    assert ports.find_ports(HERE, on(wire), seeds)[0] == first
+    assert ports.find_ports(f"{HERE}:7946", on(wire), seeds) == [7946]
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+async def test_workers_get_a_port_each_and_take_no_strangers_there(usual):
+    config = on("memberlist")
+    async with open_member("seed", f"{HERE}:0", config=config) as seed:
+        usual(seed.local.address.port)
+        async with (
+            open_member("a", HERE, join=[seed.local.address], config=config) as a,
+            open_member("b", HERE, join=[seed.local.address], config=config) as b,
+        ):
+            assert names(b) == ["a", "b", "seed"]
+            with pytest.raises(JoinError, match="a knows none of the 1 members"):
+                async with open_member("x", f"{HERE}:0", join=[a.local.address], config=config):
+                    raise AssertionError("it went on")
+            assert a.member("x") is None
+
+
+@pytest.mark.parametrize("wire", ["native", "memberlist"])
+async def test_a_member_that_is_no_seed_still_serves_its_own_cluster(gossip_network, wire):
+    async with (
+        gossip_network.cluster("seed", wire=wire) as seed,
+        gossip_network.cluster("a", join="seed", wire=wire, accept_joins=False) as a,
+        gossip_network.cluster("x", wire=wire) as stranger,
+    ):
+        await seed.join([a.local.address])
+        with pytest.raises(JoinError, match="a knows none"):
+            await stranger.join([a.local.address])
+        assert (names(a), names(stranger)) == (["a", "seed"], ["x"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("wire", ["memberlist", "serf"])
+async def test_a_restart_elsewhere_waits_for_its_name(gossip_network, wire, caplog):
+    async with gossip_network.clusters("a", "b", "c", wire=wire) as (a, *_):
+        b = await gossip_network.restart("b", port=8000, join=())
+        await _join(b, [a.local.address])
+        assert "stays there for half a minute; they are retried" in caplog.text
+        await gossip_network.run_for(120)
+        assert a.member("b").address.port == 8000
+        assert names(b) == ["a", "b", "c"]
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+async def test_a_name_that_a_live_process_has_stays_an_error():
+    config, where = on("memberlist"), f"{HERE}:0"
+    async with (
+        open_member("a", where, config=config) as a,
+        open_member("b", where, join=[a.local.address], config=config) as b,
+    ):
+        with pytest.raises(JoinError, match="the name b is taken"):
+            async with open_member(
+                "b", where, join=[a.local.address, b.local.address], config=config
+            ):
+                raise AssertionError("it went on")
+
+
+@pytest.mark.long
+async def test_a_holder_that_was_only_silent_is_reported_later(gossip_network, caplog):
+    config = Config.lan(name="b", wire="memberlist")
+    async with (
+        gossip_network.clusters("a", "b", wire="memberlist") as (a, _),
+        gossip_network.transport("10.9.9.9") as transport,
+        open_cluster(config, transport) as twin,
+    ):
+        fault = gossip_network.isolate("b")
+        await _join(twin, [a.local.address])
+        fault.end()
+        with twin.events() as events, trio.fail_after(60):
+            assert isinstance(await anext(events), NameConflict)
+        assert "b is claimed at" in caplog.text
