@@ -314,3 +314,9 @@ def test_what_openssl_alone_finds_wrong_is_one_line_too(files, monkeypatch):
     monkeypatch.setattr(trio_gossip_transports, "tls_contexts", refuse)
     with refused(f"--tls-cert {files.certificate}: it cannot be used: "):
         load(files)
+
+
+async def test_a_label_without_keys_is_not_reported_as_encryption():
+    security = Security(SecuritySettings(label=b"prod", sealing="memberlist"), "a")
+    async with security.wrap(MemoryNetwork().transport("10.0.0.1")):
+        assert security.describe() == {"sealed": False, "tls": False, "label": "prod"}

@@ -149,6 +149,7 @@ async def test_a_letter_that_the_terminal_lacks_is_spelled_out(path, charset, na
 @pytest.mark.parametrize(
     ("security", "sealing", "tls"),
     [
+        ({"sealed": False, "tls": False, "label": "prod"}, "none; label prod", "none"),
         (
             {"sealed": True, "tls": True, "keys": ["aa", "bb", "cc"], "label": "prod"},
             "with key aa; bb cc open as well; label prod",
