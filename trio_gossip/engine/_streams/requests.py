@@ -82,7 +82,7 @@ class Requests:
         """News for a service came. Only members are heard."""
         node = self._node
         name = node.table.name_at(source)
-        service = self.find(message.service)
+        service = self._services.get(message.service)
         if name is None or service is None:
             node.counters.bump("news_of_stranger" if name is None else "news_for_unknown_service")
             return
