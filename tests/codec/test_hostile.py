@@ -22,10 +22,10 @@ from tests.codec.outcomes import (
 from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec._native.cbor import load_arrays_untrusted, load_short_array
 from trio_gossip.codec._native.codec import PACKET_BYTES_MAX
-from trio_gossip.codec._native.fast_path import read_probe, write_ack, write_ping
+from trio_gossip.codec._native.fast_path import read_news, read_probe, write_ack, write_ping
 from trio_gossip.codec._native.frames import FRAME_BYTES_MAX
 from trio_gossip.codec._native.trial import Trial, trial_untrusted
-from trio_gossip.codec.messages import Ack, Nack, Ping, UserMessage
+from trio_gossip.codec.messages import Ack, Nack, Ping, ServiceNews, UserMessage
 
 codec = NativeCodec()
 
@@ -333,3 +333,25 @@ def test_the_shortest_way_never_reads_anything_else_than_the_long_way(message):
         # Behind a message of another kind all take the long way.
         packet = b"\x83\x01" + codec.encode(Nack(1)) + each
         assert found is None or codec.unpack_untrusted(packet) == [Nack(1), found]
+
+
+@pytest.mark.parametrize("service", [0, 23, 24, 255])
+@pytest.mark.parametrize("size", [0, 23, 24, 255, 256])
+def test_service_news_has_the_bytes_of_cbor2_with_or_without_the_shortcut(service, size):
+    news = ServiceNews(service, bytes(size))
+    part = codec.encode(news)
+    assert part == dumps([14, service, news.payload])
+    assert codec.unpack_untrusted(codec.pack([part, part])) == [news, news]
+    assert (read_news(part, 0, 1) is not None) == (service < 24 <= size < 256)
+
+
+def test_the_shortcut_for_news_never_reads_anything_else_than_the_general_decoder():
+    part = codec.encode(ServiceNews(2, bytes(range(24))))
+    good = part + part
+    heads = [*range(5), *range(len(part), len(part) + 5)]
+    damaged = [good[:at] + bytes((byte,)) + good[at + 1 :] for at in heads for byte in range(256)]
+    damaged += [good[:at] for at in range(len(good))] + [good + b"\x00"]
+    for each in damaged:
+        found = read_news(each, 0, 2)
+        packet = b"\x84\x01" + codec.encode(Nack(1)) + each
+        assert found is None or codec.unpack_untrusted(packet) == [Nack(1), *found]

@@ -16,7 +16,13 @@ from trio_gossip._util.exports import exported_from
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._native import fields
 from trio_gossip.codec._native.cbor import load_arrays_untrusted, load_short_array
-from trio_gossip.codec._native.fast_path import read_probe, write_ack, write_ping
+from trio_gossip.codec._native.fast_path import (
+    read_news,
+    read_probe,
+    write_ack,
+    write_news,
+    write_ping,
+)
 from trio_gossip.codec._native.fields import pack_address, pack_voucher
 from trio_gossip.codec._native.frames import FRAME_CODERS, FrameDecoder, frame_header
 from trio_gossip.codec._native.sealed import is_sealed_packet
@@ -147,6 +153,9 @@ class NativeCodec:
             short = load_short_array(data, start)
             if short is not None:
                 return [_decode_message(short)]
+        news = read_news(data, start, count)
+        if news is not None:
+            return news
         messages = [_decode_message(item) for item in load_arrays_untrusted(data, start, count)]
         last = messages[-1]
         if type(last) is Belongs and fields.are_other_clusters(last.cluster, self._cluster):
@@ -408,7 +417,7 @@ _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
     BucketSums: lambda m: dumps([11, m.sequence, m.source, m.sums]),
     BucketRows: lambda m: dumps([12, m.sequence, m.source, m.buckets, m.rows]),
     BucketWants: lambda m: dumps([13, m.sequence, m.source, m.wanted, m.told]),
-    ServiceNews: lambda m: dumps([14, m.service, m.payload]),
+    ServiceNews: lambda m: write_news(m) or dumps([14, m.service, m.payload]),
 }
 
 

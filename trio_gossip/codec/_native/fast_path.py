@@ -1,4 +1,4 @@
-"""The packets of a cluster at rest: a ping, and the ack that says the same, the short way.
+"""Shortcuts for the commonest packets: the ping and ack of a cluster at rest, and service news.
 
 What is not just so is left to the general way, which takes three times as long, and which alone
 says what is wrong with a message.
@@ -13,7 +13,7 @@ from typing import Final
 from cbor2 import dumps
 
 from trio_gossip.codec._native.summary import EQUAL, SUMMARY_BYTES
-from trio_gossip.codec.messages import Ack, Ping
+from trio_gossip.codec.messages import Ack, Message, Ping, ServiceNews
 
 _ACK: Final = b"\x84\x02\x1a"
 """Four items: the code, a number of 32 bits, ..."""
@@ -27,6 +27,10 @@ _START: Final = Struct("!3sI")
 """How both begin: three bytes as above, and the number."""
 _LEAST: Final = 2**16
 """CBOR writes smaller numbers in fewer bytes."""
+_NEWS: Final = Struct("!HBBB")
+"""How service news begins: the array's head with the code, the service, and the payload's head."""
+_NEWS_HEAD: Final = 0x8300 | ServiceNews.code
+"""Three items, of which the first is the code."""
 
 NAMES_KEPT: Final = 4096
 """Names that a process remembers as they were written into pings, shared by all its engines. Beyond
@@ -52,6 +56,33 @@ def read_probe(data: bytes, start: int) -> Ping | Ack | None:
             if 0 < size < 24 and 0 < len(source) < 24 and rest[size + 1] == 0x60 + len(source):
                 return Ping(number, target, source, None, rest[-8:])
     return None
+
+
+def read_news(data: bytes, start: int, count: int) -> list[Message] | None:
+    """Read ``count`` messages of service news that fill ``data`` from ``start``.
+
+    Return None if there is anything else, or a payload that is not 24 to 255 bytes long.
+    """
+    messages: list[Message] = []
+    unpack, last = _NEWS.unpack_from, len(data) - _NEWS.size
+    for _ in range(count):
+        if start > last:
+            return None
+        head, service, kind, size = unpack(data, start)
+        # CBOR writes a number below 24 as itself; 0x58 is a byte string with a one-byte length.
+        if head != _NEWS_HEAD or service >= 24 or kind != 0x58:
+            return None
+        start += 5 + size
+        messages.append(ServiceNews(service, data[start - size : start]))
+    return messages if start == len(data) else None
+
+
+def write_news(news: ServiceNews) -> bytes | None:
+    """Encode news that :func:`read_news` can read; return None for any other."""
+    size = len(news.payload)
+    if not (0 <= news.service < 24 <= size < 256):
+        return None
+    return _NEWS.pack(_NEWS_HEAD, news.service, 0x58, size) + news.payload
 
 
 def write_ack(ack: Ack) -> bytes | None:
