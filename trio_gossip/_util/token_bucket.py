@@ -30,6 +30,11 @@ class TokenBucket:
         wait = (min(tokens, self._burst) - self._tokens) / self._rate
         return now if wait <= MOMENT else now + wait
 
+    def available(self, now: float) -> int:
+        """Return how many whole tokens can be taken now."""
+        self.ready_at(now)
+        return int(self._tokens + MOMENT * self._rate)
+
     def take(self, now: float, tokens: float = 1.0) -> bool:
         """Use so many tokens, at most a burst; False when there are fewer."""
         if self.ready_at(now, tokens) > now:

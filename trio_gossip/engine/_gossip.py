@@ -23,6 +23,10 @@ same news in fewer bytes, so that storms spread fast without more packets."""
 TARGETS_MAX: Final = 32
 """Different members to which one burst goes; then it begins with the first again."""
 
+BATCH_PACKETS: Final = 8
+"""Packets of a backlog of service news that go to one member in a row; the rest goes to the next
+one. The receiver handles a batch in one wake-up, and passes it on as a batch."""
+
 LAG_THRESHOLD: Final = 0.05
 """A turn so many seconds after the deadline that was next means that this process has more to do
 than it can. A backlog of packets shows here too: the first rumour of it sets a deadline."""
@@ -70,7 +74,8 @@ class Gossiper:
         while queue.hot_size:
             is_full = queue.hot_size >= FULL_SHARE * node.packet_limit
             any_at = self._any.ready_at(node.now)
-            full_at = self._full.ready_at(node.now) if is_full else math.inf
+            _, batch = self._backlog(queue.pace)
+            full_at = self._full.ready_at(node.now, batch) if is_full else math.inf
             if min(any_at, full_at) > node.now:
                 node.timers.set(("flush", 0), min(any_at, full_at))
                 return
@@ -82,14 +87,15 @@ class Gossiper:
             if missed >= len(targets):
                 return  # nobody is there for whom it is news
             target = targets.pop().member
-            if self._tell(target):
-                (self._full if full_at <= node.now else self._any).take(node.now)
-                missed = 0
-            else:
-                missed += 1
+            tokens = self._any.available(node.now) + self._full.available(node.now)
+            packets = self._tell(target, queue.pace, max(1, tokens))
+            for _ in range(packets):
+                if not (is_full and self._full.take(node.now)):
+                    self._any.take(node.now)
+            missed = 0 if packets else missed + 1
 
     def tick(self) -> None:
-        """Timer: one round. Each target gets its own packet, filled from the queue anew."""
+        """Timer: one round. Each target gets its own packets, filled from the queue anew."""
         node = self._node
         queue = node.queue
         node.gossip_not_before = node.now + queue.pace.interval
@@ -100,8 +106,9 @@ class Gossiper:
         for entry in targets:
             if len(told) >= queue.pace.packets or queue.next_due() > node.now:
                 break
-            if entry not in told and self._tell(entry.member):
-                told.append(entry)
+            if entry not in told:
+                left = queue.pace.packets - len(told)
+                told += [entry] * self._tell(entry.member, queue.pace, left)
         # Of two members, neither tells the other what that one said itself: such news waits
         # for a third, without waking us up.
         is_for_others = told or node.table.active > 2
@@ -109,20 +116,37 @@ class Gossiper:
         if targets and again < math.inf:
             node.timers.set(("gossip", 0), max(node.gossip_not_before, again))
 
-    def _tell(self, member: Member, pace: Pace | None = None) -> bool:
-        """Send queued news to a member; False when there is none for it."""
+    def _backlog(self, pace: Pace) -> tuple[int, int]:
+        """Return how often the next news was sent, and how many packets its batch may have.
+
+        A batch has one packet unless service news fills several and nothing else is queued.
+        """
         node = self._node
-        packet = node.outbox.news_for(member.name, pace)
-        if packet is None:
-            return False
-        if not node.paths.may_lack_datagrams(member.name) or not self._carry(member, packet):
-            node.outbox.send(packet, member.address, member.name)
-        return True
+        if not pace.eager or not node.queue.has_only_news:
+            return 0, 1
+        sent, size = node.queue.news.backlog(pace, node.now)
+        return sent, max(1, min(BATCH_PACKETS, int(size / node.packet_limit + 1 - FULL_SHARE)))
+
+    def _tell(self, member: Member, pace: Pace, most: int) -> int:
+        """Send queued news to a member in up to ``most`` packets, and return how many were sent."""
+        node = self._node
+        sent, batch = self._backlog(pace)
+        batch = min(batch, most)
+        for count in range(batch):
+            if count == 1:
+                # A message leaves its level when it is sent, so the member gets none of them twice.
+                pace = pace.at_level(sent)
+            packet = node.outbox.news_for(member.name, pace)
+            if packet is None:
+                return count
+            if not node.paths.may_lack_datagrams(member.name) or not self._carry(member, packet):
+                node.outbox.send(packet, member.address, member.name)
+        return batch
 
     def _tell_successors(self) -> list[Entry]:
-        """Tell what is no longer hot to the members after this one, and say to whom: each message
-        to the second of them once it is due, then to the third and so on, so that it comes to
-        every member from each of those before.
+        """Tell what is no longer hot to the members after this one, and return the receiver of
+        each packet. A message goes to the second of them once it is due, then to the third and so
+        on, so that it comes to every member from each of those before.
         """
         node = self._node
         pace = node.queue.pace
@@ -134,8 +158,7 @@ class Gossiper:
             entry = after[(turn + 1) % len(after)]
             # Where they are few, it is the turn of each of them again and again.
             levels = range(pace.eager + turn, pace.copies, len(after))
-            if self._tell(entry.member, pace.only(levels)):
-                told.append(entry)
+            told += [entry] * self._tell(entry.member, pace.only(levels), pace.packets - len(told))
         return told
 
     def _wanted(self, entry: Entry) -> bool:

@@ -133,6 +133,14 @@ class Lane:
             return len(entry.data)
         return 0
 
+    def backlog(self, pace: Pace, now: float) -> tuple[int, int]:
+        """Return how often the next due message was sent, and the bytes of all messages that were
+        sent as often; zeros when none is due.
+        """
+        for sent, _ in self._due(pace, now):
+            return sent, self._bytes[sent]
+        return 0, 0
+
     def size_within(self, budget: int, pace: Pace, now: float) -> int:
         """Bytes of the messages that :meth:`fill` would take into so much room."""
         free = budget
@@ -154,24 +162,56 @@ class Lane:
         on the ``peer`` that it is about, or that told us: with two transmissions in a cluster of
         three, that would leave it to luck whether the third member hears of it.
         """
-        taken: list[tuple[int, _Entry]] = []
+        taken = self._take(room, pace, now, peer)
+        for sent, entries in taken:
+            self._advance(sent, entries, now, is_finished=sent + 1 >= pace.copies)
+        return [entry.data for _, entries in taken for entry in entries]
+
+    def _take(
+        self, room: Room, pace: Pace, now: float, peer: str | None
+    ) -> list[tuple[int, list[_Entry]]]:
+        """Reserve room for due messages, and return them grouped by their transmissions so far."""
+        taken: list[tuple[int, list[_Entry]]] = []
+        take = room.take
         misses = 0
-        for sent, entry in self._due(pace, now):
-            if peer is None or not entry.is_known_to(peer, pace):
-                if room.take(len(entry.data)):
-                    taken.append((sent, entry))
-                    continue
-                if room.free < _SMALLEST_MESSAGE:
+        for sent, level in enumerate(self._levels):
+            if not level:
+                continue
+            told_before = now - pace.gap(sent)
+            entries: list[_Entry] = []
+            taken.append((sent, entries))
+            for entry in level.values():
+                if entry.last > told_before:
                     break
-            misses += 1
-            if misses == _MISSES_MAX:
-                break
-        for sent, entry in taken:
-            self._remove(sent, entry.key)
+                is_involved = peer in (entry.source, entry.subject)
+                if not is_involved or peer is None or not entry.is_known_to(peer, pace):
+                    if take(len(entry.data)):
+                        entries.append(entry)
+                        continue
+                    if room.free < _SMALLEST_MESSAGE:
+                        return taken
+                misses += 1
+                if misses == _MISSES_MAX:
+                    return taken
+        return taken
+
+    def _advance(self, sent: int, entries: list[_Entry], now: float, *, is_finished: bool) -> None:
+        """Move messages that were just sent to the next level, or forget them if finished."""
+        level, level_of = self._levels[sent], self._level_of
+        size = sum([len(entry.data) for entry in entries])
+        self._bytes[sent] -= size
+        if is_finished:
+            self.size -= size
+            for entry in entries:
+                del level[entry.key], level_of[entry.key]
+            return
+        following = self._level(sent + 1)
+        self._bytes[sent + 1] += size
+        for entry in entries:
+            key = entry.key
             entry.last = now
-            if sent + 1 < pace.copies:
-                self._insert(sent + 1, entry)
-        return [entry.data for _, entry in taken]
+            following[key] = level.pop(key)
+            level_of[key] = sent + 1
 
     def _due(self, pace: Pace, now: float) -> Iterator[tuple[int, _Entry]]:
         """How often it was told, and the message: all that may be told now, in order."""
@@ -191,11 +231,15 @@ class Lane:
         self._remove(sent, next(iter(self._levels[sent])))
         self._dropped()
 
-    def _insert(self, sent: int, entry: _Entry) -> None:
+    def _level(self, sent: int) -> dict[object, _Entry]:
+        """Return the messages that were sent ``sent`` times, creating the level if needed."""
         while sent >= len(self._levels):
             self._levels.append({})
             self._bytes.append(0)
-        self._levels[sent][entry.key] = entry
+        return self._levels[sent]
+
+    def _insert(self, sent: int, entry: _Entry) -> None:
+        self._level(sent)[entry.key] = entry
         self._bytes[sent] += len(entry.data)
         self._level_of[entry.key] = sent
         self.size += len(entry.data)
@@ -260,6 +304,11 @@ class BroadcastQueue:
         """True when nothing of what is hot was told before."""
         return self._size_of(1) == self.hot_size
 
+    @property
+    def has_only_news(self) -> bool:
+        """True when no lane competes with the news of services."""
+        return not (self.membership.size or self.user.size or self.urgent.size)
+
     def _size_of(self, levels: int) -> int:
         return sum(lane.hot_size(levels) for lane in self._lanes)
 
@@ -286,11 +335,12 @@ class BroadcastQueue:
         kept = 0
         for share in shares:
             kept += share.reserve(free, free - kept, pace, now, competing=competing)
-        parts += self.membership.fill(_Reserved(room, kept), pace, now, peer)
+        if len(self.membership):
+            parts += self.membership.fill(_Reserved(room, kept), pace, now, peer)
         for share in shares:
             kept -= share.reserved
             left = room.free
-            parts += share.lane.fill(_Reserved(room, kept), pace, now, peer)
+            parts += share.lane.fill(_Reserved(room, kept) if kept else room, pace, now, peer)
             share.spend(left - room.free)
         return parts
 

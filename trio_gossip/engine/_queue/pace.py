@@ -61,7 +61,7 @@ class Pace:
         eager: how many of them are hot.
         gaps: least seconds between two others; the last gap repeats.
         interval: least seconds between rounds of gossip.
-        packets: most packets in a round, each to another member.
+        packets: most packets in a round.
         spares_source: whether the source of some news need not hear it from us, as there are
             others.
         levels: of what is no longer hot, only what was sent so often is due; None for all.
@@ -80,6 +80,10 @@ class Pace:
         before: one of ``levels`` times.
         """
         return attrs.evolve(self, levels=levels)
+
+    def at_level(self, sent: int) -> Pace:
+        """Return a pace at which only messages with ``sent`` transmissions are due, hot or not."""
+        return attrs.evolve(self, eager=0, gaps=(self.gap(sent),), levels=range(sent, sent + 1))
 
     def gap(self, sent: int) -> float:
         """Least seconds before the next transmission of a message that was sent ``sent`` times."""

@@ -1,0 +1,98 @@
+"""A backlog of service news goes out in batches of packets, within the usual limits."""
+
+from collections import Counter
+from itertools import groupby
+
+import pytest
+
+from tests.engine.bench import Bench, address_of
+from trio_gossip.codec.messages import ServiceNews
+from trio_gossip.engine._gossip import BATCH_PACKETS
+
+SERVICE = 7
+
+
+def resting(members=20, **changes):
+    """Return an engine that knows other members and has nothing left to gossip."""
+    bench = Bench(**changes)
+    names = [f"n{number}" for number in range(members)]
+    bench.know(*names)
+    bench.answer(*names)
+    bench.wait(5.0)
+    bench.clear()
+    return bench
+
+
+def queue_news(bench, count, size=50, source=None):
+    """Queue distinct pieces of news, and return their payloads."""
+    node = bench.engine._node
+    bench.do("handle_timeout")
+    node.source = None if source is None else address_of(source)
+    payloads = [number.to_bytes(size, "big") for number in range(count)]
+    for payload in payloads:
+        bench.engine._parts.requests.tell(SERVICE, payload, payload, is_ours=False)
+    node.source = None
+    return payloads
+
+
+def batches(bench):
+    """Return the runs of packets of news that went to one member at one time."""
+    news = [sent for sent in bench.sent if isinstance(sent.messages[0], ServiceNews)]
+    return [list(run) for _, run in groupby(news, lambda sent: (sent.address, sent.at))]
+
+
+def test_a_backlog_goes_out_in_batches_and_each_message_as_often_as_ever():
+    bench = resting()
+    payloads = queue_news(bench, 500)
+    bench.wait(5.0)
+    copies = Counter(message.payload for message in bench.messages(ServiceNews))
+    assert copies == dict.fromkeys(payloads, 8)
+    sizes = [len(batch) for batch in batches(bench)]
+    assert max(sizes) == BATCH_PACKETS
+    assert sum(sizes) > 3 * len(sizes)
+
+
+def test_no_message_is_twice_in_one_batch():
+    bench = resting()
+    queue_news(bench, 74)  # the third packet is not quite full
+    bench.wait(0.01)
+    assert max(map(len, batches(bench))) == 3
+    for batch in batches(bench):
+        payloads = [message.payload for sent in batch for message in sent.messages]
+        assert len(payloads) == len(set(payloads))
+
+
+def test_batches_keep_to_the_tokens_and_to_the_packets_of_a_round():
+    bench = resting(eager_burst=2, eager_rate=1.0, eager_full_burst=3, eager_full_rate=1.0)
+    queue_news(bench, 500)
+    bench.wait(0.01)
+    assert sum(map(len, batches(bench))) == 2 + 3
+    bench.clear()
+    bench.wait(0.3)
+    rounds = Counter(sent.at for batch in batches(bench) for sent in batch)
+    assert set(rounds.values()) == {bench.config.cold_packets}
+
+
+def test_news_is_not_batched_while_a_broadcast_competes_with_it():
+    bench = resting()
+    queue_news(bench, 200)
+    bench.do("broadcast", b"x")
+    bench.wait(0.01)
+    assert {len(batch) for batch in batches(bench)[:8]} == {1}
+
+
+def test_rounds_without_eager_copies_have_no_batches():
+    bench = resting(eager_copies=0)
+    queue_news(bench, 200)
+    bench.wait(1.0)
+    assert {len(batch) for batch in batches(bench)} == {1}
+
+
+@pytest.mark.parametrize("size", [50, 1000])
+def test_a_backlog_from_the_only_other_member_does_not_hold_up_our_news(size):
+    bench = resting(members=1)
+    queue_news(bench, 20, size, source="n0")
+    bench.engine._parts.requests.tell(SERVICE, "key", b"ours", is_ours=True)
+    bench.wait(5.0)
+    copies = bench.engine._node.queue.pace.copies
+    assert bench.messages(ServiceNews) == [ServiceNews(SERVICE, b"ours")] * copies
