@@ -52,3 +52,10 @@ def test_each_exchange_mode_is_measured_and_drawn(tmp_path: Path) -> None:
         assert re.search(rf"N=10 {mode}: to 100% \(theory \d\) +rounds +\d", printed)
     drawn = ET.parse(picture).getroot()
     assert len(drawn.findall("{http://www.w3.org/2000/svg}polyline")) == 6
+
+
+def test_a_burst_is_measured_for_own_and_for_shared_keys() -> None:
+    printed = run("bench_burst.py", "--quick")
+    for scope in ("state", "shared"):
+        assert figures(printed, f"{scope}: CPU for an arrival")[0] > 0.0
+        assert figures(printed, f"{scope}: packets per member")[0] > 10.0
