@@ -73,6 +73,7 @@ class Story:
             simulation.do(name, "broadcast", sealed(b"to all %d" % number, 60))
         simulation.write("a", "load", b"0.5")
         simulation.write("b", "leader", b"b", shared=True)
+        simulation.write("b", "kept", b"v", shared=True)
         simulation.command("b", "send_reliable", "c", b"x" * 100_000)
         simulation.command("b", "ping", "a")
         simulation.pause("c")

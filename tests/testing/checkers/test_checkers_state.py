@@ -8,7 +8,9 @@ import pytest
 from trio_gossip.services._state.plane import StatePlane
 from trio_gossip.services._state.records import Scope, StateLimits
 from trio_gossip.services._state.service import State
-from trio_gossip.testing import Simulation
+from trio_gossip.services._state.shared import SharedStore
+from trio_gossip.testing import Scenario, Simulation, Step
+from trio_gossip.testing import play as play_scenario
 from trio_gossip.testing.checkers.base import Findings
 from trio_gossip.testing.checkers.catalogue import Checkers, attach
 from trio_gossip.testing.checkers.convergence import (
@@ -31,6 +33,7 @@ PROVED = (
     "state-own",
     "deleted-stays-deleted",
     "shared-keys-stay",
+    "no-key-is-lost",
 )
 """Each has a test here in which it objects, as the stories of the other files write no state."""
 
@@ -266,3 +269,26 @@ def test_shared_keys_may_go_where_tombstones_were_collected() -> None:
     simulation.run(5.0)
     attached.finish()
     assert not findings.violations
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["wrong-clock", "lone-restart"])
+def test_a_key_that_is_lost_to_a_fast_clock_is_noticed(kind, monkeypatch) -> None:
+    steps = (
+        Step(at=1.0, kind="write-shared", names=("n00",), amount=10.0),
+        Step(at=5.0, kind=kind, names=("n01",), amount=7200.0, seconds=5.0),
+    )
+    scenario = Scenario(seed=1, nodes=5, seconds=12.0, steps=steps)
+    findings = play_scenario(scenario).findings
+    assert findings.checked["no-key-is-lost"] > 0
+    assert not findings.violations
+    stored = SharedStore._stored
+
+    def infer_deletions(self, record):
+        stored(self, record)
+        for older in () if record.is_live else self.items():
+            if older.stamp < record.stamp - (self.limits.tombstone_ms << 16):
+                self.drop(("", older.key))
+
+    monkeypatch.setattr(SharedStore, "_stored", infer_deletions)
+    assert play_scenario(scenario).findings.counts["no-key-is-lost"] > 0

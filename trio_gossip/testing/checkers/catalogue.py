@@ -64,6 +64,7 @@ ALL: Final[tuple[type[Checker], ...]] = (
     convergence.StateBounded,
     convergence.StateAgrees,
     convergence.SharedKeysStay,
+    convergence.NoKeyIsLost,
     traffic.SendsPerRumour,
     delivery.BroadcastOnce,
     delivery.BroadcastsInOrder,

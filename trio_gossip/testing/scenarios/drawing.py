@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 import attrs
 
 from trio_gossip.codec.messages import PARCEL_BYTES_MAX
-from trio_gossip.testing.scenarios.kinds import GENTLE, KINDS, hostile, keys, work
+from trio_gossip.testing.scenarios.kinds import GENTLE, KINDS, hostile, keys, replicas, work
 from trio_gossip.testing.scenarios.kinds.refused import MESSAGE_BYTES
 from trio_gossip.testing.scenarios.memberlist import on_memberlist
 from trio_gossip.testing.scenarios.scenario import Scenario
@@ -146,7 +146,8 @@ def random_scenario(
             steps += goodbye.steps
             config |= goodbye.config
             seconds = max(seconds, goodbye.seconds)
-    for beside in (_writes(seed, names, seconds), _letters(seed, names, seconds), firewall):
+    writes = _writes(seed, names, seconds, gentle=is_gentle)
+    for beside in (writes, _letters(seed, names, seconds), firewall):
         steps += beside.steps
         config |= beside.config
     return Scenario(
@@ -224,7 +225,8 @@ def _steps(
     rng: random.Random, names: Cast, seconds: float, *, gentle: bool, sealed: bool
 ) -> list[Step]:
     """Between four and two dozen. State, letters and firewalls have chances of their own."""
-    without = {kind.name for kind in (*work.STATE.kinds, *work.LETTERS.kinds, KINDS["firewall"])}
+    apart = (*work.STATE.kinds, *work.LETTERS.kinds, *replicas.HAZARDS.kinds, KINDS["firewall"])
+    without = {kind.name for kind in apart}
     kinds = [name for name in (GENTLE if gentle else KINDS) if name not in without]
     weights = _weights(rng, kinds, sealed=sealed)
     drawn: Counter[str] = Counter()
@@ -254,10 +256,10 @@ def _weights(rng: random.Random, kinds: list[str], *, sealed: bool) -> list[floa
     return weights
 
 
-def _writes(seed: int, names: Cast, seconds: float) -> Plot:
+def _writes(seed: int, names: Cast, seconds: float, *, gentle: bool) -> Plot:
     """What a third of the scenarios write. In a third of these, members write ever new keys and may
     hold few records: a few more than are live at once. Shared keys may differ where there is no
-    room for them, and are not written there.
+    room for them, and are not written there. Half of the others have wrong clocks and lone members.
     """
     rng = _chance("state", seed)
     if rng.random() >= 1 / 3:
@@ -276,6 +278,10 @@ def _writes(seed: int, names: Cast, seconds: float) -> Plot:
         for _ in range(rng.randint(3, 12)):
             writers = busy if rng.random() < 0.7 else names
             steps.append(KINDS["write-passing"].draw(rng, writers, _moment(rng, seconds)))
+    elif rng.random() < 1 / 2:
+        hazards = [kind for kind in replicas.HAZARDS.kinds if kind.is_mild or not gentle]
+        for kind in rng.choices(hazards, k=rng.randint(2, 4)):
+            steps.append(kind.draw(rng, names, _moment(rng, seconds)))
     return Plot(steps=steps, config=config)
 
 

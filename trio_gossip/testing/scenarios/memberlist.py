@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from trio_gossip._model.config.settings import ON_MEMBERLIST
-from trio_gossip.testing.scenarios.kinds import hostile, keys, refused, work
+from trio_gossip.testing.scenarios.kinds import hostile, keys, refused, replicas, work
 from trio_gossip.testing.scenarios.scenario import AUTOMATIC
 
 if TYPE_CHECKING:
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 _THEMES: Final = (
     *(hostile.EVIDENCE, hostile.PACKETS, hostile.CLAIMS, keys.ROTATIONS),
     *(refused.STREAMS, refused.COUNTED, refused.SCHEMES, work.STATE, work.LETTERS),
+    replicas.HAZARDS,
 )
 
 WITHOUT: Final = frozenset(

@@ -99,6 +99,8 @@ class Simulation:
         self.befallen = FaultLog(self.schedule)
         self.hooks = Hooks()
         self._clocks_ahead: dict[str, float] = {}
+        self.deleted_shared: set[str] = set()
+        """The shared keys that an application has asked to delete."""
         self.wall_offset = 0.0
         """Seconds by which the wall clock of hosts is wrong: seen by whoever starts then."""
         self._codec = codec or NativeCodec()
@@ -459,6 +461,8 @@ class Simulation:
         before = process.wrote.copy()
         if not shared:
             process.wrote[key] = value
+        elif value is None:
+            self.deleted_shared.add(key)
         try:
             return self._ask(process, process.engine.call_service, STATE_SERVICE, write)
         except LocalProtocolError:

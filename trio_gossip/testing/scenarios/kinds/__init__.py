@@ -5,7 +5,15 @@ from __future__ import annotations
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final
 
-from trio_gossip.testing.scenarios.kinds import hostile, keys, links, processes, refused, work
+from trio_gossip.testing.scenarios.kinds import (
+    hostile,
+    keys,
+    links,
+    processes,
+    refused,
+    replicas,
+    work,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -17,7 +25,7 @@ _THEMES: Final = (
     *(links.PACKETS, links.CUTS, processes.LIVES, processes.CLOCKS, processes.OUTAGES),
     *(hostile.EVIDENCE, links.STREAMS, hostile.PACKETS, hostile.CLAIMS, work.WORK),
     *(keys.ROTATIONS, refused.STREAMS, refused.COUNTED, refused.SCHEMES),
-    *(work.VAIN, work.STATE, work.LETTERS),
+    *(work.VAIN, work.STATE, work.LETTERS, replicas.HAZARDS),
 )
 
 KINDS: Final[Mapping[str, Kind]] = MappingProxyType(

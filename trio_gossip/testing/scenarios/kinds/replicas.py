@@ -1,0 +1,68 @@
+"""Faults that endanger shared state: wall clocks that are wrong by hours, and lone members."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip.testing.scenarios.kind import Excused, Theme
+from trio_gossip.testing.scenarios.kinds.links import isolate
+from trio_gossip.testing.scenarios.step import Stage
+
+if TYPE_CHECKING:
+    from trio_gossip.testing.scenarios.step import Step, Undo
+
+_HOUR: Final = 3600.0
+
+HAZARDS: Final = Theme(
+    names=(1, 1), amount=(-1e8, 1e8), amounts=(-30 * _HOUR, 30 * _HOUR), durations=(3.0, 30.0)
+)
+"""The amount is the error of the member's wall clock in seconds, until the step ends."""
+
+
+def _keep_and_delete(stage: Stage, step: Step, name: str) -> None:
+    """Write one shared key that nobody ever deletes, and one that is deleted at once."""
+    kept, passing = f"kept {name} {step.at!r}", f"passing {name} {step.at!r}"
+    for key, value in ((kept, b"v"), (passing, b"v"), (passing, None)):
+        with suppress(LocalProtocolError):  # over a limit
+            stage.simulation.write(name, key, value, shared=True)
+
+
+def _correct_clock(stage: Stage, name: str) -> None:
+    if name in stage.simulation.processes:
+        stage.simulation.set_clock(name, 0.0)
+
+
+@HAZARDS.kind(
+    "wrong-clock",
+    "a member writes and deletes shared keys on a wall clock that is this many seconds ahead",
+    needs=Stage.present,
+)
+def _wrong_clock(stage: Stage, step: Step, name: str) -> Undo:
+    stage.simulation.set_clock(name, step.amount)
+    _keep_and_delete(stage, step, name)
+    return lambda: _correct_clock(stage, name)
+
+
+@HAZARDS.kind(
+    "lone-restart",
+    "the same after a restart at which it reaches nobody; it joins when the step ends",
+    needs=Stage.may_crash,
+    excused=Excused.EVERYBODY,
+)
+def _lone_restart(stage: Stage, step: Step, name: str) -> Undo:
+    simulation = stage.simulation
+    simulation.crash(name)
+    mend = isolate(stage, step, name)
+    simulation.wall_offset = step.amount
+    stage.start(name, stage.rng(step))
+    simulation.wall_offset = 0.0
+    if name in simulation.processes:
+        _keep_and_delete(stage, step, name)
+
+    def undo() -> None:
+        mend()
+        _correct_clock(stage, name)
+
+    return undo
