@@ -31,18 +31,10 @@ async def test_a_neighbour_is_not_joined(usual, first, second):
             assert (names(a), names(b)) == (["a"], ["b"])
 
 
-@pytest.mark.parametrize(
-    ("wire", "seeds", "first"),
-    [
-        ("memberlist", ["alerts:9094"], 17946),
-        ("serf", ["consul:8301", "serf"], 7946),
-        ("serf", [], 7946),
-        ("native", ["gossip:8000"], 7946),
-    ],
-)
-def test_the_port_of_serf_is_left_free_unless_the_cluster_uses_it(wire, seeds, first):
-    assert ports.find_ports(HERE, on(wire), seeds)[0] == first
-    assert ports.find_ports(f"{HERE}:7946", on(wire), seeds) == [7946]
+@pytest.mark.parametrize("wire", ["native", "memberlist", "serf"])
+def test_the_usual_port_comes_first_on_every_wire(wire):
+    assert ports.find_ports(HERE, on(wire))[:2] == [7946, 17946]
+    assert ports.find_ports(f"{HERE}:7946", on(wire)) == [7946]
 
 
 @pytest.mark.long

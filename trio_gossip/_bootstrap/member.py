@@ -102,7 +102,7 @@ async def open_member(
         bind: where to listen, ``"HOST:PORT"``. Without a port it is 7946. If another process of
             this host has that, it is one from 17946 on, and they find each other. Firewalls between
             hosts must let these ports through too. On memberlist's and Serf's wire only ``join`` is
-            joined, and 7946 is left free if all seeds have other ports.
+            joined.
         join: other members, or names that lead to some; ``"gossip.example:7946"``.
         cluster: name of the cluster. Members of clusters with other names are never joined.
         tags: what the others are told of this member, like ``{"role": "worker"}``.
@@ -128,7 +128,7 @@ async def open_member(
     )
     label = _encode_label(label)
     seeds = seed_texts(join)
-    ports = find_ports(bind, settings, seeds)
+    ports = find_ports(bind, settings)
     is_native = settings.wire == "native"
     if isinstance(keyring, str | PathLike):
         with loading:

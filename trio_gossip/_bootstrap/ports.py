@@ -31,19 +31,11 @@ NEIGHBOUR_SECONDS: Final = 2.0
 """Seconds for which a start waits for other processes of this host. Later they are tried again."""
 
 
-def find_ports(bind: str, config: Config, seeds: Sequence[str]) -> list[int]:
-    """List the ports to try; the member listens at the first one that is free.
-
-    The usual port is also Serf's. On a Go wire it is left free if the member's own cluster does not
-    use it: an agent of this host could not start otherwise, and its peers would dial this member.
-    """
+def find_ports(bind: str, config: Config) -> list[int]:
+    """List the ports to try; the member listens at the first one that is free."""
     port = parse_address(bind).port
     is_chosen = parse_address(bind, default_port=0).port == port or config.advertise is not None
-    if is_chosen:
-        return [port]
-    if config.wire != "native" and not _may_lead_to(port, seeds):
-        return [*NEXT_PORTS, 0]
-    return [port, *NEXT_PORTS, 0]
+    return [port] if is_chosen else [port, *NEXT_PORTS, 0]
 
 
 def may_be_seed(sockets: SocketTransport, ports: Sequence[int], seeds: Sequence[str]) -> bool:
@@ -52,12 +44,9 @@ def may_be_seed(sockets: SocketTransport, ports: Sequence[int], seeds: Sequence[
     If not, a stranger that dials it is looking for the process that had the port before. Serf and
     Alertmanager do that for hours, and merge with whoever answers.
     """
-    return len(ports) == 1 or _may_lead_to(sockets.local_address.port, seeds)
-
-
-def _may_lead_to(port: int, seeds: Sequence[str]) -> bool:
-    """Return whether the cluster's seeds use a port; a member without seeds may be the first."""
-    return not seeds or any(parse_seed(seed).port == port for seed in seeds)
+    if len(ports) == 1 or not seeds:  # the port was chosen, or this may be the first member
+        return True
+    return any(parse_seed(seed).port == sockets.local_address.port for seed in seeds)
 
 
 async def listen(host: str, ports: Sequence[int]) -> SocketTransport:
