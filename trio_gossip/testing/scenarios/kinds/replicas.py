@@ -16,7 +16,11 @@ if TYPE_CHECKING:
 _HOUR: Final = 3600.0
 
 HAZARDS: Final = Theme(
-    names=(1, 1), amount=(-1e8, 1e8), amounts=(-30 * _HOUR, 30 * _HOUR), durations=(3.0, 30.0)
+    names=(1, 1),
+    amount=(-1e8, 1e8),
+    amounts=(-30 * _HOUR, 30 * _HOUR),
+    durations=(3.0, 30.0),
+    gentle_most=4,
 )
 """The amount is the error of the member's wall clock in seconds, until the step ends."""
 
