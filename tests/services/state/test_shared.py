@@ -1,5 +1,6 @@
 """A shared value goes for a newer record of its key, and for nothing else."""
 
+import sys
 from types import SimpleNamespace
 
 import attrs
@@ -107,6 +108,39 @@ def test_a_stamp_from_the_future_is_logged_once_and_names_only_its_writer():
         assert world.get("c", key, scope=Scope.SHARED) == b"w"
     (line,) = lines
     assert line.startswith("a wrote a shared key with a stamp 3.0 hours ahead")
+
+
+def test_deletions_that_only_outbid_those_of_a_fast_clock_blame_nobody_else():
+    fast, honest, watcher = (made(name, deletions=4, tombstone_ms=HOUR) for name in "abc")
+    blamed = set()
+    watcher._ahead = lambda writer, _: blamed.add(writer)
+    come_and_go(fast, "lmno", NOW + 2 * HOUR)
+    tell(fast, honest, watcher)
+    assert come_and_go(honest, "k").stamp >> 16 == NOW + 2 * HOUR
+    tell(honest, watcher)
+    assert blamed == {"a"}
+
+
+def test_a_write_from_the_next_century_is_repeated_when_the_clock_is_right():
+    a, b = made("a"), made("b")
+    a.set("k", b"v", now_ms=NOW + 2 * CENTURY_MS)
+    assert tell(a, b) == [Outcome.REJECTED]
+    a.clock.put_back(NOW)
+    a.leave_future(NOW)
+    assert tell(a, b) == [Outcome.STORED]
+    b.set("k", b"w", now_ms=NOW)
+    tell(b, a)
+    assert shown(a) == shown(b) == {"k": b"w"}
+
+
+def test_a_long_value_is_not_kept_after_its_deletion():
+    world = StateWorld()
+    value = bytes(60_000)
+    before = sys.getrefcount(value)
+    world.write("a", "k", value, Scope.SHARED)
+    world.write("a", "k", None, Scope.SHARED)
+    world.shown.clear()
+    assert sys.getrefcount(value) == before
 
 
 # -- random histories ------------------------------------------------------------------------------

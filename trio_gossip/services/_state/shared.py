@@ -110,7 +110,10 @@ class SharedStore(Store):
             self.clock.observe(record.stamp)
             return True
         # A writer that only outbid an earlier stamp from the future is not at fault.
-        is_inherited = held is not None and record.stamp <= held.stamp + (1 << COUNTER_BITS)
+        outbid = 0 if held is None else held.stamp
+        if not record.is_live and 2 * len(self.slots.deleted) >= self.limits.deletions:
+            outbid = max(outbid, self.slots.deleted[-1][0][0] if self.slots.deleted else 0)
+        is_inherited = record.stamp <= outbid + (1 << COUNTER_BITS)
         if record.writer != self.name and not is_inherited:
             self._ahead(record.writer, ahead_ms)
         return ahead_ms <= CENTURY_MS
@@ -155,7 +158,15 @@ class SharedStore(Store):
         """Drop nothing: shared keys outlive their writer."""
 
     def leave_future(self, now_ms: int) -> None:
-        """Keep all records, but leave a generation from the future, which some versions refuse."""
+        """Keep all keys, but give up a generation and stamps that other members refuse."""
         if self.gen >> CHANCE_BITS > now_ms + self.limits.clock_skew_ms:
-            self.gen = first_generation(now_ms, self.rng)
+            self.gen = first_generation(now_ms, self.rng)  # some released versions refuse it
             self._version = 0
+        highest = (now_ms + CENTURY_MS) << COUNTER_BITS
+        if self._forgotten_stamp > highest:
+            self._forgotten_stamp = 0
+        refused = [held.record for held in self.slots.held.values() if held.record.stamp > highest]
+        for record in refused:
+            self.drop(("", record.key))
+        for record in refused:
+            self._write(self._next(record.key, record.value, now_ms), now_ms)
