@@ -22,6 +22,7 @@ MOVED: Final[dict[str, str | None]] = {
     "trio_gossip.cluster_state": "trio_gossip._api.state",
     "trio_gossip.cluster_statistics": "trio_gossip._api.statistics",
     "trio_gossip.codec.base": "trio_gossip.codec._base",
+    "trio_gossip.codec.memberlist": "trio_gossip.codec._memberlist",
     "trio_gossip.codec.traits": "trio_gossip.codec._traits",
     "trio_gossip.codec.wire": "trio_gossip.codec._native.codec",
     "trio_gossip.config": "trio_gossip._model.config.settings",
