@@ -201,8 +201,9 @@ class Context:
         if reason == "sealed":
             self.sealed_peer = peer
             text = (
-                f"{peer} encrypts its traffic, and this node has no keys for it: give its"
-                " transport the keys of the cluster (EncryptedTransport), the same label and format"
+                f"{peer} encrypts its traffic or has a label, and this member has no keys or label"
+                " for it: give it those of the cluster (keyring= and label=, or an"
+                " EncryptedTransport with the same format)"
             )
             self.outbox.remark(reason, text)
         elif reason == "cluster":

@@ -347,7 +347,7 @@ class Streams:
         if reason == "sealed":
             self._node.remark_on(reason, exchange.address)
             failure = DialFailure.HANDSHAKE
-            exchange.detail = "it has keys, and this member has none"
+            exchange.detail = "it has keys or a label, and this member has none"
         if exchange.accepted:
             self.refuse(exchange, RefusalReason.MALFORMED, f"frame refused: {reason}")
             exchange.session.failed(exchange, failure)
