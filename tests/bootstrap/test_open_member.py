@@ -3,7 +3,16 @@
 import pytest
 import trio
 
-from trio_gossip import Config, JoinError, MemberFailed, MemberLeft, open_member
+from trio_gossip import (
+    Config,
+    JoinError,
+    MemberFailed,
+    MemberLeft,
+    QuestionRefusedError,
+    open_member,
+)
+from trio_gossip._bootstrap import member as bootstrap
+from trio_gossip._runtime.rpc import server
 from trio_gossip_transports import Key, Keyring
 
 pytestmark = pytest.mark.sockets
@@ -83,3 +92,41 @@ async def test_what_a_config_says_stays_where_the_call_says_nothing():
         with pytest.raises(JoinError, match="belongs to the cluster 'shop'"):
             async with open_member("b", HERE, join=[a.local.address], cluster="bank"):
                 raise AssertionError("it went on")
+
+
+async def test_calls_during_the_start_wait_for_their_handlers(monkeypatch):
+    monkeypatch.setattr(server, "STARTUP_SECONDS", 0.0)
+    join, results = bootstrap._join, {}
+
+    async def ask(name):
+        await a.wait_member("b")
+        try:
+            results[name] = await a.ask("b", name, b"hello")
+        except QuestionRefusedError as error:
+            results[name] = str(error)
+
+    async def echo(question):
+        return question.payload
+
+    async def join_until_both_calls_wait(member, seeds):
+        await join(member, seeds)
+        while member._driver.functions.unregistered.free > server.ANSWERS_DEFAULT - 2:
+            assert not results
+            await trio.lowlevel.checkpoint()
+
+    async def start_b():
+        async with open_member("b", HERE, join=[a.local.address]) as b:
+            b.answers("echo", limit=1)(echo)
+            await done.wait()
+
+    done = trio.Event()
+    async with open_member("a", HERE) as a, trio.open_nursery() as outer:
+        monkeypatch.setattr(bootstrap, "_join", join_until_both_calls_wait)
+        outer.start_soon(start_b)
+        with trio.fail_after(30):
+            async with trio.open_nursery() as calls:
+                calls.start_soon(ask, "echo")
+                calls.start_soon(ask, "other")
+            assert results == {"echo": b"hello", "other": "b: nothing answers 'other'"}
+            assert await a.ask("b", "echo", b"again") == b"again"
+        done.set()

@@ -413,7 +413,7 @@ class Cluster(OwnersMixin, DiagnosticsMixin, Generic[Told_co]):
         """
         self._check_wire("questions")
         alive, ask = partial(self._alive, tag), partial(self._ask, name, payload)
-        choice = Balancer(self._driver.questions, tag, alive, ask, again=again)
+        choice = Balancer(self._driver.questions, tag, alive, ask, handler=name, again=again)
         return await (choice.ask_when_free() if wait else choice.ask_now())
 
     async def _ask(

@@ -156,9 +156,10 @@ async def open_member(
             _page(member, http),
         ):
             with block:
-                if is_native:  # the other wires have no cluster name that keeps strangers apart
-                    await meet_neighbours(member, sockets, ports)
-                await _join(member, seeds)
+                with member._driver.functions.starting():  # pyright: ignore[reportPrivateUsage]
+                    if is_native:  # the other wires have no cluster name that keeps strangers apart
+                        await meet_neighbours(member, sockets, ports)
+                    await _join(member, seeds)
                 try:
                     yield member
                 except (KeyboardInterrupt, BaseExceptionGroup) as error:

@@ -230,3 +230,27 @@ def test_a_member_that_has_died_shows_no_old_table():
         a.members()
     with pytest.raises(trio.ClosedResourceError):
         a.close()
+
+
+def test_a_thread_that_hangs_keeps_its_slot_until_it_returns(a, b):
+    began, may_return = threading.Event(), threading.Event()
+
+    @b.answers("work", limit=1)
+    def work(question):
+        began.set()
+        may_return.wait(SOON)
+        return b"done"
+
+    b.update_tags({"role": "worker"})
+    try:
+        while not began.is_set():
+            with pytest.raises((TimeoutError, QuestionRefusedError)):
+                a.within(0.05).ask("b", "work")
+        while not b.statistics().engine.counters.get("asked_withdrawn"):
+            with pytest.raises((TimeoutError, QuestionRefusedError)):
+                a.within(0.05).ask("b", "work")
+        with pytest.raises(QuestionRefusedError, match="busy"):
+            a.ask("b", "work")
+    finally:
+        may_return.set()
+    assert a.ask_any("role=worker", "work", wait=True) == b"done"

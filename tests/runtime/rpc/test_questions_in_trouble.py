@@ -271,3 +271,35 @@ async def test_a_closed_port_for_streams_is_noticed(gossip_network, members):
     assert gossip_network.now - began < 11
     assert a.member("b").state == "alive"
     assert counters(b) == {}
+
+
+async def test_an_error_with_a_note_is_reported_by_its_type_and_message(members):
+    a, b = members
+
+    @b.answers("noted")
+    async def noted(question):
+        error = KeyError("user-17")
+        error.add_note("while reading the cache")
+        raise error
+
+    with pytest.raises(AnswerError, match=r"^b: KeyError: 'user-17'$"):
+        await a.ask("b", "noted")
+
+
+async def test_an_oversized_answer_fails_only_its_own_call(gossip_network, members):
+    _, b = members
+
+    @b.answers("long")
+    async def long(question):
+        return bytes(200_000)
+
+    async with (
+        gossip_network.cluster("c", join="b", message_bytes_max=100_000) as c,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(c.ask, "b", "hold")
+        with pytest.raises(AnswerError, match="200000 bytes: message_bytes_max is 100000"):
+            await c.ask("b", "long")
+        assert await c.ask("b", "echo", b"fine") == b"fine"
+        assert b.notes == []
+        nursery.cancel_scope.cancel()

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, ParamSpec, TypeVar
 import trio
 
 from trio_gossip._runtime.callbacks import call_async, check_function
+from trio_gossip._runtime.rpc.server import keep_slot
 
 if TYPE_CHECKING:
     from trio_gossip._api.blocking.thread import Call
@@ -105,9 +106,25 @@ class ThreadBackend(Backend):
         limiter = trio.CapacityLimiter(limit)
 
         async def run(*args: P.args, **kwargs: P.kwargs) -> Any:
-            call = partial(function, *args, **kwargs)
-            with _errors_only():
-                return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=limiter)
+            ended: Future[None] = Future()
+
+            def call() -> Any:
+                if not ended.set_running_or_notify_cancel():
+                    return None
+                try:
+                    return function(*args, **kwargs)
+                finally:
+                    ended.set_result(None)
+
+            try:
+                with _errors_only():
+                    return await trio.to_thread.run_sync(
+                        call, abandon_on_cancel=True, limiter=limiter
+                    )
+            except trio.Cancelled:
+                if not ended.cancel():  # the thread has begun
+                    _when_done(ended, keep_slot())
+                raise
 
         return run
 
@@ -116,6 +133,17 @@ class ThreadBackend(Backend):
         _check_plain(function)
         run(trio.lowlevel.checkpoint)
         return function(*args)
+
+
+def _when_done(future: Future[None], callback: Callable[[], None]) -> None:
+    """Call a function in this trio run when a future is done, unless the run has ended."""
+    token = trio.lowlevel.current_trio_token()
+
+    def schedule(_: object) -> None:
+        with suppress(trio.RunFinishedError):
+            token.run_sync_soon(callback)
+
+    future.add_done_callback(schedule)
 
 
 def _check_plain(function: Callable[..., Any]) -> None:

@@ -8,6 +8,7 @@ knows who has failed; nothing here has a say in who is a member.
 from __future__ import annotations
 
 import math
+import random
 from collections.abc import Callable
 from itertools import count
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -30,6 +31,7 @@ from trio_gossip._runtime.rpc.connection import (
     check_name,
     words,
 )
+from trio_gossip._runtime.rpc.outliers import Outliers
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec.messages import (
     Answer,
@@ -52,6 +54,9 @@ ASKED_MAX: Final = 4096
 
 QUIET_SECONDS: Final = 30.0
 """Seconds without a question after which a talk is ended. The next question opens another."""
+
+FIRST_NUMBER: Final = 1 << 16
+"""The number of the first call. The codec reads numbers of this size fastest."""
 
 _REFUSED: Final = (Outcome.BUSY, Outcome.UNKNOWN, Outcome.TOO_LONG)
 
@@ -138,14 +143,18 @@ class _ClientConnection(RpcConnection):
         self.say(question)
 
     def begin(self, frame: Ask | Answer, size: int) -> bool:
-        if isinstance(frame, Ask) or size > self.room.payload_max:
+        limit = self.room.payload_max
+        is_ours = FIRST_NUMBER <= frame.number <= self.last
+        if isinstance(frame, Ask) or (size > limit and not is_ours):
             raise DecodeError("unexpected")
         waiting = self.open.get(frame.number)
         if waiting is None or waiting.done.is_set():
             return False  # withdrawn meanwhile
-        if size > PIECE_BYTES and size - waiting.size > self.room.left:
+        if size > limit or (size > PIECE_BYTES and size - waiting.size > self.room.left):
             self.bump("ask_answer_full")
             text = f"there is no room for the answer of {self.member.name}, {size} bytes"
+            if size > limit:
+                text += f": message_bytes_max is {limit} here"
             waiting.end(error=AnswerError(text))
             self.say(Withdraw(frame.number))
             return False
@@ -205,8 +214,11 @@ class RpcClient:
     def __init__(self, host: Host) -> None:
         self._host = host
         self._talks: dict[str, _ClientConnection] = {}
-        self._numbers = count(1 << 16)  # which the codec reads fastest
+        self._numbers = count(FIRST_NUMBER)
         self._room = MemoryBudget(host.config.message_bytes_max)
+        self.outliers = Outliers()
+        self.rng = random.Random(host.config.seed)
+        """Breaks ties in ``ask_any``. The engine's generator is used within its turns only."""
         self.changed = trio.lowlevel.ParkingLot()
         """Waits until members have changed, or the cluster has stopped."""
 

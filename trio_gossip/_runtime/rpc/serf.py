@@ -10,7 +10,6 @@ import attrs
 import trio
 
 from trio_gossip._model.errors import BroadcastRateError, PeerUnreachableError, QuestionRefusedError
-from trio_gossip._runtime.callbacks import call_async
 from trio_gossip._runtime.rpc import connection
 from trio_gossip._runtime.rpc.client import RpcClient
 from trio_gossip._runtime.rpc.server import Question
@@ -210,7 +209,7 @@ class SerfRpcClient(RpcClient):
         try:
             with trio.move_on_after(query.timeout) as scope:
                 question = Question(query.source, query.payload)
-                answer = await call_async(function.call, question)
+                answer = await functions.call(function, question)
                 self._tell(Reply(query, answer or b""))
             bump("asked_withdrawn" if scope.cancelled_caught else "asked_answered")
         except Exception as error:

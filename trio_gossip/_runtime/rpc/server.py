@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from traceback import format_exception_only
+import math
+from collections.abc import Awaitable, Callable, Generator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from traceback import TracebackException
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 import attrs
@@ -35,8 +38,19 @@ WAITING_MAX: Final = 4096
 UNREAD_MAX: Final = 256
 """Answers that wait for the asker to read them before no more of its questions are read."""
 
+STARTUP_SECONDS: Final = 2.0
+"""Seconds after ``open_member`` has joined during which a call of an unknown handler waits for the
+program to register it. Afterwards it is refused."""
+
 ERROR_CHARACTERS: Final = 200
 """Characters of what a function raised that travel to the caller. The log has all of it."""
+
+_COUNTERS: Final = {
+    Outcome.ANSWERED: "asked_answered",
+    Outcome.RAISED: "asked_raised",
+    Outcome.UNKNOWN: "asked_unknown",
+    Outcome.BUSY: "asked_busy",
+}
 
 
 @exported_from("trio_gossip")
@@ -63,6 +77,36 @@ class _Function:
 
     call: Answering
     free: int
+
+
+_RUNNING: Final[ContextVar[tuple[RpcServer, _Function]]] = ContextVar("running handler")
+
+
+def keep_slot() -> Callable[[], None]:
+    """Keep the slot of the current call occupied after the call; return a function that frees it.
+
+    This is for a handler that cannot be cancelled. Its member stays busy for as long as it runs.
+    """
+    server, function = _RUNNING.get()
+    function.free -= 1
+
+    def release() -> None:
+        function.free += 1
+        server.give_places()
+
+    return release
+
+
+class _NotStartedError(Exception):
+    """A call that waited for its handler has to be refused."""
+
+    def __init__(self, outcome: Outcome, text: str) -> None:
+        super().__init__(text)
+        self.outcome = outcome
+
+
+async def _never_called(_: Question) -> None:
+    """Stand in for handlers that are not registered yet."""
 
 
 @attrs.define(eq=False)
@@ -124,6 +168,8 @@ class _ServerConnection(RpcConnection):
                 raise DecodeError("unexpected")
             work.is_promised = False
             return True
+        if function is None and trio.current_time() < self._functions.startup_ends:
+            function = self._functions.unregistered
         if function is None:
             self.bump("asked_unknown")
             self._refuse(frame, Outcome.UNKNOWN, f"nothing answers {frame.name!r}")
@@ -224,11 +270,15 @@ class _ServerConnection(RpcConnection):
         outcome, payload = None, b""
         try:
             with work.scope:
+                if work.function is self._functions.unregistered:
+                    await self._await_handler(asked.name, work)
                 question = Question(self.source, asked.payload)
-                answer = await call_async(work.function.call, question)
+                answer = await self._functions.call(work.function, question)
                 payload = answer or b""
                 _check_answer(payload, self.room.payload_max)
                 outcome = Outcome.ANSWERED
+        except _NotStartedError as error:
+            outcome, payload = error.outcome, str(error).encode()
         except Exception as error:
             outcome, payload = Outcome.RAISED, self._failed(asked.name, error)
         except BaseExceptionGroup as group:  # it was cancelled, and raised something else as well
@@ -248,14 +298,27 @@ class _ServerConnection(RpcConnection):
             text = f"there is no room for its answer of {len(payload)} bytes"
             self._reply(asked.number, Outcome.RAISED, text.encode())
         elif outcome is not None:
-            self.bump("asked_answered" if outcome is Outcome.ANSWERED else "asked_raised")
+            self.bump(_COUNTERS[outcome])
             self._reply(asked.number, outcome, payload)
+
+    async def _await_handler(self, name: str, work: _ActiveCall) -> None:
+        """Wait until a starting program registers a handler, and move the call to a slot of it."""
+        function = await self._functions.wait_registered(name)
+        if function is None:
+            raise _NotStartedError(Outcome.UNKNOWN, f"nothing answers {name!r}")
+        if not function.free:
+            raise _NotStartedError(Outcome.BUSY, f"busy with {name!r}")
+        work.function.free += 1
+        function.free -= 1
+        work.function = function
 
     def _failed(self, name: str, error: Exception) -> bytes:
         """Tell a person, now and then, and return what the asker is told."""
         text = f"the handler of {name!r} raised an error for {self.source}; others are only counted"
         self._host.remark(Remark(f"raised {name}", text), error)
-        short = format_exception_only(error)[-1].strip()[:ERROR_CHARACTERS]
+        described = TracebackException(type(error), error, None, compact=True)
+        described.__notes__ = None  # they would come last, in place of the type and the message
+        short = list(described.format_exception_only())[-1].strip()[:ERROR_CHARACTERS]
         return short.encode(errors="backslashreplace")
 
 
@@ -276,6 +339,36 @@ class RpcServer:
         self.waiting: dict[str, dict[tuple[_ServerConnection, int], int]] = {}
         """By name the questions that wait for a place, the first first, with their sizes."""
         self._talks: dict[_ServerConnection, None] = {}
+        self.startup_ends = -math.inf
+        """Until this time, a call of an unknown handler waits for its registration."""
+        self.unregistered = _Function(_never_called, ANSWERS_DEFAULT)
+        """The slots of those calls."""
+        self._changed = trio.lowlevel.ParkingLot()
+
+    @contextmanager
+    def starting(self) -> Generator[None]:
+        """Hold calls of unknown handlers during the block, and for ``STARTUP_SECONDS`` after it.
+
+        Other members learn of this one while it joins, before its program can register anything.
+        """
+        self.startup_ends = math.inf
+        try:
+            yield
+        finally:
+            self.startup_ends = trio.current_time() + STARTUP_SECONDS
+            self._changed.unpark_all()
+
+    async def wait_registered(self, name: str) -> _Function | None:
+        """Return the handler of a name once it exists, or None when the start is over."""
+        while name not in self.by_name and trio.current_time() < self.startup_ends:
+            with trio.move_on_at(self.startup_ends):
+                await self._changed.park()
+        return self.by_name.get(name)
+
+    async def call(self, function: _Function, question: Question) -> bytes | None:
+        """Run a handler in the current task, which serves only this call."""
+        _RUNNING.set((self, function))
+        return await call_async(function.call, question)
 
     def add(self, name: str, function: Answering, limit: int) -> None:
         """Have a function answer a name; see :meth:`.Cluster.answers`."""
@@ -285,6 +378,7 @@ class RpcServer:
         if name in self.by_name:
             raise LocalProtocolError(f"{name!r} is answered already")
         self.by_name[name] = _Function(function, limit)
+        self._changed.unpark_all()
         self.give_places()
 
     def give_places(self) -> None:

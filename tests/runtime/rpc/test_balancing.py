@@ -1,0 +1,108 @@
+"""``ask_any`` spreads calls, and keeps them from members that fail, leave or drop their tag."""
+
+from collections import Counter
+from functools import partial
+
+import pytest
+import trio
+
+from trio_gossip import AnswerError
+from trio_gossip._runtime.rpc.outliers import AVOID_SECONDS_MAX, Outliers
+
+WORKER = {"role": "worker"}
+
+
+def test_the_penalty_begins_with_the_third_error_and_doubles_up_to_a_limit():
+    outliers, now = Outliers(), 0.0
+    for seconds in (0, 0, 1, 2, 4, 8, 16, 30, 30):
+        outliers.record_error("a", "work", now)
+        assert outliers.is_avoided("a", "work", now + max(0, seconds - 0.1)) == bool(seconds)
+        now += seconds
+        assert not outliers.is_avoided("a", "work", now)
+
+
+def test_a_burst_of_errors_is_one_penalty_for_one_handler_and_a_success_ends_it():
+    outliers = Outliers()
+    for _ in range(100):
+        outliers.record_error("a", "work", 0.0)
+    assert not outliers.is_avoided("a", "work", 1.0)
+    assert not outliers.is_avoided("a", "other", 0.5)
+    assert outliers.is_avoided("a", "work", 0.5)
+    outliers.record_success("a", "work")
+    assert not outliers.is_avoided("a", "work", 0.5)
+
+
+def serve(cluster, broken=(), *, limit=100, seconds=1.0):
+    """Register a handler that returns the member's name; return the start times of its calls."""
+    started = []
+
+    @cluster.answers("work", limit=limit)
+    async def work(_):
+        started.append(trio.current_time())
+        if cluster.local.name in broken:
+            raise ConnectionError("no database")
+        await trio.sleep(seconds)
+        return cluster.local.name.encode()
+
+    return started
+
+
+async def call_steadily(caller, count, **options):
+    """Call ten times a second; return who answered how often, and the errors under None."""
+    results = Counter()
+
+    async def call():
+        try:
+            results[await caller.ask_any(WORKER, "work", **options)] += 1
+        except AnswerError:
+            results[None] += 1
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(count):
+            nursery.start_soon(call)
+            await trio.sleep(0.1)
+    return results
+
+
+async def test_first_calls_of_different_callers_go_to_different_members(gossip_network):
+    async with gossip_network.clusters(*"abcdefgh", tags=WORKER) as members:
+        for each in members:
+            serve(each, seconds=0.0)
+        assert len({await each.ask_any(WORKER, "work") for each in members}) > 1
+
+
+@pytest.mark.parametrize(("wait", "limit"), [(False, 100), (True, 100), (True, 2)])
+async def test_a_member_that_keeps_failing_is_avoided_until_it_recovers(
+    gossip_network, wait, limit
+):
+    broken = {"c"}
+    async with gossip_network.clusters(*"abc", tags=WORKER) as members:
+        for each in members:
+            serve(each, broken, limit=limit)
+        assert (await call_steadily(members[0], 60, wait=wait))[None] <= 10
+        broken.clear()
+        await trio.sleep(AVOID_SECONDS_MAX)
+        assert (await call_steadily(members[0], 30, wait=wait))[b"c"] >= 5
+
+
+@pytest.mark.parametrize("wait", [False, True])
+async def test_members_that_all_fail_are_still_called(gossip_network, wait):
+    async with gossip_network.clusters("a", "b", tags=WORKER) as (a, b):
+        serve(a, "ab")
+        serve(b, "ab")
+        assert await call_steadily(a, 20, wait=wait) == {None: 20}
+
+
+@pytest.mark.parametrize("leaves", [False, True], ids=["drops its tag", "leaves"])
+async def test_no_waiting_call_starts_at_a_member_that_has_withdrawn(gossip_network, leaves):
+    async with gossip_network.clusters("a", "b", tags=WORKER) as (a, b):
+        at_a, at_b = (serve(each, limit=1, seconds=5.0) for each in (a, b))
+        async with trio.open_nursery() as nursery:
+            for _ in range(6):
+                nursery.start_soon(partial(a.ask_any, WORKER, "work", wait=True))
+            await trio.sleep(1)
+            if leaves:
+                await b.leave()
+            else:
+                b.update_tags({"role": None})
+        assert (len(at_a), len(at_b)) == (5, 1)
