@@ -16,14 +16,14 @@ from contextlib import contextmanager
 import trio
 from harness import Measure, describe_run, finish, print_measures
 
-from trio_gossip_transports import start_member
+from trio_gossip import start_member
 
 HERE = "127.0.0.1:0"
 
 REST = """
 import asyncio, sys, time, trio
 sys.path[:0] = {path!r}
-from trio_gossip_transports import open_member, start_member
+from trio_gossip import open_member, start_member
 async def rest(sleep):
     async with open_member("x", {here!r}, join=[{seed!r}]):
         await sleep(1)
