@@ -49,6 +49,7 @@ async def burst(network: GossipNetwork, scope: str, members: int, keys: int, los
         written = time.process_time()
         for cluster in others:
             for number in range(keys):
+                # Polling in virtual time keeps the cost of a subscription out of the figure.
                 while getattr(cluster, scope).get(f"lobby/user-{number}", **where) is None:  # noqa: ASYNC110
                     await trio.sleep(POLL_SECONDS)
         seconds = trio.current_time() - began
