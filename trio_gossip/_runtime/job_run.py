@@ -1,0 +1,136 @@
+"""What programs see of jobs: :func:`current_job`, :class:`JobRun` and :class:`JobStatus`."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Final
+
+import attrs
+import trio
+
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._util.exports import exported_from
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
+
+    from trio_gossip.services._jobs.job import Job
+
+_CURRENT: Final[ContextVar[JobRun]] = ContextVar("job")
+
+
+@exported_from("trio_gossip")
+class JobRun:
+    """One call of a job's function; see :func:`current_job`. It may be used from any thread.
+
+    A function that returns after :attr:`is_stopping` or :meth:`wait` has told it to stop counts as
+    cancelled, not as done: it is called again when the job comes back.
+
+    Attributes:
+        key: the job's key.
+        period: for :meth:`~Cluster.run_every`, the start of the period that this run is for, in
+            seconds since 1970. Otherwise None.
+    """
+
+    def __init__(self, key: str, job: Job | None, period: float | None = None) -> None:
+        self.key = key
+        self.period = period
+        self._job = job
+        self._token = 0
+        self._stopping = threading.Event()
+        self._saw_stop = False
+        self._checks_owners = False
+        self._scope = trio.CancelScope()
+        self._thread_scope = trio.CancelScope(shield=True)
+        """Shields the wait for a thread; cancelled only when the cluster stops."""
+
+    @property
+    def token(self) -> int:
+        """The fencing token: higher than that of each earlier runner of the job.
+
+        Pass it to a resource that rejects tokens below the highest that it has seen. It is 0 on
+        the wires of Go programs.
+        """
+        if (job := self._job) is not None:
+            job.is_token_read = True
+            self._token, self._job = job.token, None
+        return self._token
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the function should end. The next runner waits until it has."""
+        return self.wait(0.0)
+
+    def wait(self, seconds: float) -> bool:
+        """Block this thread for up to ``seconds``; return True as soon as the run should end."""
+        self._saw_stop |= self._stopping.wait(seconds)
+        return self._saw_stop
+
+    def _stop(self) -> None:
+        self._stopping.set()
+        self._scope.cancel()
+
+    def _end(self) -> None:
+        """Fix the token, so that a thread that outlives the run cannot read a later one."""
+        if (job := self._job) is not None:
+            self._token, self._job = job.token, None
+
+
+def current_job() -> JobRun:
+    """Return the run of the job whose function the caller is part of.
+
+    It is kept in a context variable, so it is also available in tasks that the function starts,
+    and in :func:`trio.to_thread.run_sync` and :func:`asyncio.to_thread`.
+
+    Raises:
+        LocalProtocolError: the caller is not inside a job.
+    """
+    try:
+        return _CURRENT.get()
+    except LookupError:
+        text = "current_job() was called outside a function of run_while_owner or run_every"
+        raise LocalProtocolError(text) from None
+
+
+def note_owner_check(key: str) -> None:
+    """Note that the calling job looks up its own key, as a thread does to find out when to stop.
+
+    Its return then does not mean that the work is finished, so it must not hold back the owner.
+    """
+    run = _CURRENT.get(None)
+    if run is not None and run.key == key:
+        run._checks_owners = True  # pyright: ignore[reportPrivateUsage] - same module
+
+
+@contextmanager
+def as_current(run: JobRun) -> Generator[None, None, None]:
+    """Make :func:`current_job` return this run within the block."""
+    before = _CURRENT.set(run)
+    try:
+        yield
+    finally:
+        _CURRENT.reset(before)
+
+
+@exported_from("trio_gossip")
+@attrs.frozen
+class JobStatus:
+    """Who runs a job and who offers to; see :meth:`Cluster.jobs`.
+
+    Attributes:
+        key: the job's key; truncated if it takes more than 200 bytes together with the tag.
+        tag: the tag as text, or an empty string.
+        runners: the runner's name and token. Empty during a handover and when the job is done;
+            two entries for a moment after a partition. A periodic job keeps its runner between
+            runs.
+        offers: the members that are willing to run it.
+        is_done: the function has returned at a member, and no member runs it.
+    """
+
+    key: str
+    tag: str
+    runners: dict[str, int]
+    offers: tuple[str, ...]
+    is_done: bool = False

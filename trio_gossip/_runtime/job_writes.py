@@ -1,0 +1,107 @@
+"""Delivers a job's last writes to its next runner before the job is handed over."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, Protocol
+
+import trio
+
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._runtime.rpc import connection
+from trio_gossip.services._state.records import Scope
+from trio_gossip.services._state.service import STATE_SERVICE, StateHandOver
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from trio_gossip.engine.outputs import Output
+    from trio_gossip.services._state.service import State
+
+FLUSH_SECONDS: Final = 2.0
+"""Seconds for which a handover waits for the next runner to confirm the last writes. Then the job
+moves anyway, and ``job_flush_timeout`` is counted."""
+
+RECENT_SECONDS: Final = 60.0
+"""Seconds after the last change of state within which a handover flushes it. Gossip and repair have
+spread anything older."""
+
+SUCCESSORS: Final = 2
+"""Members next in line that get the writes: the second in case the first is leaving too."""
+
+FLUSHES_MAX: Final = 3
+"""Members to which state is flushed at once; further flushes wait."""
+
+_RETRY_SECONDS: Final = 0.02
+
+
+class Host(connection.Host, Protocol):
+    """What flushing needs of the driver."""
+
+    state: State
+
+    async def command(self, call: Callable[..., list[Output]], *args: object) -> object:
+        """Run a command of the engine to its end."""
+        ...
+
+
+class WriteFlusher:
+    """Flushes state to other members. Jobs that move at the same time share one exchange."""
+
+    def __init__(self, driver: Host) -> None:
+        self._driver = driver
+        self._limiter = trio.CapacityLimiter(FLUSHES_MAX)
+        self._exchanges = 0
+        self._flushes: dict[str, _Flush] = {}
+
+    def is_needed(self) -> bool:
+        """Return whether state has changed recently, here or at the runner before this one."""
+        state, now = self._driver.state, self._driver.engine.time
+        return any(
+            state.replica(scope).terms and now - plane.changed_at < RECENT_SECONDS
+            for scope, plane in zip(Scope, state.planes, strict=True)
+        )
+
+    async def flush(self, successors: Callable[[], list[str]]) -> bool:
+        """Give the present state to a job's successors; return False if the first lacks it."""
+        after, flushed = self._exchanges, set[str]()
+        with trio.move_on_after(FLUSH_SECONDS):
+            # The line of succession may change while we wait.
+            while names := [name for name in successors()[:SUCCESSORS] if name not in flushed]:
+                async with trio.open_nursery() as nursery:
+                    for name in names:
+                        nursery.start_soon(self._flush_to, name, after, flushed)
+        return flushed.issuperset(successors()[:1])
+
+    async def _flush_to(self, name: str, after: int, flushed: set[str]) -> None:
+        """Wait for a successful exchange with a member that is newer than exchange ``after``."""
+        driver, engine = self._driver, self._driver.engine
+        flush = self._flushes.setdefault(name, _Flush())
+        flush.users += 1
+        try:
+            async with flush.lock:
+                while flush.confirmed <= after:
+                    member = engine.member(name)
+                    if member is None or not member.is_active:
+                        break
+                    async with self._limiter:
+                        number = self._exchanges = self._exchanges + 1
+                        command = StateHandOver(name)
+                        if await driver.command(engine.call_service, STATE_SERVICE, command):
+                            flush.confirmed = number
+                            break
+                    await trio.sleep(_RETRY_SECONDS)
+        except LocalProtocolError:  # this member has left or stopped
+            pass
+        finally:
+            flush.users -= 1
+            if not flush.users:
+                del self._flushes[name]
+        flushed.add(name)
+
+
+class _Flush:
+    """The flushes to one member, and the number of the last exchange that it confirmed."""
+
+    def __init__(self) -> None:
+        self.lock = trio.Lock()
+        self.users = self.confirmed = 0
