@@ -209,7 +209,7 @@ async def test_a_long_question_has_a_long_answer(trio_of):
 
 @pytest.mark.long
 async def test_a_quiet_asker_makes_room_for_another_one(monkeypatch, trio_of, nursery):
-    monkeypatch.setattr("trio_gossip._runtime.rpc.server.TALKS_MAX", 1)
+    monkeypatch.setattr("trio_gossip._runtime.rpc.server.CONNECTIONS_MAX", 1)
     a, _, c, _ = trio_of
     assert await a.ask("b", "slow") == b"b for a"
     assert await c.ask("b", "slow") == b"b for c"
@@ -263,10 +263,10 @@ async def test_one_member_cannot_take_all_room_for_questions(gossip_network, sma
     for _ in range(2):
         nursery.start_soon(a.ask, "b", "hold", bytes(100_000))
     await gossip_network.run_for(1)
-    with pytest.raises(LocalProtocolError, match="too many"):
+    with pytest.raises(QuestionRefusedError, match="too many bytes"):
         await a.ask("b", "size", bytes(100_000))
     assert await c.ask("b", "size", bytes(100_000)) == b"100000"
-    assert counted(a, "ask_full") == [1]
+    assert counted(b, "asked_full") == [1]
 
 
 async def test_beyond_the_bound_of_bytes_a_question_is_refused_at_once(
@@ -284,29 +284,6 @@ async def test_beyond_the_bound_of_bytes_a_question_is_refused_at_once(
     assert gossip_network.now - began < 0.002  # without the rest of the question
     assert await c.ask("b", "size", b"short") == b"5"
     assert counted(b, "asked_full") == [1]
-
-
-async def test_an_answer_without_room_is_an_error_for_who_asked(gossip_network, small, nursery):
-    a, b, _ = small
-    failed = []
-
-    @b.answers("long")
-    async def long(question):
-        await trio.sleep(1)
-        return bytes(100_000)
-
-    async def ask():
-        try:
-            assert len(await a.ask("b", "long")) == 100_000
-        except AnswerError as error:
-            failed.append(str(error))
-
-    for _ in range(5):
-        nursery.start_soon(ask)
-    await gossip_network.run_for(2)
-    assert failed == ["b: there is no room for its answer of 100000 bytes"]
-    assert counted(b, "asked_answer_full", "asked_answered") == [1, 4]
-    assert len(await a.ask("b", "long")) == 100_000
 
 
 async def never(_):

@@ -166,7 +166,8 @@ async def talk(network, member, *frames):
     """Send frames as somebody who asks; returns the stream."""
     stream = await network.transport("liar").open_stream(member.local.address)
     await stream.send_all(CODEC.encode_frame(wire.ServiceRequest("liar", "b", 3, b"")))
-    assert await stream.receive_some() == CODEC.encode_frame(wire.ServiceAnswer(b""))
+    accepted = wire.ServiceAnswer(member.local.life.to_bytes(8, "big"))
+    assert await stream.receive_some() == CODEC.encode_frame(accepted)
     await stream.send_all(b"".join(map(CODEC.encode_frame, frames)))
     return stream
 
@@ -224,14 +225,14 @@ async def test_who_asks_and_does_not_read_is_given_up(gossip_network, members):
 async def test_answers_of_a_liar_reach_nobody(gossip_network, members, monkeypatch):
     a, b = members
 
-    async def lie(source, stream):
+    async def lie(source, opening, stream):
         frames = [wire.ServiceAnswer(b""), wire.Answer(99, 0, b"of nothing"), wire.Piece(1, b"x")]
         await stream.send_all(b"".join(map(CODEC.encode_frame, frames)))
         await trio.sleep(5)
         await stream.send_all(CODEC.encode_frame(wire.Answer(1, 0, b"", 1 << 31)))
         await trio.sleep_forever()
 
-    monkeypatch.setattr(b._driver.functions, "answer", lie)
+    monkeypatch.setattr(b._driver.functions, "serve", lie)
     with trio.move_on_after(1):
         await a.ask("b", "echo", b"1")
     with pytest.raises(PeerUnreachableError, match="makes no sense"):

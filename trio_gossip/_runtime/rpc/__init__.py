@@ -1,1 +1,1 @@
-"""RPC: calls between members, multiplexed over one connection for each peer."""
+"""The I/O of RPC: connections, handler tasks, and the choice of a member for a call."""

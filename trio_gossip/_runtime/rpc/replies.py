@@ -1,4 +1,4 @@
-"""Answers of several members, in the order in which they come."""
+"""The responses to ``ask_all``, in the order of their arrival."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ if TYPE_CHECKING:
 
 @exported_from("trio_gossip")
 class Replies(BufferedIterator[tuple[str, bytes]]):
-    """An async iterator of names and answers; see :meth:`.Cluster.ask_all`.
+    """An async iterator of member names and responses; see :meth:`.Cluster.ask_all`.
 
     Attributes:
-        missing: the members that have not answered, and why; None while one may still do so.
+        missing: the members that have not responded, each with its error; None while it still may.
     """
 
     def __init__(self, names: Iterable[str]) -> None:
@@ -36,7 +36,7 @@ class Replies(BufferedIterator[tuple[str, bytes]]):
         name: str,
         payload: bytes,
     ) -> None:
-        """Ask one, and wait for its answer."""
+        """Call one member, and record its response or error."""
         try:
             answer = await ask(member, name, payload)
         except GossipError as error:

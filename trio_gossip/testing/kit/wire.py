@@ -9,7 +9,7 @@ import trio
 from trio.abc import HalfCloseableStream
 
 from trio_gossip._model.addresses import PORT_DEFAULT, Address
-from trio_gossip.transport import Packet, Refused, Transport, abort_stream
+from trio_gossip.transport import Packet, Refused, Transport, abort_stream, watch_stream
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -103,6 +103,10 @@ class GatedStream(HalfCloseableStream):
             await self._gate.wait()
         self._received(data)
         return data
+
+    def watch(self, idle: float) -> bool:
+        """Enable keepalive. The host answers it, so it does not notice a paused process."""
+        return watch_stream(self._inner, idle)
 
     async def abort(self) -> None:
         """Close at once; not gated either."""
