@@ -19,7 +19,7 @@ import asyncio, multiprocessing, os, signal, sys, threading, time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from trio_gossip import LocalProtocolError
+from trio_gossip import Config, LocalProtocolError
 from trio_gossip import open_member, start_member
 
 signal.alarm(60)
@@ -72,7 +72,7 @@ ThreadPoolExecutor().submit(list, cluster.events())
     ),
     "handlers": (
         """
-cluster = start(tags={"is": name})
+cluster = start(tags={"is": name}, config=Config.lan(name=name, drain_timeout=1))
 begun = threading.Barrier(3)
 
 def hold(_=None):
@@ -95,7 +95,8 @@ async def hold(_):
     await asyncio.sleep(60)
 
 async def main():
-    async with open_member(name, "127.0.0.1:0", join=[seed]) as cluster:
+    config = Config.lan(name=name, drain_timeout=1)
+    async with open_member(name, "127.0.0.1:0", join=[seed], config=config) as cluster:
         cluster.answers("hold")(hold)
         await cluster.ask(name, "hold")
 
