@@ -10,6 +10,7 @@ import json
 
 from cbor2 import CBORTag, dumps
 
+from tests.fuzz import rpc
 from tests.fuzz.plain import CODEC, STRANGER, A, B
 from tests.fuzz.sealed import KEYS, LABEL
 from tests.fuzz.steps import step
@@ -266,7 +267,19 @@ def _memberlist_streams():
     yield "empty", b"\x05" + step(1 | 1 << 4)
 
 
+def _rpc_calls():
+    there, back = step(rpc.DELIVER | 16 | 7 << 5), step(rpc.DELIVER | 7 << 5)
+    for name, arguments in (("short", b"\1\0\0"), ("waiting", b"\1\5\2"), ("nested", b"\1\5\4")):
+        calls = back + step(rpc.CALL | 4 << 5, arguments) + there + back + there
+        yield name, calls + step(rpc.FINISH | 1 << 5, b"\0\4") + back + step(rpc.CANCEL) + there
+        yield f"{name}_drain", calls + step(rpc.DRAIN | 16) + back + step(rpc.BREAK)
+    for kind in range(8):
+        forged = (step(rpc.FORGE | way, bytes((kind, 1, 1))) for way in (0, 16))
+        yield f"forged{kind}", back + step(rpc.CALL, b"\1\4\0") + b"".join(forged)
+
+
 SEEDS = {
+    "rpc_calls": _rpc_calls,
     "native_packets": _native_packets,
     "memberlist_packets": _memberlist_packets,
     "native_streams": _streams,

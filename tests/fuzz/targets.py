@@ -18,6 +18,7 @@ from tests.fuzz.plain import (
     key_file,
     packet,
 )
+from tests.fuzz.rpc import rpc_calls
 from tests.fuzz.sealed import memberlist_packets, memberlist_streams, native_packets, native_streams
 from tests.fuzz.serf import serf_members
 from tests.project.files import project_files
@@ -43,7 +44,7 @@ TARGETS = {
             key_file,
         ),
         *(native_packets, memberlist_packets, native_streams, memberlist_streams),
-        *(control, key_requests),
+        *(control, rpc_calls, key_requests),
     )
 }
 """Targets by name."""

@@ -209,7 +209,7 @@ async def test_a_long_question_has_a_long_answer(trio_of):
 
 @pytest.mark.long
 async def test_a_quiet_asker_makes_room_for_another_one(monkeypatch, trio_of, nursery):
-    monkeypatch.setattr("trio_gossip._runtime.rpc.server.CONNECTIONS_MAX", 1)
+    monkeypatch.setattr("trio_gossip._runtime.rpc.server.CALLERS_MAX", 1)
     a, _, c, _ = trio_of
     assert await a.ask("b", "slow") == b"b for a"
     assert await c.ask("b", "slow") == b"b for c"

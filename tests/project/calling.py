@@ -1,0 +1,54 @@
+"""A member that serves calls or makes them, in any version: ``calling.py NAME [SEED]``.
+
+It prints its address, then runs one command from each line of its input and prints the result.
+"""
+
+import json
+import sys
+from collections import Counter
+
+import trio
+
+from trio_gossip import Config, GossipError, open_cluster
+from trio_gossip_transports import open_socket_transport
+
+
+async def call_many(cluster, tag, count, request, response):
+    """Make calls at once, and count the members that respond and the errors."""
+    results = Counter()
+    payload = response.encode().ljust(int(request))
+
+    async def call():
+        try:
+            answer = await cluster.ask_any(tag, "work", payload, wait=True)
+            assert len(answer) == int(response)
+            results[answer.decode().strip()] += 1
+        except GossipError as error:
+            results[repr(error)] += 1
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(int(count)):
+            nursery.start_soon(call)
+    return results
+
+
+async def main(name, *seeds):
+    async with (
+        await open_socket_transport("127.0.0.1", 0) as transport,
+        open_cluster(Config(name=name), transport) as cluster,
+    ):
+
+        @cluster.answers("work", limit=4)
+        async def work(question):
+            await trio.sleep(0.005)
+            return name.encode().ljust(int(question.payload[:20]))
+
+        cluster.update_tags({"name": name, "role": name.rstrip("0123456789")})
+        await cluster.join(seeds)
+        print(json.dumps(str(cluster.local.address)), flush=True)
+        while line := await trio.to_thread.run_sync(sys.stdin.readline):
+            print(json.dumps(await call_many(cluster, *line.split())), flush=True)
+
+
+if __name__ == "__main__":
+    trio.run(main, *sys.argv[1:])

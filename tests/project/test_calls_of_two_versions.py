@@ -1,0 +1,80 @@
+"""Calls between real processes of this version and of one without flow control."""
+
+import json
+import os
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.project.mixed import PATIENCE, ROOT, unpack
+
+pytestmark = [pytest.mark.sockets, pytest.mark.long]
+
+OLD = "c5995c5"
+PROGRAM = Path(__file__).with_name("calling.py")
+
+
+@pytest.fixture(scope="module")
+def versions(tmp_path_factory):
+    return {"old": unpack(OLD, tmp_path_factory.mktemp("old")), "new": ROOT}
+
+
+@pytest.fixture
+def start(versions):
+    addresses = []
+
+    def start(name, version):
+        code = versions[version]
+        process = stack.enter_context(
+            subprocess.Popen(
+                [sys.executable, PROGRAM, name, *addresses[:1]],
+                env={**os.environ, "PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"},
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+            )
+        )
+        stack.callback(process.kill)
+        addresses.append(json.loads(process.stdout.readline()))
+        return process
+
+    with ExitStack() as stack:
+        yield start
+
+
+def send(process, *words):
+    print(*words, file=process.stdin, flush=True)
+
+
+def result(process):
+    return json.loads(process.stdout.readline())
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "requests"),
+    [("new", "old", 100), ("old", "new", 15)],  # an old caller refuses more by itself
+)
+def test_large_payloads_pass_between_versions(start, ours, theirs, requests):
+    caller = start("caller", ours)
+    start("worker1", theirs)
+    send(caller, "role=worker", requests, 2_000_000, 10)
+    assert result(caller) == {"worker1": requests}
+    responses = 100 if theirs == "new" else 30  # an old server drops more
+    send(caller, "role=worker", responses, 10, 2_000_000)
+    assert result(caller) == {"worker1": responses}
+
+
+def test_an_old_caller_goes_elsewhere_while_a_member_drains(start):
+    caller = start("caller", "old")
+    leaving = start("worker1", "new")
+    start("worker2", "new")
+    send(caller, "name=worker1", 1, 10, 10)
+    assert result(caller) == {"worker1": 1}
+    send(caller, "role=worker", 500, 10, 10)
+    leaving.stdin.close()
+    assert leaving.wait(PATIENCE) == 0
+    results = result(caller)
+    assert results.pop("worker1", 0) + results.pop("worker2") == 500

@@ -1,0 +1,204 @@
+"""Calls while members leave, freeze, pause and restart. In virtual time."""
+
+import random
+from collections import Counter
+from itertools import count
+
+import pytest
+import trio
+
+from trio_gossip import PeerUnreachableError, QuestionRefusedError
+from trio_gossip.testing import GossipNetwork
+
+TAG = "role=worker"
+
+
+def register(member, limit=100):
+    @member.answers("sleep", limit=limit)
+    async def sleep(question):
+        await trio.sleep(float(question.payload or 0))
+        return member.local.name.encode()
+
+    member.update_tags({"role": "worker"})
+
+
+@pytest.fixture
+async def members(gossip_network):
+    async with gossip_network.clusters("a", "b", "c", drain_timeout=1) as found:
+        register(found[1], limit=2)
+        await trio.sleep(1)
+        yield found
+
+
+async def later(seconds, function, *args):
+    await trio.sleep(seconds)
+    await function(*args)
+
+
+async def test_a_call_ends_at_a_member_that_left_and_froze(gossip_network, members, nursery):
+    a, b, _ = members
+
+    async def leave_and_freeze():
+        await b.leave()
+        gossip_network.pause("b")
+
+    nursery.start_soon(later, 1, leave_and_freeze)
+    with trio.fail_after(16), pytest.raises(PeerUnreachableError, match="not respond") as caught:
+        await a.ask("b", "sleep", b"1000")
+    assert caught.value.may_have_begun
+    gossip_network.resume("b")
+
+
+async def test_a_member_that_left_and_still_runs_finishes_a_long_call(members, nursery):
+    a, b, _ = members
+    nursery.start_soon(later, 1, b.leave)
+    assert await a.ask("b", "sleep", b"30") == b"b"
+
+
+async def test_keepalive_ends_a_call_over_a_cut_link(gossip_network, members):
+    a, *_ = members
+    await a.ask("b", "sleep")
+    with gossip_network.cut("a", "b"), trio.fail_after(12), pytest.raises(PeerUnreachableError):
+        await a.ask("b", "sleep")
+
+
+@pytest.mark.parametrize("restarted", ["caller", "server"])
+async def test_late_news_of_a_restart_cancels_nothing(gossip_network, members, restarted):
+    a, b, _ = members
+    name, unaware = ("a", b) if restarted == "caller" else ("b", a)
+    with gossip_network.isolate(name):
+        await gossip_network.crash(name)
+        await trio.sleep(0.5)
+    loss = gossip_network.lossy(1.0, target=unaware)
+    new = await gossip_network.restart(name, join="c")
+    if restarted == "server":
+        register(new)
+
+    async def hear_the_news():
+        assert unaware.member(name).life != new.local.life
+        loss.end()
+        await trio.sleep(2)
+        assert unaware.member(name).life == new.local.life
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(later, 0.2, hear_the_news)
+        assert await gossip_network.cluster_of("a").ask("b", "sleep", b"3") == b"b"
+
+
+async def test_a_connection_is_not_trusted_after_a_pause(gossip_network, members):
+    a, *_ = members
+    await a.ask("b", "sleep")
+    with gossip_network.pause("a"):
+        await trio.sleep(20)  # b declares a failed, and closes the connection
+    assert await a.ask("b", "sleep") == b"b"
+
+
+async def test_a_call_that_waited_for_a_slot_has_not_begun(gossip_network, members, nursery):
+    a, _, c = members
+    for _ in range(2):
+        nursery.start_soon(c.ask, "b", "sleep", b"5")
+    await trio.sleep(0.1)
+    errors = []
+    a._driver.questions.start_call(a.member("b"), "sleep", b"", errors.append, lambda: True)
+    await trio.sleep(0.1)
+    nursery.cancel_scope.cancel()
+    await gossip_network.crash("b")
+    await trio.sleep(0.1)
+    assert [error.may_have_begun for error in errors] == [False]
+
+
+async def test_draining_releases_the_calls_that_wait_for_a_slot(members, nursery):
+    a, b, _ = members
+    for _ in range(2):
+        nursery.start_soon(a.ask, "b", "sleep", b"5")
+    await trio.sleep(0.1)
+    errors = []
+    a._driver.questions.start_call(a.member("b"), "sleep", b"", errors.append, lambda: True)
+    await trio.sleep(0.1)
+    nursery.start_soon(b.leave)
+    await trio.sleep(0.01)
+    assert [(type(each), str(each)) for each in errors] == [
+        (QuestionRefusedError, "b: it is leaving")
+    ]
+    nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+async def test_a_request_that_meets_a_closed_connection_goes_elsewhere(
+    gossip_network, members, nursery, is_busy
+):
+    """The caller hears no goodbye, and the end of the connection is still on its way."""
+    a, b, c = members
+    await a.ask("b", "sleep")
+    register(c)
+    await trio.sleep(1)
+
+    async def cut_off():
+        with pytest.raises(PeerUnreachableError):
+            await a.ask("b", "sleep", b"100")
+
+    if is_busy:
+        nursery.start_soon(cut_off)
+    await trio.sleep(0.1)
+    for _ in range(2):  # so that b is the less busy
+        nursery.start_soon(a.ask, "c", "sleep", b"100")
+    with gossip_network.lossy(1.0, target="a"), gossip_network.slow(0.05, source="b", target="a"):
+        with trio.move_on_after(1.2 if is_busy else 0.01):
+            await b.leave()
+        await gossip_network.crash("b")
+        assert a.member("b").state == "alive" or is_busy
+        assert await a.ask_any(TAG, "sleep") == b"c"
+    nursery.cancel_scope.cancel()
+
+
+async def rolling_restarts(network, rng):
+    runs, served, numbers = Counter(), Counter(), count()
+    workers = ["w1", "w2", "w3"]
+
+    def start(worker):
+        async def work(question):
+            runs[question.payload[:8]] += 1
+            await trio.sleep(rng.choice((0, 0.01, 0.3)))
+            return worker.local.name.encode()
+
+        worker.answers("roomy")(work)
+        worker.answers("tight", limit=1)(work)
+        worker.update_tags({"role": "worker"})
+
+    async def call(caller, number):
+        wait = rng.random() < 0.3
+        payload = number.to_bytes(8, "big") + bytes(rng.choice((0, 0, 0, 40_000)))
+        served[await caller.ask_any(TAG, "tight" if wait else "roomy", payload, wait=wait)] += 1
+
+    async def restart_all():
+        for name in rng.sample(workers, 3):
+            await trio.sleep(rng.uniform(0, 1))
+            await network.cluster_of(name).leave()
+            await network.crash(name)
+            await trio.sleep(rng.choice((0, 0.05, 1)))
+            start(await network.restart(name))
+            await trio.sleep(1)
+        load.cancel()
+
+    async with network.clusters("a", "b", *workers) as (a, b, *members):
+        for each in members:
+            start(each)
+        await trio.sleep(1)
+        network.set_faults(latency=(0.001, rng.choice((0.002, 0.04))), loss=rng.choice((0.02, 0.1)))
+        with trio.fail_after(120):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(restart_all)
+                with trio.CancelScope() as load:
+                    while True:
+                        nursery.start_soon(call, rng.choice((a, b)), next(numbers))
+                        await trio.sleep(rng.expovariate(40))
+    assert served.total() == len(runs) == next(numbers) > 100
+    assert set(runs.values()) == {1}
+    assert len(served) == 3
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(5))
+def test_rolling_restarts_fail_no_call_and_run_none_twice(seed):
+    network = GossipNetwork(seed)
+    network.run(rolling_restarts, network, random.Random(seed))

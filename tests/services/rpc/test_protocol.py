@@ -1,0 +1,23 @@
+"""Random histories of both ends of the RPC protocol, checked by the rules of the fuzz target."""
+
+import random
+
+import pytest
+
+from tests.fuzz.rpc import rpc_calls
+from tests.fuzz.steps import STEPS_MAX, step
+
+HONEST = (8, 2, 5, 16, 1, 1, 0, 0)
+HOSTILE = (8, 2, 5, 16, 1, 0, 6, 1)
+
+
+@pytest.mark.parametrize("weights", [HONEST, HOSTILE], ids=["honest", "hostile"])
+@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 150), marks=pytest.mark.long)])
+def test_every_call_ends_once_and_frees_what_it_held(seeds, weights):
+    for seed in seeds:
+        rng = random.Random(seed)
+        steps = (
+            step(action | rng.randrange(32) << 3, rng.randbytes(rng.choice((0, 3, 3, 5))))
+            for action in rng.choices(range(8), weights, k=STEPS_MAX)
+        )
+        rpc_calls(b"".join(steps))
