@@ -1,8 +1,16 @@
 """Programs for servers. Each of their processes is a member that is named after it."""
 
+import asyncio
 import os
+import threading
+import time
 
 from trio_gossip import open_member, start_member
+
+SLOW_SECONDS = 1.5
+"""Longer than a server needs to stop when it does not drain."""
+
+FIRST_REQUEST = threading.Lock()
 
 
 def arguments():
@@ -13,7 +21,14 @@ async def asgi(scope, receive, send):
     """A member while it serves."""
     assert scope["type"] == "lifespan"
     await receive()
-    async with open_member(**arguments()):
+    async with open_member(**arguments()) as cluster:
+
+        @cluster.answers("slow")
+        async def slow(_):
+            cluster.shared.set(cluster.local.name, b"begun")
+            await asyncio.sleep(SLOW_SECONDS)
+            return b"done"
+
         await send({"type": "lifespan.startup.complete"})
         await receive()
     await send({"type": "lifespan.shutdown.complete"})
@@ -21,6 +36,14 @@ async def asgi(scope, receive, send):
 
 def wsgi(environ, respond):
     """A member from its first request on."""
-    start_member(**arguments())
+    cluster = start_member(**arguments())
+
+    def slow(_):
+        cluster.shared.set(cluster.local.name, b"begun")
+        time.sleep(SLOW_SECONDS)
+        return b"done"
+
+    if FIRST_REQUEST.acquire(blocking=False):
+        cluster.answers("slow")(slow)
     respond("200 OK", [])
     return [b""]

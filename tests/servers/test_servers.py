@@ -6,6 +6,7 @@ import signal
 import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from urllib.error import URLError
@@ -118,10 +119,15 @@ def server(tmp_path):
         pytest.param((*GUNICORN, "programs:asgi", UVICORN_WORKER), 2, id="gunicorn, uvicorn"),
     ],
 )
-def test_workers_leave_at_sigterm(server, command, workers):
-    with server.run(*command) as process:
+def test_workers_finish_their_calls_and_leave_at_sigterm(server, command, workers):
+    with server.run(*command) as process, ThreadPoolExecutor() as pool:
         names = server.wait_members(workers, ask="programs:wsgi" in command)
+        with server.watcher.shared.changes() as changes:
+            calls = [pool.submit(server.watcher.ask, name, "slow") for name in names]
+            while len(server.watcher.shared.items()) < workers:
+                next(changes)
         process.terminate()
+        assert [call.result() for call in calls] == [b"done"] * workers
     assert server.see_ends(names) == dict.fromkeys(names, MemberLeft)
 
 
