@@ -1,4 +1,5 @@
 # docker build --build-arg SOURCE=git+https://HOST/PATH -t trio-gossip docs/deploy
+# Leave it time to drain and say goodbye: docker run --stop-timeout 30 trio-gossip
 FROM python:3.13 AS build
 ARG SOURCE
 RUN python -m venv /opt/trio-gossip \

@@ -5,6 +5,7 @@ x-member: &member
   image: trio-gossip
   pull_policy: never  # it is your own image
   restart: unless-stopped
+  stop_grace_period: 30s  # time to drain and say goodbye
   environment:
     TRIO_GOSSIP_BIND: 0.0.0.0:7946
     TRIO_GOSSIP_JOIN: a:7946 b:7946 c:7946

@@ -34,6 +34,7 @@ spec:
         config.linkerd.io/skip-inbound-ports: "7946"
         config.linkerd.io/skip-outbound-ports: "7946"
     spec:
+      terminationGracePeriodSeconds: 30  # time to drain and say goodbye
       enableServiceLinks: false  # their variables could be taken for options
       automountServiceAccountToken: false
       securityContext:

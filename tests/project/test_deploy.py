@@ -31,6 +31,7 @@ from tests.cli.certificate_files import write_member
 from tests.cli.processes import ANY_PORT, PATIENCE, agent, environment, run, run_to_end
 from tests.project.files import ROOT, project_files
 from trio_gossip import Config, open_cluster, open_member
+from trio_gossip.cli.agent.agent import PRINTING_SECONDS
 from trio_gossip.cli.commands import commands
 from trio_gossip.metrics import PREFIX, ClusterCollector
 from trio_gossip_transports import MemoryNetwork
@@ -208,6 +209,27 @@ def test_ports_agree():
     assert ports_by_name[name.removeprefix("_").partition("._tcp.")[0]] == 7980
     published = yaml.safe_load(text("compose.yaml"))["services"]["a"]["ports"]
     assert published == ["127.0.0.1:7980:7980"]
+
+
+@pytest.mark.parametrize("profile", [Config.lan, Config.wan, Config.local])
+@pytest.mark.parametrize(
+    ("name", "setting"),
+    [
+        ("Dockerfile", "--stop-timeout "),
+        ("program/Dockerfile", "--stop-timeout "),
+        ("compose.yaml", "stop_grace_period: "),
+        ("kubernetes.yaml", "terminationGracePeriodSeconds: "),
+        ("trio-gossip.service", "TimeoutStopSec="),
+        ("../shutdown.rst", "--graceful-timeout "),
+    ],
+)
+def test_grace_periods_cover_a_drain_and_a_goodbye(name, setting, profile):
+    config, guide = profile(name="a"), text("../shutdown.rst")
+    (seconds,) = re.findall(rf"{setting}(\d+)", text(name))
+    (requests,) = re.findall(r"--timeout-graceful-shutdown (\d+)", guide)
+    clean_up = max(3 * PRINTING_SECONDS, int(requests))  # of an agent, and of uvicorn
+    assert int(seconds) > config.drain_timeout + config.leave_timeout + clean_up
+    assert setting + seconds in guide
 
 
 def test_names_agree():
