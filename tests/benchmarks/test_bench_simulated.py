@@ -59,3 +59,11 @@ def test_a_burst_is_measured_for_own_and_for_shared_keys() -> None:
     for scope in ("state", "shared"):
         assert figures(printed, f"{scope}: CPU for an arrival")[0] > 0.0
         assert figures(printed, f"{scope}: packets per member")[0] > 10.0
+
+
+def test_jobs_are_handed_over_without_overlap_and_send_nothing_at_rest() -> None:
+    printed = run("bench_jobs.py", "--quick")
+    assert figures(printed, "handover gap")[0] > 0.0
+    assert figures(printed, "overlaps")[0] == 0
+    idle = figures(printed, "rest: packets per member, without jobs")[0]
+    assert figures(printed, "rest: packets per member, with jobs")[0] < 1.2 * idle

@@ -23,6 +23,7 @@ from urllib.request import Request, urlopen
 import click
 import pytest
 import trio
+import trio.testing
 import yaml
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
@@ -319,6 +320,25 @@ async def of_a_member_that_misses_another():
         return {name: exposed(generate_latest(registry).decode())[name]}
 
 
+async def of_a_member_with_jobs():
+    registry = CollectorRegistry()
+    async with (
+        MemoryNetwork().transport("a") as transport,
+        open_cluster(Config.local(name="a"), transport) as a,
+        trio.open_nursery() as nursery,
+    ):
+        registry.register(ClusterCollector(a))
+        nursery.start_soon(partial(a.run_while_owner, majority_of=3), "waits", trio.sleep_forever)
+
+        async def scrape():
+            await trio.testing.wait_all_tasks_blocked()
+            return exposed(generate_latest(registry).decode())
+
+        found = await a.run_while_owner("runs", scrape)
+        nursery.cancel_scope.cancel()
+    return {name: labels for name, labels in found.items() if name.startswith(f"{PREFIX}job_")}
+
+
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_an_agent_has_the_metrics_and_labels_that_are_asked_for(tmp_path, secrets):
@@ -334,7 +354,7 @@ async def test_an_agent_has_the_metrics_and_labels_that_are_asked_for(tmp_path, 
         with trio.fail_after(PATIENCE):
             while dropped not in known:
                 known = exposed(await in_thread(read, json.loads(told.stdout)["http"] + "metrics"))
-    known |= await of_a_member_that_misses_another()
+    known |= await of_a_member_that_misses_another() | await of_a_member_with_jobs()
     for query, shown in queries():
         labels = {"instance", "job"}
         for name, chosen in re.findall(rf"({PREFIX}\w+)(?:{{(.+?)}})?", query):

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from trio_gossip._api.job_records import job_records
 from trio_gossip._api.statistics import tree_of
 from trio_gossip._model.as_json import event_record, member_record
 from trio_gossip._model.errors import GossipError, JoinError
@@ -116,6 +117,9 @@ class Control:
                     return self._monitor
                 case "owners", [str(key), int(count), str(tag)]:
                     return map(_member_row, self._cluster.owners(key, count, tag=tag or None))
+                case "jobs", [str(prefix)]:
+                    found = (each for each in self._cluster.jobs() if each.key.startswith(prefix))
+                    return partial(tell_in_pieces, data=json.dumps(job_records(found)).encode())
                 case "info", []:
                     return rows_of(self._info())
                 case "leave", []:

@@ -1,0 +1,98 @@
+"""Jobs at the web address of a member, in its metrics and on its page; and the liveness probe."""
+
+import asyncio
+import json
+import threading
+import urllib.request
+from functools import partial
+from urllib.error import HTTPError
+
+import pytest
+import trio
+from prometheus_client import generate_latest
+
+from tests.api.test_metrics import registered, samples
+from tests.testing.page.browser import Browser
+from tests.web.test_page import PROGRAM, ask, shows
+from trio_gossip import open_member
+from trio_gossip.web import serve_page
+from trio_gossip.web._app import Site
+
+HERE = "127.0.0.1:0"
+MARKUP = '<img src=x onerror="alert(1)">'
+
+
+async def with_a_job_in_each_state(network, nursery, worker):
+    nursery.start_soon(worker.run_while_owner, MARKUP, trio.sleep_forever)
+    nursery.start_soon(partial(worker.run_while_owner, majority_of=9), "stuck", trio.sleep_forever)
+    nursery.start_soon(worker.run_while_owner, "migrate", trio.lowlevel.checkpoint)
+    await network.run_for(8)
+
+
+async def test_a_member_without_jobs_reports_those_of_the_others(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
+        await with_a_job_in_each_state(gossip_network, nursery, b)
+        jobs = json.loads((await ask(Site(a, "").app, "/jobs"))[2])["jobs"]
+        assert [(job["key"], job["state"]) for job in jobs] == [
+            ("stuck", "waiting"),
+            (MARKUP, "running"),
+            ("migrate", "done"),
+        ]
+        assert [runner["name"] for runner in jobs[1]["runners"]] == jobs[1]["offers"] == ["b"]
+        assert json.loads((await ask(Site(a, "").app, "/jobs?prefix=st"))[2])["jobs"] == jobs[:1]
+        for cluster, running in ((a, []), (b, [("job_running", MARKUP, "")])):
+            found = samples(generate_latest(registered(cluster)).decode())
+            assert [found["jobs", state] for state in ("waiting", "running", "done")] == [1, 1, 1]
+            named = [name for name in found if name[0] in ("job_running", "job_waiting")]
+            assert named == [*running, ("job_waiting", "stuck", "")]
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+@pytest.mark.skipif(PROGRAM is None, reason="no browser: chromium or google-chrome must be in PATH")
+async def test_the_page_follows_jobs_and_shows_their_keys_as_text(gossip_network, tmp_path):
+    async def shown(text, selector):
+        await trio.to_thread.run_sync(shows, browser, text, selector)
+
+    browser = Browser(PROGRAM, tmp_path)
+    try:
+        async with gossip_network.clusters("a") as (a,), serve_page(a, HERE) as page:
+            async with trio.open_nursery() as nursery:
+                await with_a_job_in_each_state(gossip_network, nursery, a)
+                clock = trio.lowlevel.current_clock()
+                clock.autojump_threshold, clock.rate = float("inf"), 1.0  # the browser is real
+                await trio.to_thread.run_sync(browser.visit, page)
+                await shown("1 waiting, 1 running, 1 done", "#job-counts")
+                await shown(MARKUP, "#job-rows")
+                assert browser.value("document.images.length") == 0
+                nursery.cancel_scope.cancel()
+            await a.run_while_owner("later", shown, "later", "#job-rows")
+            assert browser.problems == []
+    finally:
+        browser.close()
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+def test_the_liveness_probe_fails_while_an_asyncio_loop_hangs(caplog):
+    caplog.set_level("INFO")
+
+    def probe():
+        page = caplog.text.rpartition("the live page is at ")[2].split()[0]
+        try:
+            with urllib.request.urlopen(f"{page}livez") as response:
+                return response.status
+        except HTTPError as error:
+            with error:
+                return error.code
+
+    async def main():
+        async with open_member("a", HERE, http=HERE):
+            statuses = [await asyncio.to_thread(probe)]
+            prober = threading.Thread(target=lambda: statuses.extend([probe(), probe()]))
+            prober.start()
+            prober.join()  # blocks the loop
+            return [*statuses, await asyncio.to_thread(probe)]
+
+    assert asyncio.run(main()) == [200, 503, 503, 200]
