@@ -49,6 +49,7 @@ async def test_a_call_ends_at_a_member_that_left_and_froze(gossip_network, membe
     gossip_network.resume("b")
 
 
+@pytest.mark.long
 async def test_a_member_that_left_and_still_runs_finishes_a_long_call(members, nursery):
     a, b, _ = members
     nursery.start_soon(later, 1, b.leave)
@@ -85,6 +86,7 @@ async def test_late_news_of_a_restart_cancels_nothing(gossip_network, members, r
         assert await gossip_network.cluster_of("a").ask("b", "sleep", b"3") == b"b"
 
 
+@pytest.mark.long
 async def test_a_connection_is_not_trusted_after_a_pause(gossip_network, members):
     a, *_ = members
     await a.ask("b", "sleep")
@@ -121,6 +123,22 @@ async def test_draining_releases_the_calls_that_wait_for_a_slot(members, nursery
         (QuestionRefusedError, "b: it is leaving")
     ]
     nursery.cancel_scope.cancel()
+
+
+async def test_a_drain_ends_when_the_reader_of_a_long_response_is_gone(gossip_network, nursery):
+    async with gossip_network.clusters("a", "b", "c") as (a, b, _):
+
+        @b.answers("long")
+        async def long(question):
+            gossip_network.pause("a")
+            return bytes(5_000_000)
+
+        a._driver.questions.start_call(a.member("b"), "long", b"", lambda _: None)
+        await trio.sleep(0.1)
+        nursery.start_soon(later, 0.5, gossip_network.crash, "a")
+        began = gossip_network.now
+        await b.leave()
+        assert 0.5 <= gossip_network.now - began < b.config.drain_timeout
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
