@@ -11,6 +11,7 @@ import json
 from cbor2 import CBORTag, dumps
 
 from tests.fuzz import rpc
+from tests.fuzz.jobs import job_seeds
 from tests.fuzz.plain import CODEC, STRANGER, A, B
 from tests.fuzz.sealed import KEYS, LABEL
 from tests.fuzz.steps import step
@@ -284,6 +285,7 @@ SEEDS = {
     "memberlist_packets": _memberlist_packets,
     "native_streams": _streams,
     "memberlist_streams": _memberlist_streams,
+    "job_messages": job_seeds,
     "key_requests": _key_requests,
     "control": _control,
     "packet": _packets,

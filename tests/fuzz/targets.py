@@ -6,6 +6,7 @@ finding. Each input does the same every time, so that a finding can be replayed.
 
 from pathlib import Path
 
+from tests.fuzz.jobs import job_messages
 from tests.fuzz.keys import key_requests
 from tests.fuzz.plain import (
     address,
@@ -44,7 +45,7 @@ TARGETS = {
             key_file,
         ),
         *(native_packets, memberlist_packets, native_streams, memberlist_streams),
-        *(control, rpc_calls, key_requests),
+        *(control, rpc_calls, key_requests, job_messages),
     )
 }
 """Targets by name."""

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import threading
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 import attrs
 import trio
@@ -14,9 +14,11 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._util.exports import exported_from
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Awaitable, Callable, Generator
 
     from trio_gossip.services._jobs.job import Job
+
+Result = TypeVar("Result")
 
 _CURRENT: Final[ContextVar[JobRun]] = ContextVar("job")
 
@@ -40,7 +42,7 @@ class JobRun:
         self._job = job
         self._token = 0
         self._stopping = threading.Event()
-        self._saw_stop = False
+        self._saw_stop = self._is_finished = False
         self._checks_owners = False
         self._scope = trio.CancelScope()
         self._thread_scope = trio.CancelScope(shield=True)
@@ -67,6 +69,27 @@ class JobRun:
         """Block this thread for up to ``seconds``; return True as soon as the run should end."""
         self._saw_stop |= self._stopping.wait(seconds)
         return self._saw_stop
+
+    async def _call(self, function: Callable[[], Awaitable[Result]]) -> Result:
+        """Call the function, and signal its threads as soon as it is cancelled for any reason."""
+        outcome: list[Result] = []
+        errors: list[BaseException] = []
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._signal_when_cancelled)
+            try:
+                outcome.append(await function())
+                self._is_finished = not self._saw_stop
+            except BaseException as error:  # raised below, or the nursery would wrap it in a group
+                errors.append(error)
+            nursery.cancel_scope.cancel()
+        if errors:
+            raise errors.pop()
+        return outcome[0]
+
+    async def _signal_when_cancelled(self) -> None:
+        with suppress(trio.Cancelled):  # the function's own outcome is what counts
+            await trio.sleep_forever()
+        self._stopping.set()
 
     def _stop(self) -> None:
         self._stopping.set()

@@ -9,7 +9,14 @@ from contextlib import suppress
 import pytest
 import trio
 
-from trio_gossip import AnswerError, JoinError, MessageReceived, open_member, start_member
+from trio_gossip import (
+    AnswerError,
+    JoinError,
+    MessageReceived,
+    current_job,
+    open_member,
+    start_member,
+)
 
 pytestmark = pytest.mark.sockets
 
@@ -163,3 +170,20 @@ def test_a_member_may_end_after_the_loop_of_its_program(caplog):
     closed.set()
     threads[0]._thread.join(SOON)
     assert not caplog.text
+
+
+@pytest.mark.long
+@under_asyncio
+async def test_a_periodic_job_knows_its_run_in_a_thread_and_is_told_to_stop_there():
+    loop, runs, told = asyncio.get_running_loop(), asyncio.Queue(), asyncio.Queue()
+
+    def poll():
+        run = current_job()
+        loop.call_soon_threadsafe(runs.put_nowait, (run.key, run.token > 0, run.period > 0))
+        loop.call_soon_threadsafe(told.put_nowait, run.wait(SOON))
+
+    async with open_member("b", HERE) as b:
+        task = asyncio.create_task(b.run_every("tick", 0.01, asyncio.to_thread, poll))
+        assert await runs.get() == ("tick", True, True)
+        task.cancel()
+        assert await told.get()

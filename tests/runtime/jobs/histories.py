@@ -1,6 +1,6 @@
-"""Histories drawn from a seed, and the seconds for which jobs had two runners or none.
+"""Seeded random histories of jobs, which measure for how long a job had two runners or none.
 
-Uses only what older releases have too. ``python job_histories.py KIND SEEDS`` prints figures.
+``python -m tests.runtime.jobs.histories KIND[,KIND...] SEEDS`` prints the figures.
 """
 
 import logging
@@ -18,16 +18,20 @@ from trio_gossip.testing import GossipNetwork
 
 NAMES = ("a", "b", "c", "d", "e")
 TAG = "role=worker"
+KEYS = 8
+PERIOD = 2
 
 
 class Ledger:
-    """Knows from outside where each job runs."""
+    """Records where each job runs, and which periods were run."""
 
     def __init__(self):
         self.at = defaultdict(list)
         self.overlaps, self.gaps = [], []
         self.tokens = {}
         self.falling = self.begun = 0
+        self.misplaced = self.period_overlaps = 0
+        self.periods = []
         self._since = {}
 
     def note(self, key, who, *, begins):
@@ -52,37 +56,48 @@ class Ledger:
 
 
 class World:
-    """Five workers with the same jobs. A job needs up to half a second to clean up."""
+    """Five workers with the same jobs, one of them periodic. A job takes up to 0.5 s to stop."""
 
-    def __init__(self, network, nursery, keys=20, majority_of=None):
+    def __init__(self, network, nursery, keys=KEYS, majority_of=None, *, sticky=False):
         self.network, self.nursery = network, nursery
         self.chance = random.Random(network.seed)
         self.keys = [f"job-{number}" for number in range(keys)]
-        self.majority_of = majority_of
+        self.options = {"tag": TAG, "majority_of": majority_of, "sticky": sticky}
         self.ledger = Ledger()
         self.broken = defaultdict(trio.Event)
-        self.dead = set()
+        self.in_period = set()
 
     def offer(self, cluster):
         for key in self.keys:
             self.nursery.start_soon(self._offer, cluster, key)
+        self.nursery.start_soon(self._offer_periodic, cluster)
+
+    async def _offer_periodic(self, cluster):
+        with suppress(LocalProtocolError):
+            await cluster.run_every("tick", PERIOD, self._tick, cluster, **self.options)
+
+    async def _tick(self, cluster):
+        self.ledger.periods.append(trio_gossip.current_job().period)
+        self.ledger.period_overlaps += bool(self.in_period)
+        self.in_period.add(cluster)
+        try:
+            await trio.sleep(self.chance.uniform(0, 1))
+        finally:
+            self.in_period.discard(cluster)
 
     async def _offer(self, cluster, key):
         with suppress(LocalProtocolError):
             while True:
                 with suppress(ConnectionError):
-                    await cluster.run_while_owner(
-                        key, self._job, cluster, key, tag=TAG, majority_of=self.majority_of
-                    )
+                    await cluster.run_while_owner(key, self._job, cluster, key, **self.options)
                 await trio.sleep(5)
 
     async def _job(self, cluster, key):
         ledger = self.ledger
         ledger.note(key, cluster, begins=True)
-        if hasattr(trio_gossip, "current_job"):
-            token = trio_gossip.current_job().token
-            ledger.falling += token <= ledger.tokens.get(key, 0)
-            ledger.tokens[key] = token
+        token = trio_gossip.current_job().token
+        ledger.falling += token <= ledger.tokens.get(key, 0)
+        ledger.tokens[key] = token
         try:
             await self.broken[key].wait()
             del self.broken[key]
@@ -93,7 +108,7 @@ class World:
             ledger.note(key, cluster, begins=False)
 
     async def end(self, name):
-        """The process ends, and so do its jobs."""
+        """End a process, and its jobs with it."""
         cluster = self.network.cluster_of(name)
         for key in self.keys:
             self.ledger.note(key, cluster, begins=False)
@@ -107,7 +122,7 @@ class World:
         await self.network.run_for(self.chance.uniform(least, most))
 
     async def planned(self):
-        """One of what a deploy does."""
+        """Make one of the changes that a deploy makes."""
         network, name = self.network, self.chance.choice(NAMES)
         kind = self.chance.choice(["restart", "roll", "tag", "raise", "visitor", "two"])
         if kind in ("restart", "roll"):
@@ -162,7 +177,7 @@ class World:
         await self.rest(0, 20)
 
     async def hiccup(self):
-        """What the detector forgives."""
+        """Pause or isolate a member for less time than it takes to declare it failed."""
         name = self.chance.choice(NAMES)
         is_pause = self.chance.random() < 0.5
         with self.network.pause(name) if is_pause else self.network.isolate(name):
@@ -183,27 +198,27 @@ KINDS = {
 
 
 async def history(network, kind, steps=6):
-    """Play one, and return its ledger. In the end each job has to run at its owner."""
+    """Play one history and return its ledger. A kind may end with ``-sticky``."""
     if kind == "start":
         return await start_at_once(network)
-    step, majority_of, loss = KINDS[kind]
+    step, majority_of, loss = KINDS[kind.removesuffix("-sticky")]
     async with (
         network.clusters(*NAMES, tags={"role": "worker"}) as members,
         trio.open_nursery() as nursery,
     ):
-        world = World(network, nursery, majority_of=majority_of)
+        world = World(network, nursery, majority_of=majority_of, sticky=kind.endswith("-sticky"))
         for member in members:
             world.offer(member)
         await network.run_for(2)
         network.set_faults(loss=loss)
         for _ in range(steps):
             await getattr(world, step)()
-        await network.run_for({"kill": 200, "cut": 30}.get(step, 10))  # crash loops, healing
+        await network.run_for(30 if step == "cut" else 10)  # time to heal
         return _end(world, [network.cluster_of(name) for name in NAMES])
 
 
 async def start_at_once(network):
-    """All start within two seconds, and know of two seeds."""
+    """Start all members within two seconds, with two seeds."""
 
     async def live(name):
         await world.rest(0, 2)
@@ -229,17 +244,17 @@ async def start_at_once(network):
 def _end(world, members):
     ledger, world.ledger = world.ledger, Ledger()
     ledger.close()
-    ledger.misplaced = sum(
-        [each.local.name for each in ledger.at[key]] != [members[0].owners(key, tag=TAG)[0].name]
-        for key in world.keys
-    )
+    for key in world.keys:
+        runners = [each.local.name for each in ledger.at[key]]
+        is_at_owner = runners == [members[0].owners(key, tag=TAG)[0].name]
+        ledger.misplaced += len(runners) != 1 if world.options["sticky"] else not is_at_owner
     world.nursery.cancel_scope.cancel()
     return ledger
 
 
-def play(kind, seed):
+def play(kind, seed, steps=6):
     network = GossipNetwork(seed=seed)
-    return network.run(history, network, kind)
+    return network.run(history, network, kind, steps)
 
 
 if __name__ == "__main__":
@@ -256,6 +271,8 @@ if __name__ == "__main__":
             f" (seed {max(ledgers, key=lambda seed: max(ledgers[seed].gaps, default=0))});"
             f" falling tokens {sum(each.falling for each in ledgers.values())};"
             f" misplaced {sum(each.misplaced for each in ledgers.values())};"
+            f" repeated periods"
+            f" {sum(len(each.periods) - len({*each.periods}) for each in ledgers.values())};"
             f" seeds with overlap {[s for s, each in ledgers.items() if any(each.overlaps)][:5]}",
             flush=True,
         )

@@ -1,0 +1,91 @@
+"""Messages about jobs, from members that may be faulty: the parser, the service and the board."""
+
+import attrs
+
+from tests.fuzz.steps import read_steps, step, timed
+from tests.services.hosts import Hosts
+from tests.services.jobs.boards import Boards
+from trio_gossip.codec import DecodeError
+from trio_gossip.services._jobs.job import JobSpec
+from trio_gossip.services._jobs.service import Jobs
+from trio_gossip.services._jobs.wire import TOKEN_MAX, Period, Row, encode, parse_untrusted
+from trio_gossip.services.base import RequestRefusedError
+
+PAUSES = (0.0, 0.1, 5.0, 60.0)
+SPECS = (
+    JobSpec("plain"),
+    JobSpec("leased", majority_of=3),
+    JobSpec("sticky", is_sticky=True),
+    JobSpec("periodic", period_us=10**6),
+)
+
+
+def _cluster():
+    """Return three boards that have agreed on the runners of all jobs."""
+    world = Boards("me", "a", "b")
+    for board in world.boards.values():
+        for spec in SPECS:
+            board.offer(spec, world.now)
+    world.exchange(rounds=4)
+    return world
+
+
+def _with_rows(world, source, chunk):
+    """Return a message that passes all checks, with three bytes per row: job, flags and token."""
+    message = parse_untrusted(world.message(source, "me"))
+    names = list(world.boards[source].jobs)
+    rows = [
+        (names[job % len(names)], Row(flags, token, Period(token & 0x0F, job << 56)))
+        for job, flags, token in zip(chunk[::3], chunk[1::3], chunk[2::3], strict=False)
+    ]
+    head = world.boards["me"].tables.peers[source].head + 1
+    fence = TOKEN_MAX if len(chunk) % 3 else 255
+    return encode(attrs.evolve(message, rows=rows, base=0, upto=head, head=head, fence=fence))
+
+
+def job_messages(data):
+    """Feed messages to a member that has jobs of all kinds.
+
+    The op says whether the chunk is raw or becomes rows of a valid message (1 bit), who sends it
+    (1 bit), how long after the one before (2 bits), whether by stream (1 bit), and whether the
+    member's functions then end (1 bit).
+    """
+    world, hosts = _cluster(), Hosts()
+    board = world.boards["me"]
+    service = Jobs(board, lambda: world.now, 0.1, lambda: None)
+    hosts.attach("me", service)
+    hosts.services.update(a=None, b=None)
+    for op, chunk in read_steps(data):
+        source = "b" if op & 2 else "a"
+        payload = _with_rows(world, source, chunk[:90]) if op & 1 else chunk[:1000]
+        hosts.now = world.now = world.now + PAUSES[op >> 2 & 3]
+        try:
+            message = timed(parse_untrusted, payload)
+            assert parse_untrusted(encode(message)) == message
+        except DecodeError:
+            pass
+        try:
+            timed(service.answer_untrusted if op & 16 else service.news_untrusted, payload, source)
+        except RequestRefusedError:
+            assert op & 16
+        timed(service.handle_timeout)
+        assert hosts.hosts["me"].deadline > hosts.now, "the service would spin"
+        for job in list(board.running) if op & 32 else ():
+            if job.is_stopping:
+                board.release(job)
+            elif job.spec.period_us:
+                board.record_period(job, int(world.now) * 10**6, world.now)
+        parse_untrusted(world.message("me", source))  # its own messages stay valid
+
+
+def job_seeds():
+    """Yield the names and bytes of the first inputs."""
+    world = _cluster()
+    world.boards["a"].offer(JobSpec("new", tag="role=worker"), world.now)
+    world.boards["a"].decide(world.now)
+    yield "datagram", step(0, world.message("a", "me"))
+    yield "stream", step(16, world.message("a", "me"))
+    yield "relay", step(0, world.message("a", "b"))
+    for flags in (0, 3, 7, 15, 31, 47, 67, 195):
+        rows = b"".join(bytes((job, flags, 200)) for job in range(len(SPECS)))
+        yield f"flags{flags}", step(33, rows) + step(35 | 8, rows + b"\0") + step(33 | 12)

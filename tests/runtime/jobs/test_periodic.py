@@ -1,0 +1,197 @@
+"""``run_every`` in virtual time."""
+
+import math
+from contextlib import suppress
+from itertools import pairwise
+
+import pytest
+import trio
+
+from trio_gossip import LocalProtocolError, current_job
+
+
+class Report:
+    """A job with a period of ten seconds that records its runs, each of which takes ``seconds``."""
+
+    def __init__(self, nursery, seconds=0.0):
+        self.seconds, self.error = seconds, None
+        self.times, self.names, self.periods, self.finished = [], [], [], 0
+        self._nursery = nursery
+
+    def offer(self, *members, **options):
+        async def follow(member):
+            with suppress(LocalProtocolError):
+                await member.run_every("job", 10, self.run, member.local.name, **options)
+
+        for member in members:
+            self._nursery.start_soon(follow, member)
+
+    async def run(self, name):
+        self.times.append(round(trio.current_time()))
+        self.names.append(name)
+        self.periods.append(current_job().period)
+        await trio.sleep(self.seconds)
+        if self.error:
+            raise self.error
+        self.finished += 1
+
+
+async def test_one_member_runs_each_period_at_its_start(three, nursery):
+    report = Report(nursery)
+    report.offer(*three)
+    await trio.sleep_until(35)
+    assert (report.times, set(report.names)) == ([10, 20, 30], {three[0].local.name})
+    assert [period % 100 for period in report.periods] == [10, 20, 30]
+    (status,) = three[2].jobs()
+    assert (list(status.runners), status.is_done) == ([three[0].local.name], False)
+
+
+@pytest.mark.parametrize("end", ["leave", "crash"])
+async def test_the_schedule_survives_a_handover_and_a_restart(gossip_network, three, nursery, end):
+    first, second = (each.local.name for each in three[:2])
+    report = Report(nursery)
+    report.offer(*three)
+    await trio.sleep_until(10.1)
+    if end == "leave":
+        await three[0].leave()
+    await gossip_network.crash(first)
+    await trio.sleep_until(21)
+    report.offer(await gossip_network.restart(first))
+    await trio.sleep_until(35)
+    assert (report.times, report.names) == ([10, 20, 30], [first, second, first])
+
+
+async def test_a_new_member_learns_the_schedule_from_those_that_stay(
+    gossip_network, three, nursery
+):
+    report = Report(nursery)
+    report.offer(three[1], three[2])
+    await trio.sleep_until(11)
+    await gossip_network.crash(three[1])
+    report.offer(three[0])
+    await trio.sleep_until(25)
+    assert report.times == [10, 20]
+
+
+async def test_an_error_is_logged_and_the_schedule_continues(three, nursery, caplog):
+    report = Report(nursery)
+    report.error = ConnectionError()
+    report.offer(*three)
+    await trio.sleep_until(35)
+    assert (report.times, len(set(report.names))) == ([10, 20, 30], 1)
+    assert [each.exc_info[1] for each in caplog.records if each.exc_info] == [report.error] * 3
+
+
+async def test_a_long_run_is_not_overlapped_and_missed_periods_run_once(three, nursery):
+    report = Report(nursery, seconds=44)
+    report.offer(*three)
+    await trio.sleep_until(11)
+    report.seconds = 0
+    await trio.sleep_until(75)
+    assert report.times == [10, 54, 60, 70]
+
+
+async def test_periods_missed_without_a_majority_are_made_up_once(gossip_network, three, nursery):
+    report = Report(nursery)
+    report.offer(*three, majority_of=3)
+    await trio.sleep_until(11)
+    for each in three[1:]:
+        await gossip_network.crash(each)
+    await trio.sleep_until(54)
+    await gossip_network.restart(three[1].local.name)
+    await trio.sleep_until(65)
+    assert [period % 100 for period in report.periods] == [10, 50, 60]
+
+
+async def test_a_higher_ranked_member_waits_for_a_run_that_has_begun(three, nursery):
+    report = Report(nursery, seconds=45)
+    report.offer(three[1])
+    await trio.sleep_until(11)
+    report.offer(three[0])
+    await trio.sleep_until(56)
+    assert (report.times, report.finished) == ([10, 55], 1)
+    assert report.names == [three[1].local.name, three[0].local.name]
+
+
+@pytest.mark.parametrize(("seconds", "finished"), [(5, 1), (500, 0)])
+async def test_leaving_lets_a_run_finish_within_drain_timeout(three, nursery, seconds, finished):
+    report = Report(nursery, seconds)
+    report.offer(*three)
+    await trio.sleep_until(11)
+    await three[0].leave()
+    assert report.finished == finished
+    assert not three[0]._driver.jobs.board.running
+    await trio.sleep_until(21)
+    assert report.times == [10, 20]
+
+
+async def test_a_runner_that_loses_its_lease_is_cancelled(gossip_network, three, nursery):
+    report = Report(nursery, seconds=8)
+    report.offer(*three, majority_of=3)
+    await trio.sleep_until(11)
+    with gossip_network.isolate(three[0]):
+        await trio.sleep_until(19)
+        assert (report.times, report.finished) == ([10], 0)
+
+
+async def test_a_runner_that_wakes_from_a_pause_repeats_no_period(gossip_network, three, nursery):
+    report = Report(nursery)
+    report.offer(*three, majority_of=3)
+    await trio.sleep_until(11)
+    with gossip_network.pause(three[0]):
+        await trio.sleep_until(65)
+    await trio.sleep_until(95)
+    assert report.periods == sorted(set(report.periods))
+    assert report.times[-4:] == [60, 70, 80, 90]
+
+
+@pytest.mark.parametrize("ahead", [-25, 4, 86_400 * 365])
+@pytest.mark.parametrize("how", ["handover", "jump"])
+async def test_a_wrong_clock_costs_or_adds_at_most_two_runs(
+    gossip_network, three, nursery, how, ahead
+):
+    gossip_network.set_clock(three[0], ahead)
+    report = Report(nursery)
+    report.offer(*three)
+    await trio.sleep_until(33)
+    if how == "jump":
+        gossip_network.set_clock(three[0], 0)
+    else:
+        await three[0].leave()
+    await trio.sleep_until(85)
+    gaps = [after - before for before, after in pairwise(report.times)]
+    assert report.times[-2:] == [70, 80]
+    assert max(gaps) <= 30
+    assert 6 <= len(report.times) <= 9
+
+
+@pytest.mark.parametrize("seconds", [0, -1, 1e-9, math.inf, math.nan, 10**400])
+async def test_a_period_out_of_range_raises(three, seconds):
+    with pytest.raises(LocalProtocolError, match="must be from"):
+        await three[0].run_every("job", seconds, trio.sleep, 0)
+
+
+@pytest.mark.parametrize("seconds", ["10", None, True])
+async def test_a_period_that_is_no_number_raises(three, seconds):
+    with pytest.raises(TypeError, match="must be a number"):
+        await three[0].run_every("job", seconds, trio.sleep, 0)
+
+
+async def test_a_second_call_for_the_same_job_raises(three, nursery):
+    Report(nursery).offer(three[0])
+    await trio.sleep(1)
+    with pytest.raises(LocalProtocolError, match="already has a call"):
+        await three[0].run_every("job", 10, trio.sleep, 0)
+
+
+async def test_on_a_go_wire_the_owner_runs_each_period(gossip_network, nursery):
+    async with gossip_network.clusters("a", "b", wire="memberlist") as members:
+        first, second = (each.name for each in members[0].owners("job", 2))
+        report = Report(nursery)
+        report.offer(*members)
+        await trio.sleep_until(11)
+        await gossip_network.cluster_of(first).leave()
+        await trio.sleep_until(35)
+        assert (report.times, report.names) == ([10, 20, 30], [first, second, second])
+        with pytest.raises(LocalProtocolError, match="native wire"):
+            await gossip_network.cluster_of(second).run_every("x", 1, trio.sleep, 0, sticky=True)

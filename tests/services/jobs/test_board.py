@@ -1,0 +1,154 @@
+"""The board alone, under messages that are lost, repeated, reordered and cut short."""
+
+import random
+
+import pytest
+
+from tests.services.jobs.boards import Boards
+from tests.tiers import first_quick
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip.services._jobs import board as board_module
+from trio_gossip.services._jobs.job import JobSpec
+from trio_gossip.services._jobs.schedule import is_due
+
+SPECS = [JobSpec("plain"), JobSpec("sticky", is_sticky=True), JobSpec("periodic", period_us=10**6)]
+
+
+class History(Boards):
+    """Members join through "seed", offer and withdraw jobs and leave; others learn of it late."""
+
+    def __init__(self, seed):
+        super().__init__("seed", "a", "b")
+        self.chance = random.Random(seed)
+        self.in_flight, self.periods, self.tokens = [], [], {}
+        self.recording, self.leaving = set(), set()
+
+    def step(self):
+        self.now += 0.01
+        name = self.chance.choice(list(self.boards))
+        steps = [self.send, self.arrive, self.work, self.call, self.learn, self.join_or_leave]
+        self.chance.choices(steps, [40, 45, 20, 2, 3, 0.3])[0](name, self.boards[name])
+
+    def send(self, name, board):
+        if board.tables.peers:
+            target = self.chance.choice(list(board.tables.peers))
+            self.in_flight.append(self.message(name, target, self.chance.choice([145, 1000])))
+
+    def arrive(self, *_):
+        if self.in_flight:
+            data = self.in_flight.pop(self.chance.randrange(len(self.in_flight)))
+            if self.chance.random() < 0.1:
+                self.in_flight.append(data)
+            if self.chance.random() < 0.9:
+                self.deliver(data)
+
+    def work(self, name, board):
+        board.decide(self.now)
+        for job in list(board.running):
+            assert len(self.runners(job.spec.key)) == 1
+            token, runner = self.tokens.get(job.spec.key, (0, None))
+            assert job.token > token or (job.token, name) == (token, runner)
+            self.tokens[job.spec.key] = job.token, name
+            if job in self.recording:
+                if not job.recorded:
+                    self.recording.remove(job)
+                    self.periods += [job.period.start] * job.is_period_ours
+            elif job.is_stopping:
+                board.release(job)
+            elif job.spec.period_us and is_due(int(self.now) * 10**6, 10**6, job.period.start, 0):
+                board.record_period(job, int(self.now) * 10**6, self.now)
+                self.recording.add(job)
+
+    def call(self, name, board):
+        spec = self.chance.choice(SPECS)
+        job = next((job for job in board.jobs.values() if job.spec == spec and job.calls), None)
+        if job is None:
+            board.offer(spec, self.now)
+        elif name != "seed":
+            board.withdraw(job, is_done=False)
+
+    def learn(self, name, _board):
+        self.show(name, self.boards)
+
+    def join_or_leave(self, name, board):
+        if name in self.leaving and not board.running:
+            del self.boards[name]
+        elif name != "seed" and len(self.boards) > 3:
+            self.leaving.add(name)
+            board.set_open(is_open=False)
+        elif len(self.boards) < 5:
+            new = f"member-{len(self.members)}"
+            self.add(new)
+            self.show("seed", self.boards)
+            self.show(new, self.boards)
+
+
+@pytest.mark.parametrize("seed", first_quick(1, range(20)))
+def test_no_job_has_two_runners_and_no_period_runs_twice(seed):
+    history = History(seed)
+    for spec in SPECS:
+        history.boards["seed"].offer(spec, history.now)
+    for _ in range(6000):
+        history.step()
+    for _ in range(5):
+        history.now += 2
+        for name, board in history.boards.items():
+            history.learn(name, board)
+            history.work(name, board)
+        history.exchange()
+    assert [len(history.runners(spec.key)) for spec in SPECS] == [1, 1, 1]
+    assert history.periods
+    assert history.periods == sorted(set(history.periods))
+
+
+def test_a_period_waits_until_all_members_with_the_job_have_its_record():
+    world = Boards("a", "b")
+    for board in world.boards.values():
+        board.offer(SPECS[2], world.now)
+    world.exchange()
+    ((name, job),) = world.runners("periodic")
+    world.boards[name].record_period(job, 7, world.now)
+    world.boards[name].decide(world.now)
+    assert not job.is_period_ours
+    world.exchange()
+    assert job.is_period_ours
+    assert [each.period.start for b in world.boards.values() for each in b.jobs.values()] == [7, 7]
+
+
+def test_a_member_without_the_job_is_told_of_a_period_but_a_standby_does_not_echo_it():
+    world = Boards("a", "b", "c")
+    for name in "ab":
+        world.boards[name].offer(SPECS[2], world.now)
+    world.exchange()
+    ((name, job),) = world.runners("periodic")
+    others = [board.tables for each, board in world.boards.items() if each != name]
+    before = [tables.head for tables in others]
+    world.boards[name].record_period(job, 7, world.now)
+    world.exchange()
+    assert [tables.head for tables in others] == before
+    assert world.boards["c"].tables.peers[name].rows[job.name].period.start == 7
+
+
+def test_a_member_joining_makes_no_work_for_jobs_at_rest(monkeypatch):
+    world = Boards("a", "b")
+    for board in world.boards.values():
+        for number in range(20):
+            board.offer(JobSpec(str(number)), world.now)
+    world.exchange()
+    monkeypatch.setattr(
+        board_module.Board, "_decide", lambda *_: pytest.fail("a job was looked at")
+    )
+    world.add("c")
+    for name in "abc":
+        world.show(name, "abc")
+    world.exchange()
+    assert len(world.boards["c"].tables.by_job) == 20
+
+
+def test_the_number_of_jobs_is_bounded(monkeypatch):
+    monkeypatch.setattr(board_module, "ROWS_MAX", 2)
+    board = Boards("a").boards["a"]
+    board.offer(SPECS[0], 0.0)
+    board.offer(SPECS[1], 0.0)
+    with pytest.raises(LocalProtocolError, match="2 jobs already"):
+        board.offer(SPECS[2], 0.0)
