@@ -21,9 +21,9 @@ PATIENCE = 60.0
 """Real seconds after which something that did not happen is taken as a failure."""
 
 
-def unpack(commit, folder):
+def unpack(commit, folder, paths=("trio_gossip", "transports")):
     """Take the code of a commit out of the history of this project; skips where there is none."""
-    command = ["git", "archive", "--format=zip", commit, "trio_gossip", "transports"]
+    command = ["git", "archive", "--format=zip", commit, *paths]
     try:
         done = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     except FileNotFoundError:

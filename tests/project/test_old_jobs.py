@@ -72,9 +72,13 @@ class Workers(ExitStack):
             assert {name: self.running.get(name) for name in owned} == owned
 
 
+@pytest.fixture(scope="module")
+def old(tmp_path_factory):
+    return unpack(OLD, tmp_path_factory.mktemp("old"))
+
+
 @pytest.mark.parametrize("passes", ["streams", "datagrams"])
-def test_each_job_runs_at_its_owner_through_a_rolling_update(tmp_path, passes):
-    old = unpack(OLD, tmp_path)
+def test_each_job_runs_at_its_owner_through_a_rolling_update(old, passes):
     with Workers(passes) as workers:
         for name, code in (("a", old), ("b", ROOT), ("c", ROOT)):
             workers.start(name, code)

@@ -6,7 +6,9 @@ import runpy
 import pytest
 
 import trio_gossip
+import trio_gossip_transports
 from tests.project.files import ROOT
+from tests.project.mixed import unpack
 from trio_gossip import open_member, start_member
 
 pytestmark = pytest.mark.sockets
@@ -15,8 +17,16 @@ HERE = "127.0.0.1:0"
 SOON = 30
 
 
+@pytest.fixture(params=["today", "c5995c5"])
+def examples(request, tmp_path):
+    """The folder of the examples, as they are and as they were released."""
+    if request.param == "today":
+        return ROOT / "docs" / "examples"
+    return unpack(request.param, tmp_path, ["docs/examples"]) / "docs" / "examples"
+
+
 @pytest.fixture
-def run(monkeypatch):
+def run(monkeypatch, examples):
     """Runs an example. It names hosts that are not here: it joins ``a`` instead."""
     with start_member("a", HERE) as a:
         for opener in (open_member, start_member):
@@ -26,9 +36,10 @@ def run(monkeypatch):
                 return opener(name, HERE, join=[a.local.address], **more)
 
             monkeypatch.setattr(trio_gossip, opener.__name__, here)
+            monkeypatch.setattr(trio_gossip_transports, opener.__name__, here)
         a.answers("shorten")(lambda question: question.payload[-5:])
         a.update_tags({"role": "worker"})
-        yield a.within(SOON), lambda name: runpy.run_path(str(ROOT / "docs" / "examples" / name))
+        yield a.within(SOON), lambda name: runpy.run_path(str(examples / name))
 
 
 def names(a):

@@ -46,6 +46,7 @@ async def test_one_member_runs_each_period_at_its_start(three, nursery):
     assert (list(status.runners), status.is_done) == ([three[0].local.name], False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["leave", "crash"])
 async def test_the_schedule_survives_a_handover_and_a_restart(gossip_network, three, nursery, end):
     first, second = (each.local.name for each in three[:2])
@@ -61,6 +62,7 @@ async def test_the_schedule_survives_a_handover_and_a_restart(gossip_network, th
     assert (report.times, report.names) == ([10, 20, 30], [first, second, first])
 
 
+@pytest.mark.long
 async def test_a_new_member_learns_the_schedule_from_those_that_stay(
     gossip_network, three, nursery
 ):
@@ -73,6 +75,7 @@ async def test_a_new_member_learns_the_schedule_from_those_that_stay(
     assert report.times == [10, 20]
 
 
+@pytest.mark.long
 async def test_an_error_is_logged_and_the_schedule_continues(three, nursery, caplog):
     report = Report(nursery)
     report.error = ConnectionError()
@@ -82,6 +85,7 @@ async def test_an_error_is_logged_and_the_schedule_continues(three, nursery, cap
     assert [each.exc_info[1] for each in caplog.records if each.exc_info] == [report.error] * 3
 
 
+@pytest.mark.long
 async def test_a_long_run_is_not_overlapped_and_missed_periods_run_once(three, nursery):
     report = Report(nursery, seconds=44)
     report.offer(*three)
@@ -91,6 +95,7 @@ async def test_a_long_run_is_not_overlapped_and_missed_periods_run_once(three, n
     assert report.times == [10, 54, 60, 70]
 
 
+@pytest.mark.long
 async def test_periods_missed_without_a_majority_are_made_up_once(gossip_network, three, nursery):
     report = Report(nursery)
     report.offer(*three, majority_of=3)
@@ -103,6 +108,7 @@ async def test_periods_missed_without_a_majority_are_made_up_once(gossip_network
     assert [period % 100 for period in report.periods] == [10, 50, 60]
 
 
+@pytest.mark.long
 async def test_a_higher_ranked_member_waits_for_a_run_that_has_begun(three, nursery):
     report = Report(nursery, seconds=45)
     report.offer(three[1])
@@ -113,6 +119,7 @@ async def test_a_higher_ranked_member_waits_for_a_run_that_has_begun(three, nurs
     assert report.names == [three[1].local.name, three[0].local.name]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "finished"), [(5, 1), (500, 0)])
 async def test_leaving_lets_a_run_finish_within_drain_timeout(three, nursery, seconds, finished):
     report = Report(nursery, seconds)
@@ -125,6 +132,7 @@ async def test_leaving_lets_a_run_finish_within_drain_timeout(three, nursery, se
     assert report.times == [10, 20]
 
 
+@pytest.mark.long
 async def test_a_runner_that_loses_its_lease_is_cancelled(gossip_network, three, nursery):
     report = Report(nursery, seconds=8)
     report.offer(*three, majority_of=3)
@@ -134,6 +142,7 @@ async def test_a_runner_that_loses_its_lease_is_cancelled(gossip_network, three,
         assert (report.times, report.finished) == ([10], 0)
 
 
+@pytest.mark.long
 async def test_a_runner_that_wakes_from_a_pause_repeats_no_period(gossip_network, three, nursery):
     report = Report(nursery)
     report.offer(*three, majority_of=3)
@@ -145,6 +154,7 @@ async def test_a_runner_that_wakes_from_a_pause_repeats_no_period(gossip_network
     assert report.times[-4:] == [60, 70, 80, 90]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ahead", [-25, 4, 86_400 * 365])
 @pytest.mark.parametrize("how", ["handover", "jump"])
 async def test_a_wrong_clock_costs_or_adds_at_most_two_runs(
@@ -184,6 +194,7 @@ async def test_a_second_call_for_the_same_job_raises(three, nursery):
         await three[0].run_every("job", 10, trio.sleep, 0)
 
 
+@pytest.mark.long
 async def test_on_a_go_wire_the_owner_runs_each_period(gossip_network, nursery):
     async with gossip_network.clusters("a", "b", wire="memberlist") as members:
         first, second = (each.name for each in members[0].owners("job", 2))

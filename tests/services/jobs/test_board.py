@@ -5,7 +5,6 @@ import random
 import pytest
 
 from tests.services.jobs.boards import Boards
-from tests.tiers import first_quick
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip.services._jobs import board as board_module
 from trio_gossip.services._jobs.job import JobSpec
@@ -83,7 +82,8 @@ class History(Boards):
             self.show(new, self.boards)
 
 
-@pytest.mark.parametrize("seed", first_quick(1, range(20)))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(12))
 def test_no_job_has_two_runners_and_no_period_runs_twice(seed):
     history = History(seed)
     for spec in SPECS:

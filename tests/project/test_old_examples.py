@@ -1,0 +1,44 @@
+"""The examples of released versions, and their tests, pass unchanged against today's code."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.project.mixed import ROOT, unpack
+
+pytestmark = [pytest.mark.long, pytest.mark.sockets]
+
+
+def run(folder, *arguments):
+    done = subprocess.run(
+        [sys.executable, *arguments],
+        cwd=folder / "docs" / "examples",
+        env=os.environ | {"PYTHONPATH": f"{ROOT}{os.pathsep}{ROOT / 'transports'}"},
+        capture_output=True,
+        text=True,
+        timeout=300,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+# The example test of c75463d and its program are byte for byte those of ceea515.
+@pytest.mark.parametrize("commit", ["ceea515", "c5995c5"])
+def test_the_example_tests_pass(tmp_path, commit):
+    assert " passed" in run(unpack(commit, tmp_path, ["docs/examples"]), "-m", "pytest", "-q")
+
+
+@pytest.mark.parametrize(
+    ("commit", "program"),
+    [
+        ("c75463d", "first_cluster.py"),
+        ("c5995c5", "first_cluster.py"),
+        ("c5995c5", "keys_and_values.py"),
+        ("c5995c5", "drive_engine.py"),
+    ],
+)
+def test_the_example_programs_run(tmp_path, commit, program):
+    assert run(unpack(commit, tmp_path, ["docs/examples"]), program)
