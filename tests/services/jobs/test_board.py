@@ -152,3 +152,18 @@ def test_the_number_of_jobs_is_bounded(monkeypatch):
     board.offer(SPECS[1], 0.0)
     with pytest.raises(LocalProtocolError, match="2 jobs already"):
         board.offer(SPECS[2], 0.0)
+
+
+def test_of_two_claims_that_cross_neither_starts_before_it_is_acknowledged():
+    world = Boards("a", "b")
+    for board in world.boards.values():
+        board.offer(SPECS[0], world.now)
+        board.set_open(is_open=False)
+    world.exchange()
+    for board in world.boards.values():
+        board.set_open(is_open=True)
+        board.decide(world.now)
+    assert all(job.claimed for board in world.boards.values() for job in board.jobs.values())
+    assert world.runners("plain") == []
+    world.exchange()
+    assert len(world.runners("plain")) == 1
