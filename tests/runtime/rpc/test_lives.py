@@ -7,7 +7,7 @@ from itertools import count
 import pytest
 import trio
 
-from trio_gossip import PeerUnreachableError, QuestionRefusedError
+from trio_gossip import LocalProtocolError, PeerUnreachableError, QuestionRefusedError
 from trio_gossip.testing import GossipNetwork
 
 TAG = "role=worker"
@@ -220,3 +220,62 @@ async def rolling_restarts(network, rng):
 def test_rolling_restarts_fail_no_call_and_run_none_twice(seed):
     network = GossipNetwork(seed)
     network.run(rolling_restarts, network, random.Random(seed))
+
+
+def register_stubborn(member):
+    """Register a handler with two slots that ignores cancellation if it has a payload."""
+
+    @member.answers("stubborn", limit=2)
+    async def stubborn(question):
+        with trio.CancelScope(shield=bool(question.payload)):
+            await trio.sleep(3)
+
+
+async def test_a_stubborn_handler_keeps_only_its_own_slot(gossip_network, members):
+    a, b, c = members
+    register_stubborn(b)
+    for payload in (b"shield", b"", b"", b""):
+        start_call = a._driver.questions.start_call
+        start_call(a.member("b"), "stubborn", payload, lambda _: None, lambda: True)
+    await trio.sleep(0.1)
+    await gossip_network.crash(a)
+    await trio.sleep(0.1)
+    assert await c.ask("b", "stubborn") == b""
+
+
+async def test_a_stubborn_handler_does_not_keep_a_dead_connection_open(members):
+    a, b, _ = members
+    register_stubborn(b)
+    results = []
+    a._driver.questions.start_call(a.member("b"), "stubborn", b"shield", results.append)
+    await trio.sleep(0.1)
+    b._driver.functions.failed(b.member("a"))  # a false accusation
+    await trio.sleep(0.1)
+    assert [type(each) for each in results] == [PeerUnreachableError]
+    assert await a.ask("b", "sleep") == b"b"
+
+
+@pytest.mark.parametrize("is_connected", [False, True])
+async def test_a_handler_may_call_its_own_member_during_a_drain(members, nursery, is_connected):
+    a, b, _ = members
+
+    @b.answers("outer")
+    async def outer(_):
+        await trio.sleep(0.2)
+        return await b.ask("b", "sleep") + await b.ask_any(TAG, "sleep", wait=True)
+
+    async def call_from_outside():
+        with pytest.raises(QuestionRefusedError, match="it is leaving"):
+            await b.ask("b", "sleep")
+
+    if is_connected:
+        await b.ask("b", "sleep")
+    nursery.start_soon(later, 0.1, b.leave)
+    nursery.start_soon(later, 0.15, call_from_outside)
+    assert await a.ask("b", "outer") == b"bb"
+
+
+async def test_a_stopped_member_does_not_wait_for_a_worker(gossip_network, members):
+    await gossip_network.crash("a")
+    with trio.fail_after(1), pytest.raises(LocalProtocolError, match="has stopped"):
+        await members[0].ask_any("role=none", "sleep", wait=True)

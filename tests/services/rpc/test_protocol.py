@@ -4,8 +4,9 @@ import random
 
 import pytest
 
-from tests.fuzz.rpc import rpc_calls
+from tests.fuzz.rpc import World, rpc_calls
 from tests.fuzz.steps import STEPS_MAX, step
+from trio_gossip.services._rpc.channel import CHUNK_BYTES
 
 HONEST = (8, 2, 5, 16, 1, 1, 0, 0)
 HOSTILE = (8, 2, 5, 16, 1, 0, 6, 1)
@@ -21,3 +22,18 @@ def test_every_call_ends_once_and_frees_what_it_held(seeds, weights):
             for action in rng.choices(range(8), weights, k=STEPS_MAX)
         )
         rpc_calls(b"".join(steps))
+
+
+@pytest.mark.parametrize("size", [1, CHUNK_BYTES + 1])
+def test_a_call_is_unfinished_until_its_last_batch_is_written(size):
+    link = World().links[0]
+    link.deliver(to_server=False)
+    link.call("one", 0, 0, 0)
+    link.deliver(to_server=True)
+    link.finish(0, size)
+    while link.server.has_data:
+        link.server.data_to_send()
+    link.server.is_writing = True
+    assert link.server.unfinished == 1
+    link.server.is_writing = False
+    assert link.server.unfinished == 0
