@@ -206,3 +206,33 @@ async def test_on_a_go_wire_the_owner_runs_each_period(gossip_network, nursery):
         assert (report.times, report.names) == ([10, 20, 30], [first, second, second])
         with pytest.raises(LocalProtocolError, match="native wire"):
             await gossip_network.cluster_of(second).run_every("x", 1, trio.sleep, 0, sticky=True)
+
+
+@pytest.mark.long
+async def test_a_member_that_joins_during_a_lost_lease_does_not_repeat_the_period(
+    gossip_network, nursery
+):
+    periods = []
+
+    async def report():
+        periods.append(current_job().period)
+
+    async def follow(member):
+        with suppress(LocalProtocolError):
+            await member.run_every("job", 100, report, majority_of=3)
+
+    async with gossip_network.clusters(*"abcd") as members:
+        new, runner, *others = (each.name for each in members[0].owners("job", 4))
+        await gossip_network.cluster_of(new).leave()
+        await gossip_network.crash(new)
+        for name in (runner, *others):  # the others' rows have the first record, and no later one
+            nursery.start_soon(follow, gossip_network.cluster_of(name))
+            await trio.sleep(10)
+        await trio.sleep_until(101)
+        assert len(periods) == 1
+        with gossip_network.isolate(runner):
+            async with gossip_network.cluster(new, join=others[0]) as member:
+                nursery.start_soon(follow, member)
+                await trio.sleep(30)
+                assert list(member.jobs()[0].runners) == [new]
+    assert len(periods) == 1
