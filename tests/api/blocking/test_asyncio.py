@@ -187,3 +187,19 @@ async def test_a_periodic_job_knows_its_run_in_a_thread_and_is_told_to_stop_ther
         assert await runs.get() == ("tick", True, True)
         task.cancel()
         assert await told.get()
+
+
+@under_asyncio
+async def test_a_job_that_finishes_before_its_cancellation_arrives_is_not_repeated():
+    runs = []
+
+    async def migrate():
+        runs.append(current_job())
+        if len(runs) == 1:
+            b.update_tags({"role": None})
+            assert runs[0]._stopping.wait(SOON), "the loop is blocked until the job has to stop"
+            b.update_tags({"role": "worker"})
+        return len(runs)
+
+    async with open_member("b", HERE, tags={"role": "worker"}) as b:
+        assert await b.run_while_owner("job", migrate, tag="role=worker") == 1
