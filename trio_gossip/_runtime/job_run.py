@@ -14,8 +14,9 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._util.exports import exported_from
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Generator
+    from collections.abc import Awaitable, Callable, Generator, Sequence
 
+    from trio_gossip._model.members import Member
     from trio_gossip.services._jobs.job import Job
 
 Result = TypeVar("Result")
@@ -43,7 +44,8 @@ class JobRun:
         self._token = 0
         self._stopping = threading.Event()
         self._saw_stop = self._is_finished = False
-        self._checks_owners = False
+        self._checks_owners = self._defers_to_owner = False
+        self._may_defer = job is not None and job.is_substitute and not job.spec.is_sticky
         self._scope = trio.CancelScope()
         self._thread_scope = trio.CancelScope(shield=True)
         """Shields the wait for a thread; cancelled only when the cluster stops."""
@@ -70,6 +72,11 @@ class JobRun:
         self._saw_stop |= self._stopping.wait(seconds)
         return self._saw_stop
 
+    @property
+    def _has_given_up(self) -> bool:
+        """Whether a return means that the function has stopped early, rather than finished."""
+        return self._saw_stop or self._defers_to_owner
+
     async def _call(self, function: Callable[[], Awaitable[Result]]) -> Result:
         """Call the function, and signal its threads as soon as it is cancelled for any reason."""
         outcome: list[Result] = []
@@ -78,7 +85,7 @@ class JobRun:
             nursery.start_soon(self._signal_when_cancelled)
             try:
                 outcome.append(await function())
-                self._is_finished = not self._saw_stop
+                self._is_finished = not self._has_given_up
             except BaseException as error:  # raised below, or the nursery would wrap it in a group
                 errors.append(error)
             nursery.cancel_scope.cancel()
@@ -90,6 +97,9 @@ class JobRun:
         with suppress(trio.Cancelled):  # the function's own outcome is what counts
             await trio.sleep_forever()
         self._stopping.set()
+
+    def _note_owner_check(self, *, is_elsewhere: bool) -> None:
+        self._checks_owners, self._defers_to_owner = True, self._may_defer and is_elsewhere
 
     def _stop(self) -> None:
         self._stopping.set()
@@ -117,14 +127,16 @@ def current_job() -> JobRun:
         raise LocalProtocolError(text) from None
 
 
-def note_owner_check(key: str) -> None:
+def note_owner_check(key: str, owners: Sequence[Member], local_name: str) -> None:
     """Note that the calling job looks up its own key, as a thread does to find out when to stop.
 
     Its return then does not mean that the work is finished, so it must not hold back the owner.
+    If it was started in place of the owner, it returns at once, and its call has to keep waiting.
     """
     run = _CURRENT.get(None)
     if run is not None and run.key == key:
-        run._checks_owners = True  # pyright: ignore[reportPrivateUsage] - same module
+        is_elsewhere = len(owners) == 1 and owners[0].name != local_name
+        run._note_owner_check(is_elsewhere=is_elsewhere)  # pyright: ignore[reportPrivateUsage] - same module
 
 
 @contextmanager
