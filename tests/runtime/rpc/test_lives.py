@@ -279,3 +279,19 @@ async def test_a_stopped_member_does_not_wait_for_a_worker(gossip_network, membe
     await gossip_network.crash("a")
     with trio.fail_after(1), pytest.raises(LocalProtocolError, match="has stopped"):
         await members[0].ask_any("role=none", "sleep", wait=True)
+
+
+async def test_a_caller_that_left_and_froze_loses_its_slots(gossip_network, members):
+    a, b, _ = members
+    await a.leave()
+
+    def freeze():
+        gossip_network.pause(a)
+        return True
+
+    a._driver.questions.start_call(a.member("b"), "sleep", bytes(5_000_000), print, freeze)
+    await trio.sleep(1)
+    handler = b._driver.functions.by_name["sleep"]
+    assert handler.free == 1
+    await trio.sleep(1.5 * b.config.floor_stalled)
+    assert handler.free == 2
