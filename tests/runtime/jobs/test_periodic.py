@@ -236,3 +236,34 @@ async def test_a_member_that_joins_during_a_lost_lease_does_not_repeat_the_perio
                 await trio.sleep(30)
                 assert list(member.jobs()[0].runners) == [new]
     assert len(periods) == 1
+
+
+@pytest.mark.long
+async def test_a_period_is_not_repeated_when_the_runner_is_silent_and_its_standby_is_replaced(
+    gossip_network, nursery
+):
+    periods = []
+
+    async def report():
+        periods.append(current_job().period)
+
+    async def follow(member):
+        with suppress(LocalProtocolError):
+            await member.run_every("job", 100, report)
+
+    async with gossip_network.clusters(*"abcd") as members:
+        new, runner, standby, seed = (each.name for each in members[0].owners("job", 4))
+        await gossip_network.cluster_of(new).leave()
+        await gossip_network.crash(new)
+        for name in (runner, standby):
+            nursery.start_soon(follow, gossip_network.cluster_of(name))
+            await trio.sleep(10)
+        await trio.sleep_until(101)
+        with gossip_network.isolate(runner):
+            async with gossip_network.cluster(new, join=seed) as member:
+                nursery.start_soon(follow, member)
+                await trio.sleep(0.2)
+                await gossip_network.cluster_of(standby).leave()
+                await trio.sleep(30)
+                assert list(member.jobs()[0].runners) == [new]
+    assert len(periods) == 1
