@@ -24,7 +24,7 @@ PROGRAMS = ("crash_one", "how_long", "own_checker", "play_scenario")
 WHOLE = ("FIRST", "-k", "every_key")
 IN_TWO = ("FIRST", "-k", "in_a_partition")
 SEEDS = ("MAJORITY", "-k", "short_outage", "--gossip-seeds=20", "--tb=no")
-REPLAY = ("MAJORITY", "-k", "short_outage", "--gossip-seed=1")
+REPLAY = ("MAJORITY", "-k", "short_outage", "--gossip-seed=3")
 
 TESTS = {"happy": WHOLE, "partition": IN_TWO, "seeds": SEEDS, "replay": REPLAY}
 """Runs of pytest: the version of the work distributor that is tested, and the arguments."""

@@ -13,7 +13,7 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from tests.project.files import ROOT, project_files
 
-SEED_SHOWN = 1
+SEED_SHOWN = 3
 
 
 def load() -> ModuleType:
