@@ -1,50 +1,82 @@
-"""A child that the program forks keeps none of our sockets, and no module that is half loaded.
+"""Cleans up in a forked child, which inherits a member's sockets but not its thread.
 
-It would keep the connections of a dead parent open and its port taken: for all others the parent
-would seem to stand still, and could not be started again before the child ends. And where another
-thread was loading a module, the child could never load it: it would wait for that thread.
+A child that kept the sockets would hold a dead parent's connections open and its port taken: the
+parent would seem to hang, and could not restart before the child ends. A child forked while another
+thread imports a module could never import that module.
+
+Servers written in C, such as uWSGI, fork without running Python's hooks. There the cleanup happens
+at the child's first use of a member, when :func:`notice_fork` sees a new process id.
 """
 
 from __future__ import annotations
 
 import os
+import sys
 import threading
-from typing import Final, Protocol
+from os import getpid
+from typing import TYPE_CHECKING, Final, Protocol
 from weakref import WeakSet
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 
 class Socket(Protocol):
-    """One of the system's or one of trio's."""
+    """A socket of the standard library or of trio."""
 
     def detach(self) -> int:
-        """Give away the descriptor; -1 where it is closed."""
+        """Give up the descriptor and return it, or -1 if the socket is closed."""
         ...
 
 
 loading: Final = threading.RLock()
-"""Held while modules are imported after the start of the program; ``fork()`` waits for it."""
+"""Held during imports after the start of the program; ``fork()`` waits for it."""
 
 _sockets: WeakSet[Socket] = WeakSet()
+_callbacks: Final[list[Callable[[], None]]] = []
+_noticing: Final = threading.RLock()
+_pid = getpid()
 
 
 def close_in_children(*sockets: Socket) -> None:
-    """From now on each child that is forked closes its copies of these sockets at once.
+    """Have each forked child close its copies of these sockets.
 
-    Children that execute another program have none of them anyway.
+    Children that execute another program do not inherit them anyway.
     """
+    notice_fork()  # or a later call would take these for the parent's
     _sockets.update(sockets)
 
 
-def _close_all() -> None:
-    # Without a word to trio, as its own close() would have: its epoll is still that of the parent.
+def call_in_children(callback: Callable[[], None]) -> None:
+    """Have each forked child call a function, before it uses a member."""
+    _callbacks.append(callback)
+
+
+def notice_fork() -> None:
+    """Clean up if this process was forked without Python's hooks; else cost one ``getpid()``."""
+    if _pid != getpid():
+        with _noticing:
+            if _pid != getpid():
+                # Trio's own hook has not run either: it would give work to the parent's threads.
+                cache = sys.modules.get("trio._core._thread_cache")
+                getattr(cache, "clear_worker_threads", lambda: None)()
+                _clean_up()
+
+
+def _clean_up() -> None:
+    global _pid  # noqa: PLW0603 - there is one per process
+    # Trio's close() would unregister the socket from an epoll instance that the parent shares.
     for each in list(_sockets):
         descriptor = each.detach()
         if descriptor >= 0:
             os.close(descriptor)
+    for callback in _callbacks:
+        callback()
+    _pid = getpid()
 
 
 if hasattr(os, "register_at_fork"):  # not on Windows, which has no fork
-    os.register_at_fork(after_in_child=_close_all)
+    os.register_at_fork(after_in_child=_clean_up)
     os.register_at_fork(
         before=loading.acquire, after_in_parent=loading.release, after_in_child=loading.release
     )
