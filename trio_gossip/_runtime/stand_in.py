@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
     Opened = AbstractAsyncContextManager[Any]
 
-TEST_LOOPS: Final[dict[object, Callable[[Callable[[], Opened]], Opened]]] = {}
-"""For each asyncio loop that runs on virtual time, what runs an opener in place of a thread."""
+TEST_HOSTS: Final[list[Callable[[Callable[[], Opened]], Opened]]] = []
+"""While a test on asyncio runs, the last one runs each opener in place of a member's thread."""
 
 TEST_NETWORK: Final[ContextVar[Callable[[Config, str], Opened] | None]] = ContextVar(
     "test_network", default=None
