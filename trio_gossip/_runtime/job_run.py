@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 Result = TypeVar("Result")
 
-_CURRENT: Final[ContextVar[JobRun]] = ContextVar("job")
+CURRENT_JOB: Final[ContextVar[JobRun]] = ContextVar("job")
 
 
 @exported_from("trio_gossip")
@@ -121,7 +121,7 @@ def current_job() -> JobRun:
         LocalProtocolError: the caller is not inside a job.
     """
     try:
-        return _CURRENT.get()
+        return CURRENT_JOB.get()
     except LookupError:
         text = "current_job() was called outside a function of run_while_owner or run_every"
         raise LocalProtocolError(text) from None
@@ -133,7 +133,7 @@ def note_owner_check(key: str, owners: Sequence[Member], local_name: str) -> Non
     Its return then does not mean that the work is finished, so it must not hold back the owner.
     If it was started in place of the owner, it returns at once, and its call has to keep waiting.
     """
-    run = _CURRENT.get(None)
+    run = CURRENT_JOB.get(None)
     if run is not None and run.key == key:
         is_elsewhere = len(owners) == 1 and owners[0].name != local_name
         run._note_owner_check(is_elsewhere=is_elsewhere)  # pyright: ignore[reportPrivateUsage] - same module
@@ -142,11 +142,11 @@ def note_owner_check(key: str, owners: Sequence[Member], local_name: str) -> Non
 @contextmanager
 def as_current(run: JobRun) -> Generator[None, None, None]:
     """Make :func:`current_job` return this run within the block."""
-    before = _CURRENT.set(run)
+    before = CURRENT_JOB.set(run)
     try:
         yield
     finally:
-        _CURRENT.reset(before)
+        CURRENT_JOB.reset(before)
 
 
 @exported_from("trio_gossip")

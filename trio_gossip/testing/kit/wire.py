@@ -9,7 +9,14 @@ import trio
 from trio.abc import HalfCloseableStream
 
 from trio_gossip._model.addresses import PORT_DEFAULT, Address
-from trio_gossip.transport import Packet, Refused, Transport, abort_stream, watch_stream
+from trio_gossip.transport import (
+    Packet,
+    Refused,
+    Transport,
+    abort_stream,
+    send_nowait,
+    watch_stream,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -83,6 +90,12 @@ class GatedStream(HalfCloseableStream):
             await self._inner.send_all(data)
         finally:
             await self._gate.wait()
+
+    def send_nowait(self, data: bytes) -> bytes | None:
+        """Send what needs no waiting, unless the process is paused or dead."""
+        if self._gate.is_shut or self._gate.is_dead:
+            return data
+        return send_nowait(self._inner, data)
 
     async def wait_send_all_might_not_block(self) -> None:
         """Wait for room, after the gate."""
