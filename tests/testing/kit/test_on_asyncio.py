@@ -1,18 +1,19 @@
 """The kit for programs on asyncio."""
 
 import asyncio
+import signal
+import sys
 import time
+from contextlib import asynccontextmanager
 
 import pytest
 
-from trio_gossip import PeerUnreachableError, open_member
+from trio_gossip import PeerUnreachableError, open_member, start_member
 from trio_gossip.testing import AsyncioNetwork
-
-pytest_plugins = ["pytester"]
 
 
 def on_asyncio(function):
-    """This project gives all async tests to trio."""
+    """Run an async test on asyncio, although this project gives all of them to trio."""
 
     def test(gossip_seed):
         network = AsyncioNetwork(gossip_seed)
@@ -22,8 +23,9 @@ def on_asyncio(function):
     return test
 
 
+@pytest.mark.long
 @on_asyncio
-async def test_a_partition_is_told_in_the_same_words_as_under_trio(network):
+async def test_a_partition_works_as_under_trio(network):
     async with network.clusters("a", "b", "c") as (a, b, c):
         with network.partitioned(a, {b, c}):
             await b.wait_member("a", state="failed")
@@ -32,7 +34,7 @@ async def test_a_partition_is_told_in_the_same_words_as_under_trio(network):
 
 
 @on_asyncio
-async def test_all_that_waits_in_asyncio_waits_in_virtual_time(network):
+async def test_asyncio_primitives_use_virtual_time(network):
     lock, queue = asyncio.Lock(), asyncio.Queue()
 
     async def work(number):
@@ -61,7 +63,7 @@ async def count(name, beats):
             await asyncio.sleep(1)
 
     async with open_member(name, join=["a"]) as cluster:
-        background = asyncio.create_task(beat())  # in no group: it is the process's all the same
+        background = asyncio.create_task(beat())  # belongs to the process without a task group
 
         @cluster.answers("slow")
         async def slow(question):
@@ -71,8 +73,9 @@ async def count(name, beats):
         await asyncio.wait([background])
 
 
+@pytest.mark.long
 @on_asyncio
-async def test_the_tasks_of_a_program_are_paused_killed_and_begun_again(network):
+async def test_the_tasks_of_a_program_are_paused_killed_and_restarted(network):
     beats = []
     async with network.programs(lambda name: count(name, beats), "a", "b", "c") as (a, _, _):
         await network.wait_agreed()
@@ -140,6 +143,7 @@ async def test_the_clock_stands_still_for_a_thread(network):
         assert await asyncio.to_thread(b.state.get, "x", "a") == b"1"
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_a_thread_that_waits_for_virtual_time_gets_it(network):
     waiting = asyncio.run_coroutine_threadsafe(asyncio.sleep(0.05, 7), asyncio.get_running_loop())
@@ -161,18 +165,21 @@ def test_an_error_of_a_program_is_the_error_of_the_test():
         network.run(test)
 
 
-def test_what_never_comes_is_not_waited_for_for_ever():
-    with pytest.raises(TimeoutError, match="may never come"):
-        AsyncioNetwork().run(asyncio.Event().wait)
+def test_an_endless_wait_times_out():
+    async def wait():
+        await asyncio.Event().wait()
+
+    with pytest.raises(TimeoutError, match=r"may never come, at .*on_asyncio.py:\d+ in wait"):
+        AsyncioNetwork().run(wait)
 
 
 def digest_of(seed):
     async def play():
         network.lossy(0.1)
         beats = []
-        async with network.programs(lambda name: count(name, beats), *"abcd") as (a, *_):
+        async with network.programs(lambda name: count(name, beats), *"abc") as (a, *_):
             await network.wait_agreed()
-            await asyncio.gather(*(a.ask(name, "slow") for name in "bcd"))
+            await asyncio.gather(*(a.ask(name, "slow") for name in "bc"))
             with network.pause("b"):
                 await asyncio.to_thread(a.state.set, "x", b"1")
                 await asyncio.sleep(7)
@@ -185,10 +192,12 @@ def digest_of(seed):
     return network.digest()
 
 
+@pytest.mark.long
 def test_the_same_seed_gives_the_same_trace():
     assert digest_of(1) == digest_of(1) != digest_of(2)
 
 
+@pytest.mark.long
 def test_an_unchanged_fastapi_program_runs_three_times():
     httpx = pytest.importorskip("httpx")
     pytest.importorskip("fastapi")
@@ -235,66 +244,152 @@ def test_an_unchanged_fastapi_program_runs_three_times():
     assert len(digests) == 1
 
 
-PROJECT = """
-import asyncio, pytest, trio
-from trio_gossip.testing import AsyncioNetwork
-{head}
-
-@fixture
-async def pair(gossip_network):
-    async with gossip_network.clusters("a", "b") as clusters:
-        yield clusters
-        await asyncio.sleep(1000)
-
-@mark
-async def test_with_a_fixture(gossip_network, pair):
-    await gossip_network.crash("b")
-    await pair[0].wait_member("b", state="failed")
-    await asyncio.to_thread(pair[0].members)
-
-@mark
-async def test_time_is_virtual_from_the_first_line(gossip_network):
-    await asyncio.sleep(1000)
-    assert gossip_network.now == 1000
-
-@mark
-async def test_of_something_else():
-    assert "time" not in vars(asyncio.get_running_loop())
-    assert not trio.lowlevel.in_trio_run()
-"""
-
-ON_TRIO = """
-async def test_without_a_mark(gossip_network):
-    async with gossip_network.clusters("a", "b"):
-        await trio.sleep(1000)
-"""
-
-OF_ASYNCIO = "import pytest_asyncio\nmark, fixture = pytest.mark.asyncio, pytest_asyncio.fixture"
-OF_ANYIO = """mark, fixture = pytest.mark.anyio, pytest.fixture
-@pytest.fixture
-def anyio_backend(): return "asyncio"
-"""
-UNMARKED = "mark, fixture = lambda test: test, pytest.fixture"
-SCOPES = "asyncio_default_fixture_loop_scope = {0}\nasyncio_default_test_loop_scope = {0}\n"
+@on_asyncio
+async def test_wait_agreed_raises_timeout_error(network):
+    async with network.cluster("a"), network.cluster("b"):
+        with pytest.raises(TimeoutError, match="a does not see b"):
+            await network.wait_agreed(within=1)
 
 
 @pytest.mark.long
+@on_asyncio
+async def test_terminate_finishes_calls_before_it_cancels_a_program(network):
+    async with network.programs(lambda name: count(name, []), "a", "b") as (a, _):
+        call = asyncio.create_task(a.ask("b", "slow"))
+        await asyncio.sleep(2)
+        await network.terminate("b")
+        assert await call == b"b"
+        assert a.member("b").state == "left"
+        assert network.running == ("a",)
+
+
+@on_asyncio
+async def test_terminate_calls_the_programs_handler_and_kills_after_the_grace_period(network):
+    async def main(name):
+        stop = asyncio.Event()
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+        async with open_member(name, join=["a"]):
+            await stop.wait()
+            await asyncio.sleep(2)
+        sys.exit(0)
+
+    handler = signal.getsignal(signal.SIGTERM)
+    async with network.cluster("a") as a, network.programs(main, "b", "c"):
+        assert signal.getsignal(signal.SIGTERM) is handler
+        began = network.now
+        await network.terminate("b")
+        assert network.now >= began + 2
+        with pytest.raises(TimeoutError, match="c was killed"):
+            await network.terminate("c", grace=1)
+        assert (a.member("b").state, a.member("c").state) == ("left", "alive")
+        await network.terminate(a)
+        assert network.running == ()
+
+
+@on_asyncio
+async def test_terminate_finishes_requests_before_the_lifespan_shuts_down(network):
+    from starlette.applications import Starlette
+    from starlette.routing import Mount
+
+    log = []
+
+    @asynccontextmanager
+    async def lifespan(app):
+        async with open_member("any"):
+            yield
+            log.append("shutdown")
+
+    async def slow(scope, receive, send):
+        await asyncio.sleep(3)
+        log.append("response")
+
+    def get():
+        scope = {"type": "http", "path": "/", "headers": [(b"host", b"web:80")]}
+        return asyncio.create_task(site(scope, None, None))
+
+    async with network.apps(
+        lambda: Starlette(routes=[Mount("", slow)], lifespan=lifespan), "web"
+    ) as site:
+        request = get()
+        await asyncio.sleep(1)
+        stopping = asyncio.create_task(network.terminate("web"))
+        await asyncio.sleep(1)
+        with pytest.raises(ConnectionRefusedError):
+            await get()
+        await asyncio.gather(request, stopping)
+        assert log == ["response", "shutdown"]
+
+
+@on_asyncio
+async def test_the_watchdog_moves_a_job_away_from_a_hung_loop(network):
+    runners = []
+
+    async def job(name):
+        runners.append(name)
+        await asyncio.Event().wait()
+
+    async with network.clusters("a", "b", job_patience=2.0) as members:
+        for each in members:
+            network.create_task(each, each.run_while_owner("key", job, each.local.name))
+        await asyncio.sleep(2)
+        (first,) = runners
+        with network.hang(first):
+            await asyncio.sleep(12)
+            assert sorted(runners) == ["a", "b"]
+            assert network.cluster_of(runners[1]).member(first).state == "alive"
+
+
+@on_asyncio
+async def test_only_the_port_of_the_network_arguments_is_used(network):
+    options = {"keyring": "missing.keys", "http": "127.0.0.1:0", "join": ["a:7000"]}
+    async with (
+        open_member("a", "127.0.0.1:7000", label="x", **options),
+        open_member("b", "127.0.0.1:0", label="y", **options) as b,
+    ):
+        assert str(b.member("a").address) == "a:7000"
+
+
+@on_asyncio
+async def test_a_block_that_raises_ends_without_a_goodbye(network):
+    async with open_member("a") as a:
+        with pytest.raises(KeyError):
+            async with open_member("b", join=["a"]):
+                raise KeyError
+        await a.wait_member("b", state="failed")
+
+
+async def idle(name):
+    await asyncio.Event().wait()
+
+
+async def open_two(name):
+    async with open_member("x"), open_member("y"):
+        pass
+
+
+async def use_a_thread(name):
+    start_member(name, "127.0.0.1:0").close()
+
+
 @pytest.mark.parametrize(
-    ("head", "ini", "options"),
+    ("method", "source", "error", "text"),
     [
-        (OF_ASYNCIO + ON_TRIO, SCOPES.format("function"), ()),
-        (OF_ASYNCIO + ON_TRIO, SCOPES.format("session"), ()),
-        (OF_ASYNCIO, SCOPES.format("function"), ("-p", "no:trio")),
-        (UNMARKED, SCOPES.format("function") + "asyncio_mode = auto", ()),
-        (OF_ANYIO + ON_TRIO, SCOPES.format("function"), ()),
-        (OF_ANYIO, "", ("-p", "no:trio", "-p", "no:asyncio")),
+        ("programs", idle, TimeoutError, "has not opened a member"),
+        ("programs", lambda name: asyncio.sleep(0), RuntimeError, "without calling open_member"),
+        ("programs", open_two, RuntimeError, "second member"),
+        ("programs", use_a_thread, RuntimeError, "use open_member"),
+        ("programs", len, TypeError, "must be an async function"),
+        ("programs", "main", TypeError, "the async function itself"),
+        ("apps", lambda scope, receive, send: None, TypeError, "its own application"),
+        ("apps", "json", ValueError, "module:attribute"),
+        ("apps", "no_such_module:app", ModuleNotFoundError, "no_such_module"),
     ],
-    ids=["strict", "one loop", "no pytest-trio", "auto", "anyio", "anyio alone"],
 )
-def test_other_plugins_run_the_test_and_its_fixtures(pytester, head, ini, options):
-    pytest.importorskip("pytest_asyncio")
-    pytest.importorskip("anyio")
-    pytester.makeini(f"[pytest]\nfilterwarnings = error\n{ini}")
-    pytester.makepyfile(PROJECT.format(head=head))
-    result = pytester.runpytest_subprocess("--gossip-seeds=2", *options, timeout=120)
-    result.assert_outcomes(passed=7 if ON_TRIO in head else 5)
+def test_a_mistake_gives_a_clear_error(method, source, error, text):
+    async def test():
+        async with getattr(network, method)(source, "a"):
+            await asyncio.sleep(1)
+
+    network = AsyncioNetwork()
+    with pytest.raises(error, match=text):
+        network.run(test)

@@ -1,0 +1,142 @@
+"""The fixture in projects whose tests are run by pytest-asyncio or anyio."""
+
+import pytest
+
+from tests.project.files import ROOT
+
+pytest_plugins = ["pytester"]
+pytestmark = pytest.mark.long
+
+TESTS = """
+import asyncio, pytest, trio
+from trio_gossip import open_member
+{head}
+
+@fixture
+async def pair(gossip_network):
+    async with open_member("a") as a, gossip_network.cluster("b", join="a") as b:
+        yield a, b
+        await asyncio.sleep(1)
+
+@mark
+async def test_with_a_fixture(gossip_network, pair):
+    await gossip_network.crash("b")
+    await pair[0].wait_member("b", state="failed")
+    await asyncio.to_thread(pair[0].members)
+
+@fixture
+async def failing(gossip_network):
+    async def main(name):
+        async with open_member(name):
+            await asyncio.sleep(1)
+            raise KeyError(name)
+
+    async with gossip_network.programs(main, "a"):
+        yield
+
+@mark
+async def test_time_is_virtual_from_the_first_line(gossip_network):
+    await asyncio.sleep(1000)
+    assert gossip_network.now == 1000
+
+@mark
+async def test_the_loop_is_restored():
+    assert "time" not in vars(asyncio.get_running_loop())
+    assert not trio.lowlevel.in_trio_run()
+"""
+
+ON_TRIO = """
+async def test_without_a_mark(gossip_network):
+    async with gossip_network.cluster("a"):
+        await trio.sleep(10)
+"""
+
+FAILING_FIXTURE = """
+@mark
+@pytest.mark.xfail(raises=KeyError, strict=True)
+async def test_a_program_of_a_fixture_fails_the_test(failing):
+    await asyncio.sleep(5)
+"""
+
+ASYNCIO = "import pytest_asyncio\nmark, fixture = pytest.mark.asyncio, pytest_asyncio.fixture"
+ANYIO = """mark, fixture = pytest.mark.anyio, pytest.fixture
+@pytest.fixture
+def anyio_backend(): return "asyncio"
+"""
+UNMARKED = "mark, fixture = lambda test: test, pytest.fixture"
+SCOPES = "asyncio_default_fixture_loop_scope = {0}\nasyncio_default_test_loop_scope = {0}\n"
+PLUGINS = {
+    "asyncio": "pytest_asyncio.plugin",
+    "anyio": "anyio.pytest_plugin",
+    "trio": "pytest_trio.plugin",
+}
+
+
+@pytest.fixture
+def run(pytester, monkeypatch):
+    """Return a function that runs pytest with only the named plugins and ours."""
+    pytest.importorskip("pytest_asyncio", reason="it is in the dependency group servers")
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+
+    def run(plugins, *options):
+        modules = ["trio_gossip.testing.plugin", *map(PLUGINS.get, plugins.split())]
+        loaded = [f"-p{module}" for module in modules]
+        fast = ["-pno:cacheprovider", "--assert=plain", "--tb=short"]
+        return pytester.runpytest_subprocess(*loaded, *fast, *options, timeout=120)
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("plugins", "head", "ini"),
+    [
+        ("asyncio anyio trio", ASYNCIO + ON_TRIO + FAILING_FIXTURE, SCOPES.format("session")),
+        ("asyncio", UNMARKED, SCOPES.format("function") + "asyncio_mode = auto"),
+        ("anyio trio", ANYIO + ON_TRIO, ""),
+        ("anyio", ANYIO + FAILING_FIXTURE, ""),
+    ],
+    ids=["strict with one loop", "auto alone", "anyio with trio", "anyio alone"],
+)
+def test_other_plugins_run_the_test_and_its_fixtures(pytester, run, plugins, head, ini):
+    pytester.makeini(f"[pytest]\nfilterwarnings = error\n{ini}")
+    pytester.makepyfile(TESTS.format(head=head))
+    run(plugins).assert_outcomes(passed=3 + (ON_TRIO in head), xfailed=int(FAILING_FIXTURE in head))
+
+
+MISTAKES = """
+import asyncio, pytest
+
+async def test_no_mark(gossip_network):
+    await asyncio.sleep(1)
+
+async def test_no_mark_for_apps(gossip_network):
+    gossip_network.apps("main:app", "a")
+
+def test_not_async(gossip_network):
+    async def main():
+        async with gossip_network.cluster("a"):
+            pass
+    asyncio.run(main())
+
+@pytest.mark.trio
+@pytest.mark.asyncio
+async def test_two_plugins(gossip_network):
+    pass
+"""
+
+
+def test_a_wrong_mark_is_explained(pytester, run):
+    pytester.makeini("[pytest]\n" + SCOPES.format("function"))
+    pytester.makepyfile(MISTAKES)
+    run("asyncio trio").stdout.fnmatch_lines_random(
+        [
+            "E *to run on asyncio, a test has to be async and marked*",
+            "E *apps() needs a test on asyncio*",
+            "E *this network runs on trio; for asyncio, make the test async*",
+            "both pytest-trio and pytest-asyncio claim this test*",
+        ]
+    )
+
+
+def test_the_rolling_deploy_of_the_guide(run):
+    run("asyncio", ROOT / "docs" / "examples" / "rolling_deploy").assert_outcomes(passed=1)
