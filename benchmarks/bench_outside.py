@@ -16,7 +16,7 @@ from contextlib import contextmanager
 import trio
 from harness import Measure, describe_run, finish, print_measures
 
-from trio_gossip import start_member
+from trio_gossip import Config, start_member
 
 HERE = "127.0.0.1:0"
 
@@ -86,11 +86,16 @@ def measure_calls(cluster, threads, calls):
         members = time_calls(lambda _: cluster.members(), calls)
         outside = time_calls(write(cluster.state), calls)
         in_trio = thread.start(time_in_trio, write(inside.state), calls).future.result()
+        posted = time_calls(lambda _: cluster.broadcast(bytes(100)), calls)
+        direct = thread.start(time_in_trio, lambda _: inside.broadcast(bytes(100)), calls)
+        broadcast_in_trio = direct.future.result()
     aim = None if threads else 15
     return [
         Measure(f"members(), {beside}", "us", members, aim),
         Measure(f"state.set, {beside}", "us", outside),
         Measure(f"state.set in trio, {beside}", "us", in_trio),
+        Measure(f"broadcast, {beside}", "us", posted),
+        Measure(f"broadcast in trio, {beside}", "us", broadcast_in_trio),
     ]
 
 
@@ -109,7 +114,7 @@ def main():
     quick = parser.parse_args().quick
     calls, rounds, seconds = (20, 1, 1) if quick else (500, 5, 20)
     describe_run("calls from outside of trio", {"calls": calls, "rounds at rest": rounds})
-    with start_member("bench", HERE) as cluster:
+    with start_member("bench", HERE, config=Config(name="bench", broadcast_rate=1e4)) as cluster:
         found = [each for threads in (0, 1, 2) for each in measure_calls(cluster, threads, calls)]
         rest = {"trio": [], "asyncio": []}
         for _ in range(rounds):  # in turn: the machine may be busy for a while

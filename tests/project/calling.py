@@ -9,7 +9,7 @@ from collections import Counter
 
 import trio
 
-from trio_gossip import Config, GossipError, open_cluster
+from trio_gossip import Config, GossipError, MessageReceived, open_cluster
 from trio_gossip_transports import open_socket_transport
 
 
@@ -32,6 +32,23 @@ async def call_many(cluster, tag, count, request, response):
     return results
 
 
+async def send_many(cluster, name, count, size):
+    """Send reliable messages one after the other, and return how many were acknowledged."""
+    await cluster.wait_member(name)
+    for _ in range(int(count)):
+        await cluster.send_reliable(name, bytes(int(size)))
+    return int(count)
+
+
+async def read_many(events, count):
+    """Return the sizes of the next messages."""
+    sizes = []
+    while len(sizes) < int(count):
+        if isinstance(event := await anext(events), MessageReceived):
+            sizes.append(len(event.payload))
+    return sizes
+
+
 async def main(name, *seeds):
     async with (
         await open_socket_transport("127.0.0.1", 0) as transport,
@@ -44,10 +61,18 @@ async def main(name, *seeds):
             return name.encode().ljust(int(question.payload[:20]))
 
         cluster.update_tags({"name": name, "role": name.rstrip("0123456789")})
+        events = cluster.events()
         await cluster.join(seeds)
         print(json.dumps(str(cluster.local.address)), flush=True)
         while line := await trio.to_thread.run_sync(sys.stdin.readline):
-            print(json.dumps(await call_many(cluster, *line.split())), flush=True)
+            match line.split():
+                case ["send", *words]:
+                    result = await send_many(cluster, *words)
+                case ["read", count]:
+                    result = await read_many(events, count)
+                case words:
+                    result = await call_many(cluster, *words)
+            print(json.dumps(result), flush=True)
 
 
 if __name__ == "__main__":

@@ -78,3 +78,13 @@ def test_an_old_caller_goes_elsewhere_while_a_member_drains(start):
     assert leaving.wait(PATIENCE) == 0
     results = result(caller)
     assert results.pop("worker1", 0) + results.pop("worker2") == 500
+
+
+def test_reliable_messages_pass_between_versions(start):
+    members = {name: start(name, name) for name in ("old", "new")}
+    for sender, receiver in (("old", "new"), ("new", "old")):
+        for size in (0, 100, 1_000_000):
+            send(members[sender], "send", receiver, 3, size)
+            assert result(members[sender]) == 3
+            send(members[receiver], "read", 3)
+            assert result(members[receiver]) == [size] * 3

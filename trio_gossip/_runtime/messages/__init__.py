@@ -1,0 +1,1 @@
+"""Messages of the application: reliable ones, and those that other threads hand in."""
