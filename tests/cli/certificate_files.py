@@ -8,7 +8,7 @@ from pathlib import Path
 
 import trustme
 
-from trio_gossip.cli.agent.security import CertificateFiles
+from trio_gossip._bootstrap.certificates import CertificateFiles
 
 CA = trustme.CA()
 OTHER_CA = trustme.CA()

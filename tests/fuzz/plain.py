@@ -7,12 +7,12 @@ import random
 import tempfile
 
 from tests.fuzz.steps import read_steps, timed
+from trio_gossip._control.wire import FRAME_BYTES_MAX as CONTROL_BYTES_MAX
+from trio_gossip._control.wire import ControlWireError, Frames, rows_of, tree_from
 from trio_gossip._model.addresses import Address, parse_address
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.failures import DialFailure
 from trio_gossip._model.members import VERSIONS_DEFAULT
-from trio_gossip.cli.control.wire import FRAME_BYTES_MAX as CONTROL_BYTES_MAX
-from trio_gossip.cli.control.wire import ControlWireError, Frames, rows_of, tree_from
 from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec._memberlist import MemberlistCodec
 from trio_gossip.codec._memberlist.codec import PACKET_PARTS_MAX

@@ -19,9 +19,9 @@ from tests.fuzz.targets import CORPUS, TARGETS
 from tests.project.files import ROOT
 from tests.services.serf.test_hostile import MESSAGES as SERF_MESSAGES
 from tests.services.serf.test_hostile import STATE as SERF_STATE
+from trio_gossip._control.wire import DONE, ERROR, ROW, pack, rows_of
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.members import VERSIONS_DEFAULT
-from trio_gossip.cli.control.wire import DONE, ERROR, ROW, pack, rows_of
 from trio_gossip.codec import messages as wire
 from trio_gossip.services._keys.wire import encode_answer
 from trio_gossip.services._serf.wire import KEY_RESPONSE, write_map

@@ -31,10 +31,10 @@ from trio_gossip import (
     MessageReceived,
     open_cluster,
 )
+from trio_gossip._control.wire import tree_from
 from trio_gossip._model.addresses import parse_address
 from trio_gossip._model.failures import Evidence
 from trio_gossip.cli.control.client import ask
-from trio_gossip.cli.control.wire import tree_from
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import LineOpen
 from trio_gossip.engine._detector.lifelines import HOLDERS_MAX

@@ -24,16 +24,11 @@ import trio_gossip_transports
 from tests.cli.certificate_files import CA, OTHER_CA, issued, write_member
 from tests.cli.processes import refusal, run
 from tests.transports.tls_helpers import latin
+from trio_gossip._bootstrap.certificates import PEM_BYTES_MAX, load_certificates
+from trio_gossip._bootstrap.security import Security, SecuritySettings
+from trio_gossip._util.text import BadInputError
 from trio_gossip.cli.agent import security as module
-from trio_gossip.cli.agent.security import (
-    INPUT_BYTES_MAX,
-    PEM_BYTES_MAX,
-    Security,
-    SecuritySettings,
-    load_certificates,
-    read_key,
-)
-from trio_gossip.cli.terminal import BadInputError
+from trio_gossip.cli.agent.security import INPUT_BYTES_MAX, read_key
 from trio_gossip_transports import EncryptedTransport, Key, Keyring, MemoryNetwork, TLSTransport
 
 

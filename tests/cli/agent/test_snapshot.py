@@ -7,7 +7,7 @@ import trio
 
 from tests.cli.processes import agent, refusal
 from trio_gossip import Config, JoinError, MemberState, open_cluster
-from trio_gossip.cli.agent.snapshot import HEAD, Snapshot, _written
+from trio_gossip._bootstrap.snapshot import HEAD, Snapshot, _written
 
 pytestmark = pytest.mark.usefixtures("in_this_thread")
 
@@ -154,7 +154,7 @@ async def test_members_that_are_stopped_together_stay_in_the_file(gossip_network
 async def test_members_that_are_here_have_room_before_missing_ones(
     gossip_network, file, monkeypatch
 ):
-    monkeypatch.setattr("trio_gossip.cli.agent.snapshot.MEMBERS_MAX", 2)
+    monkeypatch.setattr("trio_gossip._bootstrap.snapshot.MEMBERS_MAX", 2)
     async with gossip_network.clusters("a", "b") as (a, _):
         file.write_text(f"10.8.0.1:7946 far\n{a.local.address} a\n")
         async with restarted(gossip_network, file):

@@ -9,10 +9,10 @@ from typing import Any
 
 import trio
 
+from trio_gossip._control.places import listening_places
+from trio_gossip._control.server import ControlServer
+from trio_gossip._control.wire import Frames
 from trio_gossip.cli.control.client import ask
-from trio_gossip.cli.control.places import listening_places
-from trio_gossip.cli.control.server import ControlServer
-from trio_gossip.cli.control.wire import Frames
 
 
 async def echo(command: str, arguments: list[Any]) -> list[tuple[Any, ...]]:

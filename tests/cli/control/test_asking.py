@@ -12,8 +12,8 @@ import trio
 from tests.cli.control.control_helpers import connect, serving
 from tests.cli.processes import refusal, run
 from trio_gossip import Config, open_cluster
-from trio_gossip.cli.control.asking import ask_members
-from trio_gossip.cli.control.wire import pack
+from trio_gossip._control.asking import ask_members
+from trio_gossip._control.wire import pack
 from trio_gossip_transports import MemoryNetwork
 
 pytestmark = pytest.mark.sockets

@@ -13,10 +13,10 @@ import pytest
 import trio
 
 from tests.cli.control.control_helpers import serving
-from trio_gossip.cli.control import places as module
-from trio_gossip.cli.control.listening import listen, listens
-from trio_gossip.cli.control.places import find, listening_places
-from trio_gossip.cli.terminal import BadInputError
+from trio_gossip._control import places as module
+from trio_gossip._control.listening import listen, listens
+from trio_gossip._control.places import find, listening_places
+from trio_gossip._util.text import BadInputError
 
 pytestmark = pytest.mark.sockets
 

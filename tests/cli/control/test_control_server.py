@@ -11,16 +11,16 @@ import pytest
 import trio
 
 from tests.cli.control.control_helpers import ask_it, connect, echo, read_all, serving, wait_until
-from trio_gossip.cli.control import server as module
-from trio_gossip.cli.control.client import Answer
-from trio_gossip.cli.control.server import (
+from trio_gossip._control import server as module
+from trio_gossip._control.server import (
     ANSWER_SECONDS,
     CONNECTIONS_MAX,
     REQUEST_SECONDS,
     ControlStatistics,
     RequestError,
 )
-from trio_gossip.cli.control.wire import DONE, ERROR, ROW, VERSION, pack
+from trio_gossip._control.wire import DONE, ERROR, ROW, VERSION, pack
+from trio_gossip.cli.control.client import Answer
 
 pytestmark = pytest.mark.sockets
 

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from trio_gossip.cli.control import listening as module
-from trio_gossip.cli.control import wire
-from trio_gossip.cli.control.listening import listen
-from trio_gossip.cli.control.wire import peer_uid
-from trio_gossip.cli.terminal import BadInputError
+from trio_gossip._control import listening as module
+from trio_gossip._control import wire
+from trio_gossip._control.listening import listen
+from trio_gossip._control.wire import peer_uid
+from trio_gossip._util.text import BadInputError
 
 pytestmark = pytest.mark.sockets
 

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from trio_gossip._api.statistics import tree_of
-from trio_gossip.cli.control.wire import (
+from trio_gossip._control.wire import (
     FRAME_BYTES_MAX,
     TEXT_CHARACTERS_MAX,
     VERSION,

@@ -9,11 +9,11 @@ import trio
 
 from tests.cli.control.control_helpers import connect, serving
 from tests.cli.processes import PATIENCE, agent, command, running
-from trio_gossip.cli.control.answers import MONITORS_MAX
+from trio_gossip._control.answers import MONITORS_MAX
+from trio_gossip._control.server import RequestError
+from trio_gossip._control.wire import pack
 from trio_gossip.cli.control.client import info_lines
 from trio_gossip.cli.control.members import LEFT_SHOWN, member_lines, shortened
-from trio_gossip.cli.control.server import RequestError
-from trio_gossip.cli.control.wire import pack
 
 POD = "payments-checkout-service-production-eu-west-1-7d9f8b6c5d-"
 WHY = "its host says that the process is gone"

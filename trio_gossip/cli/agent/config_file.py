@@ -5,13 +5,12 @@ from __future__ import annotations
 import difflib
 import re
 import tomllib
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import click
 
+from trio_gossip._util.text import BadInputError, in_one_line, read_text
 from trio_gossip.cli.agent.settings import is_setting
-from trio_gossip.cli.terminal import BadInputError, describe_os_error, in_one_line
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -76,27 +75,6 @@ def _use(ctx: click.Context, _: click.Parameter, path: str | None) -> None:
             click.echo(f"trio-gossip: {in_one_line(each)}", err=True)
         raise BadInputError(mistakes[-1])
     ctx.default_map = {**(ctx.default_map or {}), **values}
-
-
-def read_text(option: str, path: str, most: int) -> str:
-    """The file that an option names, however it was saved.
-
-    Raises:
-        BadInputError: it cannot be read, has more than ``most`` bytes, or is no text.
-    """
-    try:
-        with Path(path).open("rb") as file:
-            data = file.read(most + 1)
-    except (OSError, ValueError) as error:
-        raise BadInputError(f"{option} {path}: {describe_os_error(error)}") from error
-    if len(data) > most:
-        raise BadInputError(f"{option} {path}: it has more than {most} bytes")
-    wide = data.startswith((b"\xff\xfe", b"\xfe\xff"))
-    try:
-        return data.decode("utf-16" if wide else "utf-8-sig").replace("\r\n", "\n")
-    except UnicodeDecodeError as error:
-        line = data[: error.start].count(b"\n") + 1
-        raise BadInputError(f"{path}:{line}: it is no UTF-8; save the file as UTF-8") from None
 
 
 def _entries(value: Any) -> list[tuple[str, Any]]:

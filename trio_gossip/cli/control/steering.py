@@ -9,7 +9,9 @@ from typing import Any, Final
 
 import click
 
+from trio_gossip._control.wire import ROWS_MAX, ControlWireError, Tree
 from trio_gossip._model.as_json import text_fields
+from trio_gossip._util.text import BadInputError, in_one_line, visible
 from trio_gossip.cli.agent.command import tag
 from trio_gossip.cli.control.client import (
     ANSWER_SECONDS,
@@ -22,8 +24,7 @@ from trio_gossip.cli.control.client import (
     told,
     watched,
 )
-from trio_gossip.cli.control.wire import ROWS_MAX, ControlWireError, Tree
-from trio_gossip.cli.terminal import EXIT_DONE, EXIT_FAILED, BadInputError, in_one_line, visible
+from trio_gossip.cli.terminal import EXIT_DONE, EXIT_FAILED
 from trio_gossip.services._state.records import VALUE_BYTES_MAX
 
 TAGS_MAX: Final = 10

@@ -1,4 +1,4 @@
-"""What an agent answers to the requests at its control socket."""
+"""Handles the requests that arrive at a member's control socket."""
 
 from __future__ import annotations
 
@@ -8,40 +8,35 @@ import os
 import time
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import trio
 
 from trio_gossip._api.job_records import job_records
 from trio_gossip._api.statistics import tree_of
-from trio_gossip._model.as_json import event_record, member_record
-from trio_gossip._model.errors import GossipError, JoinError
-from trio_gossip._model.members import MemberState
-from trio_gossip.cli.control.asking import ask_members, tell_in_pieces
-from trio_gossip.cli.control.server import ControlServer, RequestError
-from trio_gossip.cli.control.wire import (
+from trio_gossip._control.asking import ask_members, tell_in_pieces
+from trio_gossip._control.server import ControlServer, RequestError
+from trio_gossip._control.wire import (
     TEXT_CHARACTERS_MAX,
     rows_of,
 )
-from trio_gossip.cli.terminal import (
-    BadInputError,
-    Stop,
-    in_one_line,
-    installed_version,
-    visible,
-)
+from trio_gossip._model.as_json import event_record, member_record
+from trio_gossip._model.errors import GossipError, JoinError
+from trio_gossip._model.members import MemberState
+from trio_gossip._util.stop import StopRequest
+from trio_gossip._util.text import BadInputError, in_one_line, installed_version, visible
 from trio_gossip.services._keys.report import KeyChangeError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
+    from datetime import datetime
 
     from trio_gossip._api.cluster import Cluster
     from trio_gossip._api.state import StateItem
+    from trio_gossip._control.places import Place
+    from trio_gossip._control.server import Telling
+    from trio_gossip._control.wire import Row, Tell
     from trio_gossip._model.members import Member
-    from trio_gossip.cli.agent.security import Security
-    from trio_gossip.cli.control.places import Place
-    from trio_gossip.cli.control.server import Telling
-    from trio_gossip.cli.control.wire import Row, Tell
     from trio_gossip.services._keys.report import KeyReport
 
 KEYS_SHOWN_MAX: Final = 16
@@ -56,17 +51,34 @@ BREATH_SECONDS: Final = 60.0
 _NAME_CHARACTERS: Final = 40
 """So much of an unknown request is repeated in the answer."""
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("trio_gossip.control")
+
+
+class Credentials(Protocol):
+    """The keys and certificates of a member."""
+
+    @property
+    def keyring(self) -> object:
+        """The keys; None if traffic is not sealed."""
+        ...
+
+    def describe(self) -> dict[str, Any]:
+        """Report what is enabled."""
+        ...
+
+    async def reload(self) -> datetime:
+        """Read the certificates again and return their expiry, or raise ``BadInputError``."""
+        ...
 
 
 class Control:
-    """Answers the requests that come to the control socket of one agent.
+    """Answers the requests that come to the control socket of one member.
 
     Args:
         places: where it listens.
         cluster: what is asked about.
         security: its keys and certificates.
-        stop: asked when somebody wants the agent to leave.
+        stop: ends the process at ``leave``. Without it the member leaves and the process goes on.
         about: more to tell in ``info``.
     """
 
@@ -74,8 +86,8 @@ class Control:
         self,
         places: Sequence[Place],
         cluster: Cluster,
-        security: Security,
-        stop: Stop,
+        security: Credentials,
+        stop: StopRequest | None,
         about: dict[str, Any],
     ) -> None:
         self._cluster = cluster
@@ -86,7 +98,6 @@ class Control:
         self._left = trio.Event()
         self._acked = 0
         self._monitors = 0
-        self._reloading = trio.Lock()
         self._server = ControlServer(places, self._answer)
 
     async def run(self) -> None:
@@ -94,7 +105,7 @@ class Control:
         await self._server.run()
 
     def left(self, acked: int) -> None:
-        """The goodbye is over, and so many acknowledged it: tell the asker, and end."""
+        """Report how many members acknowledged the goodbye, and stop serving."""
         self._acked = acked
         self._left.set()
         self._server.end()
@@ -120,6 +131,8 @@ class Control:
                 case "jobs", [str(prefix)]:
                     found = (each for each in self._cluster.jobs() if each.key.startswith(prefix))
                     return partial(tell_in_pieces, data=json.dumps(job_records(found)).encode())
+                case "ping", []:
+                    return ()
                 case "info", []:
                     return rows_of(self._info())
                 case "leave", []:
@@ -151,7 +164,7 @@ class Control:
             raise RequestError(in_one_line(str(error))) from error
 
     def _members(self) -> Iterable[Row]:
-        """What is wrong with this member if anything is, those that are here, and the gone ones."""
+        """List this member's trouble, if any, then the active members and the gone ones."""
         cluster = self._cluster
         trouble = cluster.trouble()
         gone = (
@@ -161,7 +174,8 @@ class Control:
         return chain([trouble] if trouble else [], map(_member_row, cluster.members()), gone)
 
     async def _join(self, seeds: list[str]) -> Iterable[Row]:
-        with self._stop.interruptible():  # a join would bring a member back that leaves
+        # A join would bring back a member that is leaving.
+        with trio.CancelScope() if self._stop is None else self._stop.interruptible():
             try:
                 await trio.lowlevel.checkpoint()
                 results = await self._cluster.join(seeds)
@@ -171,7 +185,7 @@ class Control:
         raise RequestError("this agent is leaving")
 
     async def _monitor(self, tell: Tell) -> None:
-        """Tell each event as a line of JSON, until the cluster stops."""
+        """Send each event as a line of JSON, until the cluster stops."""
         self._monitors += 1
         try:
             with self._cluster.events() as events:
@@ -237,19 +251,17 @@ class Control:
 
     async def _leave(self) -> Iterable[Row]:
         logger.info("asked to leave through the control socket")
+        if self._stop is None:
+            return [("acked", await self._cluster.leave())]
         self._stop.ask()
         await self._left.wait()
         return [("acked", self._acked)]
 
     async def _reload(self) -> Iterable[Row]:
-        async with self._reloading:  # the last one to ask reads the last files
-            try:
-                found = await trio.to_thread.run_sync(self._security.load_again)
-            except BadInputError as error:
-                raise RequestError(str(error)) from error
-            self._security.use(found)
-        logger.info("certificates reloaded; they are good until %s", found.until)
-        return [("until", found.until.isoformat())]
+        try:
+            return [("until", (await self._security.reload()).isoformat())]
+        except BadInputError as error:
+            raise RequestError(str(error)) from error
 
     async def _keys(self, operation: str, arguments: list[Any]) -> Iterable[Row]:
         if self._security.keyring is None:
@@ -274,7 +286,7 @@ class Control:
 
 
 def _whole(text: str) -> str | bytes:
-    """A text that would be cut goes as bytes."""
+    """Encode a text that would otherwise be truncated."""
     return text if len(text) <= TEXT_CHARACTERS_MAX else text.encode()
 
 
@@ -289,7 +301,7 @@ def _unknown(request: str) -> RequestError:
 
 
 def _key_rows(report: KeyReport) -> list[Row]:
-    """A row for each member: its name, whether it did it, why not, the ids of its keys."""
+    """Return a row for each member: name, success, error and key ids."""
     # A member may name more keys than any ring holds: it must not break the answer of all others.
     return [
         (name, answer.ok, answer.error, *answer.keys[:KEYS_SHOWN_MAX])

@@ -11,8 +11,8 @@ from trio_gossip._model.errors import GossipError
 
 if TYPE_CHECKING:
     from trio_gossip._api.cluster import Cluster
+    from trio_gossip._control.wire import Tell
     from trio_gossip._runtime.rpc.replies import Replies
-    from trio_gossip.cli.control.wire import Tell
 
 _PIECE_BYTES: Final = 65_536
 

@@ -1,4 +1,4 @@
-"""Where an agent listens for commands if nobody says where, and how a command finds it.
+"""The default locations of control sockets, and how a command finds one.
 
 The agent listens in each of some folders, and looks now and then whether commands still find it
 there. A command asks the agent in the first folder that has one. All of them are files: every
@@ -20,8 +20,8 @@ from itertools import chain
 from pathlib import Path
 from typing import Final
 
-from trio_gossip.cli.control.listening import Listener, listen, listens
-from trio_gossip.cli.terminal import BadInputError, describe_os_error, visible
+from trio_gossip._control.listening import Listener, listen, listens
+from trio_gossip._util.text import BadInputError, describe_os_error, visible
 
 SHARED: Final = ("/dev/shm", "/tmp")  # noqa: S108  # only a folder of the user in them is used
 """Folders in which every user may make one. Linux has the first one also where a container has no
@@ -47,11 +47,11 @@ CUT: Final = "..."
 
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9._-]")
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("trio_gossip.control")
 
 
 def folders() -> list[Path]:
-    """The folders for the sockets of this user's agents, in the order in which commands look.
+    """List the folders for the sockets of this user's agents, in the order in which commands look.
 
     Those that the environment names come first: a command and its agent may disagree on them.
     The others are the same for both.
@@ -169,13 +169,13 @@ def _clean(folder: Path) -> None:
 
 
 def stands_for(given: str, name: str) -> bool:
-    """Whether a text is this name, or this name with a part left out."""
+    """Return whether a text is this name, or this name with a part left out."""
     head, cut, tail = given.partition(CUT)
     return given == name or (bool(cut) and name.startswith(head) and name.endswith(tail))
 
 
 def find(given: str | None = None, name_at: Callable[[str], str | None] = lambda _: None) -> str:
-    """The path of the agent that is meant.
+    """Return the socket path of the selected agent.
 
     Args:
         given: a path, or the name of an agent; None for the one that this user runs here.
