@@ -5,6 +5,7 @@ import trio
 
 from trio_gossip import Config, JoinError, NameConflict, open_cluster, open_member
 from trio_gossip._bootstrap import ports
+from trio_gossip._bootstrap.background import background
 from trio_gossip._bootstrap.member import _join
 
 HERE = "127.0.0.1"
@@ -72,7 +73,8 @@ async def test_a_member_that_is_no_seed_still_serves_its_own_cluster(gossip_netw
 async def test_a_restart_elsewhere_waits_for_its_name(gossip_network, wire, caplog):
     async with gossip_network.clusters("a", "b", "c", wire=wire) as (a, *_):
         b = await gossip_network.restart("b", port=8000, join=())
-        await _join(b, [a.local.address])
+        async with background() as nursery:
+            await _join(b, [a.local.address], nursery)
         assert "stays there for half a minute; they are retried" in caplog.text
         await gossip_network.run_for(120)
         assert a.member("b").address.port == 8000
@@ -103,7 +105,8 @@ async def test_a_holder_that_was_only_silent_is_reported_later(gossip_network, c
         open_cluster(config, transport) as twin,
     ):
         fault = gossip_network.isolate("b")
-        await _join(twin, [a.local.address])
+        async with background() as nursery:
+            await _join(twin, [a.local.address], nursery)
         fault.end()
         with twin.events() as events, trio.fail_after(60):
             assert isinstance(await anext(events), NameConflict)

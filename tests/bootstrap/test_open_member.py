@@ -108,8 +108,8 @@ async def test_calls_during_the_start_wait_for_their_handlers(monkeypatch):
     async def echo(question):
         return question.payload
 
-    async def join_until_both_calls_wait(member, seeds):
-        await join(member, seeds)
+    async def join_until_both_calls_wait(member, *rest):
+        await join(member, *rest)
         while member._driver.functions.unregistered.free > server.ANSWERS_DEFAULT - 2:
             assert not results
             await trio.lowlevel.checkpoint()

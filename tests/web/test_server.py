@@ -64,6 +64,8 @@ async def rest(stream):
     ("said", "status", "body"),
     [
         (GET % b"a%20b?c=d", b"200", b"GET /a b c=d"),
+        (GET.replace(b" /", b" http://there:80/") % b"a?c=d", b"200", b"GET /a c=d"),
+        (GET.replace(b" /", b" HTTP://there") % b"?c=d", b"200", b"GET / c=d"),
         (GET.replace(b"GET", b"HEAD") % b"a", b"200", b""),
         (GET.replace(b"1.1", b"1.0") % b"a", b"200", b"GET /a "),
         (GET.replace(b"\r", b"") % b"a" + b"\n", b"200", b"GET /a "),

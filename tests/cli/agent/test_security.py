@@ -20,7 +20,6 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
-import trio_gossip_transports
 from tests.cli.certificate_files import CA, OTHER_CA, issued, write_member
 from tests.cli.processes import refusal, run
 from tests.transports.tls_helpers import latin
@@ -306,7 +305,7 @@ def test_what_openssl_alone_finds_wrong_is_one_line_too(files, monkeypatch):
     def refuse(*_):
         raise ssl.SSLError(1, "[SSL: EE_KEY_TOO_SMALL] ee key too small")
 
-    monkeypatch.setattr(trio_gossip_transports, "tls_contexts", refuse)
+    monkeypatch.setattr("trio_gossip_transports._tls.contexts.tls_contexts", refuse)
     with refused(f"--tls-cert {files.certificate}: it cannot be used: "):
         load(files)
 

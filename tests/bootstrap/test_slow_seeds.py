@@ -1,0 +1,71 @@
+"""A seed that is slow to answer does not hold up the start. In virtual time."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from trio_gossip import Config, MemberState, open_cluster, open_member
+from trio_gossip._runtime.stand_in import TEST_NETWORK
+from trio_gossip_transports import MemoryNetwork
+
+LOOKUP_SECONDS = 5
+
+
+@asynccontextmanager
+async def behind_slow_dns(**settings):
+    """Yield a seed, and a member that started while the lookup of that seed hung."""
+    network = MemoryNetwork()
+
+    @asynccontextmanager
+    async def simulated(config, _bind):
+        async def resolve(_address):
+            await trio.sleep(LOOKUP_SECONDS)
+            return [seed.local.address]
+
+        async with network.transport("b") as transport:
+            transport.resolve = resolve
+            async with open_cluster(config, transport) as member:
+                yield member
+
+    async with (
+        network.transport("a") as transport,
+        open_cluster(Config.lan(name="a", cluster="shop"), transport) as seed,
+    ):
+        token, began = TEST_NETWORK.set(simulated), trio.current_time()
+        async with open_member("b", join=["seed.example"], **settings) as member:
+            TEST_NETWORK.reset(token)
+            assert trio.current_time() - began <= 2
+            assert len(member.members()) == 1
+            yield seed, member
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_the_join_goes_on_and_jobs_wait_for_it():
+    seen = []
+
+    async def job():
+        seen.append(len(member.members()))
+        nursery.cancel_scope.cancel()
+
+    async with behind_slow_dns() as (_, member), trio.open_nursery() as nursery:
+        with trio.fail_after(120):
+            await member.run_while_owner("report", job)
+    assert seen == [2]
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_late_refusal_is_logged(caplog):
+    async with behind_slow_dns(cluster="bank"):
+        await trio.sleep(LOOKUP_SECONDS)
+    (error,) = [each for each in caplog.records if each.levelname == "ERROR"]
+    assert "belongs to the cluster 'shop'" in error.getMessage()
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_late_answer_does_not_bring_back_a_member_that_left():
+    async with behind_slow_dns() as (seed, member):
+        await member.leave()
+        await trio.sleep(6 * LOOKUP_SECONDS)
+        assert member.local.state is MemberState.LEFT
+        assert len(seed.members()) == 1

@@ -1,0 +1,91 @@
+"""Optional tasks beside a program's member. Their modules are imported only when they are used."""
+
+from __future__ import annotations
+
+import os
+from contextlib import ExitStack, asynccontextmanager
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from trio_gossip._bootstrap.arguments import as_config_error, optional_path
+from trio_gossip._model.errors import ConfigError
+from trio_gossip._runtime.exceptions import raise_unwrapped
+from trio_gossip._util.fork import loading
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncGenerator, Callable
+
+    from trio_gossip._api.cluster import Cluster
+    from trio_gossip._bootstrap.security import Security
+    from trio_gossip._bootstrap.snapshot import Snapshot
+
+LAST_WRITE_SECONDS: Final = 2.0
+"""Seconds for which a member that stops waits for its snapshot to be written."""
+
+
+@asynccontextmanager
+async def background() -> AsyncGenerator[trio.Nursery]:
+    """Open a nursery that is cancelled when the block ends, and does not wrap a single error."""
+    try:
+        async with trio.open_nursery() as nursery:
+            yield nursery
+            nursery.cancel_scope.cancel()
+    except BaseExceptionGroup as group:
+        raise_unwrapped(group)
+
+
+@asynccontextmanager
+async def control_socket(
+    control: bool | str | os.PathLike[str] | None, name: str
+) -> AsyncGenerator[Callable[[Cluster[Any], Security, dict[str, Any]], None]]:
+    """Listen for commands, and yield a function that starts serving them once the member exists.
+
+    Raises:
+        ConfigError: the path cannot be used, or the system has no Unix sockets.
+    """
+    if control is None or control is False:
+        yield lambda _member, _security, _about: None
+        return
+    if not hasattr(os, "geteuid"):
+        raise ConfigError("control needs Unix sockets, which this system does not have")
+    with loading:
+        from trio_gossip._control.answers import Control
+        from trio_gossip._control.places import listening_places
+
+    with ExitStack() as stack:
+        with as_config_error():
+            path = None if control is True else optional_path(control)
+            places = stack.enter_context(listening_places(path, name))
+        async with background() as nursery:
+
+            def serve(member: Cluster[Any], security: Security, about: dict[str, Any]) -> None:
+                nursery.start_soon(Control(places, member, security, None, about).run)
+
+            yield serve
+
+
+def load_snapshot(path: str | os.PathLike[str] | None) -> Snapshot | None:
+    """Read a snapshot file, if a path is given."""
+    if path is None:
+        return None
+    with loading:
+        from trio_gossip._bootstrap.snapshot import Snapshot
+
+    return Snapshot(os.fspath(path))
+
+
+@asynccontextmanager
+async def keep_snapshot(snapshot: Snapshot | None, member: Cluster[Any]) -> AsyncGenerator[None]:
+    """Look for the members of a snapshot, and keep it up to date until the block ends."""
+    if snapshot is None:
+        yield
+        return
+    try:
+        async with background() as nursery:
+            nursery.start_soon(snapshot.keep, member)
+            nursery.start_soon(snapshot.find, member)
+            yield
+    finally:
+        with trio.CancelScope(deadline=trio.current_time() + LAST_WRITE_SECONDS, shield=True):
+            await snapshot.write(member)
