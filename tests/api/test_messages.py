@@ -164,8 +164,8 @@ async def test_pings_at_once_do_not_mix(world):
 
 async def test_a_restart_within_one_second_loses_no_broadcast(world, monkeypatch):
     """Its number had been given by the life before, so that all took it for old."""
-    clock = SimpleNamespace(time=itertools.count(1_800_000_000.25, 1e-3).__next__)
-    monkeypatch.setattr("trio_gossip._runtime.driver.time", clock)
+    clock = SimpleNamespace(wall=itertools.count(1_800_000_000.25, 1e-3).__next__)
+    monkeypatch.setattr("trio_gossip._runtime.driver.real_clock", clock)
     a = await world.start("a")
     with a.events() as events:
         for payload in (b"first life", b"second life"):
