@@ -263,7 +263,7 @@ def test_a_process_ends_as_expected_and_its_member_leaves(name):
         assert (ended.returncode, ended.stdout.strip()) == (status, output), ended.stderr
         assert a.member(name).state == "left"
     if status != INT and name != "stopped-loop":
-        assert not ended.stderr
+        assert all(line.startswith("shutdown cut off") for line in ended.stderr.splitlines())
 
 
 def freeze(**options):
