@@ -52,7 +52,7 @@ async def test_a_message_that_crosses_the_end_of_an_idle_connection_arrives_once
 
 
 async def test_senders_beyond_the_kept_connections_are_served_and_close(world, monkeypatch):
-    monkeypatch.setattr(receiver, "KEPT_MAX", 1)
+    monkeypatch.setattr(receiver, "CONNECTIONS_KEPT_MAX", 1)
     a, b, c = await world.cluster_of("abc")
     await a.send_reliable("c", b"kept")
     async with trio.open_nursery() as nursery:

@@ -30,17 +30,6 @@ class TokenBucket:
         wait = (min(tokens, self._burst) - self._tokens) / self._rate
         return now if wait <= MOMENT else now + wait
 
-    def wait_for(self, now: float, tokens: float, reserved: float = 0.0) -> float:
-        """Return the seconds until ``tokens`` can be taken after ``reserved``. Changes nothing."""
-        level = min(self._burst, self._tokens + max(now - self._filled_at, 0.0) * self._rate)
-        wait = (reserved + min(tokens, self._burst) - level) / self._rate
-        return wait if wait > MOMENT else 0.0
-
-    def charge(self, now: float, tokens: float) -> None:
-        """Use so many tokens, at most a burst, even if that leaves a debt."""
-        self.ready_at(now)
-        self._tokens -= min(tokens, self._burst)
-
     def available(self, now: float) -> int:
         """Return how many whole tokens can be taken now."""
         self.ready_at(now)

@@ -66,6 +66,15 @@ def test_messages_and_rate_errors_need_no_turn_of_the_members_thread():
         assert payloads(events, 6) == [b"datagram", *sent]
 
 
+def test_the_rate_refills_while_the_members_thread_is_behind():
+    config = Config(name="a", broadcast_rate=1e6, broadcast_burst=10)
+    with start_member("a", HERE, config=config) as a:
+        with held(a):
+            for _ in range(50):
+                a.broadcast(b"x")
+        assert "broadcast_refused" not in a.statistics().engine.counters
+
+
 def test_mistakes_are_raised_at_the_call():
     with start_member("a", HERE) as a:
         for call, error, text in [
