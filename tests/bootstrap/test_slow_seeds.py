@@ -69,3 +69,23 @@ async def test_a_late_answer_does_not_bring_back_a_member_that_left():
         await trio.sleep(6 * LOOKUP_SECONDS)
         assert member.local.state is MemberState.LEFT
         assert len(seed.members()) == 1
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_refusal_by_a_seed_that_was_down_at_first_is_logged(caplog):
+    network = MemoryNetwork()
+
+    @asynccontextmanager
+    async def simulated(config, _bind):
+        async with network.transport("b") as transport, open_cluster(config, transport) as member:
+            yield member
+
+    async with network.transport("a") as transport:
+        token = TEST_NETWORK.set(simulated)
+        async with open_member("b", join=[transport.local_address], cluster="bank"):
+            TEST_NETWORK.reset(token)
+            await trio.sleep(20)
+            caplog.clear()
+            async with open_cluster(Config.lan(name="a", cluster="shop"), transport):
+                await trio.sleep(60)
+    assert "belongs to the cluster 'shop'" in caplog.text
