@@ -341,7 +341,7 @@ async def test_the_watchdog_moves_a_job_away_from_a_hung_loop(network):
 
 @on_asyncio
 async def test_only_the_port_of_the_network_arguments_is_used(network):
-    options = {"keyring": "missing.keys", "http": "127.0.0.1:0", "join": ["a:7000"]}
+    options = {"keyring": "missing.keys", "tls_cert": "missing.pem", "join": ["a:7000"]}
     async with (
         open_member("a", "127.0.0.1:7000", label="x", **options),
         open_member("b", "127.0.0.1:0", label="y", **options) as b,
