@@ -4,12 +4,14 @@ Real clusters in one process, on the test kit's network (0.2 to 1 ms each way) a
 Every member offers every job. Each size runs twice, with and without jobs, through the same phases:
 all members offer their jobs; rest; one member leaves; it joins again. A gap is the virtual time
 between the end of a job at one member and its start at the next. CPU time includes trio and the
-network, so read the difference between the two runs.
+network, so read the difference between the two runs. The garbage collector is off during a run: it
+would walk the objects of all members, which no real member has to.
 """
 
 from __future__ import annotations
 
 import argparse
+import gc
 import time
 from collections import Counter
 from collections.abc import Generator
@@ -92,6 +94,8 @@ def play(seed: int, members: int, jobs: int, *, leases: bool) -> Run:
     """Run one cluster through the phases."""
     network = GossipNetwork(seed, latency=(0.0002, 0.001))
     run = Run(network, members, jobs, leases=leases)
+    gc.collect()
+    gc.disable()
     network.run(run.play)
     return run
 
@@ -117,7 +121,7 @@ def main() -> None:
     """Parse the options and print a table for each size."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--size", nargs=2, type=int, action="append", metavar=("JOBS", "MEMBERS"))
-    parser.add_argument("--runs", type=int, default=3, help="seeds for each size")
+    parser.add_argument("--runs", type=int, default=1, help="seeds for each size")
     parser.add_argument("--leases", action="store_true", help="give every job majority_of")
     parser.add_argument("--quick", action="store_true", help="only show that the script works")
     options = parser.parse_args()
