@@ -122,7 +122,7 @@ async def main():
 signals.OWN_HANDLER_SECONDS = 100
 asyncio.run(main())
 """,
-        TERM,
+        0,
         "stopped",
     ),
     "sigint-does-nothing": (
@@ -151,13 +151,27 @@ asyncio.run(main())
     "interrupt-is-caught": (
         """
 atexit.register(print, "at exit")
-with suppress(KeyboardInterrupt), start_member(**arguments):
-    terminate()
-    time.sleep(100)
-sys.exit(1)
+import click
+click.core.echo = lambda *_, **__: None  # no "Aborted!"
+@click.command()
+def main():
+    with start_member(**arguments):
+        terminate()
+        time.sleep(100)
+main([])
 """,
         TERM,
         "at exit",
+    ),
+    "interrupt-is-caught-and-the-program-ends": (
+        """
+with suppress(KeyboardInterrupt), start_member(**arguments):
+    terminate()
+    time.sleep(100)
+print("stopped")
+""",
+        0,
+        "stopped",
     ),
     "sigterm-handler-in-c": (
         """
