@@ -5,6 +5,8 @@ import trio
 
 from tests.runtime.world import next_of, until
 from trio_gossip import Lagged, MessageReceived, PeerUnreachableError
+from trio_gossip._bootstrap.snapshot import Snapshot
+from trio_gossip._control.answers import Control
 from trio_gossip._runtime import driver, streams
 from trio_gossip._runtime.messages import receiver
 
@@ -126,10 +128,29 @@ async def test_a_slow_reader_beside_a_quick_one_misses_nothing(world, nursery):
     assert slowly == quickly == sent
 
 
-async def test_waiting_for_a_member_does_not_count_as_reading_messages(world):
+async def discard(_):
+    await trio.lowlevel.checkpoint()
+
+
+async def wait_for_a_member(cluster, _folder):
+    await cluster.wait_member("never")
+
+
+async def keep_a_snapshot(cluster, folder):
+    snapshot = Snapshot(str(folder / "members"))
+    snapshot.write = discard  # no thread in virtual time
+    await snapshot.keep(cluster)
+
+
+async def serve_a_monitor(cluster, _folder):
+    await Control([], cluster, None, None, {})._monitor(discard)
+
+
+@pytest.mark.parametrize("observe", [wait_for_a_member, keep_a_snapshot, serve_a_monitor])
+async def test_the_library_does_not_count_as_a_reader_of_messages(world, tmp_path, observe):
     a, b = await world.cluster_of("ab")
     async with trio.open_nursery() as waiting:
-        waiting.start_soon(b.wait_member, "never")
+        waiting.start_soon(observe, b, tmp_path)
         with b.events(limit=1):
             await a.send_reliable("b", b"fills it")
             with pytest.raises(PeerUnreachableError, match="timed out"):

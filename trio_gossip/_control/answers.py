@@ -23,6 +23,7 @@ from trio_gossip._control.wire import (
 from trio_gossip._model.as_json import event_record, member_record
 from trio_gossip._model.errors import GossipError, JoinError
 from trio_gossip._model.members import MemberState
+from trio_gossip._runtime.subscription import as_observer
 from trio_gossip._util.stop import StopRequest
 from trio_gossip._util.text import BadInputError, in_one_line, installed_version, visible
 from trio_gossip.services._keys.report import KeyChangeError
@@ -188,7 +189,7 @@ class Control:
         """Send each event as a line of JSON, until the cluster stops."""
         self._monitors += 1
         try:
-            with self._cluster.events() as events:
+            with as_observer(self._cluster.events()) as events:
                 while True:
                     event = None
                     with trio.move_on_after(BREATH_SECONDS):
