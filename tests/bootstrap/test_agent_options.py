@@ -57,6 +57,7 @@ async def test_an_advertised_host_gets_the_bound_port():
     ("arguments", "kind", "text"),
     [
         ({"probe_intervall": 2}, TypeError, "did you mean 'probe_interval'"),
+        ({"tls_crt": "a.pem"}, TypeError, "did you mean 'tls_cert'"),
         ({"profile": "moon"}, ConfigError, "must be one of lan"),
         ({"profile": "wan", "config": Config.lan(name="a")}, ConfigError, "not both"),
         ({"accept_plain": True}, ConfigError, "^accept_plain needs keyring"),

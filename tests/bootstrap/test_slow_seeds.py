@@ -6,6 +6,8 @@ import pytest
 import trio
 
 from trio_gossip import Config, MemberState, open_cluster, open_member
+from trio_gossip._bootstrap import member as bootstrap
+from trio_gossip._bootstrap.ports import NEIGHBOUR_SECONDS
 from trio_gossip._runtime.stand_in import TEST_NETWORK
 from trio_gossip_transports import MemoryNetwork
 
@@ -89,3 +91,20 @@ async def test_a_refusal_by_a_seed_that_was_down_at_first_is_logged(caplog):
             async with open_cluster(Config.lan(name="a", cluster="shop"), transport):
                 await trio.sleep(60)
     assert "belongs to the cluster 'shop'" in caplog.text
+
+
+@pytest.mark.sockets
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_silent_neighbour_and_a_silent_seed_share_the_wait(monkeypatch):
+    began = []
+
+    async def meet_nobody(*_):
+        began.append(trio.current_time())
+        await trio.sleep(NEIGHBOUR_SECONDS)
+
+    monkeypatch.setattr(bootstrap, "meet_neighbours", meet_nobody)
+    with trio.socket.socket() as silent:
+        await silent.bind(("127.0.0.1", 0))
+        silent.listen()
+        async with open_member("b", "127.0.0.1:0", join=[f"127.0.0.1:{silent.getsockname()[1]}"]):
+            assert trio.current_time() - began[0] <= 2

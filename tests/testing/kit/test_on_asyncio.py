@@ -347,6 +347,7 @@ async def test_only_the_port_of_the_network_arguments_is_used(network):
         open_member("b", "127.0.0.1:0", label="y", **options) as b,
     ):
         assert str(b.member("a").address) == "a:7000"
+        assert (await b.reload_certificates()).year == 9999
 
 
 @on_asyncio
