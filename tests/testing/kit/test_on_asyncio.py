@@ -3,9 +3,11 @@
 import asyncio
 import signal
 import sys
+import threading
 import time
 from contextlib import asynccontextmanager
 
+import anyio.to_thread
 import pytest
 
 from trio_gossip import PeerUnreachableError, open_member, start_member
@@ -337,6 +339,26 @@ async def test_the_watchdog_moves_a_job_away_from_a_hung_loop(network):
             await asyncio.sleep(12)
             assert sorted(runners) == ["a", "b"]
             assert network.cluster_of(runners[1]).member(first).state == "alive"
+
+
+@on_asyncio
+async def test_a_pause_during_a_plain_route_takes_no_real_time(network):
+    started, release = asyncio.Event(), threading.Event()
+    loop = asyncio.get_running_loop()
+
+    def route():
+        loop.call_soon_threadsafe(started.set)
+        return release.wait(60)
+
+    async with network.cluster("a"):
+        request = network.create_task("a", anyio.to_thread.run_sync(route))  # as Starlette does
+        await started.wait()
+        with network.pause("a"):
+            release.set()
+            await asyncio.sleep(1)
+            assert not request.done()
+            assert network._loop._working_since is None
+        assert await request
 
 
 @on_asyncio
