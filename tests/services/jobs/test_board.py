@@ -162,6 +162,8 @@ def test_of_two_claims_that_cross_neither_starts_before_it_is_acknowledged():
     world.exchange()
     for board in world.boards.values():
         board.set_open(is_open=True)
+        for job in board.jobs.values():
+            job.offered = 1  # take the offer as acknowledged, so that only the claims decide
         board.decide(world.now)
     assert all(job.claimed for board in world.boards.values() for job in board.jobs.values())
     assert world.runners("plain") == []
