@@ -10,10 +10,10 @@ import pytest
 import trio
 
 from tests.cli.certificate_files import OTHER_CA, issued, write_member
-from tests.cli.control.control_helpers import ask_it
+from tests.cli.control.control_helpers import ask_it, connect, wait_until
 from trio_gossip import Config, ConfigError, JoinError, MemberState, open_member, start_member
 from trio_gossip._control import places
-from trio_gossip._control.wire import tree_from
+from trio_gossip._control.wire import pack, tree_from
 from trio_gossip.cli.agent.command import agent
 from trio_gossip_transports import Key, Keyring
 
@@ -150,6 +150,21 @@ async def test_a_snapshot_finds_the_cluster_without_a_seed(tmp_path):
         async with open_member("c", HERE, snapshot=file, **QUICK) as c:
             with trio.fail_after(30):
                 assert (await c.wait_member("a")).address == a.local.address
+
+
+@pytest.mark.parametrize("option", ["snapshot", "control"])
+async def test_the_snapshot_and_a_monitor_do_not_count_as_readers_of_messages(tmp_path, option):
+    path = tmp_path / "a"
+    async with open_member("a", HERE, **{option: path}, **QUICK) as a, AsyncExitStack() as stack:
+        if option == "control":
+            monitor = await stack.enter_async_context(await connect(path))
+            await monitor.send_all(pack("monitor"))
+        await wait_until(lambda: a.statistics().subscriptions)
+        subscriptions = a._driver.subscriptions
+        subscriptions._patience = 0.0
+        with a.events(limit=1):
+            await a.send_reliable("a", b"fills it")
+            assert not subscriptions.has_room()
 
 
 async def test_leave_ends_the_membership_but_not_the_program(tmp_path):
