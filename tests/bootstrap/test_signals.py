@@ -209,3 +209,19 @@ trio.run(trio.to_thread.run_sync, trio.run, main, show)
 @pytest.mark.long
 async def test_children_threads_and_what_comes_after_a_member_are_as_they_were():
     assert await run(ELSEWHERE) == (0, ["True"] * 3, "", {})
+
+
+async def test_the_programs_own_handler_need_not_be_hashable():
+    class Stop:
+        __hash__ = None  # as in a dataclass
+
+        def __call__(self, *_):
+            pytest.fail("no signal was sent")
+
+    handler = Stop()
+    before = signal.signal(signal.SIGTERM, handler)
+    try:
+        async with open_member("a", HERE):
+            assert signal.getsignal(signal.SIGTERM) is handler
+    finally:
+        signal.signal(signal.SIGTERM, before)
