@@ -238,3 +238,25 @@ def test_so_do_those_in_threads():
             assert a.run_while_owner("job", swap_tenant) == b"caller"
 
     copy_context().run(main)
+
+
+def test_an_error_in_the_cleanup_of_a_cancelled_handler_is_logged():
+    async def main():
+        started, logged = asyncio.Event(), asyncio.Queue()
+        asyncio.get_running_loop().set_exception_handler(lambda _, each: logged.put_nowait(each))
+        async with open_member("a", HERE) as a:
+
+            @a.answers("hold")
+            async def hold(_):
+                try:
+                    started.set()
+                    await asyncio.Future()
+                finally:
+                    raise ValueError("the rollback has failed")
+
+            call = asyncio.create_task(a.ask("a", "hold"))
+            await started.wait()
+            call.cancel()
+            assert str((await logged.get())["exception"]) == "the rollback has failed"
+
+    run(main)
