@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from trio_gossip import AnswerError, Config, LocalProtocolError, QuestionRefusedError
+from trio_gossip._api.blocking import loop_function
 from trio_gossip._api.blocking.bridge import ThreadBridge
 from trio_gossip_transports import open_member, start_member
 
@@ -258,5 +259,25 @@ def test_an_error_in_the_cleanup_of_a_cancelled_handler_is_logged():
             await started.wait()
             call.cancel()
             assert str((await logged.get())["exception"]) == "the rollback has failed"
+
+    run(main)
+
+
+def test_a_cancelled_handler_fails_its_call_although_the_main_task_was_once_cancelled(monkeypatch):
+    monkeypatch.setattr(loop_function, "_GRACE_SECONDS", 0.0)
+
+    async def cancel_itself(_):
+        asyncio.current_task().cancel()
+        await asyncio.Future()
+
+    async def main():
+        async with open_member("a", HERE) as a:
+            with pytest.raises(asyncio.CancelledError):
+                await cancel_itself(None)  # the program goes on, without uncancel()
+            a.answers("cancel", limit=1)(cancel_itself)
+            for _ in range(2):  # the slot is free again
+                with pytest.raises(AnswerError, match="CancelledError"):
+                    await a.ask("a", "cancel")
+            assert not a._inside._driver.draining._skips_intakes
 
     run(main)
