@@ -1,0 +1,71 @@
+"""The sorted list of each room, over the entries of all members."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from trio_gossip._util.exports import exported_from
+from trio_gossip._util.json_values import load_json
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from trio_gossip.services._presence.wire import Row
+
+
+@exported_from("trio_gossip")
+class Present(NamedTuple):
+    """One entry of a room. Entries sort by their fields, in this order.
+
+    Attributes:
+        who: the name that was given to :meth:`ClusterPresence.enter`.
+        member: the name of the member that holds the entry.
+        value: the bytes that were given with it.
+    """
+
+    who: str
+    member: str
+    value: bytes
+
+    def json(self) -> Any:
+        """Decode the value as JSON; raise ValueError if it is not."""
+        return load_json(self.value)
+
+
+class Rooms:
+    """Keeps each room sorted, so that listing it is one copy, which any thread may make.
+
+    Args:
+        changed: called with the name of a room after each change to it.
+    """
+
+    def __init__(self, changed: Callable[[str], None]) -> None:
+        self._rooms: dict[str, list[Present]] = {}
+        self._changed = changed
+
+    def list(self, room: str) -> tuple[Present, ...]:
+        """Return the entries of a room."""
+        return tuple(self._rooms.get(room, ()))
+
+    def add(self, member: str, row: Row) -> None:
+        """Add an entry."""
+        insort(self._rooms.setdefault(row.room, []), Present(row.who, member, row.value))
+        self._changed(row.room)
+
+    def remove(self, member: str, row: Row) -> None:
+        """Remove an entry that was added."""
+        entries = self._rooms[row.room]
+        del entries[bisect_left(entries, Present(row.who, member, row.value))]
+        if not entries:
+            del self._rooms[row.room]
+        self._changed(row.room)
+
+    def remove_member(self, member: str, rows: Iterable[Row]) -> None:
+        """Remove all entries of a member, with one pass over each of their rooms."""
+        for room in dict.fromkeys(row.room for row in rows):
+            if rest := [each for each in self._rooms[room] if each.member != member]:
+                self._rooms[room] = rest
+            else:
+                del self._rooms[room]
+            self._changed(room)
