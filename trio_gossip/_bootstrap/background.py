@@ -55,7 +55,7 @@ async def control_socket(
 
     with ExitStack() as stack:
         with as_config_error():
-            path = None if control is True else optional_path(control)
+            path = None if control is True else optional_path("control", control)
             places = stack.enter_context(listening_places(path, name))
         async with background() as nursery:
 

@@ -15,7 +15,8 @@ import trio
 from trio_gossip._api.job_records import job_records
 from trio_gossip._api.statistics import tree_of
 from trio_gossip._control.asking import ask_members, tell_in_pieces
-from trio_gossip._control.server import ControlServer, RequestError
+from trio_gossip._control.server import KEEPALIVE_SECONDS, ControlServer, RequestError
+from trio_gossip._control.topics import Subscribers
 from trio_gossip._control.wire import (
     TEXT_CHARACTERS_MAX,
     rows_of,
@@ -25,7 +26,13 @@ from trio_gossip._model.errors import GossipError, JoinError
 from trio_gossip._model.members import MemberState
 from trio_gossip._runtime.subscription import as_observer
 from trio_gossip._util.stop import StopRequest
-from trio_gossip._util.text import BadInputError, in_one_line, installed_version, visible
+from trio_gossip._util.text import (
+    BadInputError,
+    in_one_line,
+    installed_version,
+    visible,
+    worded_for_program,
+)
 from trio_gossip.services._keys.report import KeyChangeError
 
 if TYPE_CHECKING:
@@ -45,9 +52,6 @@ KEYS_SHOWN_MAX: Final = 16
 
 MONITORS_MAX: Final = 16
 """Commands that follow the events of an agent at once; a further one is refused."""
-
-BREATH_SECONDS: Final = 60.0
-"""Seconds between two signs of life to such a command, while nothing happens."""
 
 _NAME_CHARACTERS: Final = 40
 """So much of an unknown request is repeated in the answer."""
@@ -99,7 +103,8 @@ class Control:
         self._left = trio.Event()
         self._acked = 0
         self._monitors = 0
-        self._server = ControlServer(places, self._answer)
+        self._subscribers = Subscribers(cluster)
+        self._server = ControlServer(places, self._respond)
 
     async def run(self) -> None:
         """Serve until :meth:`left` or a cancellation."""
@@ -110,6 +115,15 @@ class Control:
         self._acked = acked
         self._left.set()
         self._server.end()
+
+    async def _respond(self, command: str, arguments: list[Any]) -> Iterable[Row] | Telling:
+        """Handle a request. A program's errors name its arguments, not the agent's options."""
+        try:
+            return await self._answer(command, arguments)
+        except RequestError as error:
+            if self._stop is not None:
+                raise
+            raise RequestError(worded_for_program(str(error)), error.rows) from error
 
     async def _answer(self, command: str, arguments: list[Any]) -> Iterable[Row] | Telling:
         try:
@@ -152,6 +166,11 @@ class Control:
                 case "broadcast", [bytes(payload), str(name)]:
                     self._cluster.broadcast(payload, name=name)
                     return [(True,)]
+                case "publish", [str(topic), bytes(payload)]:
+                    self._cluster.publish(topic, payload)
+                    return ()
+                case "subscribe", [*topics] if all(isinstance(each, str) for each in topics):
+                    return partial(self._subscribers.serve, topics)
                 case "explain", [str(name)] | [str(name), bool()]:
                     text = self._cluster.explain(name, verbose=True in arguments[1:])
                     return [(_whole(line),) for line in text.splitlines()]
@@ -192,7 +211,7 @@ class Control:
             with as_observer(self._cluster.events()) as events:
                 while True:
                     event = None
-                    with trio.move_on_after(BREATH_SECONDS):
+                    with trio.move_on_after(KEEPALIVE_SECONDS):
                         event = await anext(events)
                     if event is None:
                         await tell(())

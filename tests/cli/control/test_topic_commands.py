@@ -1,0 +1,162 @@
+"""The commands ``publish`` and ``subscribe``, at agents and at programs."""
+
+import base64
+import json
+import random
+import signal
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from tests.cli.control.control_helpers import ask_it, connect, read_all, serving
+from tests.cli.processes import PATIENCE, agent, command, refusal, running
+from trio_gossip import ConfigError, open_member
+from trio_gossip._control.server import RequestError
+from trio_gossip._control.topics import SUBSCRIBERS_MAX, UNREAD_BYTES_MAX
+from trio_gossip._control.wire import LONG_ARGUMENT_BYTES_MAX, Frames, pack, pack_request
+from trio_gossip.cli.control.topics import TOPICS_MAX
+
+pytestmark = pytest.mark.sockets
+
+
+@pytest.fixture
+def path(tmp_path):
+    return tmp_path / "socket"
+
+
+def program(path, **settings):
+    return open_member("web", "127.0.0.1:0", control=path, **settings)
+
+
+@asynccontextmanager
+async def subscribed(path, *topics):
+    """Yield a function that reads the next row of a subscription."""
+    frames = Frames()
+
+    async def read():
+        while (row := frames.next_untrusted()) is None:
+            with trio.fail_after(PATIENCE):
+                data = await stream.receive_some()
+            assert data
+            frames.feed_untrusted(data)
+        return row[2:]
+
+    async with await connect(path) as stream:
+        await stream.send_all(pack("subscribe", *topics))
+        assert await read() == []
+        yield read
+
+
+@pytest.mark.long
+async def test_messages_and_gaps_travel_between_an_agent_and_a_program(path, tmp_path):
+    at_agent = ("--control", str(tmp_path / "agent"))
+    async with (
+        agent("a", *at_agent) as (a, address),
+        program(path, join=[address]) as web,
+        running("subscribe", "news", "raw", "--control", str(path)) as text,
+        running("subscribe", "raw", "--json", *at_agent) as records,
+    ):
+        await text.error_line(b"subscribed to news, raw")
+        await records.error_line(b"subscribed to raw")
+        for topic in ("other", "news"):
+            assert (await command("publish", topic, "grüß", *at_agent)).output == ""
+        assert await text.line() == "[news] a: grüß"
+
+        web.publish("raw", b"\x1b[2J\xff\ngap: no")
+        assert await text.line() == r"[raw] web: \x1b[2J\xff\ngap: no"
+        record = await records.event("message", topic="raw", sender="web")
+        assert base64.b64decode(record["payload_base64"]) == b"\x1b[2J\xff\ngap: no"
+        web.publish("raw", b"x" * 200_000)
+        assert (await records.event("message"))["payload"] == "x" * 200_000
+        assert await text.line() == "[raw] web: " + "x" * 200_000
+
+        a.process.kill()
+        assert await text.line() == "gap: messages from a may be missing: it has failed"
+        assert await records.end() == 2
+        text.process.send_signal(signal.SIGINT)
+        assert await text.end() in (130, -signal.SIGINT)
+        assert b"Traceback" not in text.errors
+
+
+@pytest.mark.parametrize("size", [0, 98_304, 98_305, LONG_ARGUMENT_BYTES_MAX])
+async def test_standard_input_is_one_exact_message(path, size):
+    payload = random.Random(size).randbytes(size)
+    async with program(path) as web:
+        with web.subscribe("t") as messages, trio.fail_after(PATIENCE):
+            done = await command("publish", "t", "-", "--json", "--control", path, given=payload)
+            assert json.loads(done.output) == {"done": True}
+            assert (await anext(messages)).payload == payload
+
+
+async def test_bad_input_is_refused_in_one_line(path):
+    assert "topic" in refusal("publish", "", "x", "--control", path)
+    assert "topic" in refusal("subscribe", "ok", "a\x1b", "--control", path)
+    assert "at most" in refusal("subscribe", *range(TOPICS_MAX + 1), "--control", path)
+    too_long = "x" * (LONG_ARGUMENT_BYTES_MAX + 1)
+    assert "at most" in refusal("publish", "t", too_long, "--control", path)
+    async with serving(path):
+        for data in (pack_request("publish", too_long.encode()), pack("chunk", "text")):
+            async with await connect(path) as stream:
+                await stream.send_all(data)
+                ((_, kind, text),) = await read_all(stream)
+                assert (kind, "argument" in text) == ("error", True)
+
+
+@pytest.mark.parametrize("words", [("publish", "t", "x"), ("subscribe", "t")])
+async def test_members_without_topics_say_so(path, words):
+    async def old_agent(name, _arguments):
+        raise RequestError(f"this agent knows no request {name!r} of this form")
+
+    async with serving(path, old_agent):
+        done = await command(*words, "--control", path)
+        assert (done.exit_code, "without topics: update it" in done.stderr) == (1, True)
+    async with program(path, wire="memberlist"):
+        done = await command(*words, "--control", path)
+        assert (done.exit_code, "wire" in done.stderr) == (1, True)
+
+
+@pytest.mark.long
+async def test_a_stalled_reader_gets_a_gap_and_delays_nobody(path):
+    payload = bytes(60_000)
+    async with program(path) as web, subscribed(path, "t") as read:
+        with web.subscribe("t") as messages, trio.fail_after(PATIENCE):
+            for _ in range(3 * UNREAD_BYTES_MAX // len(payload)):
+                web.publish("t", payload)
+                await anext(messages)
+        assert (await ask_it(path, "ping")).error is None
+        kept = 0
+        while (row := await read())[0] == "message":
+            kept += len(row[3])
+        assert row == ["gap", "web", "slow"]
+        assert kept < 2 * UNREAD_BYTES_MAX
+        web.publish("t", b"again")
+        while (row := await read())[3:] != [b"again", True]:
+            pass
+
+
+async def test_subscribers_are_limited_and_free_their_slots(path):
+    async with program(path):
+        streams = [await connect(path) for _ in range(SUBSCRIBERS_MAX)]
+        for stream in streams:
+            await stream.send_all(pack("subscribe", "t"))
+            await stream.receive_some()
+        assert "already" in (await ask_it(path, "subscribe", "t")).error
+        for stream in streams:
+            await stream.aclose()
+        await ask_it(path, "ping")
+        async with subscribed(path, "t"):
+            pass
+
+
+async def test_a_program_names_its_arguments_in_errors(path):
+    async with program(path):
+        error = (await ask_it(path, "reload")).error
+        assert error == "this member was started without tls_cert: nothing to reload"
+
+
+@pytest.mark.parametrize("argument", ["control", "tls_cert", "tls_key", "tls_ca"])
+async def test_an_empty_path_is_not_the_working_directory(argument):
+    with pytest.raises(ConfigError, match=f"{argument} is an empty string"):
+        async with open_member("web", "127.0.0.1:0", **{argument: ""}):
+            pass

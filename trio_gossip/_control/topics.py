@@ -1,0 +1,66 @@
+"""Streams the messages of topics to the command ``subscribe``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from trio_gossip._control.asking import tell_in_pieces
+from trio_gossip._control.server import KEEPALIVE_SECONDS, RequestError
+from trio_gossip._model.errors import GossipError
+from trio_gossip._runtime.topics.messages import Gap
+from trio_gossip._util.text import in_one_line
+
+if TYPE_CHECKING:
+    from trio_gossip._api.cluster import Cluster
+    from trio_gossip._control.wire import Tell
+
+SUBSCRIBERS_MAX: Final = 16
+"""``subscribe`` commands that one member serves at once; a further one is refused."""
+
+UNREAD_BYTES_MAX: Final = 4 * 1024 * 1024
+"""Bytes that wait for one ``subscribe`` command. Later messages are dropped for it alone, and it
+prints a gap."""
+
+
+class Subscribers:
+    """The ``subscribe`` commands that are connected to one member."""
+
+    def __init__(self, cluster: Cluster[Any]) -> None:
+        self._cluster = cluster
+        self._count = 0
+
+    async def serve(self, topics: Sequence[str], tell: Tell) -> None:
+        """Send messages and gaps until the cluster stops.
+
+        An empty row confirms the subscription, and is repeated while nothing else is sent.
+
+        Raises:
+            RequestError: there are too many commands, or the member cannot subscribe.
+        """
+        if self._count >= SUBSCRIBERS_MAX:
+            raise RequestError(f"{SUBSCRIBERS_MAX} commands are subscribed at this member already")
+        try:
+            messages = self._cluster.subscribe(*topics, limit=UNREAD_BYTES_MAX, gaps=True)
+        except GossipError as error:
+            raise RequestError(in_one_line(str(error))) from error
+        self._count += 1
+        try:
+            with messages:
+                item = None
+                while True:
+                    if item is None:
+                        await tell(())
+                    elif isinstance(item, Gap):
+                        await tell(("gap", item.sender, item.reason))
+                    else:
+                        await tell_in_pieces(tell, item.payload, "message", item.topic, item.sender)
+                    item = None
+                    with trio.move_on_after(KEEPALIVE_SECONDS):
+                        item = await anext(messages)
+        except StopAsyncIteration:
+            return
+        finally:
+            self._count -= 1
