@@ -60,6 +60,23 @@ async def test_metrics_follow_the_cluster(gossip_network):
         assert len(found) >= 60
 
 
+async def test_topics_have_metrics_for_messages_gaps_and_the_log(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        with a.subscribe("news", gaps=True) as messages:
+            for _ in range(3):
+                b.publish("news", bytes(1000))
+                await anext(messages)
+            publisher = samples(generate_latest(registered(b)).decode())
+            await gossip_network.crash("b")
+            await anext(messages)
+        subscriber = samples(generate_latest(registered(a)).decode())
+    for found, expected in ((publisher, [3, 0, 0]), (subscriber, [0, 3, 1])):
+        counts = [found["topic_messages_total", way] for way in ("published", "delivered")]
+        assert [*counts, found["topic_gaps_total",]] == expected
+    assert publisher["topic_log_bytes",] >= 3000
+    assert subscriber["topic_log_bytes",] == 0
+
+
 @pytest.mark.long
 async def test_a_failed_member_is_named_long_after_it_was_reaped(gossip_network):
     async with gossip_network.clusters("a", 'b"1"', "c") as (a, _, _):
