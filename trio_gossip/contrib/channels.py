@@ -1,0 +1,172 @@
+"""A channel layer for Django Channels. Needs the extra ``channels``."""
+
+# Channels has only partial stubs.
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+
+from trio_gossip import LocalProtocolError
+from trio_gossip.contrib._member import ProcessMember, in_main_thread, would_die_at_sigterm
+from trio_gossip.contrib._router import Router, pack, unpack
+
+try:
+    from asgiref.sync import sync_to_async
+    from channels.exceptions import ChannelFull
+    from channels.layers import BaseChannelLayer
+except ModuleNotFoundError as error:
+    raise ModuleNotFoundError(
+        f"{error.name} is not installed: the channel layer needs the extra channels of trio-gossip",
+        name=error.name,
+    ) from None
+
+if TYPE_CHECKING:
+    from collections import Counter
+    from collections.abc import Mapping
+    from re import Pattern
+
+    from trio_gossip import BlockingCluster
+
+__all__ = ["GossipChannelLayer"]
+
+
+class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base has no types
+    """A channel layer on topics. Each process that uses it becomes a member.
+
+    Args:
+        prefix: starts the names of its topics; separates layers that share a cluster.
+        expiry: seconds for which an unread message, or a channel that nobody uses, is kept.
+        capacity: unread messages of one channel.
+        channel_capacity: other capacities, by glob or regular expression of the channel's name.
+        options: arguments of :func:`~trio_gossip.open_member`.
+    """
+
+    extensions = ("groups", "flush")
+
+    def __init__(
+        self,
+        *,
+        prefix: str = "channels",
+        expiry: float = 60,
+        capacity: int = 1000,
+        channel_capacity: Mapping[str | Pattern[str], int] | None = None,
+        **options: Any,
+    ) -> None:
+        if not (expiry > 0 and capacity > 0):
+            raise ValueError("expiry and capacity must be positive")
+        if "group_expiry" in options:
+            raise TypeError("group_expiry is not supported: a membership ends with its channel")
+        base: Any = super()  # its stubs allow neither a float nor the compiled list that it needs
+        compiled = base.compile_capacities(channel_capacity or {})
+        base.__init__(expiry=expiry, capacity=capacity, channel_capacity=compiled)
+        self._prefix = prefix
+        self._member = ProcessMember(options)
+        self._router: Router | None = None
+
+    @property
+    def counters(self) -> Counter[str]:
+        """What this process has lost or refused, by kind."""
+        return self._member.losses.counts()
+
+    async def start(self) -> BlockingCluster:
+        """Start the member ahead of the first use, and return it."""
+        return (await self._get_router()).cluster
+
+    async def close(self) -> None:
+        """Deliver what was sent and leave the cluster. The next use starts a new member."""
+        await asyncio.to_thread(self._member.close)
+
+    def _running_router(self) -> Router | None:
+        router = self._router
+        return router if router is not None and router.cluster is self._member.running else None
+
+    async def _get_router(self) -> Router:
+        if (router := self._running_router()) is not None:
+            return router
+        if not would_die_at_sigterm():
+            return await asyncio.to_thread(self._start)
+        # A script: only the main thread can install the handler that makes the member leave.
+        if in_main_thread():
+            return self._start()
+        return await sync_to_async(self._start)()  # runs in the caller of async_to_sync
+
+    def _start(self) -> Router:
+        with self._member.lock:
+            cluster = self._member.start()
+            if self._router is None or self._router.cluster is not cluster:
+                self._router = Router(
+                    cluster,
+                    self._member.losses,
+                    prefix=self._prefix,
+                    expiry=self.expiry,
+                    capacity=self.get_capacity,
+                )
+            return self._router
+
+    def _check_channel(self, channel: str) -> None:
+        self.require_valid_channel_name(channel)
+        if "!" not in channel:
+            raise NotImplementedError(
+                f"{channel!r} is a named channel, and this layer has no work queues:"
+                " use a group, or a name from new_channel()"
+            )
+
+    async def new_channel(self, prefix: str = "specific") -> str:
+        """Open a channel that this process reads, and return its name."""
+        self.require_valid_group_name(prefix)  # the same characters: no "!"
+        router = await self._get_router()
+        name = router.new_name(prefix)
+        self.require_valid_channel_name(name)
+        router.open_for_task(name)
+        return name
+
+    async def send(self, channel: str, message: dict[str, Any]) -> None:
+        """Send to a channel of any process; raise ChannelFull if it is local and full."""
+        self._check_channel(channel)
+        body = _encode(message)
+        if not (await self._get_router()).send(channel, body):
+            raise ChannelFull(channel)
+
+    async def receive(self, channel: str) -> dict[str, Any]:
+        """Return the next message of a channel of this process."""
+        self._check_channel(channel)
+        router = self._running_router()
+        if router is None or not router.is_local(channel):
+            raise LocalProtocolError(
+                f"cannot read {channel!r}: another process created it, or its member has stopped"
+            )
+        while not isinstance(message := unpack(await router.receive(channel)), dict):
+            self._member.losses.note_malformed()
+        return message
+
+    async def group_add(self, group: str, channel: str) -> None:
+        """Add a channel of any process to a group."""
+        await self._change_group("add", group, channel)
+
+    async def group_discard(self, group: str, channel: str) -> None:
+        """Remove a channel of any process from a group."""
+        await self._change_group("discard", group, channel)
+
+    async def _change_group(self, operation: str, group: str, channel: str) -> None:
+        self.require_valid_group_name(group)
+        self._check_channel(channel)
+        await (await self._get_router()).change_group(operation, group, channel)
+
+    async def group_send(self, group: str, message: dict[str, Any]) -> None:
+        """Send to every channel of a group that has room."""
+        self.require_valid_group_name(group)
+        body = _encode(message)
+        (await self._get_router()).send_to_group(group, body)
+
+    async def flush(self) -> None:
+        """Drop the unread messages and the group memberships of this process."""
+        if (router := self._running_router()) is not None:
+            router.flush()
+
+
+def _encode(message: object) -> bytes:
+    if not isinstance(message, dict):
+        raise TypeError(f"a message must be a dict, not {type(message).__name__}")
+    return pack(message)
