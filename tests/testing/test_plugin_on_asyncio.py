@@ -140,3 +140,7 @@ def test_a_wrong_mark_is_explained(pytester, run):
 
 def test_the_rolling_deploy_of_the_guide(run):
     run("asyncio", ROOT / "docs" / "examples" / "rolling_deploy").assert_outcomes(passed=1)
+
+
+def test_the_chat_and_the_cache_of_the_guide(run):
+    run("asyncio", ROOT / "docs" / "examples" / "chat").assert_outcomes(passed=6)

@@ -1,0 +1,34 @@
+"""The chat example: its size, and a browser at three real uvicorn workers."""
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.cli.processes import AS_PROCESS_1, environment, needs_containers
+from tests.project.files import ROOT
+from tests.testing.page.browser import find_browser
+
+
+@pytest.mark.parametrize(("name", "most"), [("chat.py", 79), ("cache.py", 15)])
+def test_the_examples_are_short(name, most):
+    assert len((ROOT / "docs/examples/chat" / name).read_text().splitlines()) <= most
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+@needs_containers
+@pytest.mark.skipif(find_browser() is None, reason="needs Chromium")
+def test_the_chat_works_in_a_browser_while_workers_are_killed(tmp_path):
+    for module in ("fastapi", "uvicorn", "websockets"):
+        pytest.importorskip(module, reason="it is in the dependency group servers")
+    isolated = [*AS_PROCESS_1, "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+    done = subprocess.run(
+        [*isolated, sys.executable, "-m", "tests.servers.chat_in_browser", tmp_path],
+        env=environment(),
+        capture_output=True,
+        text=True,
+        timeout=180,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
