@@ -13,6 +13,7 @@ from cbor2 import CBORTag, dumps
 from tests.fuzz import rpc
 from tests.fuzz.jobs import job_seeds
 from tests.fuzz.plain import CODEC, STRANGER, A, B
+from tests.fuzz.presence import presence_seeds
 from tests.fuzz.sealed import KEYS, LABEL
 from tests.fuzz.steps import step
 from tests.fuzz.targets import CORPUS, TARGETS
@@ -286,6 +287,7 @@ SEEDS = {
     "native_streams": _streams,
     "memberlist_streams": _memberlist_streams,
     "job_messages": job_seeds,
+    "presence_messages": presence_seeds,
     "key_requests": _key_requests,
     "control": _control,
     "packet": _packets,

@@ -19,6 +19,7 @@ from tests.fuzz.plain import (
     key_file,
     packet,
 )
+from tests.fuzz.presence import presence_messages
 from tests.fuzz.rpc import rpc_calls
 from tests.fuzz.sealed import memberlist_packets, memberlist_streams, native_packets, native_streams
 from tests.fuzz.serf import serf_members
@@ -45,7 +46,7 @@ TARGETS = {
             key_file,
         ),
         *(native_packets, memberlist_packets, native_streams, memberlist_streams),
-        *(control, rpc_calls, key_requests, job_messages),
+        *(control, rpc_calls, key_requests, job_messages, presence_messages),
     )
 }
 """Targets by name."""

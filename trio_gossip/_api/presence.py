@@ -19,18 +19,21 @@ if TYPE_CHECKING:
 
 
 class EntryBlock:
-    """Holds an entry during a ``with`` block. Unlike a generator, it has no finalizer."""
+    """Holds an entry during a ``with`` block. Unlike a generator, it has no finalizer.
 
-    def __init__(self, enter: Callable[[], int], leave: Callable[[int], None]) -> None:
+    Args:
+        enter: adds the entry, and returns a function that removes it.
+    """
+
+    def __init__(self, enter: Callable[[], Callable[[], None]]) -> None:
         self._enter = enter
-        self._leave = leave
-        self._ids: list[int] = []
+        self._leaves: list[Callable[[], None]] = []
 
     def __enter__(self) -> None:
-        self._ids.append(self._enter())
+        self._leaves.append(self._enter())
 
     def __exit__(self, *_: object) -> None:
-        self._leave(self._ids.pop())
+        self._leaves.pop()()
 
 
 @exported_from("trio_gossip")
@@ -58,7 +61,11 @@ class ClusterPresence:
             LocalProtocolError: at the start of the block, if an argument is too long, this member
                 holds 32,768 entries, or it has left or stopped.
         """
-        return EntryBlock(partial(self._local.enter, room, who, value), self._local.leave)
+        return EntryBlock(partial(self._enter, room, who, value))
+
+    def _enter(self, room: str, who: str, value: bytes) -> Callable[[], None]:
+        self._local.check_member()
+        return partial(self._local.leave, self._local.enter(room, who, value))
 
     def enter_json(self, room: str, who: str, value: object) -> AbstractContextManager[None]:
         """Enter with a JSON value, for :meth:`Present.json`; otherwise as :meth:`enter`.

@@ -1,10 +1,14 @@
 """Presence under asyncio and with threads, on loopback."""
 
 import asyncio
+import threading
+from contextlib import ExitStack
 
 import pytest
 
 from trio_gossip import LocalProtocolError, Present, open_member, start_member
+from trio_gossip._api.blocking import presence
+from trio_gossip.services._presence import tables
 
 pytestmark = pytest.mark.sockets
 
@@ -42,3 +46,28 @@ def test_with_threads_a_block_may_outlive_its_member():
             assert next(lists) == ()
         with pytest.raises(LocalProtocolError, match="stopped"), b.presence.enter("lobby", "late"):
             pass
+
+
+def test_a_block_does_not_wait_for_a_busy_member_and_the_next_list_shows_it():
+    with start_member("a", "127.0.0.1:0") as a, ExitStack() as blocks:
+        block, released = a.presence.enter("lobby", "ann"), threading.Event()
+        a._thread.soon(lambda: released.wait(60))
+        blocks.enter_context(block)
+        assert a._inside.presence.list("lobby") == ()
+        released.set()
+        assert a.presence.list("lobby") == (Present("ann", "a", b""),)
+
+
+def test_with_threads_errors_are_raised_in_the_caller(monkeypatch):
+    monkeypatch.setattr(tables, "ENTRIES_MAX", 20)
+    monkeypatch.setattr(presence, "POSTED_MAX", 3)
+    with start_member("a", "127.0.0.1:0") as a, ExitStack() as blocks:
+        with pytest.raises(TypeError, match="who must be str"):
+            blocks.enter_context(a.presence.enter("lobby", 7))
+        for _ in range(20):
+            blocks.enter_context(a.presence.enter("lobby", "ann"))
+        with pytest.raises(LocalProtocolError, match="holds 20 presence"):
+            blocks.enter_context(a.presence.enter("lobby", "ann"))
+        a.leave()
+        with pytest.raises(LocalProtocolError, match="has left"):
+            blocks.enter_context(a.presence.enter("lobby", "ann"))

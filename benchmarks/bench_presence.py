@@ -1,0 +1,116 @@
+"""How fast presence spreads: real asyncio processes on loopback, one member each.
+
+One member enters many people into a room at once, and then one more into another room. A further
+member joins. At last the first one is killed. Each time is the one until the last member's
+``changes`` has yielded the complete list, by the host's monotonic clock.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import sys
+import time
+from collections import defaultdict
+from contextlib import ExitStack
+
+import harness
+from processes import Child, Children
+
+from trio_gossip import Cluster, open_member
+
+
+def report(**values: object) -> None:
+    """Write a line for the benchmark's main process."""
+    print(json.dumps({"at": time.monotonic(), **values}), flush=True)
+
+
+async def follow(cluster: Cluster, room: str) -> None:
+    """Report the length of each list of a room."""
+    with cluster.presence.changes(room) as lists:
+        async for people in lists:
+            report(room=room, count=len(people))
+
+
+async def work(name: str, seeds: list[str]) -> None:
+    """Run a member that follows two rooms and takes commands, until standard input ends."""
+    async with open_member(name, "127.0.0.1:0", join=seeds) as cluster:
+        report(address=str(cluster.local.address))
+        tasks = [asyncio.create_task(follow(cluster, room)) for room in ("many", "one")]
+        with ExitStack() as entries:
+            while line := await asyncio.to_thread(sys.stdin.readline):
+                command = json.loads(line)
+                for number in range(command.get("count", 0)):
+                    entries.enter_context(cluster.presence.enter(command["room"], f"user-{number}"))
+                if command["do"] == "members":
+                    report(done="members", members=len(cluster.members()))
+        for task in tasks:
+            task.cancel()
+
+
+def start(children: Children, name: str, *seeds: str) -> tuple[Child, str, float]:
+    """Start a member; return its process, its address, and when it had joined."""
+    child = children.start(name, [sys.executable, __file__, "--worker", name, *seeds])
+    ((_, line),) = children.collect(lambda who, line: who is child and "address" in line, 1)
+    return child, line["address"], line["at"]
+
+
+def listed_at(children: Children, room: str, count: int, members: int) -> float:
+    """Wait until so many members report a list of this length; return when the last one did."""
+    wanted = {"room": room, "count": count}.items()
+    lines = children.collect(lambda _, line: wanted <= line.items(), members)
+    return max(float(line["at"]) for _, line in lines)
+
+
+def play(members: int, entries: int, times: dict[str, list[float]]) -> None:
+    """Run one cluster through all steps, and add their times in seconds."""
+    with Children() as children:
+        first, seed, _ = start(children, "m0")
+        others = [start(children, f"m{number}", seed)[0] for number in range(1, members)]
+        everyone = [first, *others]
+        while any(line["members"] < members for line in children.ask_all(everyone, "members")):
+            time.sleep(0.2)
+        for what, room, count in (("all entries", "many", entries), ("one more", "one", 1)):
+            began = time.monotonic()
+            first.tell("enter", room=room, count=count)
+            times[what].append(listed_at(children, room, count, members) - began)
+        _, _, joined = start(children, "late", seed)
+        times["at a new member"].append(listed_at(children, "many", entries, 1) - joined)
+        began = time.monotonic()
+        first.process.kill()
+        gone = {"room": "many", "count": 0}.items()
+        lines = (line for _, line in children.read(60) if gone <= line.items())
+        last = max(float(next(lines)["at"]) for _ in range(members))
+        times["gone after SIGKILL"].append(last - began)
+
+
+def main() -> None:
+    """Parse the options and print a table for each size."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument(
+        "--size", nargs=2, type=int, action="append", metavar=("ENTRIES", "MEMBERS")
+    )
+    parser.add_argument("--runs", type=int, default=3, help="clusters for each size")
+    parser.add_argument("--quick", action="store_true", help="only show that the script works")
+    parser.add_argument("--worker", nargs="+", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.worker:
+        asyncio.run(work(options.worker[0], options.worker[1:]))
+        return
+    sizes = options.size or [(1000, 32), (10_000, 4)]
+    if options.quick:
+        sizes, options.runs = [(100, 2)], 1
+    harness.describe_run("Presence", {"sizes": sizes, "runs": options.runs})
+    for entries, members in sizes:
+        times: dict[str, list[float]] = defaultdict(list)
+        for _ in range(options.runs):
+            play(members, entries, times)
+        aims = {"all entries": 5.0}
+        lines = [harness.Measure(what, "s", each, aims.get(what)) for what, each in times.items()]
+        harness.print_measures(f"{entries} entries on {members} members", lines)
+    harness.finish()
+
+
+if __name__ == "__main__":
+    main()
