@@ -140,8 +140,8 @@ async def test_a_cancelled_receive_takes_nothing_and_closing_ends_a_waiting_one(
     channel = await layer.new_channel()
     cancelled = asyncio.create_task(layer.receive(channel))
     await asyncio.sleep(0)
+    asyncio.get_running_loop().call_soon(cancelled.cancel)  # after the message, before its wake-up
     await layer.send(channel, {"n": 1})
-    cancelled.cancel()
     with suppress(asyncio.CancelledError):
         await cancelled
     assert await layer.receive(channel) == {"n": 1}
@@ -151,6 +151,21 @@ async def test_a_cancelled_receive_takes_nothing_and_closing_ends_a_waiting_one(
     for call in (waiting, layer.receive(channel)):
         with pytest.raises(LocalProtocolError, match="has stopped"):
             await call
+
+
+@on_asyncio
+async def test_a_loop_that_only_sends_lets_receivers_run(make):
+    layer = make(capacity=10)
+    channel = await joined(layer, "g")
+
+    async def read():
+        return [(await layer.receive(channel))["n"] for _ in range(100)]
+
+    reader = asyncio.create_task(read())
+    for number in range(100):
+        await layer.group_send("g", {"n": number})
+    assert layer.counters == {}
+    assert await reader == list(range(100))
 
 
 def test_each_call_may_have_its_own_event_loop_and_flush_empties_the_layer(make):

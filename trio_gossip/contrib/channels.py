@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from trio_gossip import LocalProtocolError
 from trio_gossip.contrib._member import ProcessMember, in_main_thread, would_die_at_sigterm
@@ -50,7 +50,7 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
         *,
         prefix: str = "channels",
         expiry: float = 60,
-        capacity: int = 1000,
+        capacity: int = 10_000,
         channel_capacity: Mapping[str | Pattern[str], int] | None = None,
         **options: Any,
     ) -> None:
@@ -128,6 +128,7 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
         body = _encode(message)
         if not (await self._get_router()).send(channel, body):
             raise ChannelFull(channel)
+        await asyncio.sleep(0)  # a loop that only sends must let the receivers run
 
     async def receive(self, channel: str) -> dict[str, Any]:
         """Return the next message of a channel of this process."""
@@ -159,6 +160,7 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
         self.require_valid_group_name(group)
         body = _encode(message)
         (await self._get_router()).send_to_group(group, body)
+        await asyncio.sleep(0)  # as in `send`
 
     async def flush(self) -> None:
         """Drop the unread messages and the group memberships of this process."""
@@ -169,4 +171,4 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
 def _encode(message: object) -> bytes:
     if not isinstance(message, dict):
         raise TypeError(f"a message must be a dict, not {type(message).__name__}")
-    return pack(message)
+    return pack(cast("object", message))
