@@ -17,6 +17,7 @@ from tests.fuzz.presence import presence_seeds
 from tests.fuzz.sealed import KEYS, LABEL
 from tests.fuzz.steps import step
 from tests.fuzz.targets import CORPUS, TARGETS
+from tests.fuzz.topics import topic_seeds
 from tests.project.files import ROOT
 from tests.services.serf.test_hostile import MESSAGES as SERF_MESSAGES
 from tests.services.serf.test_hostile import STATE as SERF_STATE
@@ -282,6 +283,7 @@ def _rpc_calls():
 
 SEEDS = {
     "rpc_calls": _rpc_calls,
+    "topic_streams": topic_seeds,
     "native_packets": _native_packets,
     "memberlist_packets": _memberlist_packets,
     "native_streams": _streams,

@@ -23,6 +23,7 @@ from tests.fuzz.presence import presence_messages
 from tests.fuzz.rpc import rpc_calls
 from tests.fuzz.sealed import memberlist_packets, memberlist_streams, native_packets, native_streams
 from tests.fuzz.serf import serf_members
+from tests.fuzz.topics import topic_streams
 from tests.project.files import project_files
 
 CORPUS = Path(__file__).resolve().parent / "corpus"
@@ -46,7 +47,7 @@ TARGETS = {
             key_file,
         ),
         *(native_packets, memberlist_packets, native_streams, memberlist_streams),
-        *(control, rpc_calls, key_requests, job_messages, presence_messages),
+        *(control, rpc_calls, key_requests, job_messages, presence_messages, topic_streams),
     )
 }
 """Targets by name."""
