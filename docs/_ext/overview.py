@@ -22,6 +22,7 @@ PARTS = {
     "What others are": (api.Member,),
     "Events": (api.Subscription, *get_args(api.Event)),
     "State": (api.ClusterState, api.ClusterShared, api.StateChanges),
+    "Topics": (api.Messages, api.TopicMessage, api.Gap),
     "Keys": (api.ClusterKeys,),
 }
 
@@ -46,8 +47,10 @@ def overview() -> str:
 
 def _members(owner: type) -> Iterator[tuple[str, object]]:
     for name, member in inspect.getmembers_static(owner):
+        if name in ("count", "index") and issubclass(owner, tuple):
+            continue
         is_call = callable(member) or isinstance(member, property | classmethod)
-        if is_call and name[0] != "_" and name not in INTERNAL:
+        if is_call and name[0] != "_" and (owner is api.Cluster or name not in INTERNAL):
             yield name, member
 
 
