@@ -1,0 +1,165 @@
+"""The poller serves descriptors without passes of trio, and takes nothing away from its tasks."""
+
+import select
+import socket
+import struct
+from contextlib import ExitStack, asynccontextmanager
+
+import pytest
+import trio
+
+from trio_gossip._runtime import poller as poller_module
+from trio_gossip._runtime.poller import Poller
+from trio_gossip._runtime.rpc import connection
+from trio_gossip._runtime.rpc.connection import PROTOCOL_ERROR, Pump
+from trio_gossip.codec import DecodeError
+
+pytestmark = pytest.mark.skipif(not hasattr(select, "epoll"), reason="it needs trio's epoll")
+
+
+def run(test):
+    """Run a test with a poller, and a function that makes socket pairs."""
+
+    async def main(poller, stack):
+        def pair():
+            return [stack.enter_context(each) for each in socket.socketpair()]
+
+        poller.attach()
+        poller.add_reader(pair()[0].fileno(), bool)  # stands for the mailbox
+        with trio.fail_after(30):
+            await test(poller, pair)
+
+    poller = Poller()
+    with ExitStack() as stack:
+        trio.run(main, poller, stack, clock=poller)
+
+
+def test_a_callback_runs_outside_of_tasks_and_can_wake_one():
+    async def test(poller, pair):
+        (ours, theirs), got, done = pair(), [], trio.Event()
+
+        def on_readable():
+            got.append((ours.recv(1), trio.lowlevel.in_trio_task()))
+            done.set()
+            return True
+
+        poller.add_reader(ours.fileno(), on_readable)
+        theirs.send(b"a")
+        await done.wait()
+        assert got == [(b"a", False)]
+
+    run(test)
+
+
+def test_a_descriptor_that_is_always_readable_starves_neither_timers_nor_other_sockets():
+    async def test(poller, pair):
+        (busy, sender), (quiet, other) = pair(), pair()
+        sender.send(b"a")
+        poller.add_reader(busy.fileno(), lambda: True)
+        await trio.sleep(0.001)
+        poller.add_reader(busy.fileno(), lambda: other.close() is None)
+        await trio.lowlevel.wait_readable(quiet)
+
+    run(test)
+
+
+def test_a_deadline_that_a_callback_sets_is_kept():
+    async def test(poller, pair):
+        ours, theirs = pair()
+        theirs.send(b"a")
+
+        def on_readable():
+            scope.relative_deadline = 0.001
+            return False
+
+        poller.add_reader(ours.fileno(), on_readable)
+        with trio.CancelScope() as scope:
+            await trio.sleep_forever()
+
+    run(test)
+
+
+def test_a_reader_that_declines_or_is_displaced_is_not_called_again(monkeypatch):
+    monkeypatch.setattr(poller_module, "READERS_MAX", 2)
+
+    async def test(poller, pair):
+        called = []
+        for number in range(3):
+            ours, theirs = pair()
+            theirs.send(b"a")
+            poller.add_reader(ours.fileno(), lambda number=number: called.append(number))
+        while len(called) < 2:
+            await trio.sleep(0.001)
+        await trio.sleep(0.001)
+        assert sorted(called) == [1, 2]
+
+    run(test)
+
+
+class Recorder:
+    """A channel that records what arrives, and whether a task has read it."""
+
+    has_data = is_writing = False
+    unsent_frames = 0
+
+    def __init__(self):
+        self.sender, self.received = trio.open_memory_channel(100)
+
+    def receive_data(self, data):
+        if data == b"bad":
+            raise DecodeError("shape")
+        self.sender.send_nowait((data, trio.lowlevel.in_trio_task()))
+
+
+@asynccontextmanager
+async def pumping(reasons):
+    """Yield a channel and the peer's socket, once the poller reads the connection."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        theirs = socket.create_connection(listener.getsockname())
+        ours = trio.SocketStream(trio.socket.from_stdlib_socket(listener.accept()[0]))
+    channel = Recorder()
+
+    async def pump():
+        reasons.append(await Pump(channel, unsent_max=1).run(ours, b"", 10))
+
+    with theirs:
+        async with ours, trio.open_nursery() as nursery:
+            nursery.start_soon(pump)
+            for data, by_task in ((b"first", True), (b"second", False)):
+                theirs.send(data)
+                assert await channel.received.receive() == (data, by_task)
+            yield channel, theirs, nursery
+
+
+@pytest.mark.parametrize(
+    ("end", "reason"),
+    [("close", "ended"), ("reset", "reset"), ("bad", f"{PROTOCOL_ERROR} (shape)")],
+)
+def test_a_pump_reports_an_end_that_the_poller_finds(end, reason):
+    async def test(poller, pair):
+        reasons = []
+        async with pumping(reasons) as (_, theirs, _):
+            if end == "reset":
+                theirs.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            elif end == "bad":
+                theirs.send(b"bad")
+            theirs.close()
+        assert reasons == [reason]
+        assert len(poller._readers) == 1
+
+    run(test)
+
+
+def test_a_pump_stops_reading_while_too_many_frames_are_unsent(monkeypatch):
+    monkeypatch.setattr(connection, "READ_BYTES", 6)
+
+    async def test(poller, pair):
+        async with pumping([]) as (channel, theirs, nursery):
+            channel.unsent_frames = 2
+            theirs.send(b"x" * 60)
+            assert await channel.received.receive() == (b"x" * 6, True)
+            await trio.sleep(0.001)
+            assert not channel.received.statistics().current_buffer_used
+            nursery.cancel_scope.cancel()
+
+    run(test)
