@@ -13,6 +13,10 @@ from trio_gossip._runtime.poller import Poller
 from trio_gossip._runtime.rpc import connection
 from trio_gossip._runtime.rpc.connection import PROTOCOL_ERROR, Pump
 from trio_gossip.codec import DecodeError
+from trio_gossip.transport import send_nowait
+from trio_gossip_transports import Keyring
+from trio_gossip_transports._encrypted.sealing.streams import StreamSealer
+from trio_gossip_transports._encrypted.stream import EncryptedStream
 
 pytestmark = pytest.mark.skipif(not hasattr(select, "epoll"), reason="it needs trio's epoll")
 
@@ -161,5 +165,46 @@ def test_a_pump_stops_reading_while_too_many_frames_are_unsent(monkeypatch):
             await trio.sleep(0.001)
             assert not channel.received.statistics().current_buffer_used
             nursery.cancel_scope.cancel()
+
+    run(test)
+
+
+@pytest.mark.parametrize("is_forged", [False, True])
+def test_sealed_records_are_read_in_bounded_parts_and_a_forged_one_ends_the_stream(is_forged):
+    async def test(poller, pair):
+        channel, troubles, reasons = Recorder(), [], []
+        inner = [trio.SocketStream(trio.socket.from_stdlib_socket(each)) for each in pair()]
+        ours, theirs = (
+            EncryptedStream(
+                stream,
+                StreamSealer(Keyring([bytes(range(32))]), accepted=stream is inner[0]),
+                troubled=troubles.append,
+            )
+            for stream in inner
+        )
+
+        async def pump():
+            reasons.append(await Pump(channel).run(ours, b"", 10))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(pump)
+            await theirs.send_all(b"first")
+            assert await channel.received.receive() == (b"first", True)
+            payload, received = bytes(range(256)) * 200, b""
+            await theirs.send_all(payload)
+            while len(received) < len(payload):
+                data, _ = await channel.received.receive()
+                assert len(data) <= connection.READ_BYTES
+                received += data
+            assert received == payload
+            assert theirs.send_nowait(b"short") is None
+            assert await channel.received.receive() == (b"short", False)
+            if is_forged:
+                record = theirs._sealer.seal(b"forged")
+                send_nowait(inner[1], record[:-1] + bytes([record[-1] ^ 1]))
+            else:
+                await theirs.aclose()
+        assert (reasons, len(troubles)) == (["reset" if is_forged else "ended"], is_forged)
+        assert not channel.received.statistics().current_buffer_used
 
     run(test)

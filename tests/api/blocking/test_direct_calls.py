@@ -281,3 +281,13 @@ def test_a_cancelled_handler_fails_its_call_although_the_main_task_was_once_canc
             assert not a._inside._driver.draining._skips_intakes
 
     run(main)
+
+
+@pytest.mark.parametrize("method", ["ask", "ask_any"])
+def test_a_wrong_keyword_names_the_method(method):
+    async def main():
+        async with open_member("a", HERE) as a:
+            with pytest.raises(TypeError, match=rf"\.{method}\(\) got an unexpected keyword"):
+                getattr(a, method)("a", "echo", timeout=1)
+
+    run(main)

@@ -1,0 +1,102 @@
+"""Resumes an asyncio task from a mailbox, without another pass of its loop."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from contextvars import Context
+
+    from trio_gossip._api.blocking.mailbox import Post
+
+R = TypeVar("R")
+
+
+class Wakeup(asyncio.Future[None]):
+    """A future for one task to await. It is cancelled like any other."""
+
+    _waiter: tuple[Callable[[Any], object], Context] | None = None
+
+    def add_done_callback(
+        self, fn: Callable[[Any], object], /, *, context: Context | None = None
+    ) -> None:
+        """Add the callback with which the task resumes, and remember it."""
+        if context is not None:
+            self._waiter = fn, context
+        asyncio.Future.add_done_callback(self, fn, context=context)
+
+    def wake(self) -> None:
+        """Run the task's next step now. Only a callback of its loop may call this, not a task."""
+        waiter, self._waiter = self._waiter, None
+        if self.done():
+            return
+        if waiter is None:
+            self.set_result(None)
+            return
+        resume, context = waiter
+        self.remove_done_callback(resume)
+        self.set_result(None)
+        context.run(resume, self)
+
+
+class LoopResult(Generic[R]):
+    """The outcome of a call, set in the member's thread for one task. It needs no lock.
+
+    Args:
+        loop: the task's loop.
+        post: runs a function in that loop.
+
+    Attributes:
+        wakeup: done when the outcome has reached the loop.
+    """
+
+    _value: R
+    _error: BaseException | None = None
+    _is_set = False
+    _has_arrived = False
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, post: Post) -> None:
+        self.wakeup = Wakeup(loop=loop)
+        self._post = post
+
+    def done(self) -> bool:
+        """Return whether the outcome is set."""
+        return self._is_set
+
+    def set_result(self, result: R, /) -> None:
+        """Set the value, and wake the task."""
+        self._value = result
+        self._report()
+
+    def set_exception(self, exception: BaseException, /) -> None:
+        """Set the error, and wake the task."""
+        self._error = exception
+        self._report()
+
+    def _report(self) -> None:
+        self._is_set = True
+        try:
+            self._post(self._arrive)
+        except RuntimeError:  # the loop is closed
+            return
+
+    def _arrive(self) -> None:
+        self._has_arrived = True
+        self.wakeup.wake()
+
+    async def wait_again(self) -> None:
+        """Wait for the outcome after ``wakeup`` was cancelled."""
+        if not self._has_arrived:
+            self.wakeup = Wakeup()
+            await self.wakeup
+
+    def result(self) -> R:
+        """Return the value, or raise the error."""
+        if self._error is None:
+            return self._value
+        try:
+            raise self._error
+        finally:
+            self._error = None  # a cycle through the traceback would keep the payload alive
