@@ -25,7 +25,7 @@ class Wakeup(asyncio.Future[None]):
         """Add the callback with which the task resumes, and remember it."""
         if context is not None:
             self._waiter = fn, context
-        asyncio.Future.add_done_callback(self, fn, context=context)
+        super().add_done_callback(fn, context=context)
 
     def wake(self) -> None:
         """Run the task's next step now. Only a callback of its loop may call this, not a task."""
