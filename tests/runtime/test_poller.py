@@ -124,7 +124,7 @@ async def pumping(reasons):
     channel = Recorder()
 
     async def pump():
-        reasons.append(await Pump(channel, unsent_max=1).run(ours, b"", 10))
+        reasons.append(await Pump(channel, unsent_max=1, read_bytes=6).run(ours, b"", 10))
 
     with theirs:
         async with ours, trio.open_nursery() as nursery:
@@ -154,9 +154,7 @@ def test_a_pump_reports_an_end_that_the_poller_finds(end, reason):
     run(test)
 
 
-def test_a_pump_stops_reading_while_too_many_frames_are_unsent(monkeypatch):
-    monkeypatch.setattr(connection, "READ_BYTES", 6)
-
+def test_a_pump_stops_reading_while_too_many_frames_are_unsent():
     async def test(poller, pair):
         async with pumping([]) as (channel, theirs, nursery):
             channel.unsent_frames = 2
