@@ -16,7 +16,7 @@ from collections import defaultdict
 from contextlib import ExitStack
 
 import harness
-from processes import Child, Children
+from processes import Child, Children, Line
 
 from trio_gossip import Cluster, open_member
 
@@ -49,11 +49,11 @@ async def work(name: str, seeds: list[str]) -> None:
             task.cancel()
 
 
-def start(children: Children, name: str, *seeds: str) -> tuple[Child, str, float]:
-    """Start a member; return its process, its address, and when it had joined."""
-    child = children.start(name, [sys.executable, __file__, "--worker", name, *seeds])
-    ((_, line),) = children.collect(lambda who, line: who is child and "address" in line, 1)
-    return child, line["address"], line["at"]
+def start(children: Children, names: list[str], *seeds: str) -> list[tuple[Child, Line]]:
+    """Start members; return each process with the line that says where and when it had joined."""
+    for name in names:
+        children.start(name, [sys.executable, __file__, "--worker", name, *seeds])
+    return children.collect(lambda _, line: "address" in line, len(names))
 
 
 def listed_at(children: Children, room: str, count: int, members: int) -> float:
@@ -66,17 +66,17 @@ def listed_at(children: Children, room: str, count: int, members: int) -> float:
 def play(members: int, entries: int, times: dict[str, list[float]]) -> None:
     """Run one cluster through all steps, and add their times in seconds."""
     with Children() as children:
-        first, seed, _ = start(children, "m0")
-        others = [start(children, f"m{number}", seed)[0] for number in range(1, members)]
-        everyone = [first, *others]
+        ((first, started),) = start(children, ["m0"])
+        seed, names = started["address"], [f"m{number}" for number in range(1, members)]
+        everyone = [first, *(child for child, _ in start(children, names, seed))]
         while any(line["members"] < members for line in children.ask_all(everyone, "members")):
             time.sleep(0.2)
         for what, room, count in (("all entries", "many", entries), ("one more", "one", 1)):
             began = time.monotonic()
             first.tell("enter", room=room, count=count)
             times[what].append(listed_at(children, room, count, members) - began)
-        _, _, joined = start(children, "late", seed)
-        times["at a new member"].append(listed_at(children, "many", entries, 1) - joined)
+        ((_, started),) = start(children, ["late"], seed)
+        times["at a new member"].append(listed_at(children, "many", entries, 1) - started["at"])
         began = time.monotonic()
         first.process.kill()
         gone = {"room": "many", "count": 0}.items()

@@ -6,6 +6,7 @@ import inspect
 import re
 import textwrap
 from collections.abc import Iterator
+from functools import cached_property
 from pathlib import Path
 from typing import get_args
 
@@ -23,6 +24,7 @@ PARTS = {
     "Events": (api.Subscription, *get_args(api.Event)),
     "State": (api.ClusterState, api.ClusterShared, api.StateChanges),
     "Topics": (api.Messages, api.TopicMessage, api.Gap),
+    "Presence": (api.ClusterPresence, api.Present),
     "Keys": (api.ClusterKeys,),
 }
 
@@ -49,7 +51,7 @@ def _members(owner: type) -> Iterator[tuple[str, object]]:
     for name, member in inspect.getmembers_static(owner):
         if name in ("count", "index") and issubclass(owner, tuple):
             continue
-        is_call = callable(member) or isinstance(member, property | classmethod)
+        is_call = callable(member) or isinstance(member, property | cached_property | classmethod)
         if is_call and name[0] != "_" and (owner is api.Cluster or name not in INTERNAL):
             yield name, member
 

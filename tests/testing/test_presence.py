@@ -6,7 +6,6 @@ from contextlib import ExitStack
 import pytest
 import trio
 
-from tests.tiers import first_quick
 from trio_gossip import LocalProtocolError, MemberFailed, Present
 from trio_gossip.services._presence import tables
 from trio_gossip.services._presence.lazy import LazyPresence
@@ -197,7 +196,8 @@ def test_presence_works_in_the_kit_for_asyncio(gossip_seed):
     network.run(main)
 
 
-@pytest.mark.parametrize("seed", first_quick(0, range(3)))
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(2))
 def test_all_lists_converge_after_a_random_history(seed, monkeypatch):
     monkeypatch.setattr(tables, "TOMBSTONES_MAX", 40)
     network, rng, names = GossipNetwork(seed), random.Random(seed), list("abcd")

@@ -6,9 +6,11 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.cli.certificate_files import write_member
 from trio_gossip import LocalProtocolError, Present, open_member, start_member
 from trio_gossip._api.blocking import presence
 from trio_gossip.services._presence import tables
+from trio_gossip_transports import Keyring
 
 pytestmark = pytest.mark.sockets
 
@@ -71,3 +73,24 @@ def test_with_threads_errors_are_raised_in_the_caller(monkeypatch):
         a.leave()
         with pytest.raises(LocalProtocolError, match="has left"):
             blocks.enter_context(a.presence.enter("lobby", "ann"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("protection", ["keys", "tls"])
+def test_entries_arrive_by_datagram_and_by_stream_with_keys_and_with_tls(protection, tmp_path):
+    key = bytes(range(32))
+
+    def start(name, *seeds):
+        if protection == "keys":
+            return start_member(name, "127.0.0.1:0", join=seeds, keyring=Keyring([key]))
+        files = write_member(tmp_path, name)
+        tls = {"tls_cert": files.certificate, "tls_key": files.key, "tls_ca": files.ca}
+        return start_member(name, "127.0.0.1:0", join=seeds, tls_packets=True, **tls)
+
+    with start("a") as a, ExitStack() as blocks:
+        for number in range(200):
+            blocks.enter_context(a.presence.enter("lobby", f"user-{number}"))
+        with start("b", a.local.address) as b, b.within(60).presence.changes("lobby") as lists:
+            assert next(filter(None, lists)) == a.presence.list("lobby")
+            with a.presence.enter("lobby", "ann"):
+                assert next(lists)[0] == Present("ann", "a", b"")
