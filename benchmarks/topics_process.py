@@ -77,7 +77,7 @@ class Ours:
                     tally.add(item.payload)
 
         await self._cluster.wait_member("publisher")
-        self._reader = asyncio.create_task(read(self._cluster.subscribe(*TOPICS)))
+        self._reader = asyncio.create_task(read(self._cluster.subscribe(*TOPICS, gaps=True)))
 
     async def publish(self, topics, payload):
         for topic in topics:
