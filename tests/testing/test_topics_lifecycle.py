@@ -1,5 +1,6 @@
 """Topics at start, at shutdown, in a rolling update and with bad input, in virtual time."""
 
+import asyncio
 import gc
 
 import pytest
@@ -9,6 +10,7 @@ from tests.testing.test_topics import counters, read
 from trio_gossip import Gap, LocalProtocolError
 from trio_gossip._runtime import driver
 from trio_gossip._runtime.topics.flush import STALLED_SECONDS
+from trio_gossip.testing import AsyncioNetwork
 
 
 async def test_by_default_a_gap_is_counted_and_logged_but_not_yielded(gossip_network, caplog):
@@ -166,3 +168,21 @@ async def test_each_crashed_publisher_has_its_own_gap(gossip_network):
                 await gossip_network.crash(name)
                 await c.wait_member(name, state="failed")
             assert await read(messages) == [Gap("a", "gone"), Gap("b", "gone")]
+
+
+@pytest.mark.long
+def test_topics_work_in_the_kit_for_asyncio():
+    network = AsyncioNetwork()
+
+    async def main():
+        async with network.clusters("a", "b", "c") as (a, b, c):
+            with c.subscribe("t", gaps=True) as messages:
+                a.publish("t", b"1")
+                await a.leave()
+                assert (await anext(messages)).payload == b"1"
+                b.publish("t", b"2")
+                assert (await anext(messages)).payload == b"2"
+                await network.crash("b")
+                assert await asyncio.wait_for(anext(messages), 60) == Gap("b", "gone")
+
+    network.run(main)
