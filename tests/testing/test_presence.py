@@ -199,7 +199,7 @@ def test_presence_works_in_the_kit_for_asyncio(gossip_seed):
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_all_lists_converge_after_a_random_history(seed, monkeypatch):
-    monkeypatch.setattr(tables, "TOMBSTONES_MAX", 40)
+    monkeypatch.setattr(tables, "REMOVED_MAX", 40)
     network, rng, names = GossipNetwork(seed), random.Random(seed), list("abcd")
     held = {name: [] for name in names}
 

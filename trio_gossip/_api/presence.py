@@ -13,9 +13,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from contextlib import AbstractContextManager
 
+    from trio_gossip._model.presence import Present
     from trio_gossip._runtime.driver import Driver
     from trio_gossip._runtime.presence import PresenceChanges
-    from trio_gossip.services._presence.rooms import Present
 
 
 class EntryBlock:

@@ -3,34 +3,14 @@
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING
 
-from trio_gossip._util.exports import exported_from
-from trio_gossip._util.json_values import load_json
+from trio_gossip._model.presence import Present
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from trio_gossip.services._presence.wire import Row
-
-
-@exported_from("trio_gossip")
-class Present(NamedTuple):
-    """One entry of a room. Entries sort by their fields, in this order.
-
-    Attributes:
-        who: the name that was given to :meth:`ClusterPresence.enter`.
-        member: the name of the member that holds the entry.
-        value: the bytes that were given with it.
-    """
-
-    who: str
-    member: str
-    value: bytes
-
-    def json(self) -> Any:
-        """Decode the value as JSON; raise ValueError if it is not."""
-        return load_json(self.value)
 
 
 class Rooms:
