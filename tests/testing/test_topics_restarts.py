@@ -1,0 +1,47 @@
+"""Topics when one name is used by several processes in a row, in virtual time."""
+
+import pytest
+import trio
+
+from tests.testing.test_topics import read
+from trio_gossip import Gap
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_third_run", [False, True])
+async def test_a_run_that_a_paused_subscriber_never_read_is_a_gap(gossip_network, has_third_run):
+    net = gossip_network
+    async with net.clusters("seed", "reader", "script") as (_, reader, script):
+        with reader.subscribe("t", gaps=True) as messages:
+            script.publish("t", b"first")
+            await script.leave()
+            net.pause("reader")
+            script = await net.restart("script")
+            script.publish("t", b"second")
+            await script.leave()
+            await (net.restart("script") if has_third_run else net.crash("script"))
+            net.resume("reader")
+            assert await read(messages, 15) == [b"first", Gap("script", "gone")]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("latency", [0.001, 0.05])
+async def test_a_drained_restart_is_no_gap_even_without_its_goodbye(gossip_network, latency):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        gossip_network.set_faults(latency=latency)
+        with b.subscribe("t", gaps=True) as messages:
+            a.publish("t", b"old")
+            await a._driver.draining.drain()
+            a = await gossip_network.restart("a")
+            a.publish("t", b"new")
+            assert await read(messages, 15) == [b"old", b"new"]
+
+
+async def test_a_crash_after_a_graceful_restart_is_a_gap(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        with b.subscribe("t", gaps=True) as messages:
+            await trio.sleep(0.1)
+            await a.leave()
+            await gossip_network.restart("a")
+            await gossip_network.restart("a")
+            assert await read(messages) == [Gap("a", "gone")]
