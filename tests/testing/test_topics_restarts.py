@@ -1,10 +1,16 @@
 """Topics when one name is used by several processes in a row, in virtual time."""
 
+from unittest.mock import Mock
+
 import pytest
 import trio
 
 from tests.testing.test_topics import read
 from trio_gossip import Gap
+from trio_gossip.codec import NativeCodec
+from trio_gossip.codec.messages import ServiceAnswer
+from trio_gossip.services._topics.publisher import Publisher
+from trio_gossip.services._topics.subscriber import Subscriber
 
 
 @pytest.mark.long
@@ -45,3 +51,22 @@ async def test_a_crash_after_a_graceful_restart_is_a_gap(gossip_network):
             await gossip_network.restart("a")
             await gossip_network.restart("a")
             assert await read(messages) == [Gap("a", "gone")]
+
+
+@pytest.mark.parametrize("is_unfollowed", [False, True])
+def test_a_process_that_returns_after_its_substitute_repeats_nothing(is_unfollowed):
+    subscriber = Subscriber("b", lambda: 1.0, Mock())
+    queue = subscriber.open(1000, yields_gaps=False)
+    subscriber.add(queue, "t")
+    first, substitute = (Publisher(Subscriber("a", lambda: 1.0, Mock()), life) for life in (1, 2))
+    for publisher, payload in ((first, b"before"), (substitute, b"meanwhile"), (first, b"after")):
+        publisher.publish([("t", payload)])
+        feed = subscriber.feeds.get("a") or subscriber.follow("a")
+        channel = subscriber.connect(feed)
+        reader, hello = publisher.accept("b", 1)
+        channel.receive_data(NativeCodec().encode_frame(ServiceAnswer(hello)))
+        reader.receive_data(channel.data_to_send())
+        channel.receive_data(reader.data_to_send())
+        if is_unfollowed:
+            subscriber.unfollow(feed, has_failed=True)
+    assert [message.payload for message in queue.items] == [b"before", b"meanwhile", b"after"]
