@@ -74,7 +74,7 @@ async def test_versions_that_do_not_fit_are_refused_in_words(world):
     b = await world.start("b", versions=Versions(user_min=1, user_max=1, user=1))
     text = await refusal_of_join(b, seed_of("a"))
     assert text.startswith("10.0.0.1:7946 refused us (incompatible): b speaks protocol 1 of 1 to 1")
-    assert "user protocol 1; a speaks" in text
+    assert "1 of 1 to 1, user protocol 1; a speaks" in text
     assert "user protocol 3" in text
     assert names_of(a) == ["a"]
     assert names_of(b) == ["b"]

@@ -95,6 +95,7 @@ async def test_a_refusal_by_a_seed_that_was_down_at_first_is_logged(caplog):
 
 @pytest.mark.sockets
 @pytest.mark.usefixtures("autojump_clock")
+@pytest.mark.long
 async def test_a_silent_neighbour_and_a_silent_seed_share_the_wait(monkeypatch):
     began = []
 
