@@ -15,6 +15,7 @@ from tests.runtime.wrapping import WrappedTransport
 from trio_gossip import Address, MemberFailed, MemberState, MemberSuspected, Packet
 from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip._runtime.driver import DRAIN_SECONDS
+from trio_gossip._runtime.messages.receiver import IDLE_SECONDS
 from trio_gossip._runtime.streams import INBOUND_MAX
 from trio_gossip.codec.messages import Alive
 
@@ -131,5 +132,7 @@ async def test_everything_at_once_from_several_hosts_accuses_nobody(world):
     counters = statistics.engine.counters
     dropped = [count for name, count in counters.items() if name.startswith("packet_")]
     assert sum(dropped) >= sent
-    assert statistics.streams == 0
+    assert statistics.streams == len(clusters[1:])  # their message connections
+    await trio.sleep(IDLE_SECONDS)
+    assert clusters[0].statistics().streams == 0
     assert [alarm for alarm in alarms if alarm.member.name in MEMBERS] == []

@@ -16,6 +16,7 @@ from tests.runtime.world import address_of, host_of
 from tests.runtime.wrapping import WrappedTransport
 from tests.transports.encrypted_helpers import K1
 from tests.transports.town import town
+from trio_gossip._runtime.messages.receiver import IDLE_SECONDS
 from trio_gossip._runtime.streams import INBOUND_PER_HOST_MAX
 from trio_gossip_transports import EncryptedTransport, Keyring
 from trio_gossip_transports._encrypted.sealing.native import DATA
@@ -118,9 +119,12 @@ async def test_streams_that_never_shake_hands_hold_their_places_for_the_timeout_
         assert a.statistics().streams_rejected == 300 - share
         await made.clusters["b"].send_reliable("a", b"all the same")
         await trio.sleep(12)
-        assert a.statistics().streams == 0
+        assert a.statistics().streams == 1  # b's message connection
         assert a.statistics().engine.counters["exchange_timed_out"] == share
         nursery.cancel_scope.cancel()
+        with trio.CancelScope(shield=True):
+            await trio.sleep(IDLE_SECONDS)
+        assert a.statistics().streams == 0
 
 
 @pytest.mark.long
