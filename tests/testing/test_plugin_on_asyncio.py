@@ -53,7 +53,7 @@ async def test_without_a_mark(gossip_network):
 
 FAILING_FIXTURE = """
 @mark
-@pytest.mark.xfail(raises=KeyError, strict=True)
+@pytest.mark.xfail(raises=KeyError, strict=True, reason="the error must fail the test")
 async def test_a_program_of_a_fixture_fails_the_test(failing):
     await asyncio.sleep(5)
 """
