@@ -1,0 +1,145 @@
+"""The detection times in docs/detector.rst match seeded runs of the simulator."""
+
+from __future__ import annotations
+
+import random
+import re
+
+import attrs
+import pytest
+
+from tests.project.files import ROOT
+from trio_gossip import Config, ContactLost, MemberFailed, MemberSuspected
+from trio_gossip.testing import Simulation
+
+pytestmark = pytest.mark.long
+
+PAGE = (ROOT / "docs" / "detector.rst").read_text()
+PROFILES = ("lan", "fast", "safe", "wan", "local")
+SEEDS = range(3)
+
+
+def figures(pattern: str) -> list[float]:
+    """Return the numbers at each ``#`` of a pattern that matches the page exactly once."""
+    regex = pattern.replace(" ", r"\s+").replace("#", r"(\d+(?:\.\d+)?)")
+    (match,) = re.finditer(regex, PAGE)
+    return [float(each) for each in match.groups()]
+
+
+def start(profile: str, size: int, seed: int, **links) -> tuple[Simulation, list[str]]:
+    """Return a settled cluster at a random phase of its probes, and its names in random order."""
+    default, config = Config.lan(name="x"), getattr(Config, profile)(name="x")
+    changes = {
+        field.alias: getattr(config, field.name)
+        for field in attrs.fields(Config)
+        if field.init and getattr(config, field.name) != getattr(default, field.name)
+    }
+    simulation, rng = Simulation(seed, **links), random.Random(seed)
+    names = [f"n{number}" for number in range(size)]
+    simulation.start_converged(names, **changes)
+    simulation.run(8 + 3 * rng.random())
+    rng.shuffle(names)
+    return simulation, names
+
+
+def times(simulation: Simulation, kind: type, *names: str) -> list[float]:
+    """Return the times of such events at the named members, or at all running members."""
+    return [
+        time
+        for name in names or simulation.processes
+        for time, event in simulation.processes[name].events
+        if isinstance(event, kind)
+    ]
+
+
+def detection_times(profile: str, size: int, *, victims=1, host=False, **links) -> list[float]:
+    """Return, for each seed, the seconds until all survivors have declared all victims failed."""
+    found = []
+    for seed in SEEDS:
+        simulation, names = start(profile, size, seed, **links)
+        crashed = simulation.now
+        for name in names[:victims]:
+            simulation.crash(name, host=host)
+        while len(times(simulation, MemberFailed)) < victims * (size - victims):
+            assert simulation.now < crashed + 300
+            simulation.run(0.5)
+        found.append(max(times(simulation, MemberFailed)) - crashed)
+    return found
+
+
+def isolate_first(simulation: Simulation, names: list[str]) -> None:
+    first, *others = names
+    simulation.links.cut([pair for other in others for pair in ((first, other), (other, first))])
+
+
+@pytest.mark.parametrize("profile", PROFILES)
+def test_each_profile_tolerates_its_pause_and_outage_and_detects_a_vanished_host(profile):
+    pause, outage, low, high = figures(f"``{profile}`` # s # s # to # s")
+    for seed in SEEDS:
+        simulation, names = start(profile, 3, seed)
+        simulation.pause(names[0])
+        simulation.run(pause)
+        simulation.resume(names[0])
+        simulation.run(10)
+        isolate_first(simulation, names)
+        simulation.run(outage)
+        simulation.links.heal()
+        simulation.run(5)
+        assert not times(simulation, MemberFailed)
+    for seconds in detection_times(profile, 3, host=True):
+        assert low <= seconds <= high
+
+
+@pytest.mark.parametrize("profile", PROFILES)
+def test_a_crash_is_detected_immediately_among_three_members(profile):
+    (limit,) = figures("all members know within # s")
+    assert max(detection_times(profile, 3)) <= limit
+
+
+def test_a_crash_takes_longer_among_distant_members():
+    seconds, round_trip = figures("# s at a round-trip time of # ms")
+    for found in detection_times("wan", 3, latency=round_trip / 2000):
+        assert round(found, 1) == seconds
+
+
+@pytest.mark.parametrize("profile", PROFILES)
+def test_two_members(profile):
+    crash, low, high = figures(f"``{profile}`` # s # to # s")
+    assert {round(seconds, 1) for seconds in detection_times(profile, 2)} == {crash}
+    for seconds in detection_times(profile, 2, host=True):
+        assert low <= seconds <= high
+
+
+def test_two_members_declare_each_other_failed_when_their_link_is_cut():
+    simulation, names = start("lan", 2, seed=0)
+    isolate_first(simulation, names)
+    simulation.run(6)
+    assert all(times(simulation, MemberFailed, name) for name in names)
+
+
+@pytest.mark.parametrize(
+    ("victims", "size", "failure"),
+    [
+        (5, 10, "hosts vanish"),
+        (2, 4, "hosts vanish"),
+        (2, 3, "processes crash"),
+        (2, 3, "hosts vanish"),
+    ],
+)
+def test_many_members_fail_together(victims, size, failure):
+    low, high = figures(f"{victims} of {size} {failure} # to # s")
+    for seconds in detection_times("lan", size, victims=victims, host=failure == "hosts vanish"):
+        assert low <= seconds <= high
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_an_isolated_member_notices_quickly_and_withholds_its_suspicions(seed):
+    (limit,) = figures("Within # s it gets")
+    (patience,) = figures("seconds, # s by default")
+    simulation, names = start("lan", 3, seed)
+    cut = simulation.now
+    isolate_first(simulation, names)
+    simulation.run(35)
+    (lost,) = times(simulation, ContactLost, names[0])
+    assert lost - cut <= limit
+    assert patience <= min(times(simulation, MemberSuspected, names[0])) - lost <= patience + 5
