@@ -6,7 +6,7 @@ import trio
 from tests.runtime.world import next_of, until
 from trio_gossip import Lagged, MessageReceived, PeerUnreachableError
 from trio_gossip._bootstrap.snapshot import Snapshot
-from trio_gossip._control.answers import Control
+from trio_gossip._control.handlers import Control
 from trio_gossip._runtime import driver, streams
 from trio_gossip._runtime.messages import receiver
 

@@ -12,7 +12,7 @@ import trio
 from tests.cli.certificate_files import OTHER_CA, issued, write_member
 from tests.cli.control.control_helpers import ask_it, connect, wait_until
 from trio_gossip import Config, ConfigError, JoinError, MemberState, open_member, start_member
-from trio_gossip._control import places
+from trio_gossip._control import locations
 from trio_gossip._control.wire import pack, tree_from
 from trio_gossip.cli.agent.command import agent
 from trio_gossip_transports import Key, Keyring
@@ -182,12 +182,12 @@ async def test_leave_ends_the_membership_but_not_the_program(tmp_path):
 
 
 async def test_each_worker_of_a_host_has_a_socket(tmp_path, monkeypatch):
-    monkeypatch.setattr(places, "folders", lambda: [tmp_path / "s"])
+    monkeypatch.setattr(locations, "folders", lambda: [tmp_path / "s"])
     async with AsyncExitStack() as stack:
         for name in ("w1", "w2"):
             await stack.enter_async_context(open_member(name, HERE, control=True))
         for name in ("w1", "w2"):
-            answer = await ask_it(places.find(name), "info")
+            answer = await ask_it(locations.find(name), "info")
             assert tree_from(answer.rows)["member"]["name"] == name
     assert not list(tmp_path.glob("s/*"))
 

@@ -26,9 +26,9 @@ def run_first(code, *arguments):
 
 ORPHANS = """
 import os, subprocess, sys
-from trio_gossip.cli.first_process import work_in_a_child
+from trio_gossip.cli.first_process import fork_if_pid_1
 
-work_in_a_child()
+fork_if_pid_1()
 left = subprocess.run(["sh", "-c", "sleep 0.1 >&2 & echo $!"], stdout=subprocess.PIPE)
 while os.path.exists(f"/proc/{int(left.stdout)}"):  # also while it is a zombie
     pass

@@ -13,7 +13,11 @@ import threading
 import pytest
 
 from trio_gossip.cli import standard_streams
-from trio_gossip.cli.standard_streams import WAITING_BYTES_MAX, PatientOutput, patient_errors
+from trio_gossip.cli.standard_streams import (
+    WAITING_BYTES_MAX,
+    NonblockingOutput,
+    nonblocking_stderr,
+)
 
 LINES = [b"%06d %s\n" % (number, b"x" * 91) for number in range(30_000)]
 
@@ -46,7 +50,7 @@ def open_reader(path):
 
 def test_what_does_not_fit_is_counted_where_it_is_missing(pipe):
     _, reader, writer = pipe
-    output = PatientOutput(writer)
+    output = NonblockingOutput(writer)
     for line in LINES:
         output.write(line)
     found = read_until(reader, LINES[100])  # makes room
@@ -64,7 +68,7 @@ def test_what_does_not_fit_is_counted_where_it_is_missing(pipe):
 def test_what_was_refused_comes_with_the_next_line(pipe):
     """The disk was full, or the reader had gone."""
     path, reader, writer = pipe
-    output = PatientOutput(writer)
+    output = NonblockingOutput(writer)
     reader.close()
     output.write(b"one\n")
     output.write(b"two\n")
@@ -77,9 +81,9 @@ def test_what_was_refused_comes_with_the_next_line(pipe):
 
 @pytest.mark.parametrize("reads", [True, False])
 def test_the_end_waits_for_a_reader_and_for_nobody_else(pipe, monkeypatch, reads):
-    monkeypatch.setattr(standard_streams, "PATIENCE_SECONDS", 60.0 if reads else 0.0)
+    monkeypatch.setattr(standard_streams, "FLUSH_SECONDS", 60.0 if reads else 0.0)
     _, reader, writer = pipe
-    output = PatientOutput(writer)
+    output = NonblockingOutput(writer)
     for line in LINES[:1000]:
         output.write(line)
     found = []
@@ -99,7 +103,7 @@ def test_log_lines_do_not_wait_either(monkeypatch):
     monkeypatch.setattr(sys, "stderr", errors)
     handler = logging.StreamHandler(errors)
     monkeypatch.setattr(logging.root, "handlers", [handler])
-    with patient_errors():
+    with nonblocking_stderr():
         assert handler.stream is sys.stderr
-        assert isinstance(sys.stderr.buffer, PatientOutput)
+        assert isinstance(sys.stderr.buffer, NonblockingOutput)
     assert handler.stream is sys.stderr is errors

@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from trio.testing import wait_all_tasks_blocked
 
-from trio_gossip.cli.terminal import TOGETHER_SECONDS, LineOutput, LineSplitter, Stop
+from trio_gossip.cli.terminal import DEBOUNCE_SECONDS, LineOutput, LineSplitter, Stop
 
 # -- lines in ---------------------------------------------------------------------------
 
@@ -160,7 +160,7 @@ async def test_a_name_that_is_no_valid_unicode_can_be_written(pipe):
 
 # -- signals ----------------------------------------------------------------------------
 
-PAUSES = [(0.0, False), (TOGETHER_SECONDS / 2, False), (TOGETHER_SECONDS * 2, True)]
+PAUSES = [(0.0, False), (DEBOUNCE_SECONDS / 2, False), (DEBOUNCE_SECONDS * 2, True)]
 
 
 @pytest.mark.parametrize(("pause", "forced"), PAUSES)
@@ -181,7 +181,7 @@ async def test_a_signal_long_after_another_reason_to_end_is_the_second(mock_cloc
     stop = Stop()
     async with stop.on_signals() as nursery:
         stop.ask()
-        mock_clock.jump(TOGETHER_SECONDS * 2)
+        mock_clock.jump(DEBOUNCE_SECONDS * 2)
         stop.ask()  # to ask again does not begin anew
         signal.raise_signal(signal.SIGINT)
         await wait_all_tasks_blocked()

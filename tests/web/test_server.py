@@ -9,7 +9,7 @@ import trio
 from starlette.responses import PlainTextResponse
 
 from trio_gossip.web import _http as server
-from trio_gossip.web._http import CONNECTIONS_MAX, PATIENCE_SECONDS, Server
+from trio_gossip.web._http import CLIENT_TIMEOUT_SECONDS, CONNECTIONS_MAX, Server
 
 pytestmark = pytest.mark.sockets
 
@@ -82,7 +82,7 @@ async def rest(stream):
     ],
 )
 async def test_each_client_gets_an_answer(said, status, body, monkeypatch, caplog):
-    for seconds in ("FAREWELL_SECONDS", "PATIENCE_SECONDS"):  # the answer ends by itself
+    for seconds in ("LINGER_SECONDS", "CLIENT_TIMEOUT_SECONDS"):  # the answer ends by itself
         monkeypatch.setattr(server, seconds, math.inf)
     async with serving() as connect:
         head, _, found = (await rest(await connect(said))).partition(b"\r\n\r\n")
@@ -119,7 +119,7 @@ async def test_after_an_error_of_its_own_it_goes_on(monkeypatch, caplog):
 
 @pytest.mark.long
 async def test_a_crowd_of_idle_clients_is_in_nobodys_way(monkeypatch, caplog):
-    monkeypatch.setattr(server, "PATIENCE_SECONDS", math.inf)
+    monkeypatch.setattr(server, "CLIENT_TIMEOUT_SECONDS", math.inf)
     async with serving() as connect:
         crowd = [await connect(b"") for _ in range(3 * CONNECTIONS_MAX)]
         watching = await connect(GET % b"watch")
@@ -137,7 +137,7 @@ async def test_clients_that_stop_writing_or_reading_are_disconnected(autojump_cl
     async with serving() as connect:
         silent, deaf = await connect(GET[:20]), await connect(GET % b"endless")
         assert await rest(silent) == b""
-        await trio.sleep(PATIENCE_SECONDS)
+        await trio.sleep(CLIENT_TIMEOUT_SECONDS)
         assert len(await rest(deaf)) < 10**8  # what the system had kept for it
 
 

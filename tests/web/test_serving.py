@@ -11,7 +11,7 @@ import trio
 
 from trio_gossip import open_member, start_member
 from trio_gossip.web import serve_page
-from trio_gossip.web._serve import TAKEN_SECONDS
+from trio_gossip.web._serve import BIND_RETRY_SECONDS
 
 HERE = "127.0.0.1:0"
 
@@ -33,9 +33,9 @@ async def test_who_finds_the_address_taken_serves_the_page_once_it_is_free(gossi
     async with gossip_network.clusters("a", cluster="shop") as (a,), serve_page(a, http) as page:
         assert page == f"http://{http}/"
         assert f"{http} is taken" in caplog.text
-        await gossip_network.run_for(2 * TAKEN_SECONDS)
+        await gossip_network.run_for(2 * BIND_RETRY_SECONDS)
         taken.close()
-        await gossip_network.run_for(TAKEN_SECONDS)
+        await gossip_network.run_for(BIND_RETRY_SECONDS)
         trio.lowlevel.current_clock().autojump_threshold = math.inf  # the browser is real
         told = await read(page, "members")
         assert (told["cluster"], told["local"]) == ("shop", "a")

@@ -50,17 +50,17 @@ async def control_socket(
     if not hasattr(os, "geteuid"):
         raise ConfigError("control needs Unix sockets, which this system does not have")
     with loading:
-        from trio_gossip._control.answers import Control
-        from trio_gossip._control.places import listening_places
+        from trio_gossip._control.handlers import Control
+        from trio_gossip._control.locations import open_locations
 
     with ExitStack() as stack:
         with as_config_error():
             path = None if control is True else optional_path("control", control)
-            places = stack.enter_context(listening_places(path, name))
+            locations = stack.enter_context(open_locations(path, name))
         async with background() as nursery:
 
             def serve(member: Cluster[Any], security: Security, about: dict[str, Any]) -> None:
-                nursery.start_soon(Control(places, member, security, None, about).run)
+                nursery.start_soon(Control(locations, member, security, None, about).run)
 
             yield serve
 

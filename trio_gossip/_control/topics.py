@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from trio_gossip._control.asking import tell_in_pieces
+from trio_gossip._control.rpc import send_chunked
 from trio_gossip._control.server import KEEPALIVE_SECONDS, RequestError
 from trio_gossip._model.errors import GossipError
 from trio_gossip._runtime.topics.messages import Gap
@@ -15,7 +15,7 @@ from trio_gossip._util.text import in_one_line
 
 if TYPE_CHECKING:
     from trio_gossip._api.cluster import Cluster
-    from trio_gossip._control.wire import Tell
+    from trio_gossip._control.wire import SendRow
 
 SUBSCRIBERS_MAX: Final = 16
 """``subscribe`` commands that one member serves at once; a further one is refused."""
@@ -32,7 +32,7 @@ class Subscribers:
         self._cluster = cluster
         self._count = 0
 
-    async def serve(self, topics: Sequence[str], tell: Tell) -> None:
+    async def serve(self, topics: Sequence[str], send_row: SendRow) -> None:
         """Send messages and gaps until the cluster stops.
 
         An empty row confirms the subscription, and is repeated while nothing else is sent.
@@ -52,11 +52,13 @@ class Subscribers:
                 item = None
                 while True:
                     if item is None:
-                        await tell(())
+                        await send_row(())
                     elif isinstance(item, Gap):
-                        await tell(("gap", item.sender, item.reason))
+                        await send_row(("gap", item.sender, item.reason))
                     else:
-                        await tell_in_pieces(tell, item.payload, "message", item.topic, item.sender)
+                        await send_chunked(
+                            send_row, item.payload, "message", item.topic, item.sender
+                        )
                     item = None
                     with trio.move_on_after(KEEPALIVE_SECONDS):
                         item = await anext(messages)

@@ -9,12 +9,12 @@ import signal
 import sys
 from typing import Final, NoReturn
 
-from trio_gossip.cli.first_process import work_in_a_child
+from trio_gossip.cli.first_process import fork_if_pid_1
 from trio_gossip.cli.standard_streams import open_closed_streams
 
 __all__ = ["main"]
 
-_OF_THE_EXTRA: Final = ("click", "rich")
+_EXTRA_PACKAGES: Final = ("click", "rich")
 _EXIT_INTERRUPTED: Final = 130
 """What shells report for a process that SIGINT ended."""
 
@@ -27,16 +27,16 @@ def main() -> NoReturn:
             before (or after) the command watches for signals.
     """
     try:
-        work_in_a_child()
+        fork_if_pid_1()
         open_closed_streams()
         from trio_gossip.cli.commands import commands
 
         commands.main(prog_name="trio-gossip")
     except ModuleNotFoundError as error:
         missing = (error.name or "").partition(".")[0]
-        if missing not in _OF_THE_EXTRA:
+        if missing not in _EXTRA_PACKAGES:
             raise
-        needed = " ".join(_OF_THE_EXTRA)
+        needed = " ".join(_EXTRA_PACKAGES)
         line = f"trio-gossip: {missing} is not installed; run: pip install {needed}"
         print(line, file=sys.stderr)
         sys.exit(2)

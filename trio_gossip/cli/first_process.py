@@ -9,7 +9,7 @@ import signal
 from typing import NoReturn
 
 
-def work_in_a_child() -> None:
+def fork_if_pid_1() -> None:
     """As process 1, return in a child only, and end as it does. Does nothing in other processes."""
     if os.getpid() != 1:
         return
@@ -25,9 +25,9 @@ def work_in_a_child() -> None:
 def _serve(child: int, awaited: set[signal.Signals]) -> NoReturn:
     """Pass signals on, and reap each process that ends, until the child has ended."""
     while True:
-        came = signal.sigwait(awaited)
-        if came != signal.SIGCHLD:
-            os.kill(child, came)
+        received = signal.sigwait(awaited)
+        if received != signal.SIGCHLD:
+            os.kill(child, received)
             continue
         ended = -1
         while ended:  # several may have ended for one signal

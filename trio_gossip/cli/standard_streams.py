@@ -20,7 +20,7 @@ WAITING_BYTES_MAX: Final = 1 << 20
 """Bytes that wait until standard error takes them. Further lines are dropped until it does, and a
 line in their place says how many."""
 
-PATIENCE_SECONDS: Final = 1.0
+FLUSH_SECONDS: Final = 1.0
 """At the end, how long a reader of standard error may stand still."""
 
 
@@ -37,30 +37,32 @@ def open_closed_streams() -> None:
 
 
 @contextmanager
-def patient_errors() -> Generator[None]:
+def nonblocking_stderr() -> Generator[None]:
     """Let no write to ``sys.stderr``, and no log line, wait for its reader.
 
     In trio's thread, a full pipe or a terminal that Ctrl-S has stopped would keep an agent from
     answering probes, and the others would declare it failed.
     """
-    found, output = sys.stderr, PatientOutput(2)
-    patient = io.TextIOWrapper(output, found.encoding, "backslashreplace", line_buffering=True)
-    _replace_errors(found, patient)
+    original, output = sys.stderr, NonblockingOutput(2)
+    nonblocking = io.TextIOWrapper(
+        output, original.encoding, "backslashreplace", line_buffering=True
+    )
+    _replace_stderr(original, nonblocking)
     try:
         yield
     finally:
         if output.finish():  # else what comes now must not wait either
-            _replace_errors(patient, found)
+            _replace_stderr(nonblocking, original)
 
 
-def _replace_errors(old: TextIO, new: TextIO) -> None:
+def _replace_stderr(old: TextIO, new: TextIO) -> None:
     sys.stderr = new
     for each in logging.root.handlers:
         if getattr(each, "stream", None) is old:
             cast("logging.StreamHandler[TextIO]", each).setStream(new)
 
 
-class PatientOutput(io.FileIO):
+class NonblockingOutput(io.FileIO):
     """A file descriptor to which :meth:`write` never waits: a thread does. What is refused is tried
     again with the next line, since a disk may have room again.
     """
@@ -69,43 +71,43 @@ class PatientOutput(io.FileIO):
         super().__init__(descriptor, "w", closefd=False)
         self._waiting = bytearray()
         self._lost = 0
-        self._news = threading.Event()
-        self._is_over = False
-        self._thread = threading.Thread(target=self._pass_on, daemon=True)
+        self._wakeup = threading.Event()
+        self._is_finished = False
+        self._thread = threading.Thread(target=self._write_loop, daemon=True)
         self._thread.start()
 
     def write(self, data: ReadableBuffer, /) -> int:
         """Take all of it, or count its lines as lost."""
-        piece = bytes(data)
-        if len(self._waiting) + len(piece) > WAITING_BYTES_MAX:
-            self._lost += piece.count(b"\n") or 1
+        chunk = bytes(data)
+        if len(self._waiting) + len(chunk) > WAITING_BYTES_MAX:
+            self._lost += chunk.count(b"\n") or 1
         else:
-            self._waiting += self._missing() + piece
-            self._news.set()
-        return len(piece)
+            self._waiting += self._pop_loss_notice() + chunk
+            self._wakeup.set()
+        return len(chunk)
 
     def finish(self) -> bool:
         """Wait for the rest while somebody reads; returns whether all of it was taken."""
-        self._waiting += self._missing()
-        self._is_over = True
-        self._news.set()
+        self._waiting += self._pop_loss_notice()
+        self._is_finished = True
+        self._wakeup.set()
         before = len(self._waiting) + 1
         while self._thread.is_alive() and len(self._waiting) < before:
             before = len(self._waiting)
-            self._thread.join(PATIENCE_SECONDS)
+            self._thread.join(FLUSH_SECONDS)
         return not self._waiting
 
-    def _missing(self) -> bytes:
+    def _pop_loss_notice(self) -> bytes:
         lost, self._lost = self._lost, 0
         line = f"trio-gossip: {lost} lines are missing here: standard error took nothing\n"
         return line.encode() if lost else b""
 
-    def _pass_on(self) -> None:
-        is_over = False
-        while not is_over:
-            self._news.wait()
-            self._news.clear()
-            is_over = self._is_over  # looked at before what waits: nothing comes after it
+    def _write_loop(self) -> None:
+        is_finished = False
+        while not is_finished:
+            self._wakeup.wait()
+            self._wakeup.clear()
+            is_finished = self._is_finished  # looked at before what waits: nothing comes after it
             try:
                 while self._waiting:
                     self._write_some()

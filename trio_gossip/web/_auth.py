@@ -38,7 +38,7 @@ class Guard:
         # Browsers send a cookie to all ports of a host. So it does not have the token itself, is
         # good for this port only, and leaves those of other ports and tokens alone.
         digest = hmac.digest(self._token, b"cookie for port %d" % port, "sha256").hex()
-        self._cookie, self._pass = f"trio-gossip-{digest[:8]}", digest[8:]
+        self._cookie, self._cookie_value = f"trio-gossip-{digest[:8]}", digest[8:]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer a request, or have it answered."""
@@ -63,7 +63,7 @@ class Guard:
         if scheme.lower() == "bearer" and self._is_token(bearer.strip().encode("latin-1")):
             return None
         known = cookie_parser(headers.get("cookie", "")).get(self._cookie, "")
-        if hmac.compare_digest(known.encode(), self._pass.encode()):
+        if hmac.compare_digest(known.encode(), self._cookie_value.encode()):
             return None
         return PlainTextResponse(
             "say who you are: ?token=..., or the header Authorization: Bearer ...\n",
@@ -75,10 +75,10 @@ class Guard:
         """To the same place without the token: the browser has a cookie from here on."""
         rest = urlencode([(name, value) for name, value in query.multi_items() if name != "token"])
         # Relative, since a proxy may serve this below another path.
-        there = RedirectResponse(f"./{path.rpartition('/')[2]}{rest and '?'}{rest}", 303)
+        redirect = RedirectResponse(f"./{path.rpartition('/')[2]}{rest and '?'}{rest}", 303)
         # "lax": a link on a page of another site may lead here.
-        there.set_cookie(self._cookie, self._pass, httponly=True, samesite="lax")
-        return there
+        redirect.set_cookie(self._cookie, self._cookie_value, httponly=True, samesite="lax")
+        return redirect
 
     def _is_token(self, data: bytes) -> bool:
         return hmac.compare_digest(data, self._token)

@@ -30,7 +30,7 @@ PORT_DEFAULT: Final = 7980
 TOKEN_CHARACTERS_MIN: Final = 16
 """Of a token that opens the page to other machines. With a shorter one no member starts."""
 
-TAKEN_SECONDS: Final = 2.0
+BIND_RETRY_SECONDS: Final = 2.0
 """Between two tries to have an address that another process has."""
 
 logger = logging.getLogger("trio_gossip.web.serving")
@@ -121,13 +121,13 @@ class Web:
         if host == "::" and not socket.has_dualstack_ipv6():
             host = "0.0.0.0"  # noqa: S104  # as was asked
         # With the number of the interface, where the address names one.
-        family, _, _, _, place = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+        family, _, _, _, sockaddr = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
         listening = socket.socket(family)
         try:
             listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             if host == "::":
                 listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-            listening.bind(place)
+            listening.bind(sockaddr)
             listening.listen()
         except OSError:
             listening.close()
@@ -140,7 +140,7 @@ class Web:
     async def run(self, cluster: Cluster[Any]) -> None:
         """Serve until the cluster stops, and wait for the address before if that is taken."""
         while self._listening is None:
-            await trio.sleep(TAKEN_SECONDS)
+            await trio.sleep(BIND_RETRY_SECONDS)
             with suppress(OSError):
                 self.listen()
         site = Site(cluster, cluster.config.cluster)

@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from tests.cli.processes import agent, running
-from trio_gossip.cli.terminal import TOGETHER_SECONDS
+from trio_gossip.cli.terminal import DEBOUNCE_SECONDS
 
 pytestmark = pytest.mark.sockets
 
@@ -162,7 +162,7 @@ async def test_a_second_signal_stops_at_once():
             await ann.end()
             bob.process.send_signal(signal.SIGTERM)
             await bob.member_event("member_left", "bob")  # it is leaving
-            await trio.sleep(1.5 * TOGETHER_SECONDS)  # what is sent sooner counts as the first one
+            await trio.sleep(1.5 * DEBOUNCE_SECONDS)  # what is sent sooner counts as the first one
             bob.process.send_signal(signal.SIGINT)
             assert await bob.end() == 1
             assert "left" not in {each["event"] for each in await bob.rest()}

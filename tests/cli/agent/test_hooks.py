@@ -13,9 +13,9 @@ from tests.cli.processes import no_files_left
 from trio_gossip._runtime.rpc.server import Question
 from trio_gossip.cli.agent import hooks
 from trio_gossip.cli.agent.hooks import (
-    answer_by,
+    answer_with_command,
+    forward_to_stderr,
     notify_systemd,
-    passing_on,
     run_for_each,
 )
 
@@ -29,15 +29,17 @@ async def run(command, *records):
             yield record
 
     with trio.fail_after(60):
-        async with passing_on() as output:
+        async with forward_to_stderr() as output:
             await run_for_each(command, told(), output)
 
 
 async def answer(*command, payload=b"", sender="ann", bytes_max=1000):
     """What a command answers."""
     with trio.fail_after(60):
-        async with passing_on() as errors:
-            return await answer_by(command, "disk", bytes_max, errors, Question(sender, payload))
+        async with forward_to_stderr() as errors:
+            return await answer_with_command(
+                command, "disk", bytes_max, errors, Question(sender, payload)
+            )
 
 
 async def test_a_command_gets_each_event_and_prints_to_standard_error(capsys):

@@ -9,7 +9,7 @@ from typing import Any
 
 import trio
 
-from trio_gossip._control.places import listening_places
+from trio_gossip._control.locations import open_locations
 from trio_gossip._control.server import ControlServer
 from trio_gossip._control.wire import Frames
 from trio_gossip.cli.control.client import ask
@@ -24,7 +24,7 @@ async def echo(command: str, arguments: list[Any]) -> list[tuple[Any, ...]]:
 @asynccontextmanager
 async def serving(path, answer=echo):
     """A server at a path for the length of a block; yields it."""
-    with listening_places(str(path), "") as places:
+    with open_locations(str(path), "") as places:
         server = ControlServer(places, answer)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(server.run)

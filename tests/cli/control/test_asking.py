@@ -12,7 +12,7 @@ import trio
 from tests.cli.control.control_helpers import connect, serving
 from tests.cli.processes import refusal, run
 from trio_gossip import Config, open_cluster
-from trio_gossip._control.asking import ask_members
+from trio_gossip._control.rpc import ask_members
 from trio_gossip._control.wire import pack
 from trio_gossip_transports import MemoryNetwork
 

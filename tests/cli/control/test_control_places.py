@@ -13,9 +13,9 @@ import pytest
 import trio
 
 from tests.cli.control.control_helpers import serving
-from trio_gossip._control import places as module
+from trio_gossip._control import locations as module
 from trio_gossip._control.listening import listen, listens
-from trio_gossip._control.places import find, listening_places
+from trio_gossip._control.locations import find, open_locations
 from trio_gossip._util.text import BadInputError
 
 pytestmark = pytest.mark.sockets
@@ -75,22 +75,22 @@ def test_an_agent_is_found_with_other_variables(machine, of_agent, of_command, l
     if lost != "nothing":
         shutil.rmtree(machine.root / lost)
     machine.environment(**of_agent)
-    with listening_places(None, "a"):
+    with open_locations(None, "a"):
         machine.environment(**of_command)
         assert find().endswith("/a.sock")
     assert "no agent of " in refusal()
 
 
 def test_commands_of_older_versions_find_it_after_a_login(machine):
-    with listening_places(None, "a") as places:
+    with open_locations(None, "a") as places:
         folder = machine.log_in() / "trio-gossip"
         for place in places:
-            place.look()
+            place.ensure_listening()
         assert [each.name for each in folder.iterdir()] == ["a.sock"]
 
 
 def test_two_agents_of_one_name_can_be_told_apart(machine):
-    with listening_places(None, "a"), listening_places(None, "a"):
+    with open_locations(None, "a"), open_locations(None, "a"):
         assert "2 agents run here (a, a-2); say which with --control " in refusal()
 
 
@@ -100,13 +100,13 @@ def test_an_agent_takes_the_place_of_one_that_was_killed(machine):
     with socket.socket(socket.AF_UNIX) as killed:
         killed.bind(str(folder / "a.sock"))
     assert "no agent of " in refusal()
-    with listening_places(None, "a"):
+    with open_locations(None, "a"):
         assert find() == str(folder / "a.sock")
 
 
 def test_sockets_of_agents_that_were_killed_do_not_pile_up(machine):
     """Jobs may have another name each time."""
-    with listening_places(None, "lives"):
+    with open_locations(None, "lives"):
         folder = Path(find()).parent
         for name, age in (("killed", 100), ("starting", 0), ("lives", 100)):
             path = folder / f"{name}.sock"
@@ -114,7 +114,7 @@ def test_sockets_of_agents_that_were_killed_do_not_pile_up(machine):
                 with closing(socket.socket(socket.AF_UNIX)) as left:
                     left.bind(str(path))
             os.utime(path, (time.time() - age,) * 2)
-        with listening_places(None, "next"):
+        with open_locations(None, "next"):
             names = {path.stem for path in folder.iterdir()}
     assert names == {"lives", "starting", "next"}
 
@@ -123,8 +123,8 @@ def test_a_folder_that_others_can_write_to_is_not_used(machine):
     folder = machine.root / "shm" / f"trio-gossip-{os.geteuid()}"
     folder.mkdir()
     folder.chmod(0o777)
-    with listening_places(None, "a") as places:
-        assert places[0].fault == f"{folder}: others can write there"
+    with open_locations(None, "a") as places:
+        assert places[0].error == f"{folder}: others can write there"
         assert find().startswith(str(machine.root / "tmp"))
         assert os.listdir(folder) == []
     assert f"; not looked for in {folder}: others can write there" in refusal()
@@ -135,8 +135,8 @@ def test_root_with_the_variables_of_another_user_is_not_in_their_way(machine, mo
     folder = machine.log_in()
     machine.environment(XDG_RUNTIME_DIR=folder)
     monkeypatch.setattr(module.os, "geteuid", lambda: folder.stat().st_uid + 1)
-    with listening_places(None, "a") as places:
-        assert places[0].fault == f"{folder}/trio-gossip: it is in a folder of another user"
+    with open_locations(None, "a") as places:
+        assert places[0].error == f"{folder}/trio-gossip: it is in a folder of another user"
     assert os.listdir(folder) == []
 
 

@@ -13,14 +13,14 @@ import trio
 from tests.cli.control.control_helpers import ask_it, connect, echo, read_all, serving, wait_until
 from trio_gossip._control import server as module
 from trio_gossip._control.server import (
-    ANSWER_SECONDS,
     CONNECTIONS_MAX,
     REQUEST_SECONDS,
+    RESPONSE_SECONDS,
     ControlStatistics,
     RequestError,
 )
 from trio_gossip._control.wire import DONE, ERROR, ROW, VERSION, pack
-from trio_gossip.cli.control.client import Answer
+from trio_gossip.cli.control.client import Response
 
 pytestmark = pytest.mark.sockets
 
@@ -32,7 +32,7 @@ def path(tmp_path):
 
 async def test_a_request_is_answered(path):
     async with serving(path) as server:
-        assert await ask_it(path, "keys", "list", 7, True) == Answer((["keys", "list", 7, True],))
+        assert await ask_it(path, "keys", "list", 7, True) == Response((["keys", "list", 7, True],))
         assert server.statistics.control_requests == 1
         await wait_until(lambda: server.statistics.control_connections == 0)
         assert server.statistics == ControlStatistics(control_requests=1)
@@ -78,7 +78,7 @@ async def test_a_refused_request_has_its_rows_and_its_reason(path):
         raise RequestError("it cannot be done", [("b", 1)])
 
     async with serving(path, refuse):
-        assert await ask_it(path, "keys") == Answer((["b", 1],), "it cannot be done")
+        assert await ask_it(path, "keys") == Response((["b", 1],), "it cannot be done")
 
 
 async def test_a_bug_in_an_answer_is_logged_and_the_agent_lives(path, caplog):
@@ -155,7 +155,7 @@ async def test_a_reader_that_does_not_read_is_given_up(path, autojump_clock):
         start = trio.current_time()
         await stream.send_all(pack("members"))
         await wait_until_timed_out(server)
-        assert trio.current_time() - start == pytest.approx(ANSWER_SECONDS, abs=1)
+        assert trio.current_time() - start == pytest.approx(RESPONSE_SECONDS, abs=1)
 
 
 async def wait_until_timed_out(server):
@@ -290,7 +290,7 @@ async def test_the_end_does_not_wait_for_an_answer_that_takes_long(path, autojum
         start = trio.current_time()
         server.end()
         assert await read_all(stream) == []
-        assert trio.current_time() - start == pytest.approx(module.FAREWELL_SECONDS)
+        assert trio.current_time() - start == pytest.approx(module.SHUTDOWN_SECONDS)
 
 
 async def test_nothing_is_logged_of_what_is_asked(path, caplog):

@@ -9,7 +9,7 @@ import trio
 
 from tests.cli.control.control_helpers import connect, serving
 from tests.cli.processes import PATIENCE, agent, command, running
-from trio_gossip._control.answers import MONITORS_MAX
+from trio_gossip._control.handlers import MONITORS_MAX
 from trio_gossip._control.server import RequestError
 from trio_gossip._control.wire import pack
 from trio_gossip.cli.control.client import info_lines

@@ -207,14 +207,14 @@ async def test_an_agent_that_ends_by_itself_fails_the_demo_at_once(autojump_cloc
 def test_news_of_the_first_life_is_not_the_return():
     phase = Return("b", ["a"], incarnation=5)
     old = {"event": "member_joined", "member": {"name": "b", "incarnation": 5}}
-    assert phase.take(Seen("a", 1.0, old)) is None
+    assert phase.handle(Seen("a", 1.0, old)) is None
     assert "a takes b back" in phase.missing
 
 
 def test_the_words_of_the_killed_process_do_not_count():
     phase = Detection("b", ["a", "c"])
     event = {"event": "member_failed", "member": {"name": "b"}, "accusers": ["b", "x"]}
-    phase.take(Seen("b", 1.0, event))
+    phase.handle(Seen("b", 1.0, event))
     assert phase.known == {}
     assert phase.probed == {}
 

@@ -15,7 +15,7 @@ import pytest
 from tests.cli.processes import environment, run, run_to_end
 from trio_gossip._model.events import MemberFailed, MemberJoined, MemberSuspected
 from trio_gossip.cli.simulate import command as module
-from trio_gossip.cli.simulate.report import tell_plan
+from trio_gossip.cli.simulate.report import summarize_plan
 from trio_gossip.cli.simulate.run import Plan, Scene
 from trio_gossip.testing import Trace
 from trio_gossip.testing.page.spread import State
@@ -124,7 +124,7 @@ def test_traffic_is_that_of_the_trace():
 @pytest.mark.long
 def test_text_and_json_say_the_same():
     outcome = Scene(PLAN).play()
-    told = tell_plan(outcome)
+    told = summarize_plan(outcome)
     text, record = "\n".join(told.lines()), told.record
     assert record["digest"] in text
     for rumour, crash in zip(outcome.deaths, record["crashes"], strict=True):

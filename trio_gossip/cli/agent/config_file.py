@@ -33,7 +33,7 @@ def configurable(command: Callable[..., Any]) -> click.Command:
         envvar=f"{ENVIRONMENT}CONFIG",
         is_eager=True,
         expose_value=False,
-        callback=_use,
+        callback=_load_defaults,
         help="Take options from this TOML file, by their long names. Variables and the"
         " command line override it.",
     )
@@ -46,7 +46,7 @@ def _options(command: click.Command) -> dict[str, click.Option]:
     return {max(each.opts, key=len).lstrip("-"): each for each in found}
 
 
-def _use(ctx: click.Context, _: click.Parameter, path: str | None) -> None:
+def _load_defaults(ctx: click.Context, _: click.Parameter, path: str | None) -> None:
     """Make what a file says the defaults of this run.
 
     Raises:
@@ -64,16 +64,16 @@ def _use(ctx: click.Context, _: click.Parameter, path: str | None) -> None:
         line = at[1] if at else str(text.count("\n") + 1)
         raise BadInputError(f"{path}:{line}: {in_one_line(reason).lower()}") from None
     values: dict[str, Any] = {}
-    mistakes = [
-        f"{path}:{_line_of(key, text, inner)}: {fault}"
+    errors = [
+        f"{path}:{_line_of(key, text, inner)}: {problem}"
         for key, whole in table.items()
         for inner, value in _entries(whole)
-        for fault in _take(ctx, key, value, values)
+        for problem in _apply_option(ctx, key, value, values)
     ]
-    if mistakes:
-        for each in mistakes[:-1]:
+    if errors:
+        for each in errors[:-1]:
             click.echo(f"trio-gossip: {in_one_line(each)}", err=True)
-        raise BadInputError(mistakes[-1])
+        raise BadInputError(errors[-1])
     ctx.default_map = {**(ctx.default_map or {}), **values}
 
 
@@ -84,7 +84,9 @@ def _entries(value: Any) -> list[tuple[str, Any]]:
     return [(name, {name: each}) for name, each in cast("dict[str, Any]", value).items()]
 
 
-def _take(ctx: click.Context, key: str, value: Any, values: dict[str, Any]) -> Iterator[str]:
+def _apply_option(
+    ctx: click.Context, key: str, value: Any, values: dict[str, Any]
+) -> Iterator[str]:
     """Note the value of an option; gives what is wrong with it."""
     options = _options(ctx.command)
     name = key.replace("_", "-")

@@ -31,10 +31,10 @@ _KINDS: Final = {name: str(field.type) for name, field in attrs.fields_dict(Conf
 
 def is_setting(name: str) -> bool:
     """Whether ``Config`` has it."""
-    return _spelled(name) in _KINDS
+    return _normalize(name) in _KINDS
 
 
-def _spelled(name: str) -> str:
+def _normalize(name: str) -> str:
     return name.strip().lower().replace("-", "_")
 
 
@@ -58,7 +58,7 @@ def settings_of(texts: Iterable[str]) -> dict[str, Any]:
     settings: dict[str, Any] = {}
     for text in texts:
         written, equals, value = text.partition("=")
-        name = _spelled(written)
+        name = _normalize(written)
         if not equals:
             raise click.BadParameter(f"{text!r} has to be NAME=VALUE, like floor_silent=6")
         if name not in _KINDS:

@@ -73,7 +73,7 @@ class Phase(ABC):
         wrong: what was seen that must not be; a phase with a fault has failed at once.
     """
 
-    def __init__(self, alive: Iterable[str], witnesses: Iterable[str], news: str) -> None:
+    def __init__(self, alive: Iterable[str], witnesses: Iterable[str], expectation: str) -> None:
         """Args:
         alive: agents that must not end and must not be declared failed meanwhile.
         witnesses: the agents that must tell the news.
@@ -81,24 +81,24 @@ class Phase(ABC):
         """
         self._alive = tuple(alive)
         self._witnesses = tuple(witnesses)
-        self._news = news
+        self._expectation = expectation
         self.known: dict[str, float] = {}
         self.wrong: list[str] = []
 
-    def take(self, seen: Seen) -> Remark | None:
+    def handle(self, seen: Seen) -> Remark | None:
         """Look at one line."""
         if seen.kind == ENDED and seen.observer in self._alive:
             code = seen.event.get("code")
             self.wrong.append(f"{seen.observer} ended by itself with code {code}")
         elif seen.kind == "member_failed" and seen.subject in self._alive:
             self.wrong.append(f"{seen.observer} declared {seen.subject} failed, which is alive")
-        return self._take(seen)
+        return self._handle(seen)
 
     @abstractmethod
-    def _take(self, seen: Seen) -> Remark | None:
+    def _handle(self, seen: Seen) -> Remark | None:
         """Look at one line that breaks no rule of every phase."""
 
-    def _learn(self, seen: Seen, step: str, text: str) -> Remark | None:
+    def _record(self, seen: Seen, step: str, text: str) -> Remark | None:
         """A witness tells the news; only its first word counts."""
         if seen.observer not in self._witnesses or seen.observer in self.known:
             return None
@@ -108,7 +108,7 @@ class Phase(ABC):
     @property
     def missing(self) -> list[str]:
         """What has not been observed so far, in words; empty when all was."""
-        return [f"{each} {self._news}" for each in self._witnesses if each not in self.known]
+        return [f"{each} {self._expectation}" for each in self._witnesses if each not in self.known]
 
 
 class Gathering(Phase):
@@ -120,13 +120,13 @@ class Gathering(Phase):
 
     _begins = "started"
 
-    def __init__(self, newcomers: Iterable[str], everybody: Sequence[str]) -> None:
-        super().__init__(everybody, (), "")
-        self._unseen = {name: set(everybody) - {name} for name in newcomers}
+    def __init__(self, newcomers: Iterable[str], members: Sequence[str]) -> None:
+        super().__init__(members, (), "")
+        self._unseen = {name: set(members) - {name} for name in newcomers}
         self.started: dict[str, Seen] = {}
         self.sees_all: dict[str, float] = {}
 
-    def _take(self, seen: Seen) -> Remark | None:
+    def _handle(self, seen: Seen) -> Remark | None:
         unseen = self._unseen.get(seen.observer, set())
         if seen.kind == "started":
             self.started[seen.observer] = seen
@@ -162,18 +162,18 @@ class Return(Gathering):
     def __init__(self, returning: str, others: Sequence[str], incarnation: int) -> None:
         super().__init__([returning], [returning, *others])
         self._witnesses = tuple(others)
-        self._news = f"takes {returning} back"
+        self._expectation = f"takes {returning} back"
         self._returning = returning
         self._incarnation = incarnation
 
-    def _take(self, seen: Seen) -> Remark | None:
+    def _handle(self, seen: Seen) -> Remark | None:
         if seen.kind == "member_joined" and seen.subject == self._returning:
             member = seen.event["member"]
             if member.get("incarnation", 0) <= self._incarnation:
                 return None
             text = f"{seen.observer} has {seen.subject} back, alive at {member.get('address')}"
-            return self._learn(seen, "returned", text)
-        return super()._take(seen)
+            return self._record(seen, "returned", text)
+        return super()._handle(seen)
 
 
 class Detection(Phase):
@@ -192,7 +192,7 @@ class Detection(Phase):
         self._victim = victim
         self.probed: dict[str, float] = {}
 
-    def _take(self, seen: Seen) -> Remark | None:
+    def _handle(self, seen: Seen) -> Remark | None:
         if seen.subject != self._victim or seen.observer not in self._witnesses:
             return None
         if seen.kind == "member_suspected":
@@ -200,7 +200,7 @@ class Detection(Phase):
                 self.probed.setdefault(seen.observer, seen.at)
             return Remark("suspected", self._suspicion(seen), seen)
         if seen.kind == "member_failed":
-            return self._learn(seen, "failed", self._verdict(seen))
+            return self._record(seen, "failed", self._verdict(seen))
         return None
 
     def _suspicion(self, seen: Seen) -> str:
@@ -239,7 +239,7 @@ class Leaving(Phase):
         self._leaver = leaver
         self._ended = False
 
-    def _take(self, seen: Seen) -> Remark | None:
+    def _handle(self, seen: Seen) -> Remark | None:
         if seen.observer == self._leaver and seen.kind == ENDED:
             self._ended = True
             code = seen.event.get("code")
@@ -250,7 +250,7 @@ class Leaving(Phase):
             self.wrong.append(f"{seen.observer} declared {self._leaver} failed, which said goodbye")
         elif seen.subject == self._leaver and seen.kind == "member_left":
             text = f"{seen.observer} sees that {self._leaver} has left, by its own word"
-            return self._learn(seen, "left", text)
+            return self._record(seen, "left", text)
         return None
 
     @property

@@ -22,7 +22,7 @@ _WIDTH: Final = 98
 
 
 @attrs.frozen(kw_only=True)
-class Told:
+class Summary:
     """What is said of a run. Nothing in it depends on real time.
 
     Attributes:
@@ -71,7 +71,7 @@ class Told:
 # -- a plan -----------------------------------------------------------------------------
 
 
-def tell_plan(outcome: Outcome) -> Told:
+def summarize_plan(outcome: Outcome) -> Summary:
     """What is said of a plan that was played."""
     plan = outcome.plan
     node_seconds = outcome.node_seconds or 1.0
@@ -82,7 +82,7 @@ def tell_plan(outcome: Outcome) -> Told:
         last = f"the last one started at {outcome.started_at:.2f} s"
         formed = f"all agreed after {outcome.formed_at:.2f} s; {last}"
     wrong = f"{outcome.suspicions} suspicions and {outcome.declarations} declarations"
-    return Told(
+    return Summary(
         passed=outcome.passed,
         parameters=[
             ("nodes", str(plan.nodes)),
@@ -177,7 +177,7 @@ def _rounded(seconds: float | None) -> float | None:
 # -- a replay ---------------------------------------------------------------------------
 
 
-def tell_replay(scenario: Scenario, report: Report, *, checked: bool) -> Told:
+def summarize_replay(scenario: Scenario, report: Report, *, checked: bool) -> Summary:
     """What is said of a scenario that was played.
 
     Args:
@@ -192,7 +192,7 @@ def tell_replay(scenario: Scenario, report: Report, *, checked: bool) -> Told:
         verdict = "passed: no rule was broken"
         if not checked:
             verdict = "ended: nothing was checked, but all agree"
-    return Told(
+    return Summary(
         passed=not report.violations,
         parameters=[
             ("nodes", str(scenario.nodes)),

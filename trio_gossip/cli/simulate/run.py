@@ -120,12 +120,12 @@ class Watch(Observer):
     def started(self, process: Process) -> None:
         """Somebody more to know."""
         self.spread.up(self._simulation.now, process.name)
-        self._look()
+        self._update_settled()
 
     def ended(self, process: Process, how: str) -> None:
         """Somebody whose end has to be known."""
         self.spread.down(self._simulation.now, process.name)
-        self._look()
+        self._update_settled()
 
     def event(self, process: Process, event: Event) -> None:
         """Somebody believes something else."""
@@ -133,9 +133,9 @@ class Watch(Observer):
         member = getattr(event, "member", None)
         if state is not None and member is not None:
             self.spread.believe(self._simulation.now, process.name, member.name, state)
-            self._look()
+            self._update_settled()
 
-    def _look(self) -> None:
+    def _update_settled(self) -> None:
         if not self.spread.is_settled:
             self.settled_at = None
         elif self.settled_at is None:
@@ -252,7 +252,7 @@ class Scene:
 
     def _outcome(self, formed_at: float | None) -> Outcome:
         simulation = self.simulation
-        everybody = [*simulation.graves, *simulation.processes.values()]
+        processes = [*simulation.graves, *simulation.processes.values()]
         spread = self.watch.spread
         return Outcome(
             plan=self.plan,
@@ -261,11 +261,11 @@ class Scene:
             deaths=tuple(sorted(self._deaths(), key=lambda each: each.ended_at or 0.0)),
             suspicions=spread.suspicions,
             declarations=spread.declarations,
-            packets=sum(process.packets_sent for process in everybody),
+            packets=sum(process.packets_sent for process in processes),
             lost=simulation.injected["loss"],
-            bytes=sum(process.bytes_sent for process in everybody),
+            bytes=sum(process.bytes_sent for process in processes),
             node_seconds=sum(
-                min(process.ended_at, simulation.now) - process.started_at for process in everybody
+                min(process.ended_at, simulation.now) - process.started_at for process in processes
             ),
             seconds=simulation.now,
             steps=simulation.steps,

@@ -14,15 +14,15 @@ from trio_gossip._model.as_json import text_fields
 from trio_gossip._util.text import BadInputError, in_one_line, visible
 from trio_gossip.cli.agent.command import tag
 from trio_gossip.cli.control.client import (
-    ANSWER_SECONDS,
-    Answer,
+    RESPONSE_SECONDS,
+    Response,
     ask,
-    asks,
+    control_options,
+    iter_rows,
     member_records,
+    poll_changes,
     run,
     table,
-    told,
-    watched,
 )
 from trio_gossip.cli.terminal import EXIT_DONE, EXIT_FAILED
 from trio_gossip.services._state.records import VALUE_BYTES_MAX
@@ -30,14 +30,14 @@ from trio_gossip.services._state.records import VALUE_BYTES_MAX
 TAGS_MAX: Final = 10
 """Tags that one command changes; more are refused."""
 
-PATIENCE_SECONDS: Final = 60
+ASK_TIMEOUT_SECONDS: Final = 60
 """How long ``ask`` waits for answers, unless it is told another time."""
 
-PATIENCE_SECONDS_MAX: Final = 86_400
+ASK_TIMEOUT_SECONDS_MAX: Final = 86_400
 """Longest time that ``ask`` can be told to wait; more is bad input."""
 
 
-def _given(text: str) -> bytes:
+def _read_value(text: str) -> bytes:
     """A value as it was written, or from standard input for ``-``."""
     if text == "-":
         data = sys.stdin.buffer.read(VALUE_BYTES_MAX + 1)
@@ -48,7 +48,7 @@ def _given(text: str) -> bytes:
     return data
 
 
-def _items(answer: Answer) -> list[Tree]:
+def _items(answer: Response) -> list[Tree]:
     """Keys and values as objects."""
     items: list[Tree] = []
     for row in answer.rows:
@@ -60,12 +60,12 @@ def _items(answer: Answer) -> list[Tree]:
     return items
 
 
-def _item_lines(told: Tree) -> Iterator[str]:
+def _item_lines(result: Tree) -> Iterator[str]:
     titles = ("key", "owner", "value")
-    return table(titles, [[each[title] for title in titles] for each in told["items"]])
+    return table(titles, [[each[title] for title in titles] for each in result["items"]])
 
 
-def _done(answer: Answer) -> Tree:
+def _done(answer: Response) -> Tree:
     match answer.rows:
         case ([bool(done)],):
             return {"done": done}
@@ -84,7 +84,7 @@ def _group(plane: str, about: str) -> click.Group:
 
     @group.command("list")
     @click.argument("prefix", default="")
-    @asks
+    @control_options
     def list_keys(*, prefix: str, control: str, as_json: bool) -> None:
         """Show the keys that begin with PREFIX, all by default."""
         request = [plane, "list", prefix]
@@ -92,10 +92,10 @@ def _group(plane: str, about: str) -> click.Group:
 
     @group.command()
     @click.argument("prefix", default="")
-    @asks
+    @control_options
     def watch(*, prefix: str, control: str, as_json: bool) -> None:
         """Show each value that changes, until Ctrl-C; first all that there are."""
-        for item in watched(control, [plane, "list", prefix], _items, ("owner", "key")):
+        for item in poll_changes(control, [plane, "list", prefix], _items, ("owner", "key")):
             if as_json:
                 click.echo(json.dumps(item))
             else:
@@ -106,7 +106,7 @@ def _group(plane: str, about: str) -> click.Group:
     @group.command()
     @click.argument("key")
     @click.option("--member", default="", metavar="NAME", help="Whose key; default: the agent's.")
-    @asks
+    @control_options
     def get(*, key: str, member: str, control: str, as_json: bool) -> int:
         """Print the value of a key; exits with 1 if there is none."""
         answer = ask(control, plane, "get", key, member)
@@ -122,14 +122,14 @@ def _group(plane: str, about: str) -> click.Group:
     @group.command("set")
     @click.argument("key")
     @click.argument("value")
-    @asks
+    @control_options
     def set_value(*, key: str, value: str, control: str, as_json: bool) -> None:
         """Write a value; "-" takes it from standard input."""
-        run(control, as_json, [plane, "set", key, _given(value)], _done, lambda _: ())
+        run(control, as_json, [plane, "set", key, _read_value(value)], _done, lambda _: ())
 
     @group.command()
     @click.argument("key")
-    @asks
+    @control_options
     def delete(*, key: str, control: str, as_json: bool) -> int:
         """Delete a key; exits with 1 if there was none."""
         found = run(control, as_json, [plane, "delete", key], _done, lambda _: ())
@@ -145,11 +145,11 @@ shared = _group("shared", "Keys that all members write: the last one wins.")
 @click.command()
 @click.argument("text")
 @click.option("--event", default="", metavar="NAME", help="As this event, among agents of Serf.")
-@asks
+@control_options
 def broadcast(*, text: str, event: str, control: str, as_json: bool) -> None:
     """Send TEXT to every other member; "-" takes it from standard input."""
     name = [event] if event else []
-    run(control, as_json, ["broadcast", _given(text), *name], _done, lambda _: ())
+    run(control, as_json, ["broadcast", _read_value(text), *name], _done, lambda _: ())
 
 
 @click.command("ask")
@@ -157,13 +157,13 @@ def broadcast(*, text: str, event: str, control: str, as_json: bool) -> None:
 @click.option("--tag", metavar="NAME[=VALUE]", help="Ask all with this tag; then without NAME.")
 @click.option(
     "--timeout",
-    type=click.IntRange(1, PATIENCE_SECONDS_MAX),
-    default=PATIENCE_SECONDS,
+    type=click.IntRange(1, ASK_TIMEOUT_SECONDS_MAX),
+    default=ASK_TIMEOUT_SECONDS,
     show_default=True,
     metavar="SECONDS",
     help="How long to wait for answers.",
 )
-@asks
+@control_options
 def ask_members(
     *, words: tuple[str, ...], tag: str | None, timeout: int, control: str, as_json: bool
 ) -> int:
@@ -176,13 +176,19 @@ def ask_members(
         words = (tag, *words)
     if not 2 <= len(words) <= 3:
         raise BadInputError("write: ask NAME QUESTION, or: ask --tag NAME=VALUE QUESTION")
-    whom, question, *payload = words
-    request = (tag is not None, whom, question, _given(payload[0]) if payload else b"", timeout)
+    target, question, *payload = words
+    request = (
+        tag is not None,
+        target,
+        question,
+        _read_value(payload[0]) if payload else b"",
+        timeout,
+    )
     answer, answered, missing = bytearray(), 0, 0
-    for row in told(control, "ask", *request, seconds=ANSWER_SECONDS + timeout):
+    for row in iter_rows(control, "ask", *request, seconds=RESPONSE_SECONDS + timeout):
         match row:
-            case [str(name), bytes(piece), bool(is_whole)]:
-                answer += piece
+            case [str(name), bytes(chunk), bool(is_whole)]:
+                answer += chunk
                 if is_whole:
                     _show(name, bytes(answer), as_json=as_json, is_only=tag is None)
                     answer.clear()
@@ -196,7 +202,7 @@ def ask_members(
             case _:
                 raise BadInputError(f"--control {control}: the agent's answer makes no sense")
     if not answered and not missing:
-        raise click.ClickException(f"no live member has the tag {whom!r}")
+        raise click.ClickException(f"no live member has the tag {target!r}")
     return EXIT_FAILED if missing else EXIT_DONE
 
 
@@ -224,15 +230,15 @@ def _show(name: str, answer: bytes, *, as_json: bool, is_only: bool) -> None:
     help="Most owners to name.",
 )
 @click.option("--tag", "wanted", default="", metavar="NAME[=VALUE]", help="Only with this tag.")
-@asks
+@control_options
 def owners(*, key: str, count: int, wanted: str, control: str, as_json: bool) -> int:
     """Name the member that owns KEY, as the agent sees it; exits with 1 if there is none."""
 
-    def read(answer: Answer) -> Tree:
+    def read(answer: Response) -> Tree:
         return {"key": key, "owners": member_records(answer.rows)}
 
-    def lines(told: Tree) -> Iterator[str]:
-        return (visible(each["name"]) for each in told["owners"])
+    def lines(result: Tree) -> Iterator[str]:
+        return (visible(each["name"]) for each in result["owners"])
 
     found = run(control, as_json, ["owners", key, count, wanted], read, lines)
     return EXIT_DONE if found["owners"] else EXIT_FAILED
@@ -241,7 +247,7 @@ def owners(*, key: str, count: int, wanted: str, control: str, as_json: bool) ->
 @click.command()
 @click.argument("changes", nargs=-1, type=tag, metavar="[NAME=VALUE]...")
 @click.option("--remove", "removed", multiple=True, metavar="NAME", help="Remove this tag.")
-@asks
+@control_options
 def tags(
     *, changes: Sequence[tuple[str, str]], removed: Sequence[str], control: str, as_json: bool
 ) -> None:
@@ -251,7 +257,7 @@ def tags(
     if len(wanted) > 2 * TAGS_MAX:
         raise BadInputError(f"change {TAGS_MAX} tags at most at once")
 
-    def read(answer: Answer) -> Tree:
+    def read(answer: Response) -> Tree:
         return {"tags": {str(name): str(value) for name, value in answer.rows}}
 
     run(
@@ -259,5 +265,5 @@ def tags(
         as_json,
         ["tags", *wanted],
         read,
-        lambda told: (visible(f"{name}={value}") for name, value in told["tags"].items()),
+        lambda result: (visible(f"{name}={value}") for name, value in result["tags"].items()),
     )

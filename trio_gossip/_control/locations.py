@@ -33,7 +33,7 @@ SESSIONS: Final = "/run/user"
 NAME_CHARACTERS: Final = 32
 """So much of an agent's name is in the name of its socket: a path has 108 bytes."""
 
-NAMESAKES_MAX: Final = 100
+SAME_NAME_MAX: Final = 100
 """Agents of one user with the same name on one machine. Commands do not find further ones."""
 
 STARTING_SECONDS: Final = 60.0
@@ -67,7 +67,7 @@ def folders() -> list[Path]:
 # -- the agent --------------------------------------------------------------------------
 
 
-class Place:
+class Location:
     """One place where an agent listens, for as long as it runs.
 
     Args:
@@ -81,36 +81,36 @@ class Place:
     def __init__(self, listen: Callable[[], Listener]) -> None:
         self._listen = listen
         self.listener: Listener | None = None
-        self.fault = ""
+        self.error = ""
         self._is_closed = False
 
-    def look(self) -> None:
+    def ensure_listening(self) -> None:
         """Listen, also anew if the file is gone. Takes as long as the file system does."""
         if self.listener is not None and self.listener.is_found():
             return
-        self._end()
+        self._close_listener()
         try:
             self.listener = self._listen()
         except BadInputError as error:
-            self.fault = str(error)
+            self.error = str(error)
             return
         logger.info("takes commands at %s", visible(self.listener.path))
         if self._is_closed:  # meanwhile, by another thread
-            self._end()
+            self._close_listener()
 
     def close(self) -> None:
         """Listen no more."""
         self._is_closed = True
-        self._end()
+        self._close_listener()
 
-    def _end(self) -> None:
+    def _close_listener(self) -> None:
         listener, self.listener = self.listener, None
         if listener is not None:
             listener.close()
 
 
 @contextmanager
-def listening_places(path: str | None, name: str) -> Generator[list[Place]]:
+def open_locations(path: str | None, name: str) -> Generator[list[Location]]:
     """Listen for commands to an agent for the length of a block.
 
     Args:
@@ -121,18 +121,18 @@ def listening_places(path: str | None, name: str) -> Generator[list[Place]]:
         BadInputError: it cannot listen at the path.
     """
     if path is None:
-        places = [Place(partial(_listen_in, folder, name)) for folder in folders()]
+        locations = [Location(partial(_listen_in, folder, name)) for folder in folders()]
     else:
-        places = [Place(partial(listen, path))]
+        locations = [Location(partial(listen, path))]
     try:
-        for place in places:
-            place.look()
-        if path is not None and places[0].listener is None:
-            raise BadInputError(places[0].fault)
-        yield places
+        for location in locations:
+            location.ensure_listening()
+        if path is not None and locations[0].listener is None:
+            raise BadInputError(locations[0].error)
+        yield locations
     finally:
-        for place in places:
-            place.close()
+        for location in locations:
+            location.close()
 
 
 def _listen_in(folder: Path, name: str) -> Listener:
@@ -143,10 +143,10 @@ def _listen_in(folder: Path, name: str) -> Listener:
             # As root, it would be in the way of the user whose folder that is.
             raise PermissionError(errno.EPERM, "it is in a folder of another user")
         folder.mkdir(mode=0o700, exist_ok=True)
-        _check(folder)
-        _clean(folder)
+        _check_private(folder)
+        _remove_stale_sockets(folder)
         stem = _stem(name)
-        names = chain([stem], (f"{stem}-{number}" for number in range(2, NAMESAKES_MAX + 1)))
+        names = chain([stem], (f"{stem}-{number}" for number in range(2, SAME_NAME_MAX + 1)))
         paths = [str(folder / f"{each}.sock") for each in names]
         return listen(next((path for path in paths if not listens(path)), paths[0]))
     except OSError as error:  # also that the path is beyond the system's 108 bytes
@@ -157,7 +157,7 @@ def _stem(name: str) -> str:
     return _UNSAFE.sub("_", name)[:NAME_CHARACTERS]
 
 
-def _clean(folder: Path) -> None:
+def _remove_stale_sockets(folder: Path) -> None:
     """Remove what agents have left that were killed: each may have had a name of its own."""
     for path in folder.glob("*.sock"):
         with suppress(FileNotFoundError):  # another agent was faster
@@ -168,7 +168,7 @@ def _clean(folder: Path) -> None:
 # -- the command ------------------------------------------------------------------------
 
 
-def stands_for(given: str, name: str) -> bool:
+def matches_name(given: str, name: str) -> bool:
     """Return whether a text is this name, or this name with a part left out."""
     head, cut, tail = given.partition(CUT)
     return given == name or (bool(cut) and name.startswith(head) and name.endswith(tail))
@@ -187,14 +187,14 @@ def find(given: str | None = None, name_at: Callable[[str], str | None] = lambda
     if given is not None and (given[:1] in ("", "/") or "\0" in given or _is_socket(given)):
         return given
     beginning = _stem((given or "").partition(CUT)[0])
-    faults: list[str] = []
+    errors: list[str] = []
     others: list[str] = []
-    for sockets in _listening(faults):
+    for sockets in _listening(errors):
         if given is None and len(sockets) == 1:
             return sockets[0]
         alike = [each for each in sockets if Path(each).stem.startswith(beginning)]
-        names = {each: name_at(each) or Path(each).stem for each in alike[:NAMESAKES_MAX]}
-        found = [each for each, name in names.items() if stands_for(given or CUT, name)]
+        names = {each: name_at(each) or Path(each).stem for each in alike[:SAME_NAME_MAX]}
+        found = [each for each, name in names.items() if matches_name(given or CUT, name)]
         if given is not None and len(found) == 1:
             return found[0]
         if found:
@@ -212,7 +212,7 @@ def find(given: str | None = None, name_at: Callable[[str], str | None] = lambda
         raise BadInputError(f"--control {given}: no such agent runs here, only {', '.join(shown)}")
     raise BadInputError(
         f"no agent of {_user()} runs here; ask as the user who runs it (sudo -u NAME),"
-        f" or say --control {_of_others()}{''.join(faults)}"
+        f" or say --control {_other_users_socket()}{''.join(errors)}"
     )
 
 
@@ -222,21 +222,21 @@ def _is_socket(path: str) -> bool:
     return False
 
 
-def _listening(faults: list[str]) -> Iterator[list[str]]:
+def _listening(errors: list[str]) -> Iterator[list[str]]:
     """The sockets of each folder in which agents listen; notes the folders that cannot be read."""
     for folder in folders():
         try:
-            _check(folder)
+            _check_private(folder)
             sockets = sorted(folder.glob("*.sock"), key=lambda path: path.stem)
             if found := [str(each) for each in sockets if listens(each)]:
                 yield found
         except FileNotFoundError:
             continue
         except OSError as error:
-            faults.append(f"; not looked for in {folder}: {describe_os_error(error)}")
+            errors.append(f"; not looked for in {folder}: {describe_os_error(error)}")
 
 
-def _check(folder: Path) -> None:
+def _check_private(folder: Path) -> None:
     """Keep away from a folder that somebody else has made in a place for all."""
     status = folder.lstat()
     if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid():
@@ -254,7 +254,7 @@ def _user() -> str:
         return f"user {os.geteuid()}"
 
 
-def _of_others() -> str:
+def _other_users_socket() -> str:
     """The socket of another user's agent, if we are root and may look."""
     sockets = (path for each in folders() for path in each.parent.glob("trio-gossip-*/*.sock"))
     return next((str(path) for path in sockets if listens(path)), "PATH")

@@ -11,46 +11,46 @@ from trio_gossip._model.errors import GossipError
 
 if TYPE_CHECKING:
     from trio_gossip._api.cluster import Cluster
-    from trio_gossip._control.wire import Tell
+    from trio_gossip._control.wire import SendRow
     from trio_gossip._runtime.rpc.replies import Replies
 
-_PIECE_BYTES: Final = 65_536
+_CHUNK_BYTES: Final = 65_536
 
 
-async def ask_members(cluster: Cluster, asked: Sequence[Any], tell: Tell) -> None:
+async def ask_members(cluster: Cluster, arguments: Sequence[Any], send_row: SendRow) -> None:
     """Ask for a command: tell each answer as it comes, and at last who gave none and why.
 
     Args:
         cluster: the member that asks.
-        asked: whether it is all with a tag; that tag, or a name; the question, its payload, and
+        arguments: whether it is all with a tag; that tag, or a name; the question, its payload, and
             seconds to wait.
-        tell: sends a row.
+        send_row: sends a row.
     """
-    to_all, whom, question, payload, seconds = asked
+    to_all, target, question, payload, seconds = arguments
     until = trio.current_time() + seconds
-    missing: dict[str, GossipError | None] = {whom: None}
+    missing: dict[str, GossipError | None] = {target: None}
     if to_all:
         try:
-            async with cluster.ask_all(whom, question, payload) as replies:
+            async with cluster.ask_all(target, question, payload) as replies:
                 missing = dict.fromkeys(replies.missing)
                 while reply := await _next(replies, until):
                     del missing[reply[0]]
-                    await tell_in_pieces(tell, reply[1], reply[0])
+                    await send_chunked(send_row, reply[1], reply[0])
                 missing = {name: replies.missing.get(name) for name in missing}
         except GossipError as error:  # nobody was asked
-            missing = {whom: error}
+            missing = {target: error}
     else:
         answer = None
         try:
             with trio.CancelScope(deadline=until):
-                answer = await cluster.ask(whom, question, payload)
+                answer = await cluster.ask(target, question, payload)
         except GossipError as error:
-            missing[whom] = error
+            missing[target] = error
         if answer is not None:
             missing.clear()
-            await tell_in_pieces(tell, answer, whom)
+            await send_chunked(send_row, answer, target)
     for name, why in missing.items():
-        await tell((name, str(why or f"{name}: no answer within {seconds} s")))
+        await send_row((name, str(why or f"{name}: no answer within {seconds} s")))
 
 
 async def _next(replies: Replies, until: float) -> tuple[str, bytes] | None:
@@ -60,8 +60,8 @@ async def _next(replies: Replies, until: float) -> tuple[str, bytes] | None:
     return None
 
 
-async def tell_in_pieces(tell: Tell, data: bytes, *before: str) -> None:
+async def send_chunked(send_row: SendRow, data: bytes, *prefix: str) -> None:
     """Send bytes of any length. Each row has ``before``, a piece, and whether that is the last."""
-    for start in range(0, len(data) or 1, _PIECE_BYTES):
-        end = start + _PIECE_BYTES
-        await tell((*before, data[start:end], end >= len(data)))
+    for start in range(0, len(data) or 1, _CHUNK_BYTES):
+        end = start + _CHUNK_BYTES
+        await send_row((*prefix, data[start:end], end >= len(data)))

@@ -14,7 +14,7 @@ import trio
 
 from trio_gossip._api.job_records import job_records
 from trio_gossip._api.statistics import tree_of
-from trio_gossip._control.asking import ask_members, tell_in_pieces
+from trio_gossip._control.rpc import ask_members, send_chunked
 from trio_gossip._control.server import KEEPALIVE_SECONDS, ControlServer, RequestError
 from trio_gossip._control.topics import Subscribers
 from trio_gossip._control.wire import (
@@ -41,9 +41,9 @@ if TYPE_CHECKING:
 
     from trio_gossip._api.cluster import Cluster
     from trio_gossip._api.state import StateItem
-    from trio_gossip._control.places import Place
-    from trio_gossip._control.server import Telling
-    from trio_gossip._control.wire import Row, Tell
+    from trio_gossip._control.locations import Location
+    from trio_gossip._control.server import StreamedResponse
+    from trio_gossip._control.wire import Row, SendRow
     from trio_gossip._model.members import Member
     from trio_gossip.services._keys.report import KeyReport
 
@@ -89,7 +89,7 @@ class Control:
 
     def __init__(
         self,
-        places: Sequence[Place],
+        locations: Sequence[Location],
         cluster: Cluster,
         security: Credentials,
         stop: StopRequest | None,
@@ -104,7 +104,7 @@ class Control:
         self._acked = 0
         self._monitors = 0
         self._subscribers = Subscribers(cluster)
-        self._server = ControlServer(places, self._respond)
+        self._server = ControlServer(locations, self._respond)
 
     async def run(self) -> None:
         """Serve until :meth:`left` or a cancellation."""
@@ -116,16 +116,20 @@ class Control:
         self._left.set()
         self._server.end()
 
-    async def _respond(self, command: str, arguments: list[Any]) -> Iterable[Row] | Telling:
+    async def _respond(
+        self, command: str, arguments: list[Any]
+    ) -> Iterable[Row] | StreamedResponse:
         """Handle a request. A program's errors name its arguments, not the agent's options."""
         try:
-            return await self._answer(command, arguments)
+            return await self._dispatch(command, arguments)
         except RequestError as error:
             if self._stop is not None:
                 raise
             raise RequestError(worded_for_program(str(error)), error.rows) from error
 
-    async def _answer(self, command: str, arguments: list[Any]) -> Iterable[Row] | Telling:
+    async def _dispatch(
+        self, command: str, arguments: list[Any]
+    ) -> Iterable[Row] | StreamedResponse:
         try:
             match command, arguments:
                 case "members", []:
@@ -145,7 +149,7 @@ class Control:
                     return map(_member_row, self._cluster.owners(key, count, tag=tag or None))
                 case "jobs", [str(prefix)]:
                     found = (each for each in self._cluster.jobs() if each.key.startswith(prefix))
-                    return partial(tell_in_pieces, data=json.dumps(job_records(found)).encode())
+                    return partial(send_chunked, data=json.dumps(job_records(found)).encode())
                 case "ping", []:
                     return ()
                 case "info", []:
@@ -173,7 +177,7 @@ class Control:
                     return partial(self._subscribers.serve, topics)
                 case "explain", [str(name)] | [str(name), bool()]:
                     text = self._cluster.explain(name, verbose=True in arguments[1:])
-                    return [(_whole(line),) for line in text.splitlines()]
+                    return [(_untruncated(line),) for line in text.splitlines()]
                 case "tags", [*changes] if not len(changes) % 2:
                     return self._tags(dict(zip(changes[::2], changes[1::2], strict=True)))
                 case _:
@@ -188,7 +192,7 @@ class Control:
         cluster = self._cluster
         trouble = cluster.trouble()
         gone = (
-            (*_member_row(each.member), each.since, each.reason.value, _whole(each.why))
+            (*_member_row(each.member), each.since, each.reason.value, _untruncated(each.why))
             for each in cluster.gone()
         )
         return chain([trouble] if trouble else [], map(_member_row, cluster.members()), gone)
@@ -204,7 +208,7 @@ class Control:
             return [(each.seed, each.members, each.error and str(each.error)) for each in results]
         raise RequestError("this agent is leaving")
 
-    async def _monitor(self, tell: Tell) -> None:
+    async def _monitor(self, send_row: SendRow) -> None:
         """Send each event as a line of JSON, until the cluster stops."""
         self._monitors += 1
         try:
@@ -214,10 +218,10 @@ class Control:
                     with trio.move_on_after(KEEPALIVE_SECONDS):
                         event = await anext(events)
                     if event is None:
-                        await tell(())
+                        await send_row(())
                     else:
                         record = {"time": round(time.time(), 6), **event_record(event)}
-                        await tell_in_pieces(tell, json.dumps(record).encode())
+                        await send_chunked(send_row, json.dumps(record).encode())
         except StopAsyncIteration:
             return
         finally:
@@ -305,7 +309,7 @@ class Control:
         return _key_rows(report)
 
 
-def _whole(text: str) -> str | bytes:
+def _untruncated(text: str) -> str | bytes:
     """Encode a text that would otherwise be truncated."""
     return text if len(text) <= TEXT_CHARACTERS_MAX else text.encode()
 
