@@ -26,7 +26,7 @@ from trio_gossip.services._state.reconcile import Comparison, answer_untrusted
 from trio_gossip.services._state.records import HybridClock, Record
 from trio_gossip.services._state.shared import SharedStore
 from trio_gossip.testing import Observer, Simulation
-from trio_gossip.testing.checkers.inside import node_of
+from trio_gossip.testing.checkers.inside import context_of
 from trio_gossip.testing.simulation.sharing import SharedTable, TableBase
 
 CODEC = NativeCodec()
@@ -292,7 +292,7 @@ def missed_updates(nodes: int, loss: float, trials: int) -> list[float]:
             if process.engine.member(subject) is not None
         )
         for process in simulation.processes.values():
-            node = node_of(process)
+            node = context_of(process)
             entry = node.table.get(subject)
             if process.name != victim and entry is not None:
                 newer = attrs.evolve(
@@ -300,7 +300,7 @@ def missed_updates(nodes: int, loss: float, trials: int) -> list[float]:
                 )
                 if entry.member.state is MemberState.ALIVE:
                     node.table.replace(entry, newer, now=node.now)
-        table = node_of(simulation.processes[victim]).table
+        table = context_of(simulation.processes[victim]).table
         began = simulation.now
 
         def has_it(table=table, subject=subject, incarnation=incarnation) -> bool:

@@ -19,7 +19,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from trio_gossip import Address, Member, MemberState
 from trio_gossip.metrics import ClusterCollector
 from trio_gossip.testing import GossipNetwork
-from trio_gossip.testing.checkers.inside import node_of
+from trio_gossip.testing.checkers.inside import context_of
 
 MEMBERS = 1000
 AGENTS = 3
@@ -79,7 +79,7 @@ def at_rest(rounds: int, seconds: float) -> tuple[list[float], list[float]]:
 async def scrapes(network: GossipNetwork, count: int) -> list[float]:
     """Milliseconds of each of so many scrapes."""
     async with network.clusters("a") as (cluster,):
-        node = node_of(cluster._driver)
+        node = context_of(cluster._driver)
         rng = random.Random(1)
         for number in range(MEMBERS):
             address = Address(f"10.0.{number // 250}.{number % 250}", 7946)

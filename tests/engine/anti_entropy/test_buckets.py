@@ -12,7 +12,7 @@ from trio_gossip.engine._anti_entropy import buckets
 from trio_gossip.engine._anti_entropy.buckets import ANSWERS_PER_SECOND, EVERYTHING, RECORDS_MAX
 from trio_gossip.engine.membership._digest import bucket_of, id_of, mark_of
 from trio_gossip.services._changelog import ChangeLog
-from trio_gossip.testing.checkers.inside import node_of
+from trio_gossip.testing.checkers.inside import context_of
 
 
 def sums_of(made, **changed):
@@ -223,7 +223,7 @@ def test_rows_of_others_or_too_many_are_refused(monkeypatch):
 def missed(world, victim, subject, *, logged):
     """All but one member hear that another is at a higher incarnation; nobody gossips of it."""
     for name, process in world.processes.items():
-        node = node_of(process)
+        node = context_of(process)
         entry = node.table.get(subject)
         if name != victim:
             newer = alive_again(entry.member)

@@ -9,7 +9,7 @@ from trio_gossip.engine import OpenExchange
 from trio_gossip.engine._anti_entropy.join_batch import COMPARE_SECONDS, TOLD_SINGLY
 from trio_gossip.engine._turn.health import CERTAIN
 from trio_gossip.testing import Simulation
-from trio_gossip.testing.checkers.inside import node_of
+from trio_gossip.testing.checkers.inside import context_of
 
 
 def learn(made, number):
@@ -74,5 +74,5 @@ def test_all_start_at_once_and_hear_of_each_other_about_once(loss):
     assert world.run_until(world.agree, 10.0)
     world.run(5.0)
     assert not any(process.seen(MemberFailed) for process in world.processes.values())
-    again = sum(node_of(each).counters["alive_stale"] for each in world.processes.values())
+    again = sum(context_of(each).counters["alive_stale"] for each in world.processes.values())
     assert again / len(names) < 3 * len(names), "told one by one it would be twelve times"

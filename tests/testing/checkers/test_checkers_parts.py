@@ -28,7 +28,7 @@ from trio_gossip.testing.checkers.detection import NoFalseFailure
 from trio_gossip.testing.checkers.expected import Pace
 from trio_gossip.testing.checkers.incarnations import Ledger
 from trio_gossip.testing.checkers.inside import (
-    carries_news,
+    carries_updates,
     first_code,
     is_well_formed,
     messages_of,
@@ -83,12 +83,12 @@ def test_the_first_code_is_seen_without_decoding():
 
 
 def test_only_single_pings_and_answers_carry_no_news():
-    assert not carries_news(pack(Ping(1, "a", "b")))
-    assert not carries_news(pack(Ack(1)))
-    assert not carries_news(pack(Nack(1)))
-    assert carries_news(pack(Suspect(1, "a", "b")))
-    assert carries_news(pack(Ping(1, "a", "b"), Suspect(1, "a", "b")))
-    assert carries_news(b"")
+    assert not carries_updates(pack(Ping(1, "a", "b")))
+    assert not carries_updates(pack(Ack(1)))
+    assert not carries_updates(pack(Nack(1)))
+    assert carries_updates(pack(Suspect(1, "a", "b")))
+    assert carries_updates(pack(Ping(1, "a", "b"), Suspect(1, "a", "b")))
+    assert carries_updates(b"")
 
 
 def test_what_cannot_be_read_has_no_messages():
@@ -130,20 +130,20 @@ def test_the_ledger_knows_what_each_life_said_at_each_incarnation():
     second = simulation.start("a", address=MOVED, incarnation=first.first_incarnation)
     ledger = Ledger()
     mine = first.engine.local
-    ledger.note(first, "a", mine)
-    ledger.note(second, "a", second.engine.local)
-    ledger.note(second, "b", Member("b", HOST, MemberState.ALIVE, 9))  # not its own row
+    ledger.record(first, "a", mine)
+    ledger.record(second, "a", second.engine.local)
+    ledger.record(second, "b", Member("b", HOST, MemberState.ALIVE, 9))  # not its own row
     assert ledger.top("a") == mine.incarnation
     assert ledger.top("b") == 0
-    assert ledger.lives_at("a", mine.incarnation) == [first, second]
+    assert ledger.processes_at("a", mine.incarnation) == [first, second]
     assert [content[0] for content in ledger.contents("a", mine.incarnation)] == [
         mine.address,
         MOVED,
     ]
-    assert ledger.contents("a", 1) == ledger.lives_at("a", 1) == []
+    assert ledger.contents("a", 1) == ledger.processes_at("a", 1) == []
     assert not ledger.has_left("a", mine.incarnation)
     left = Member("a", MOVED, MemberState.LEFT, mine.incarnation)
-    ledger.note(second, "a", left)
+    ledger.record(second, "a", left)
     assert ledger.has_left("a", mine.incarnation)
 
 

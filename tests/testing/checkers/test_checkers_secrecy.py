@@ -242,7 +242,7 @@ def test_a_ring_that_changed_by_itself_before_the_report_is_seen() -> None:
         lambda simulation: simulation.processes["c"].seal.ring.install(key_of(1, 2))
     )
     assert findings.counts == {"keys-changed": 1}
-    assert "c said" in str(findings.violations[0])
+    assert "c reported keys" in str(findings.violations[0])
 
 
 def test_an_operator_that_was_done_before_excuses_nobody() -> None:
@@ -263,7 +263,7 @@ def test_members_that_cannot_open_what_another_one_seals_are_seen() -> None:
     simulation.processes["b"].seal.ring.use(key_of(1, 1))
     checkers.finish()
     assert findings.counts == {"keys-shared": 1}
-    assert "a, c cannot open" in str(findings.violations[0])
+    assert "a, c cannot decrypt" in str(findings.violations[0])
 
 
 def test_only_the_hold_of_a_key_counts_and_not_its_place() -> None:

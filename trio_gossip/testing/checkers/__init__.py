@@ -1,1 +1,1 @@
-"""Invariants that every simulated run must keep, each in a class of its own."""
+"""Invariant checkers for simulated runs, with one class for each rule."""

@@ -1,4 +1,8 @@
-"""What every checker is: an observer with a name, a verdict, and a count of what it looked at."""
+"""Base classes for invariant checkers, and the findings that checkers report.
+
+A checker is a named, read-only observer of a simulation. It reports violations, and also counts its
+successful checks, so that a run shows which rules it never exercised.
+"""
 
 from __future__ import annotations
 
@@ -19,24 +23,24 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.process import Process
     from trio_gossip.testing.simulation.simulation import Simulation
 
-Row: TypeAlias = "Member | None"
-"""What a table says of a member; None where it has no row."""
+TableEntry: TypeAlias = "Member | None"
+"""A member's entry in a membership table, or None if the table has no such entry."""
 
-News: TypeAlias = "Sequence[Message]"
-"""The messages of a packet, not to be changed; none when it is malformed."""
+Messages: TypeAlias = "Sequence[Message]"
+"""The decoded messages of a packet. Read-only, and empty if the packet is malformed."""
 
 VIOLATIONS_MAX: Final = 100
-"""Violations that are kept of one run; more are only counted."""
+"""Maximum number of violations stored for one run. Further violations are only counted."""
 
 
 @attrs.frozen
 class Violation:
-    """Something that must not happen, and did.
+    """A violation of an invariant.
 
     Attributes:
-        time: virtual seconds.
-        checker: the name of the checker that saw it.
-        text: what was seen.
+        time: The virtual time of the violation, in seconds.
+        checker: The name of the checker that reported the violation.
+        text: A description of what the checker observed.
     """
 
     time: float
@@ -49,12 +53,12 @@ class Violation:
 
 @attrs.define
 class Findings:
-    """What the checkers of one run found.
+    """The results of all checkers in one run.
 
     Attributes:
-        violations: the first ones.
-        counts: all, by checker.
-        checked: how often each checker really had something to compare. One that stays at 0
+        violations: The first 100 violations, in order.
+        counts: The total number of violations, by checker name.
+        checked: The number of checks performed, by checker name. A checker whose count stays at 0
             proves nothing about the run.
     """
 
@@ -63,28 +67,33 @@ class Findings:
     checked: Counter[str] = attrs.Factory(Counter[str])
 
     def add(self, violation: Violation) -> None:
-        """Take one more; beyond the bound it is only counted."""
+        """Record a violation. After the first 100, violations are counted but not stored."""
         self.counts[violation.checker] += 1
         if len(self.violations) < VIOLATIONS_MAX:
             self.violations.append(violation)
 
     def idle(self) -> list[str]:
-        """The checkers that never had anything to check."""
+        """Return the sorted names of the checkers that never had anything to check."""
         return sorted(name for name, count in self.checked.items() if not count)
 
 
 class Checker(Observer):
-    """Stands outside of the engines. Override hooks of :class:`Observer` and those below; like
-    them, what is not overridden costs nothing.
+    """Base class for a rule that is checked from outside the engines.
 
-    Packets are looked at once for all checkers. Most are a single ping or answer, of which the
-    hooks here tell only what is of use; all others carry *news* and are decoded.
+    Override the hooks of :class:`Observer` and the hooks below. A hook that is not overridden is
+    never called, so it costs nothing.
 
-    Call :meth:`ok` (or :meth:`wrong`) for each comparison that was really made.
+    Each packet is inspected once on behalf of all checkers. Most packets hold a single ping or ack,
+    and the hooks report only their essentials. All other packets may carry updates (called *news*
+    in the hook names), and are decoded.
+
+    Call :meth:`ok` or :meth:`wrong` for each check that the rule actually performs.
     """
 
     name: ClassVar[str] = ""
-    """What findings call the rule: as its class, so that ``PacketLimit`` is ``packet-limit``."""
+    """The rule's name in findings. Defaults to the class name in kebab case, so ``PacketLimit``
+    becomes ``packet-limit``.
+    """
 
     def __init_subclass__(cls) -> None:
         if "name" not in vars(cls):
@@ -97,111 +106,125 @@ class Checker(Observer):
         self.begin()
 
     def begin(self) -> None:
-        """Make what the rule has to remember; nothing has happened yet.
+        """Initialize the checker's state, before anything happens in the simulation.
 
-        What is kept for each process needs no end: ``simulation.graves`` keeps those that ended.
+        State that is keyed by process needs no cleanup, because ``simulation.graves`` keeps ended
+        processes in memory anyway.
         """
 
     def ok(self) -> None:
-        """Count a comparison."""
+        """Count a check that passed."""
         self.findings.checked[self.name] += 1
 
     def wrong(self, text: str) -> None:
-        """Count a comparison that failed, and say what was seen."""
+        """Count a check that failed, and report a violation described by ``text``."""
         self.ok()
         self.findings.add(Violation(self.simulation.now, self.name, text))
 
     @property
     def strangers_spoke(self) -> bool:
-        """True once forged packets were let in. In an unencrypted cluster anybody can say anything
-        of anybody, so rules about what members may hold do not bind from then on. In an encrypted
-        one nobody hears strangers: there it is never True.
+        """Return whether forged packets have been injected into an unencrypted cluster.
+
+        Without encryption, anyone can make any claim about any member, so rules about the contents
+        of membership tables no longer apply after such an injection. An encrypted cluster drops
+        packets from unauthenticated peers, so there this property is always False.
         """
         return self.simulation.injected["hostile"] > 0 and self.simulation.sealing is None
 
     def news_sent(
         self, process: Process, news: Sequence[Message], address: Address, *, answering: bool
     ) -> None:
-        """A packet that may carry news was sent.
+        """Handle a sent packet that may carry updates.
 
         Args:
-            process: its sender.
-            news: its messages, not to be changed; none when the packet is malformed.
-            address: where it goes.
-            answering: True when the packet may be an answer: another one came in this turn.
+            process: The sender.
+            news: The packet's messages. Read-only, and empty if the packet is malformed.
+            address: The destination.
+            answering: True if the packet may be a reply, because the sender received a packet in
+                the same turn.
         """
 
     def news_arrived(
         self, process: Process, news: Sequence[Message], data: bytes, source: Address
     ) -> None:
-        """The same is about to be received by a process."""
+        """Handle a packet that may carry updates, just before ``process`` receives it."""
 
     def ping_sent(self, process: Process, address: Address) -> None:
-        """A packet was sent that begins with a ping."""
+        """Handle a sent packet whose first message is a ping."""
 
     def request_arrived(self, process: Process, request: IndirectPing, source: Address) -> None:
-        """A process is about to be asked to ping somebody else."""
+        """Handle an indirect ping request (ping-req), just before ``process`` receives it."""
 
     def taken(self, process: Process) -> None:
-        """The turn has ended in which news or a request arrived."""
+        """Handle the end of a turn in which updates or an indirect ping request arrived."""
 
     def tick(self) -> None:
-        """About a second of virtual time has passed: for what is too much for every step."""
+        """Run checks that are too expensive for every step. Called about once per virtual
+        second.
+        """
 
     def calm(self) -> None:
-        """Faults have stopped; from here on the cluster has to settle."""
+        """Handle the end of fault injection. From this point on, the cluster must converge."""
 
     def finish(self) -> None:
-        """The run is over: a last look."""
+        """Run the final checks at the end of the run."""
 
 
-class Looking(Checker):
-    """Looks at all processes that run every few seconds, and at the end."""
+class PeriodicChecker(Checker):
+    """Base class for rules that check each running process periodically, and at the end of the
+    run.
+    """
 
     every: ClassVar[int] = 2
-    """Seconds between two looks."""
+    """Interval between checks, in seconds."""
 
     _ticks = 0
 
     def tick(self) -> None:
-        """See :class:`Checker`."""
+        """Check all running processes if the interval has elapsed."""
         self._ticks += 1
         if self._ticks % self.every == 0:
             self.finish()
 
     def finish(self) -> None:
-        """See :class:`Checker`."""
+        """Check all running processes."""
         for process in self.simulation.processes.values():
             self.look(process)
 
     def look(self, process: Process) -> None:
-        """Look at one of them."""
+        """Check one running process."""
 
 
 class AfterFaults(Checker):
-    """Knows when the last thing happened that a cluster has to settle from."""
+    """Base class for rules that apply after the faults end. Tracks the time of the last
+    disturbance.
+    """
 
     _calm: float | None = None
-    """Since when nothing happens, or None while faults go on."""
+    """Time of the last disturbance since the faults ended, or None while faults are being
+    injected.
+    """
 
     def calm(self) -> None:
-        """See :class:`Checker`."""
+        """Start the calm period."""
         self._calm = self.simulation.now
         self.disturbed()
 
     def disturbed(self) -> None:
-        """Something happens from outside: the cluster may need all its time again."""
+        """Restart the calm period: after an external event, the cluster may need its full time
+        again.
+        """
         if self._calm is not None:
             self._calm = self.simulation.now
 
     def started(self, process: Process) -> None:
-        """See :class:`Observer`."""
+        """Treat the start of a process as a disturbance."""
         self.disturbed()
 
     def ended(self, process: Process, how: str) -> None:
-        """See :class:`Observer`."""
+        """Treat the end of a process as a disturbance."""
         self.disturbed()
 
     def injected(self, kind: str, names: tuple[str, ...]) -> None:
-        """See :class:`Observer`."""
+        """Treat an injected fault as a disturbance."""
         self.disturbed()

@@ -1,4 +1,6 @@
-"""Nothing grows without end, and every command comes to one."""
+"""Checkers for resource bounds and liveness: nothing grows without limit, and every command
+ends.
+"""
 # ruff: noqa: D102 - the hooks are described in Observer and Checker
 
 from __future__ import annotations
@@ -14,18 +16,18 @@ from trio_gossip.engine._detector.responder import RELAYS_EACH_MAX
 from trio_gossip.engine._messaging.messages import HELD_MESSAGES
 from trio_gossip.engine._streams.exchanges import LIFETIME_FACTOR
 from trio_gossip.engine.membership._table import TOMBSTONES_MAX
-from trio_gossip.testing.checkers.base import AfterFaults, Checker, Looking
+from trio_gossip.testing.checkers.base import AfterFaults, Checker, PeriodicChecker
 from trio_gossip.testing.checkers.inside import (
-    accusations_to_tell,
-    askings_with_timers,
-    cases_of,
+    context_of,
     held_bytes_of,
-    held_letters_of,
     held_records_of,
     is_open_stream,
     is_rechecked,
+    large_broadcast_bytes_of,
     names_ever,
-    node_of,
+    probes_with_timers,
+    queued_accusations_of,
+    suspicions_of,
 )
 
 if TYPE_CHECKING:
@@ -34,140 +36,161 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.process import Process
 
 SINGLE_TIMERS: Final = 16
-"""Timers of which there is one at most: ticks, the stages of a leave..."""
+"""Allowance for timers that exist at most once, such as periodic ticks and the stages of a
+leave.
+"""
 
 OPEN_AT_REST: Final = 4
-"""Questions and streams that an idle process may have open: its probe and a push/pull each way."""
+"""Number of probes, and of streams, that an idle process may have open. This covers its own probe
+and one push/pull in each direction.
+"""
 
-OFTEN_SECONDS: Final = 5.0
-"""Between exchanges with one member, below which those of all others may fall together."""
+FREQUENT_EXCHANGE_SECONDS: Final = 5.0
+"""The ``push_pull_interval`` below which all peers' exchanges with one member may overlap."""
 
-LETTERS_SECONDS: Final = 60.0
-"""After the last message: a long broadcast is kept for thirty, and may be fetched for twenty."""
+LARGE_BROADCAST_SECONDS: Final = 60.0
+"""Time after the last message by which all large broadcasts must be released. A large broadcast is
+stored for 30 s, and may be fetched for 20 s.
+"""
 
 REST_SECONDS: Final = 30.0
-"""How long after the faults nothing of them may be open any more: streams have timed out."""
+"""Time after the faults by which everything that they left open, such as streams, has timed out."""
 
 COMMAND_SLACK: Final = 2.0
-"""Seconds beyond its time until a command must have ended."""
+"""Seconds by which a command may exceed its timeout."""
 
-TURNS_AT_ONCE: Final = 20_000
-"""Turns in one moment of virtual time after which somebody is taken to be in a loop. A full inbox,
-once its process is resumed, makes about a thousand."""
+TURNS_PER_INSTANT_MAX: Final = 20_000
+"""Number of turns at one instant of virtual time that counts as an infinite loop. For comparison,
+resuming a process with a full inbox causes about a thousand turns.
+"""
 
 
 class EndlessTurnsError(RuntimeError):
-    """An engine wants a turn in the same moment for ever; raised to end the run."""
+    """Error that aborts a run in which engines keep taking turns while virtual time stands
+    still.
+    """
 
 
-class _Bound(Looking):
-    """Holds sizes against bounds."""
+class _Bound(PeriodicChecker):
+    """Base class for rules that compare sizes with upper bounds."""
 
     def at_most(self, process: Process, what: str, count: int, most: int) -> None:
-        """Hold a size against its bound."""
+        """Report a violation if ``count`` exceeds ``most``. ``what`` names the counted items."""
         if count > most:
-            self.wrong(f"{process.name} keeps {count} {what}, at most {most} are allowed")
+            self.wrong(f"{process.name} holds {count} {what}, but the limit is {most}")
         else:
             self.ok()
 
 
 class QueueBounds(_Bound):
-    """Queues of news have a bound: one claim for each member that ever was (newer news of it
-    replaces older), and one accusation beside it; one goodbye, and ``broadcast_queue_max`` user
-    messages. Once strangers' packets were let in, who may invent members, the bound is
-    ``members_max``. The table has never more rows than that.
+    """Gossip queues and the membership table are bounded. The queues hold at most one claim and one
+    accusation for each member that ever existed, one leave message, and ``broadcast_queue_max``
+    user messages. The table holds at most ``members_max`` entries.
+
+    One claim per member is enough because a newer update replaces an older one. Forged packets can
+    invent members, so after any were injected, the bound on claims and accusations is
+    ``members_max``.
     """
 
     def look(self, process: Process) -> None:
-        queue = node_of(process).queue
+        queue = context_of(process).queue
         config = process.config
         names = config.members_max if self.strangers_spoke else len(names_ever(self.simulation))
-        accusations = accusations_to_tell(process)
-        self.at_most(process, "accusations to tell", accusations, names)
-        self.at_most(process, "claims to tell", len(queue.membership) - accusations, names)
-        self.at_most(process, "broadcasts to tell", len(queue.user), config.broadcast_queue_max)
-        self.at_most(process, "goodbyes to tell", len(queue.urgent), 1)
-        self.at_most(process, "members", len(node_of(process).table), config.members_max)
+        accusations = queued_accusations_of(process)
+        self.at_most(process, "queued accusations", accusations, names)
+        self.at_most(process, "queued claims", len(queue.membership) - accusations, names)
+        self.at_most(process, "queued broadcasts", len(queue.user), config.broadcast_queue_max)
+        self.at_most(process, "queued leave messages", len(queue.urgent), 1)
+        self.at_most(process, "table entries", len(context_of(process).table), config.members_max)
 
 
 class MemoryBounds(_Bound, AfterFaults):
-    """What a process keeps is bounded by the members that it knows and what it was asked to do.
+    """A process's memory use is bounded by the members that it knows and the commands that it was
+    given.
 
-    * questions: its probe, three for each name that moves, sixteen for each requester of relays,
-      one for each command, and during a leave one for each member and round;
-    * timers: one or two for each row, question and stream, and a handful;
-    * tombstones: one for each member that ever was, at most ``TOMBSTONES_MAX``;
-    * records of tables that peers have sent and that are not merged yet: ``HELD_TABLES`` times
-      ``members_max``; and bytes of messages, ``HELD_MESSAGES`` times ``message_bytes_max``;
-    * when the faults have been over for half a minute: four streams, and one for each member where
-      exchanges are a few seconds apart; and four questions beside one for each member, since all
-      may look for one that is silent at the same time;
-    * and when nobody has got a message for a minute, no long broadcast is kept any more.
+    * Pending probes: two of its own, and one for each command. For each member, three to check a
+      change of address and sixteen for that member's indirect ping requests. During a leave, one
+      more for each member and round.
+    * Timers: three for each table entry and each stream, two for each probe, one for each command,
+      and ``SINGLE_TIMERS`` more.
+    * Tombstones: one for each member that ever existed, and at most ``TOMBSTONES_MAX``.
+    * Push/pull records that are not merged yet: ``HELD_TABLES`` times ``members_max``.
+    * Bytes of undelivered messages: ``HELD_MESSAGES`` times ``message_bytes_max``.
+    * From 30 s after the faults: four streams, plus one for each member if exchanges are only a few
+      seconds apart. Also four probes, plus one for each member, because all members may be looking
+      for the same silent member at once. Each open command may add one of each.
+    * From 60 s after any member last received a message: no stored large broadcasts.
     """
 
-    _spoke = 0.0
-    """When somebody got a message last."""
+    _last_message = 0.0
+    """Time at which any member last received a message."""
 
     def event(self, process: Process, event: Event) -> None:
         if type(event) is MessageReceived:
-            self._spoke = self.simulation.now
+            self._last_message = self.simulation.now
 
     def look(self, process: Process) -> None:
-        node = node_of(process)
+        context = context_of(process)
         config = process.config
         statistics = process.engine.statistics()
-        rows, questions, streams = statistics.members, statistics.questions, statistics.exchanges
-        commands = len(node.outbox.commands)
-        most = 2 + rows * (3 + RELAYS_EACH_MAX) + commands
+        entries, probes, streams = statistics.members, statistics.questions, statistics.exchanges
+        commands = len(context.outbox.commands)
+        most = 2 + entries * (3 + RELAYS_EACH_MAX) + commands
         if process.engine.is_leaving:
-            most += rows * (2 + int(config.leave_timeout / config.gossip_interval))
-        self.at_most(process, "questions", questions, most)
-        most = SINGLE_TIMERS + 3 * rows + 2 * questions + 3 * streams + commands
+            most += entries * (2 + int(config.leave_timeout / config.gossip_interval))
+        self.at_most(process, "pending probes", probes, most)
+        most = SINGLE_TIMERS + 3 * entries + 2 * probes + 3 * streams + commands
         self.at_most(process, "timers", statistics.timers, most)
         held = held_records_of(process)
-        self.at_most(process, "records of peers", held, HELD_TABLES * config.members_max)
+        self.at_most(process, "unmerged records", held, HELD_TABLES * config.members_max)
         held = held_bytes_of(process)
-        self.at_most(process, "bytes of messages", held, HELD_MESSAGES * config.message_bytes_max)
+        self.at_most(process, "undelivered bytes", held, HELD_MESSAGES * config.message_bytes_max)
         if not self.strangers_spoke:
-            stones = sum(1 for _ in node.table.tombstones())
+            tombstones = sum(1 for _ in context.table.tombstones())
             most = min(len(names_ever(self.simulation)), TOMBSTONES_MAX)
-            self.at_most(process, "tombstones", stones, most)
+            self.at_most(process, "tombstones", tombstones, most)
         if self._calm is not None and self.simulation.now - self._calm > REST_SECONDS:
-            most = OPEN_AT_REST + rows + commands
-            self.at_most(process, "questions at rest", questions, most)
-            often = rows if config.push_pull_interval < OFTEN_SECONDS else 0
-            self.at_most(process, "streams at rest", streams, OPEN_AT_REST + commands + often)
-            if self.simulation.now - self._spoke > LETTERS_SECONDS:
-                self.at_most(process, "bytes of letters at rest", held_letters_of(process), 0)
+            most = OPEN_AT_REST + entries + commands
+            self.at_most(process, "pending probes while idle", probes, most)
+            often = entries if config.push_pull_interval < FREQUENT_EXCHANGE_SECONDS else 0
+            self.at_most(process, "streams while idle", streams, OPEN_AT_REST + commands + often)
+            if self.simulation.now - self._last_message > LARGE_BROADCAST_SECONDS:
+                self.at_most(
+                    process,
+                    "bytes of large broadcasts while idle",
+                    large_broadcast_bytes_of(process),
+                    0,
+                )
 
 
 class TimersKept(_Bound):
-    """What has to end has a timer: each suspicion, each failed or left row, each stream from the
-    turn in which it is dialled; and a member that has not left goes on probing and exchanging
-    tables. A suspicion is kept for exactly the suspects. No tolerance.
+    """Everything that must end has a timer: each suspicion, each failed or left entry, and each
+    stream from the turn in which it is dialled. A member that has not left keeps its probe and
+    push/pull timers. A suspicion exists for exactly the suspect members.
 
-    With the detector that weighs evidence each attempt has its next step, and an accuser goes on
-    asking. A suspicion needs no timer of its own while helpers are asked about it.
+    With the evidence detector, each probe round has a timer for its next step, and an accuser keeps
+    probing the suspect. A suspicion needs no timer of its own while intermediaries are probing the
+    suspect. There is no tolerance.
     """
 
     def turned(self, process: Process, outputs: list[Output]) -> None:
         for output in outputs:
             if type(output) is OpenExchange:
-                self._judge_stream(process, output.exchange)
+                self._check_stream(process, output.exchange)
 
-    def _judge_stream(self, process: Process, exchange: int) -> None:
-        timers = node_of(process).timers
+    def _check_stream(self, process: Process, exchange: int) -> None:
+        timers = context_of(process).timers
         wanted: list[Key] = [("exchange", exchange), ("exchange_life", exchange)]
         if not is_open_stream(process, exchange) or all(key in timers for key in wanted):
             self.ok()
         else:
-            self.wrong(f"{process.name} has dialled a stream that may hang for ever")
+            self.wrong(f"{process.name} dialled a stream without a timeout")
 
     def look(self, process: Process) -> None:
-        node = node_of(process)
+        context = context_of(process)
         wanted: list[Key] = []
         suspects: list[str] = []
-        for entry in node.table:
+        for entry in context.table:
             member = entry.member
             if member.state is MemberState.SUSPECT:
                 suspects.append(member.name)
@@ -177,21 +200,28 @@ class TimersKept(_Bound):
                 wanted.append(("reap", member.name))
         if not process.engine.is_leaving:
             wanted += [("probe_tick", 0), ("push_pull", 0)]
-        wanted += [("asking", each.id) for each in askings_with_timers(process)]
-        missing = [f"{kind} {which}" for kind, which in wanted if (kind, which) not in node.timers]
+        wanted += [("asking", each.id) for each in probes_with_timers(process)]
+        missing = [
+            f"{kind} {which}" for kind, which in wanted if (kind, which) not in context.timers
+        ]
         if missing:
             self.wrong(f"{process.name} has no timer for {', '.join(missing)}")
-        elif sorted(suspects) != sorted(cases_of(process)):
-            self.wrong(f"{process.name} suspects {suspects}, and keeps {cases_of(process)}")
+        elif sorted(suspects) != sorted(suspicions_of(process)):
+            self.wrong(
+                f"{process.name} suspects {suspects}, but its suspicions are"
+                f" {suspicions_of(process)}"
+            )
         else:
             self.ok()
 
 
 class CommandsComplete(_Bound):
-    """Each command ends exactly once, and in its time: a leave in ``leave_timeout``, a ping in
-    ``probe_timeout``, what uses a stream with that stream, and in twelve ``stream_timeout``, the
-    longest life of one, at the latest. A change of keys has two of these. In engine time, with two
-    seconds of tolerance.
+    """Each command completes exactly once, and on time: a leave within ``leave_timeout``, and a
+    ping within ``probe_timeout``. A command that uses a stream ends with that stream, at the latest
+    after the maximum stream lifetime of twelve ``stream_timeout``. A key change may take two stream
+    lifetimes.
+
+    Durations are measured in engine time, with a tolerance of two seconds.
     """
 
     def begin(self) -> None:
@@ -200,14 +230,14 @@ class CommandsComplete(_Bound):
         self._ended: dict[Process, set[int]] = {}
 
     def turned(self, process: Process, outputs: list[Output]) -> None:
-        if process.engine.is_leaving:  # a leave may begin and end between two looks
-            for token in node_of(process).outbox.commands:
+        if process.engine.is_leaving:  # a leave may start and end between two checks
+            for token in context_of(process).outbox.commands:
                 self._open.setdefault(process, {}).setdefault(token, process.engine.time)
 
     def completed(self, process: Process, complete: Complete) -> None:
         ended = self._ended.setdefault(process, set())
         if complete.token in ended:
-            self.wrong(f"{process.name}: command {complete.token} ended twice")
+            self.wrong(f"{process.name}: command {complete.token} completed twice")
         else:
             self.ok()
         ended.add(complete.token)
@@ -217,7 +247,7 @@ class CommandsComplete(_Bound):
     def look(self, process: Process) -> None:
         opened = self._open.setdefault(process, {})
         idle = self._idle.setdefault(process, {})
-        kept = node_of(process).outbox.commands
+        kept = context_of(process).outbox.commands
         now = process.engine.time
         for token, stream in kept.items():
             opened.setdefault(token, now)
@@ -226,18 +256,18 @@ class CommandsComplete(_Bound):
         for token, since in list(opened.items()):
             waited = now - since
             if token not in kept:
-                self.wrong(f"{process.name}: command {token} was forgotten")
-            elif waited > self._patience(process, token, kept[token]):
-                self.wrong(f"{process.name}: command {token} does not end: {waited:.1f} s")
+                self.wrong(f"{process.name}: command {token} was dropped without completing")
+            elif waited > self._time_limit(process, token, kept[token]):
+                self.wrong(f"{process.name}: command {token} is still open after {waited:.1f} s")
             elif now - idle.get(token, now) > COMMAND_SLACK:
-                self.wrong(f"{process.name}: command {token} goes on without its stream")
+                self.wrong(f"{process.name}: command {token} has outlived its stream")
             else:
                 continue
             del opened[token]
 
     @staticmethod
-    def _patience(process: Process, token: int, stream: int | None) -> float:
-        """Seconds for a command with or without a stream."""
+    def _time_limit(process: Process, token: int, stream: int | None) -> float:
+        """Return the seconds that a command may take. ``stream`` is its stream, if it has one."""
         config = process.config
         if stream is not None:
             return LIFETIME_FACTOR * config.stream_timeout + COMMAND_SLACK
@@ -249,11 +279,11 @@ class CommandsComplete(_Bound):
 
 
 class Progress(Checker):
-    """A process wants to be woken again, at a finite time, until it has left; when it can run it is
-    never overdue; and it does not want turn after turn in one moment.
+    """Every process makes progress. It has a finite next deadline until it has left, it is never
+    overdue while it can run, and it does not take endless turns at one instant.
 
     Raises:
-        EndlessTurnsError: from the hook, to end a run that would never end.
+        EndlessTurnsError: From the ``turned`` hook, to abort a run that would never end.
     """
 
     def begin(self) -> None:
@@ -268,8 +298,8 @@ class Progress(Checker):
             self._turns = 0
             return
         self._turns += 1
-        if self._turns >= TURNS_AT_ONCE:
-            text = f"{TURNS_AT_ONCE} turns in one moment, the last of {process.name}"
+        if self._turns >= TURNS_PER_INSTANT_MAX:
+            text = f"{TURNS_PER_INSTANT_MAX} turns at one instant, the last by {process.name}"
             self.wrong(text)
             raise EndlessTurnsError(text)
 
@@ -279,11 +309,12 @@ class Progress(Checker):
         for process in self.simulation.processes.values():
             deadline = process.virtual(process.engine.next_deadline)
             if math.isnan(deadline) or (deadline == math.inf and not process.engine.is_leaving):
-                self.wrong(f"{process.name} never wants to be woken again")
+                self.wrong(f"{process.name} has no next deadline and would never wake up")
             elif process.can_run and deadline < now:
-                # Once may be in the middle of what waited for it; the next tick is a second later.
+                # A process that is overdue once may still be working through its backlog. Report it
+                # only if it is still overdue at the next tick, a second later.
                 self._overdue.add(process)
                 if process in before and now - deadline > 1.0:
-                    self.wrong(f"{process.name} was to be woken at {deadline:.3f}")
+                    self.wrong(f"{process.name} missed its deadline at t={deadline:.3f}")
             else:
                 self.ok()

@@ -1,4 +1,4 @@
-"""All checkers, and how they are set on a simulation together."""
+"""The list of built-in checkers, and :func:`attach`, which connects checkers to a simulation."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from trio_gossip.testing.checkers.base import Checker
 from trio_gossip.testing.checkers.inside import (
     INDIRECT_PING,
     PING,
-    carries_news,
+    carries_updates,
     first_code,
     messages_of,
 )
@@ -92,16 +92,18 @@ ALL: Final[tuple[type[Checker], ...]] = (
     secrecy.KeysChanged,
     secrecy.KeysShared,
 )
-"""Every rule. Each class says in its docstring what it demands, where that is from, and what it
-tolerates."""
+"""All built-in rules. Each class's docstring gives the invariant, its source and its tolerances.
+The manual prints the first paragraph of each docstring.
+"""
 
 TICK_SECONDS: Final = 1.0
-"""Virtual seconds between two ticks of the checkers."""
+"""Interval between calls of :meth:`Checker.tick`, in virtual seconds."""
 
 
 class Checkers(Observer):
-    """Some checkers on one simulation, made by :func:`~trio_gossip.testing.attach`. Looks at each
-    packet for all.
+    """The checkers attached to one simulation, as returned by :func:`~trio_gossip.testing.attach`.
+
+    This object inspects each packet once, and dispatches it to the hooks of all its checkers.
     """
 
     def __init__(self, simulation: Simulation, members: Iterable[Checker]) -> None:
@@ -109,16 +111,18 @@ class Checkers(Observer):
         self.members = tuple(members)
         self._next_tick = 0.0
         self._answering = False
-        self._taking = False
-        self._news_sent = self._wanted("news_sent")
-        self._news_arrived = self._wanted("news_arrived")
-        self._ping_sent = self._wanted("ping_sent")
-        self._request_arrived = self._wanted("request_arrived")
-        self._taken = self._wanted("taken")
-        self._ticked = self._wanted("tick")
+        self._has_input = False
+        self._news_sent = self._overrides_of("news_sent")
+        self._news_arrived = self._overrides_of("news_arrived")
+        self._ping_sent = self._overrides_of("ping_sent")
+        self._request_arrived = self._overrides_of("request_arrived")
+        self._taken = self._overrides_of("taken")
+        self._ticked = self._overrides_of("tick")
 
-    def _wanted(self, hook: str) -> list[Callable[..., None]]:
-        """The methods of the checkers that have overridden a hook of :class:`Checker`."""
+    def _overrides_of(self, hook: str) -> list[Callable[..., None]]:
+        """Return the bound methods of the checkers that override the :class:`Checker` hook
+        ``hook``.
+        """
         return [
             getattr(checker, hook)
             for checker in self.members
@@ -126,20 +130,20 @@ class Checkers(Observer):
         ]
 
     def sent(self, process: Process, data: bytes, address: Address) -> None:
-        """See :class:`Observer`."""
+        """Dispatch a sent packet to the ``ping_sent`` and ``news_sent`` hooks."""
         if first_code(data) == PING:
             for hook in self._ping_sent:
                 hook(process, address)
-        if carries_news(data):
+        if carries_updates(data):
             messages = messages_of(data)
             for hook in self._news_sent:
                 hook(process, messages, address, answering=self._answering)
 
     def arrived(self, process: Process, data: bytes, source: Address) -> None:
-        """See :class:`Observer`."""
+        """Dispatch a received packet to the ``news_arrived`` and ``request_arrived`` hooks."""
         self._answering = True
-        if carries_news(data):
-            self._taking = True
+        if carries_updates(data):
+            self._has_input = True
             messages = messages_of(data)
             for hook in self._news_arrived:
                 hook(process, messages, data, source)
@@ -147,17 +151,18 @@ class Checkers(Observer):
             return
         for message in messages_of(data):
             if isinstance(message, IndirectPing):
-                self._taking = True
+                self._has_input = True
                 for hook in self._request_arrived:
                     hook(process, message, source)
 
     def turned(self, process: Process, outputs: list[Output]) -> None:
-        """See :class:`Observer`. Between two steps, with everything in order, is also the time for
-        what is done once a second.
+        """Call the ``taken`` hooks, and once per second the ``tick`` hooks.
+
+        Ticks run here because all state is consistent between two turns.
         """
         self._answering = False
-        if self._taking:
-            self._taking = False
+        if self._has_input:
+            self._has_input = False
             for hook in self._taken:
                 hook(process)
         if self._simulation.schedule.now >= self._next_tick:
@@ -166,12 +171,12 @@ class Checkers(Observer):
                 hook()
 
     def calm(self) -> None:
-        """Say that the faults have stopped."""
+        """Notify every checker that fault injection has ended."""
         for checker in self.members:
             checker.calm()
 
     def finish(self) -> None:
-        """Say that the run is over."""
+        """Notify every checker that the run is over, so that it runs its final checks."""
         for checker in self.members:
             checker.finish()
 
@@ -179,12 +184,12 @@ class Checkers(Observer):
 def attach(
     simulation: Simulation, findings: Findings, checkers: Iterable[type[Checker]] = ALL
 ) -> Checkers:
-    """Set checkers on a simulation in which nothing has started yet.
+    """Attach checkers to a simulation. Call this before starting any process.
 
     Args:
-        simulation: what they look at.
-        findings: where they say what they saw.
-        checkers: which ones; each is made anew.
+        simulation: The simulation to observe.
+        findings: The object that collects the results.
+        checkers: The checker classes. A new instance of each is created.
     """
     made = Checkers(simulation, [checker(simulation, findings) for checker in checkers])
     for checker in made.members:

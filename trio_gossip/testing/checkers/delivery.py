@@ -1,4 +1,4 @@
-"""What the application sends arrives: once, whole, in order where that is wanted."""
+"""Checkers for application messages: at-most-once delivery, ordering, coverage and integrity."""
 # ruff: noqa: D102 - the hooks are described in Observer and Checker
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ import attrs
 
 from trio_gossip._model.events import Delivery, Event, MessageReceived
 from trio_gossip.codec.messages import Announce, Broadcast
-from trio_gossip.testing.checkers.base import Checker, News
+from trio_gossip.testing.checkers.base import Checker, Messages
 from trio_gossip.testing.checkers.expected import TRANSMISSIONS
 from trio_gossip.testing.checkers.inside import (
-    active_of,
-    all_lives,
+    active_count_of,
+    all_processes,
+    context_of,
     evidence_of,
-    node_of,
 )
 
 if TYPE_CHECKING:
@@ -26,32 +26,40 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.process import Process
 
 PRESENT_SECONDS: Final = 10.0
-"""How long a process must have run to be expected to get a broadcast."""
+"""Time for which a process must have been running before it is expected to receive a broadcast."""
 
 MISSED_SHARE: Final = 0.2
-"""Share of expected deliveries that may be missing in one run."""
+"""Fraction of the expected deliveries that may be missing in one run."""
 
-GHOSTS: Final = 1.25
-"""How many times the running members a process may count: transmissions to the dead are lost."""
+MEMBER_RATIO_MAX: Final = 1.25
+"""Maximum ratio of a process's active members to the running processes, for deliveries to be
+expected. Transmissions to dead members are wasted.
+"""
 
 _Key: TypeAlias = tuple[str, bytes | int]
-"""The sender of a broadcast, and its payload or length."""
+"""The sender of a broadcast, and either its payload or its length."""
 
 
 class _Broadcasts(Checker):
-    """Knows all broadcasts that members made: their numbers, by sender and payload. What is only
-    announced by gossip, and goes by stream, is known by its length.
+    """Base class that records the ID of every broadcast sent, by sender and payload.
+
+    A large broadcast is only announced by gossip and then fetched by stream, so it is identified by
+    its length instead of its payload.
     """
 
     def begin(self) -> None:
         self._numbers: dict[_Key, set[tuple[int, int]]] = {}
-        """As epoch and counter; several for equal broadcasts."""
+        """IDs as ``(epoch, counter)``. Identical broadcasts share a key, and have several IDs."""
 
-    def news_sent(self, process: Process, news: News, address: Address, *, answering: bool) -> None:
+    def news_sent(
+        self, process: Process, news: Messages, address: Address, *, answering: bool
+    ) -> None:
         for message in news:
             if isinstance(message, Broadcast | Announce) and message.origin == process.name:
                 number = (message.epoch, message.counter)
-                self._numbers.setdefault((message.origin, _what(message)), set()).add(number)
+                self._numbers.setdefault((message.origin, _payload_or_size(message)), set()).add(
+                    number
+                )
 
     def event(self, process: Process, event: Event) -> None:
         if type(event) is MessageReceived and event.delivery is Delivery.BROADCAST:
@@ -60,42 +68,49 @@ class _Broadcasts(Checker):
             self.heard(process, length if is_announced else whole)
 
     def heard(self, process: Process, key: _Key) -> None:
-        """The application of a process has got a broadcast."""
+        """Handle the delivery of a broadcast to the application of ``process``."""
 
 
-def _what(message: Broadcast | Announce) -> bytes | int:
+def _payload_or_size(message: Broadcast | Announce) -> bytes | int:
     return message.payload if isinstance(message, Broadcast) else message.size
 
 
 class BroadcastOnce(_Broadcasts):
-    """A process delivers each broadcast at most once, never its own, and none that was not sent.
+    """A process delivers each broadcast at most once. It never delivers its own broadcasts, or a
+    broadcast that was not sent.
 
-    A broadcast is known by origin, epoch and counter; equal payloads may come as often as they
-    were sent. No tolerance, but that forged ones are not judged.
+    A broadcast is identified by origin, epoch and counter, so equal payloads may be delivered as
+    often as they were sent. There is no tolerance, but the rule does not apply after forged packets
+    were injected.
     """
 
     def begin(self) -> None:
         super().begin()
-        self._got: Counter[tuple[Process, _Key]] = Counter()
+        self._deliveries: Counter[tuple[Process, _Key]] = Counter()
 
     def heard(self, process: Process, key: _Key) -> None:
-        self._got[process, key] += 1
+        self._deliveries[process, key] += 1
         if self.strangers_spoke:
             return
         sender, what = key
-        got, sent = self._got[process, key], len(self._numbers.get(key, ()))
+        got, sent = self._deliveries[process, key], len(self._numbers.get(key, ()))
         if sender == process.name:
-            self.wrong(f"{process.name} got its own broadcast {what!r}")
+            self.wrong(f"{process.name} delivered its own broadcast {what!r}")
         elif got > sent:
-            self.wrong(f"{process.name} got {what!r} of {sender} {got} times, sent {sent}")
+            self.wrong(
+                f"{process.name} delivered {what!r} from {sender} {got} times, but"
+                f" it was sent {sent} times"
+            )
         else:
             self.ok()
 
 
 class BroadcastsInOrder(_Broadcasts):
-    """With ``broadcasts_in_order`` a process delivers the broadcasts of each sender in the order in
-    which they were sent, whatever overtakes what and whatever is lost. No tolerance, but that
-    forged ones are not judged, nor those that are like another one of their sender.
+    """With ``broadcasts_in_order``, a process delivers each sender's broadcasts in the order in
+    which they were sent, despite reordering and loss.
+
+    There is no tolerance, but the rule does not apply after forged packets were injected, or to
+    broadcasts that are indistinguishable from another of the same sender.
     """
 
     def begin(self) -> None:
@@ -113,7 +128,7 @@ class BroadcastsInOrder(_Broadcasts):
         if number > last:
             self.ok()
         else:
-            self.wrong(f"{process.name} got {number} of {sender} after {last}")
+            self.wrong(f"{process.name} delivered broadcast {number} from {sender} after {last}")
 
 
 @attrs.define(eq=False)
@@ -126,26 +141,37 @@ class _Awaited:
 
 
 class BroadcastToAll(Checker):
-    """Broadcasts reach all members, best effort: of all deliveries that can be expected in a run,
-    no more than a fifth are missing (or fifteen). Gossip with a transmit limit misses one member in
-    a hundred with ten members, more with fewer and under loss, and what misses one often misses
+    """Broadcasts reach all members on a best-effort basis: at most 20% of the deliveries expected
+    in a run (or 15, if that is more) are missing.
+
+    With ten members, gossip with a transmit limit misses about 1% of them. It misses more in
+    smaller clusters and under packet loss, and a broadcast that misses one member often misses
     others too.
 
-    Expected is a delivery to each process that has run for ten seconds, runs on for as long without
-    leaving (a process that has left may run on) and holds the origin at its present life; while the
-    origin runs on, and no link that leads from it is cut (of five members with one dead, that takes
-    half of its four transmissions); while both count as many members as run, and few more; and only
-    if neither is excused meanwhile.
+    A delivery is expected if all of these hold:
 
-    Not judged in runs in which a broadcast was dropped by a full queue or did not fit a packet, nor
-    with the local preset, whose two transmissions are made for a network that loses nothing.
+    * The recipient has been running for ten seconds, and runs for ten more without leaving (a
+      process may keep running after it has left).
+    * The recipient knows the origin's current process.
+    * The origin keeps running, and none of its outgoing links is cut. Among five members of which
+      one is dead, a cut link wastes half of the four transmissions.
+    * Both have at least as many active members as there are running processes, and not many more.
+    * Neither is excused in the meantime.
+
+    The rule does not apply to runs in which a broadcast was dropped by a full queue or did not fit
+    in a packet. Nor does it apply to the local preset, whose two transmissions assume a lossless
+    network.
     """
 
     kind: ClassVar[type[Broadcast | Announce]] = Broadcast
     seconds: ClassVar[float] = 10.0
-    """For a broadcast to reach everybody: many times what gossip takes with a hundred members."""
+    """Time allowed for a broadcast to reach all members: many times what gossip needs for 100
+    members.
+    """
     few: ClassVar[int] = 15
-    """So many may be missing however few were expected: of some broadcasts that died early."""
+    """Number of deliveries that may always be missing, to allow for broadcasts that die out
+    early.
+    """
 
     def begin(self) -> None:
         self._begun: set[tuple[str, int, int]] = set()
@@ -153,7 +179,9 @@ class BroadcastToAll(Checker):
         self._expected = 0
         self._missed: list[str] = []
 
-    def news_sent(self, process: Process, news: News, address: Address, *, answering: bool) -> None:
+    def news_sent(
+        self, process: Process, news: Messages, address: Address, *, answering: bool
+    ) -> None:
         for message in news:
             if isinstance(message, self.kind) and message.origin == process.name:
                 key = (message.origin, message.epoch, message.counter)
@@ -174,7 +202,7 @@ class BroadcastToAll(Checker):
         }
         if by:
             now = self.simulation.now
-            self._awaited.append(_Awaited(process, _what(message), now, by, len(by)))
+            self._awaited.append(_Awaited(process, _payload_or_size(message), now, by, len(by)))
 
     def _may_expect(self, process: Process, message: Broadcast | Announce) -> bool:
         return (
@@ -187,14 +215,14 @@ class BroadcastToAll(Checker):
         )
 
     def _is_cut_off(self, process: Process) -> bool:
-        """True while nothing reaches some other member on the direct way."""
+        """Return whether the direct link from ``process`` to any other member is cut."""
         severed = self.simulation.links.is_severed
         names = self.simulation.processes
         return any(severed(process.name, name) for name in names if name != process.name)
 
     def _sees_all(self, process: Process) -> bool:
         running = len(self.simulation.processes)
-        return running <= active_of(process) <= GHOSTS * running
+        return running <= active_count_of(process) <= MEMBER_RATIO_MAX * running
 
     def event(self, process: Process, event: Event) -> None:
         if type(event) is MessageReceived and event.delivery is Delivery.BROADCAST:
@@ -208,7 +236,7 @@ class BroadcastToAll(Checker):
         for awaited in list(self._awaited):
             source = awaited.source
             if not source.running or source.engine.is_leaving or self._is_cut_off(source):
-                self._awaited.remove(awaited)  # it may have told nobody, or hardly anybody
+                self._awaited.remove(awaited)  # the origin may have reached few members, or none
                 continue
             for process in list(awaited.by):
                 gone = not process.running or process.engine.is_leaving
@@ -219,7 +247,7 @@ class BroadcastToAll(Checker):
                 self._awaited.remove(awaited)
                 self._expected += awaited.expected
                 self._missed += [
-                    f"{awaited.what!r} of {source.name} missed {process.name}"
+                    f"{awaited.what!r} from {source.name} did not reach {process.name}"
                     for process in awaited.by
                 ]
 
@@ -234,17 +262,19 @@ class BroadcastToAll(Checker):
 
     def _has_dropped(self) -> bool:
         return any(
-            node_of(process).counters.get(counter)
-            for process in all_lives(self.simulation)
+            context_of(process).counters.get(counter)
+            for process in all_processes(self.simulation)
             for counter in ("broadcast_dropped", "message_too_large")
         )
 
 
 class ReliableDelivery(Checker):
-    """A reliable message whose command has succeeded was delivered before; none is delivered more
-    often than commands were given. Counted for each sender, as commands name no message: the
-    successes (commands that end without a result and without an error) never exceed the
-    deliveries.
+    """A reliable message is delivered before its command succeeds, and is not delivered more often
+    than it was sent.
+
+    Commands do not identify their message, so the rule compares totals for each sender. Successes
+    (commands that complete without a result or an error) never exceed deliveries, and deliveries
+    never exceed commands.
     """
 
     def begin(self) -> None:
@@ -256,10 +286,10 @@ class ReliableDelivery(Checker):
             return
         sender = event.sender
         self._delivered[sender] += 1
-        given = sum(each.tokens for each in all_lives(self.simulation) if each.name == sender)
+        given = sum(each.tokens for each in all_processes(self.simulation) if each.name == sender)
         if self._delivered[sender] > given:
             count = self._delivered[sender]
-            self.wrong(f"{count} reliable messages of {sender}, which gave {given} commands")
+            self.wrong(f"{count} reliable messages from {sender} for only {given} commands")
         else:
             self.ok()
 
@@ -269,25 +299,29 @@ class ReliableDelivery(Checker):
         sender = process.name
         self._completed[sender] += 1
         if self._completed[sender] > self._delivered[sender]:
-            self.wrong(f"{sender}: command {complete.token} succeeded, and nothing was delivered")
+            self.wrong(f"{sender}: command {complete.token} succeeded before any delivery")
         else:
             self.ok()
 
 
-CUT_MOST: Final = 0.5
-"""Share of what is sent by stream that may break it."""
+STREAM_FAULTS_MAX: Final = 0.5
+"""Probability of a stream fault above which a link counts as cut."""
 
 
 class AnnouncedToAll(BroadcastToAll):
-    """Long broadcasts reach all members, best effort: the same as for ``broadcast-to-all`` of what
-    is announced by gossip and fetched by stream, within half a minute. A member whose first teller
-    does not answer asks the next one, so streams that fail excuse nobody, unless most of them do: a
-    question and its answer then come through once in many minutes.
+    """Large broadcasts, which are announced by gossip and fetched by stream, reach all members on a
+    best-effort basis within 30 s. The conditions are those of ``broadcast-to-all``.
+
+    If the first announcer does not respond, a member fetches from the next. Failing streams are
+    therefore no excuse, unless most streams fail: then a request and its response get through only
+    once in many minutes.
     """
 
     kind: ClassVar[type[Broadcast | Announce]] = Announce
     seconds: ClassVar[float] = 30.0
-    """For a long broadcast to reach everybody: a member that heard of one asks for 20 s."""
+    """Time allowed for a large broadcast to reach all members. A member tries to fetch it for 20
+    s.
+    """
     few: ClassVar[int] = 6
 
     def _is_cut_off(self, process: Process) -> bool:
@@ -297,7 +331,8 @@ class AnnouncedToAll(BroadcastToAll):
         names = self.simulation.processes
         faults = [between(process.name, name) for name in names if name != process.name]
         return any(
-            max(each.stream_cut, each.dial_refuse, each.dial_hang) > CUT_MOST for each in faults
+            max(each.stream_cut, each.dial_refuse, each.dial_hang) > STREAM_FAULTS_MAX
+            for each in faults
         )
 
 
@@ -305,12 +340,14 @@ _HEAD: Final = b"sealed "
 _DIGITS: Final = 8
 
 HEAD_BYTES: Final = len(_HEAD) + 2 * _DIGITS + 1
-"""What the seal takes of a payload; shorter ones go without."""
+"""Size of the header with length and checksum. Shorter payloads have no header."""
 
 
 def sealed(mark: bytes, size: int) -> bytes:
-    """A payload of ``size`` bytes that carries its length, its checksum and as much of ``mark`` as
-    has room. One too short for the seal is the beginning of the mark.
+    """Return a payload of ``size`` bytes with its length, its checksum and as much of ``mark`` as
+    fits.
+
+    If ``size`` is too small for the header, the payload is just the start of ``mark``.
     """
     if size < HEAD_BYTES:
         return mark.ljust(size, b".")[:size]
@@ -319,7 +356,7 @@ def sealed(mark: bytes, size: int) -> bytes:
 
 
 def is_whole(payload: bytes) -> bool | None:
-    """True for a payload as it was sealed, False for a damaged one, None for one without a seal."""
+    """Return whether a payload's length and checksum are correct, or None if it has no header."""
     if not payload.startswith(_HEAD):
         return None
     body = payload[HEAD_BYTES:]
@@ -327,8 +364,8 @@ def is_whole(payload: bytes) -> bool | None:
 
 
 class DeliveredWhole(Checker):
-    """What the application of a scenario sends arrives as it was: each payload carries its length
-    and its checksum, see ``sealed``. Others are not judged.
+    """Payloads that a scenario's application sends arrive intact. Each carries its own length and
+    checksum, and payloads without them are not checked.
     """
 
     def event(self, process: Process, event: Event) -> None:
@@ -336,6 +373,6 @@ class DeliveredWhole(Checker):
             return
         whole = is_whole(event.payload)
         if whole is False:
-            self.wrong(f"{process.name} got a damaged payload: {event.payload[:80]!r}")
+            self.wrong(f"{process.name} delivered a corrupted payload: {event.payload[:80]!r}")
         elif whole:
             self.ok()

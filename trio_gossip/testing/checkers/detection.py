@@ -1,4 +1,8 @@
-"""Whose silence is found, how soon, and who is never blamed."""
+"""Checkers for the failure detector: accuracy, detection time and probe rate.
+
+Accuracy means that a running member is not declared failed. The bounds come from SWIM and Lifeguard
+for memberlist's detector, and from ``docs/detector_rules`` for the evidence detector.
+"""
 # ruff: noqa: D102 - the hooks are described in Observer and Checker
 
 from __future__ import annotations
@@ -12,23 +16,23 @@ from trio_gossip._model.events import Event, MemberFailed
 from trio_gossip._model.failures import Evidence
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Alive, IndirectPing
-from trio_gossip.testing.checkers.base import Checker, News, Row
+from trio_gossip.testing.checkers.base import Checker, Messages, TableEntry
 from trio_gossip.testing.checkers.expected import (
     TRANSMISSIONS,
     Pace,
     attempt_seconds,
-    back_seconds,
+    crash_detection_seconds,
     detection_probes,
     graded_longest,
-    known_seconds,
+    recovery_seconds,
 )
-from trio_gossip.testing.checkers.incarnations import HeldAgainst
+from trio_gossip.testing.checkers.incarnations import LedgerChecker
 from trio_gossip.testing.checkers.inside import (
-    active_of,
-    asks_whether_it_is_back,
-    counts,
+    active_count_of,
     holds_lifeline,
-    weighs,
+    is_checking_revival,
+    sees_active,
+    uses_evidence_detector,
 )
 
 if TYPE_CHECKING:
@@ -40,14 +44,15 @@ if TYPE_CHECKING:
 
 
 def _is_alone(simulation: Simulation, process: Process) -> bool:
-    return 2 * active_of(process) < len(simulation.processes)
+    return 2 * active_count_of(process) < len(simulation.processes)
 
 
-class _Wronged(HeldAgainst):
-    """Told of each verdict on a member that runs, and of no former life of it.
+class _FalsePositiveChecker(LedgerChecker):
+    """Base class that classifies each ``MemberFailed`` event as correct or as a false positive.
 
-    But not where packets are told on too seldom to be heard (``retransmit_mult``), nor by or of a
-    member that counts less than half of those that run: its join failed.
+    A false positive concerns a running member, and not an earlier process of the same name. It is
+    ignored if ``retransmit_mult`` is too low for gossip to be reliable. It is also ignored if the
+    observer or the subject knows fewer than half of the running members, because its join failed.
     """
 
     def event(self, process: Process, event: Event) -> None:
@@ -57,7 +62,7 @@ class _Wronged(HeldAgainst):
         if (
             subject is None
             or subject.engine.local.state is not MemberState.ALIVE
-            or self.ledger.lives_at(subject.name, event.member.incarnation) != [subject]
+            or self.ledger.processes_at(subject.name, event.member.incarnation) != [subject]
         ):
             self.right()
         elif process.config.retransmit_mult >= TRANSMISSIONS and not (
@@ -66,33 +71,38 @@ class _Wronged(HeldAgainst):
             self.wronged(process, event)
 
     def right(self) -> None:
-        """A verdict was right."""
+        """Handle a correct failure verdict."""
 
     def wronged(self, process: Process, event: MemberFailed) -> None:
-        """A process has declared a member failed that runs."""
+        """Handle a false positive: ``process`` has declared a running member failed."""
 
 
-class NoFalseFailure(_Wronged):
-    """A member that runs is not declared failed (Lifeguard section III).
+class NoFalseFailure(_FalsePositiveChecker):
+    """A running member is not declared failed (Lifeguard section III).
 
-    Mild faults are no excuse: packet loss up to a tenth, duplication, reordering, short pauses. Not
-    judged when the member, the observer or one of the accusers is excused (a member that is cut off
-    or was paused for long accuses others wrongly), nor when the accusation is of a former life or
-    of an incarnation that two lives had. Nor with the local preset, whose two transmissions are
-    made for a network that loses nothing: a refutation may miss somebody. Nor when the observer or
-    the member counts less than half of those that run: its join failed. Such an observer has nobody
-    to ask for help. Such a member has nobody to tell that it lives, and may answer strangers with
-    no more bytes than they sent, less than a refutation takes.
+    Mild faults are no excuse: packet loss of up to 10%, duplication, reordering and short pauses.
+    The rule does not apply in these cases:
 
-    Nor when it was taken for a refusal of the member's kernel, and the network has refused streams
-    in the name of others: with that, a member of which nothing is heard for half a second is gone.
+    * The member, the observer or one of the accusers is excused. A member that is cut off, or was
+      paused for long, accuses others wrongly.
+    * The accusation concerns an earlier process of that name, or an incarnation that two processes
+      shared.
+    * The cluster uses the local preset. Its two transmissions assume a lossless network, so a
+      refutation may miss a member.
+    * The observer or the member knows fewer than half of the running members, because its join
+      failed. Such an observer has no intermediaries. Such a member has nobody to send a refutation
+      to, and may answer unknown peers with no more bytes than they sent, which is too few for a
+      refutation.
+    * The verdict rests on a refused connection, and the network has refused streams on behalf of
+      members. With that evidence, half a second of silence is enough to declare a member failed.
     """
 
     def begin(self) -> None:
         super().begin()
         self._refused: dict[tuple[str, int], None] = {}
-        """Members that were taken for refused by false refusals: others are only told that it is
-        dead."""
+        """Members and incarnations that were declared failed because of injected refusals. They are
+        remembered because other members receive only the dead message, without the evidence.
+        """
 
     def right(self) -> None:
         self.ok()
@@ -108,19 +118,21 @@ class NoFalseFailure(_Wronged):
         if any(map(covers, (member.name, process.name, *event.accusers))):
             return
         self.wrong(
-            f"{process.name} declared {member.name} failed, which runs:"
+            f"{process.name} declared running member {member.name} failed:"
             f" {event.reason}, accused by {', '.join(event.accusers)}"
         )
 
 
 class DetectionBound(Checker):
-    """A member that is gone is declared failed (or left) by each process that counts it, within
-    ``2 (N - 1) + 4`` of its healthy probe intervals and the longest suspicion.
+    """Every process that considers a dead member active declares it failed (or left) within
+    ``2 (N - 1) + 4`` healthy probe intervals plus the longest suspicion timeout.
 
-    Even alone, whatever is lost or cut: it meets every member within two walks (SWIM section
-    4.3), an unhealthy process takes score + 1 as long for each (Lifeguard), four intervals are
-    slack, and nobody may confirm. N is the most members that the process has counted. Begins
-    anew when late news makes the member alive again; ends when the process leaves.
+    The bound holds even if the process gets no help, whatever is lost or cut. The process probes
+    every member within two passes (SWIM section 4.3), and an unhealthy process takes score + 1
+    times as long for each probe (Lifeguard). Four intervals are slack, and the suspicion may get no
+    confirmations. N is the highest number of active members that the process has had.
+
+    The wait restarts if a late update makes the member alive again, and ends if the process leaves.
     """
 
     def begin(self) -> None:
@@ -134,15 +146,15 @@ class DetectionBound(Checker):
         for waiting in self._waiting.values():
             waiting.pop(process, None)
         for observer in self.simulation.processes.values():
-            row = observer.engine.member(process.name)
-            if row is not None and row.is_active:
+            entry = observer.engine.member(process.name)
+            if entry is not None and entry.is_active:
                 self._wait(observer, process.name)
 
     def _wait(self, observer: Process, name: str) -> None:
         begun = (self._pace.intervals(observer), self.simulation.now)
         self._waiting.setdefault(name, {})[observer] = begun
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         if name in self.simulation.processes or name == process.name:
             return
         waiting = self._waiting.get(name, {})
@@ -162,79 +174,89 @@ class DetectionBound(Checker):
             for observer, (_, began) in late:
                 del waiting[observer]
                 if not observer.engine.is_leaving:
-                    row = observer.engine.member(name)
-                    self.wrong(f"{observer.name} holds {row} since t={began:.3f}, which is gone")
+                    entry = observer.engine.member(name)
+                    self.wrong(f"{observer.name} still lists {entry}, gone since t={began:.3f}")
 
     def _is_late(self, observer: Process, begun: tuple[float, float]) -> bool:
         bound = detection_probes(observer.config, self._pace.peak(observer))
         return observer.engine.is_leaving or self._pace.intervals(observer) - begun[0] > bound
 
 
-SHARE: Final = 0.9
-"""Of a floor for which a silence is forgiven for sure: the rest is for the refutation."""
+FLOOR_SHARE: Final = 0.9
+"""Fraction of a suspicion floor for which an outage must be tolerated. The rest is left for the
+refutation.
+"""
 
-BREATH: Final = 3.0
-"""Seconds between two outages of a member, below which they are one: it has to be heard between."""
+OUTAGE_GAP_SECONDS: Final = 3.0
+"""Minimum seconds between two outages of a member for them to count separately. The member needs
+this time to be heard in between.
+"""
 
 OUTAGES: Final = ("paused", "cut off")
-"""What may befall a member without its being declared failed, if it is short."""
+"""The faults that a member must survive without being declared failed, provided they are short."""
 
 NEWCOMER_SECONDS: Final = 5.0
-"""After its start a member is a newcomer, whom not all know."""
+"""Time after its start during which a member may not be known to all other members yet."""
 
 
-class OutagesForgiven(_Wronged):
-    """A process that stands still for less than ``floor_stalled``, and a member that the network
-    cuts off from all others for less than ``floor_silent``, are not declared failed, nor do they
-    declare anybody failed, in a cluster to which nothing else happens (the promise of each
-    profile). By nine tenths of these: the rest is for the refutation.
+class OutagesForgiven(_FalsePositiveChecker):
+    """Short outages cause no failure verdicts in an otherwise healthy cluster. A process that is
+    paused for less than ``floor_stalled``, or cut off from all others for less than
+    ``floor_silent``, is not declared failed and declares no other member failed. The rule allows
+    90% of each floor, and leaves the rest for the refutation.
 
-    Without streams or their evidence a process that stands still is like a silent one. Several
-    outages of one member are one if it had less than ``BREATH`` seconds between them. Not judged
-    where packets are told on too seldom to be heard (``retransmit_mult``), by or of a member that
-    counts less than half of the members, once strangers have spoken, nor of former lives.
+    This is the guarantee of each profile. Without stream pings or kernel evidence, a paused process
+    is treated like a silent one. Outages of one member that are less than ``OUTAGE_GAP_SECONDS``
+    apart count as one outage.
+
+    The rule does not apply if ``retransmit_mult`` is too low for gossip to be reliable, if the
+    observer or the subject knows fewer than half of the members, after forged packets were
+    injected, or to verdicts on an earlier process of the same name.
     """
 
     def finish(self) -> None:
-        if any(blow.what in OUTAGES for blow in self.simulation.befallen.since(0.0)):
+        if any(fault.what in OUTAGES for fault in self.simulation.befallen.since(0.0)):
             self.ok()
 
     def wronged(self, process: Process, event: MemberFailed) -> None:
-        if not weighs(process) or self.strangers_spoke:
+        if not uses_evidence_detector(process) or self.strangers_spoke:
             return
         config, now = process.config, self.simulation.now
         horizon = graded_longest(config) + config.quiet + 4 * attempt_seconds(config)
-        outage = _single(list(self.simulation.befallen.since(now - horizon)), now)
+        outage = _merge_outages(list(self.simulation.befallen.since(now - horizon)), now)
         if outage is None:
             return
-        forgiven = SHARE * _forgiven(config, outage.what)
+        forgiven = FLOOR_SHARE * _tolerated_seconds(config, outage.what)
         lasted = outage.ended - outage.began
         if lasted <= forgiven:
             self.wrong(
-                f"{process.name} declared {event.member.name} failed, as {outage.name} was"
-                f" {outage.what} for {lasted:.2f} s from t={outage.began:.2f}"
+                f"{process.name} declared {event.member.name} failed, although {outage.name} was"
+                f" {outage.what} for only {lasted:.2f} s from t={outage.began:.2f}"
             )
         else:
             self.ok()
 
 
-def _single(blows: list[FaultRecord], now: float) -> FaultRecord | None:
-    """The one outage of a single member that all of it amounts to, the longest one; or None."""
+def _merge_outages(faults: list[FaultRecord], now: float) -> FaultRecord | None:
+    """Merge faults that follow each other closely, and return the longest resulting outage.
+
+    Return None unless all faults are outages of the same member.
+    """
     found: list[FaultRecord] = []
-    for blow in sorted(blows, key=lambda blow: blow.began):
-        if blow.what not in OUTAGES or (found and found[0].name != blow.name):
+    for fault in sorted(faults, key=lambda fault: fault.began):
+        if fault.what not in OUTAGES or (found and found[0].name != fault.name):
             return None
-        ended = min(blow.ended, now)
+        ended = min(fault.ended, now)
         last = found[-1] if found else None
-        if last is not None and blow.began - last.ended < BREATH:
+        if last is not None and fault.began - last.ended < OUTAGE_GAP_SECONDS:
             last.ended = max(last.ended, ended)
-            last.what = "cut off" if "cut off" in (last.what, blow.what) else "paused"
+            last.what = "cut off" if "cut off" in (last.what, fault.what) else "paused"
         else:
-            found.append(attrs.evolve(blow, ended=ended))
-    return max(found, key=lambda blow: blow.ended - blow.began, default=None)
+            found.append(attrs.evolve(fault, ended=ended))
+    return max(found, key=lambda fault: fault.ended - fault.began, default=None)
 
 
-def _forgiven(config: Config, what: str) -> float:
+def _tolerated_seconds(config: Config, what: str) -> float:
     sees = config.stream_pings and config.kernel_evidence and config.stream_ping_filter is None
     return config.floor_stalled if what == "paused" and sees else config.floor_silent
 
@@ -246,19 +268,22 @@ class _Gone:
     host: bool
     watchers: list[Process]
     seconds: float
-    """In which all have to know."""
+    """Time within which all watchers must detect the failure."""
     known: dict[Process, float] = attrs.Factory(dict["Process", float])
 
 
 class GoneIsKnown(Checker):
-    """In a cluster to which nothing else happens all know within half a second that a process was
-    killed to which somebody held a lifeline. Without one they know it after two ring intervals, the
-    timeouts of one attempt, ``floor_refused`` and a moment for the news; and that a host is gone
-    after the same with ``floor_silent``, which goes for a killed process as well where streams or
-    their evidence are not used (``docs/detector_rules``).
+    """A crash is detected quickly in an otherwise healthy cluster. If a member held a lifeline to
+    the killed process, all members know within half a second. Otherwise they know within two ring
+    intervals, the timeouts of one probe round and ``floor_refused``. The loss of a host takes
+    ``floor_silent`` instead, plus time for the update to spread.
 
-    Judged where a ring is kept, and three members or more were there for some seconds; of members
-    that ran all that time. Seconds are virtual, since nothing stands still.
+    The bound for a lost host also applies to a killed process if stream pings or kernel evidence
+    are disabled (``docs/detector_rules``).
+
+    The rule applies if ring probing is enabled and at least three members have been running for a
+    few seconds, and only to observers that run for the whole time. The bounds are in virtual time
+    rather than engine time, since no process is paused.
     """
 
     def begin(self) -> None:
@@ -269,8 +294,8 @@ class GoneIsKnown(Checker):
         watchers = [
             other
             for other in simulation.processes.values()
-            if counts(other, process.name)
-            and weighs(other)
+            if sees_active(other, process.name)
+            and uses_evidence_detector(other)
             and other.config.ring_interval is not None
             and simulation.now - other.started_at > NEWCOMER_SECONDS
         ]
@@ -278,15 +303,15 @@ class GoneIsKnown(Checker):
             return
         if simulation.now - process.started_at <= NEWCOMER_SECONDS:
             return
-        blows = list(simulation.befallen.since(simulation.now - NEWCOMER_SECONDS))
-        if [blow.name for blow in blows] != [process.name]:
+        faults = list(simulation.befallen.since(simulation.now - NEWCOMER_SECONDS))
+        if [fault.name for fault in faults] != [process.name]:
             return
-        host = blows[0].what == "host gone"
+        host = faults[0].what == "host gone"
         held = any(holds_lifeline(other, process.name) for other in watchers)
-        seconds = known_seconds(watchers[0].config, host=host, held=held)
+        seconds = crash_detection_seconds(watchers[0].config, host=host, held=held)
         self._gone.append(_Gone(process, simulation.now, host, watchers, seconds))
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         if self._gone and (after is None or not after.is_active):
             for gone in self._gone:
                 if gone.process.name == name:
@@ -302,9 +327,9 @@ class GoneIsKnown(Checker):
     def tick(self) -> None:
         simulation = self.simulation
         for gone in list(self._gone):
-            blows = simulation.befallen.since(gone.at)
-            others = any(blow.name != gone.process.name for blow in blows)
-            # A member that says goodbye meanwhile, and comes back, was away.
+            faults = simulation.befallen.since(gone.at)
+            others = any(fault.name != gone.process.name for fault in faults)
+            # A watcher that leaves in the meantime is exempt, even if it rejoins.
             gone.watchers = [other for other in gone.watchers if not other.engine.is_leaving]
             if others or self.strangers_spoke or not gone.watchers:
                 self._gone.remove(gone)
@@ -316,27 +341,30 @@ class GoneIsKnown(Checker):
                     if other.running and gone.known.get(other, math.inf) > gone.seconds
                 ]
                 if late:
-                    what = "whose host is gone" if gone.host else "which was killed"
+                    what = "whose host was lost" if gone.host else "which was killed"
                     self.wrong(
-                        f"{', '.join(late)} counted {gone.process.name}, {what} at"
-                        f" t={gone.at:.2f}, for more than {gone.seconds:.2f} s"
+                        f"{', '.join(late)} still listed {gone.process.name}, {what} at"
+                        f" t={gone.at:.2f}, after {gone.seconds:.2f} s"
                     )
                 else:
                     self.ok()
 
 
 class BuriedComesBack(Checker):
-    """A member that most others wrongly hold failed is counted by all of them again within two
-    probe intervals, an attempt and a moment for the news, once nothing hinders it any more: wrong
-    verdicts must cost little. It asks somebody in each interval, who tells it.
+    """A member that most others wrongly declared failed becomes active everywhere again, within two
+    probe intervals, one probe round and time for its refutation to spread.
 
-    Judged by virtual seconds without any fault, of members that count more than half of those that
-    run, and where all who judge it have run for some seconds; not once strangers have spoken.
+    False positives must be cheap to recover from. The member probes a peer in each interval, and
+    learns of the verdict from that peer.
+
+    Only virtual time without any fault counts. The rule applies to members that know at least half
+    of the running members, once all processes have been running for a few seconds. It does not
+    apply after forged packets were injected.
     """
 
     def begin(self) -> None:
         self._since: dict[Process, float] = {}
-        self._buried: dict[Process, None] = {}
+        self._declared_failed: dict[Process, None] = {}
 
     def ended(self, process: Process, how: str) -> None:
         self._since.clear()
@@ -344,7 +372,7 @@ class BuriedComesBack(Checker):
     def tick(self) -> None:
         simulation = self.simulation
         now = simulation.now
-        self._come_back()
+        self._count_recoveries()
         if self.strangers_spoke or any(True for _ in simulation.befallen.since(now - 1.0)):
             self._since.clear()
             return
@@ -353,46 +381,53 @@ class BuriedComesBack(Checker):
             self._since.clear()
             return
         for subject in running:
-            if not weighs(subject) or subject.engine.is_leaving or _is_alone(simulation, subject):
+            if (
+                not uses_evidence_detector(subject)
+                or subject.engine.is_leaving
+                or _is_alone(simulation, subject)
+            ):
                 self._since.pop(subject, None)
                 continue
-            buriers = [other for other in running if _buries(other, subject)]
+            accusers = [other for other in running if _lists_as_failed(other, subject)]
             since = self._since.get(subject)
             if since is None:
-                if 2 * len(buriers) > len(running):
+                if 2 * len(accusers) > len(running):
                     self._since[subject] = now
-            elif not buriers:
+            elif not accusers:
                 del self._since[subject]
-            elif now - since > back_seconds(subject.config):
-                names = ", ".join(other.name for other in buriers)
-                self.wrong(f"{names} hold {subject.name} failed for {now - since:.1f} s of peace")
+            elif now - since > recovery_seconds(subject.config):
+                names = ", ".join(other.name for other in accusers)
+                self.wrong(
+                    f"{names} still list {subject.name} as failed after"
+                    f" {now - since:.1f} s without faults"
+                )
                 del self._since[subject]
 
-    def _come_back(self) -> None:
-        """Count those who are back, also those who were so fast that nothing had to be judged."""
+    def _count_recoveries(self) -> None:
+        """Count each recovery as a passed check, even if it was too quick to be timed."""
         running = list(self.simulation.processes.values())
         for subject in running:
-            buriers = sum(_buries(other, subject) for other in running)
-            if 2 * buriers > len(running) and weighs(subject):
-                self._buried[subject] = None
-            elif not buriers and subject in self._buried:
-                del self._buried[subject]
+            accusers = sum(_lists_as_failed(other, subject) for other in running)
+            if 2 * accusers > len(running) and uses_evidence_detector(subject):
+                self._declared_failed[subject] = None
+            elif not accusers and subject in self._declared_failed:
+                del self._declared_failed[subject]
                 self.ok()
 
 
-def _buries(process: Process, subject: Process) -> bool:
-    row = process.engine.member(subject.name)
-    return process is not subject and row is not None and row.state is MemberState.FAILED
+def _lists_as_failed(process: Process, subject: Process) -> bool:
+    entry = process.engine.member(subject.name)
+    return process is not subject and entry is not None and entry.state is MemberState.FAILED
 
 
 WINDOW: Final = 8.0
-"""Probe intervals over which the rate of probes is measured."""
+"""Number of probe intervals over which the probe rate is measured."""
 
 TAKEOVER_PINGS: Final = 3
-"""Pings of an old address when a name has moved."""
+"""Pings allowed to a member's old address when its name appears at a new address."""
 
 RETURN_PINGS: Final = 4
-"""Pings of an address at which a buried name is said to live."""
+"""Pings allowed to an address at which a failed member is reported to be alive."""
 
 
 @attrs.define
@@ -406,15 +441,19 @@ class _Window:
 
 
 class ProbeRate(Checker):
-    """A process starts one probe each probe interval (SWIM section 4): never more, but for one that
-    makes up for a long round; and, being healthy, hardly less.
+    """A process starts one probe per probe interval (SWIM section 4). It never starts more, except
+    to catch up after a long probe round, and hardly fewer while it is healthy.
 
-    Counted are pings in windows of eight intervals. Those for others (one for each request), of the
-    application (one for each command) and of addresses that a name has left, or is said to have
-    (three for each row that changed, or is not where its member is), may come on top. So may those
-    of an address at which somebody buried is said to be back, up to four for each of them: when
-    nobody is there, no row ever changes. Two less than one in two healthy intervals is too few.
-    The detector that weighs evidence is not judged.
+    Pings are counted in windows of eight intervals. The minimum is half the number of healthy
+    intervals, minus two. The maximum is the number of intervals plus two, with these additions:
+
+    * One ping for each indirect ping request, and one for each command of the application.
+    * Three pings for each entry that changed or has an outdated address, and for each claim of
+      another address. These verify the old address.
+    * Up to four pings to each address at which a failed member is reported to be back. These are
+      counted separately because no entry changes if nobody is there.
+
+    The rule does not apply to the evidence detector.
     """
 
     def begin(self) -> None:
@@ -425,54 +464,54 @@ class ProbeRate(Checker):
         window = self._windows.get(process)
         if window is not None:
             window.pings += 1
-            window.excess += asks_whether_it_is_back(process, address, RETURN_PINGS)
+            window.excess += is_checking_revival(process, address, RETURN_PINGS)
 
     def request_arrived(self, process: Process, request: IndirectPing, source: Address) -> None:
         window = self._windows.get(process)
         if window is not None:
             window.excess += 1
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         window = self._windows.get(process)
         if window is not None:
             window.excess += TAKEOVER_PINGS
 
-    def news_arrived(self, process: Process, news: News, data: bytes, source: Address) -> None:
+    def news_arrived(self, process: Process, news: Messages, data: bytes, source: Address) -> None:
         window = self._windows.get(process)
         if window is not None:
             for message in news:
                 if isinstance(message, Alive):
-                    row = process.engine.member(message.name)
-                    if row is not None and row.address != message.address:
+                    entry = process.engine.member(message.name)
+                    if entry is not None and entry.address != message.address:
                         window.excess += TAKEOVER_PINGS
 
     def tick(self) -> None:
         self._pace.step(self.simulation)
         for process in self.simulation.processes.values():
-            if weighs(process):
+            if uses_evidence_detector(process):
                 continue
             if process.engine.is_leaving:
-                self._windows.pop(process, None)  # it may come back, and begin anew
+                self._windows.pop(process, None)  # if it rejoins, a new window starts
                 continue
             window = self._windows.get(process)
             if window is None:
-                self._begin(process)
+                self._start_window(process)
                 continue
-            window.alone |= active_of(process) < 2
+            window.alone |= active_count_of(process) < 2
             intervals = (process.engine.time - window.began) / process.config.probe_interval
             if intervals >= WINDOW:
-                self._judge(process, window, intervals)
-                self._begin(process)
+                self._check_window(process, window, intervals)
+                self._start_window(process)
 
-    def _begin(self, process: Process) -> None:
+    def _start_window(self, process: Process) -> None:
         self._windows[process] = _Window(
             process.engine.time,
             self._pace.intervals(process),
             process.tokens,
-            alone=active_of(process) < 2,
+            alone=active_count_of(process) < 2,
         )
 
-    def _judge(self, process: Process, window: _Window, intervals: float) -> None:
+    def _check_window(self, process: Process, window: _Window, intervals: float) -> None:
         moved = TAKEOVER_PINGS * self._moved(process)
         most = intervals + 2 + window.excess + process.tokens - window.tokens + moved
         healthy = self._pace.intervals(process) - window.healthy
@@ -480,13 +519,13 @@ class ProbeRate(Checker):
         if not least <= window.pings <= most:
             self.wrong(
                 f"{process.name} sent {window.pings} pings in {intervals:.1f} intervals, of which"
-                f" {healthy:.1f} healthy; not {least:.1f} to {most:.1f}"
+                f" {healthy:.1f} healthy; expected {least:.1f} to {most:.1f}"
             )
         elif not window.alone:
             self.ok()
 
     def _moved(self, process: Process) -> int:
-        """Members of which a process holds an address at which they are no more."""
+        """Return the number of running members for which ``process`` has an outdated address."""
         running = self.simulation.processes
         return sum(
             member.name in running and running[member.name].address != member.address

@@ -1,7 +1,9 @@
-"""What the papers and memberlist promise, in numbers. Written anew for the checkers: a wrong
-formula in the engine must not be right here.
+"""Time and traffic bounds that follow from SWIM, Lifeguard, memberlist and our own detector.
 
-N is the number of alive and suspect members that a process counts, itself included.
+The formulas are deliberately implemented independently of the engine, so that the checkers do not
+inherit a wrong formula from it.
+
+N is the number of alive and suspect members in a process's table, including the process itself.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from trio_gossip.testing.checkers.inside import active_of, node_of, weighs
+from trio_gossip.testing.checkers.inside import active_count_of, context_of, uses_evidence_detector
 
 if TYPE_CHECKING:
     from trio_gossip._model.config.settings import Config
@@ -19,25 +21,30 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.simulation import Simulation
 
 SLACK_PROBES: Final = 4
-"""Probe intervals that a bound may be late: the phase of the first tick, a tick that had to wait
-for a long round, and the round itself."""
+"""Probe intervals of slack in a bound. They cover the phase of the first tick, a tick that is
+delayed by a long probe round, and the round itself.
+"""
 
 PUSHES_WAITED: Final = 40.0
-"""Intervals of exchanges which only push, until a whole table has come to everybody."""
+"""Number of intervals to allow for push-only exchanges to bring every member a full table."""
 
 SPREAD_SECONDS: Final = 5.0
-"""For gossip to reach whom it reaches, and for streams to open and end."""
+"""Time allowed for gossip to spread as far as it will, and for streams to open and close."""
 
 ENDED_SECONDS: Final = 0.5
-"""In which all know that a process has ended to which a lifeline was held."""
+"""Time within which all members must learn that a process watched by a lifeline has exited."""
 
 TRANSMISSIONS: Final = 4
-"""``retransmit_mult`` of memberlist's LAN and WAN presets. With less gossip promises nothing."""
+"""The ``retransmit_mult`` of memberlist's LAN and WAN presets. With a lower value, the checkers
+expect no delivery from gossip.
+"""
 
 
 def transmit_limit(config: Config, n: int) -> int:
-    """How often one member sends one piece of news: ``mult * ceil(log10(N + 1))``
-    (SWIM section 5: a small multiple of log N), with eager copies never less than the floor.
+    """Return the maximum number of times that one member transmits one update.
+
+    The limit is ``mult * ceil(log10(N + 1))`` (SWIM section 5: a small multiple of log N). With
+    eager copies, it is at least ``transmit_floor``.
     """
     digits = 0
     while 10**digits < n + 1:
@@ -47,50 +54,64 @@ def transmit_limit(config: Config, n: int) -> int:
 
 
 def lossy_limit(config: Config, n: int) -> int:
-    """The same for a member to which many probes say that packets get lost."""
+    """Return the transmit limit of a member whose probes indicate packet loss."""
     limit = transmit_limit(config, n)
     return max(limit, config.lossy_transmit_floor) if config.eager_copies else limit
 
 
 def suspicion_range(config: Config, n: int) -> tuple[float, float]:
-    """Shortest and longest suspicion in seconds (Lifeguard section IV-B, memberlist's scale)."""
+    """Return the minimum and maximum suspicion timeout in seconds.
+
+    The formula is that of Lifeguard section IV-B, with memberlist's scaling.
+    """
     shortest = config.suspicion_mult * max(1.0, math.log10(n)) * config.probe_interval
     longest = shortest * config.suspicion_max_timeout_mult
     return shortest, longest if confirmations(config, n) else shortest
 
 
 def confirmations(config: Config, n: int) -> int:
-    """Accusers beside the first that shorten a suspicion (K); 0 where too few could confirm."""
+    """Return Lifeguard's K: the number of confirmations that shorten a suspicion.
+
+    The first accuser is not counted. K is 0 if the cluster has too few members to confirm.
+    """
     return max(0, config.suspicion_mult - 2) if n >= config.suspicion_mult else 0
 
 
 def walk_probes(n: int) -> int:
-    """Probes after which a member has met every other one: it walks through all in a random order
-    and shuffles after each walk, so two meetings are at most two walks apart (SWIM section 4.3).
+    """Return the number of probes within which a member probes every other member.
+
+    A member probes its peers in random order and reshuffles after each pass, so two probes of the
+    same peer are at most two passes apart (SWIM section 4.3).
     """
     return 2 * max(n - 1, 1)
 
 
 def attempt_seconds(config: Config) -> float:
-    """Longest attempt to reach a member, of a healthy process: the question, and three times two
-    timeouts for helpers (``docs/detector_rules``).
+    """Return the maximum duration of one probe round of a healthy process, in seconds.
+
+    A round is one timeout for the direct ping, plus three indirect attempts of two timeouts each
+    (``docs/detector_rules``).
     """
     return 7 * config.rto_ceil + 0.03
 
 
 def graded_longest(config: Config) -> float:
-    """The longest suspicion to reckon with: hardly anybody confirms it, or the process was paused
-    before it was gone.
+    """Return the longest suspicion to expect from the evidence detector, in seconds.
+
+    This is the case in which hardly any member confirms the suspicion, or the process was paused
+    before it died.
     """
     return config.max_factor * config.floor_silent + config.floor_stalled
 
 
 def detection_probes(config: Config, n: int) -> float:
-    """Healthy probe intervals in which a process finds out alone that a member is gone: it meets it
-    within two walks, its probe fails, nobody confirms.
+    """Return the number of healthy probe intervals in which a process detects a failure unaided.
 
-    By evidence: it meets it in its scan, suspects it in private, has that confirmed at the third
-    try, and waits for long.
+    With memberlist's rules, the process probes the dead member within two passes, the probe fails,
+    and the suspicion times out without confirmations.
+
+    With the evidence detector, the scan reaches the dead member, the process suspects it privately,
+    the third attempt confirms that, and the longest suspicion timeout passes.
     """
     if config.detector == "evidence":
         private = config.quiet + 3 * (attempt_seconds(config) + 2 * config.reprobe)
@@ -101,27 +122,32 @@ def detection_probes(config: Config, n: int) -> float:
 
 
 def push_pull_seconds(config: Config, n: int) -> float:
-    """Seconds between the exchanges of one member: longer by a step with each doubling above 32."""
+    """Return the seconds between a member's push/pull exchanges.
+
+    The time grows by one ``push_pull_interval`` each time the cluster size doubles above 32.
+    """
     return config.push_pull_interval * max(1, math.ceil(math.log2(max(n, 2)) - 5) + 1)
 
 
 def repair_seconds(config: Config, n: int) -> float:
-    """Seconds until periodic exchanges bring missed news of a living member.
+    """Return the seconds within which periodic exchanges deliver a missed update of a live member.
 
-    Where it asks itself, at its second exchange, as the first peer may have missed them too. Where
-    members only push, it waits for others: every fourth of theirs brings a whole table to a random
-    member, and forty intervals without one are ten times the mean, one chance in 22,000.
+    A member that pulls needs two exchanges, because the first peer may have missed the update too.
+    In push-only mode the member has to wait for its peers, every fourth of whose exchanges pushes a
+    full table to a random member. Forty intervals are ten times the mean wait, and are exceeded
+    with a probability of 1 in 22,000.
     """
     rounds = PUSHES_WAITED if config.exchange == "push" else 2.0
     return rounds * push_pull_seconds(config, n)
 
 
 def settle_seconds(config: Config, n: int) -> float:
-    """When all agree after the faults have ended, if no part of the cluster is lost to the others.
+    """Return the seconds within which an unpartitioned cluster converges after the faults end.
 
-    Two things go on at once. At the latest, each member finds out alone who is gone. And one that
-    missed the news of a living member exchanges tables with a random peer, which may have missed
-    them too: two exchanges. Both end in a refutation or a death that has to spread.
+    Two mechanisms run in parallel. In the worst case, each member detects every failure unaided.
+    And a member that missed an update of a live member needs two exchanges, because the first
+    random peer may have missed the update too. Both end in a refutation or a dead message, which
+    then has to spread.
     """
     interval = config.scan_interval if config.detector == "evidence" else config.probe_interval
     alone = detection_probes(config, n) * interval
@@ -129,20 +155,23 @@ def settle_seconds(config: Config, n: int) -> float:
 
 
 def heal_seconds(config: Config) -> float:
-    """When parts of a cluster that lost each other have met again.
+    """Return the seconds within which the sides of a split cluster find each other again.
 
-    All members together try each lost address about every ``rejoin_interval``, and mostly many can
-    succeed. Nine such times pass without a try of the only one once in eight thousand runs.
+    The members collectively retry each lost address about once per ``rejoin_interval``, and usually
+    many addresses would succeed. If only a single address would, nine intervals pass without an
+    attempt on it in about 1 of 8,000 runs.
     """
     return 9 * config.rejoin_interval
 
 
-def known_seconds(config: Config, *, host: bool, held: bool) -> float:
-    """When all know that one member is gone, of a cluster to which nothing else happens.
+def crash_detection_seconds(config: Config, *, host: bool, held: bool) -> float:
+    """Return the seconds within which all members detect one failure in an otherwise healthy
+    cluster.
 
-    Where a lifeline to it was held, its host says so at once, and the holder tells all: a few
-    round trips. Otherwise the one before it asks it within an interval; if packets are lost, the
-    next time. Then helpers are asked, the floor passes, and the news spreads.
+    If a lifeline to the process was held, its host reports the exit immediately and the holder
+    notifies all members, which takes a few round trips. Otherwise the member's predecessor in the
+    ring probes it within one interval, or two if packets are lost. Indirect probes follow, the
+    suspicion floor passes, and the update spreads.
     """
     found = 2 * (config.ring_interval or 0.0) + 2 * config.rto_ceil
     sees = config.kernel_evidence and config.stream_pings and not host
@@ -153,9 +182,11 @@ def known_seconds(config: Config, *, host: bool, held: bool) -> float:
     return found + config.floor_silent + config.min_public + SPREAD_SECONDS
 
 
-def back_seconds(config: Config) -> float:
-    """When a member that most hold failed is counted by all again: it asks one of them in its next
-    two intervals, and its refutation spreads.
+def recovery_seconds(config: Config) -> float:
+    """Return the seconds within which a member that most peers declared failed is active
+    everywhere.
+
+    The member probes one of those peers within its next two intervals, and its refutation spreads.
     """
     interval = max(config.scan_interval, config.ring_interval or 0.0)
     return 2 * interval + 2 * config.rto_ceil + SPREAD_SECONDS
@@ -172,48 +203,56 @@ class _Pace:
 
 
 class Pace:
-    """Counts for each process the probe intervals that it really had.
+    """Counter of the probe intervals that each process has effectively had.
 
-    Engine time, so that a paused process owes nothing; divided by the health score plus one, as a
-    process that hears badly takes so much longer for a probe (Lifeguard). A member that has left
-    probes nobody until it comes back. Brought up to date by :meth:`step`, once a second.
+    The count uses engine time, so a process is not charged for the time in which it was paused. The
+    time is divided by the health score plus one, because an unhealthy process stretches its probes
+    by that factor (Lifeguard). A member that has left probes nobody until it rejoins, so that time
+    is not counted. Call :meth:`step` once per second to update the counts.
 
-    With the detector that weighs evidence these are intervals of its scan, less those that were
-    left out because a former attempt went on.
+    With the evidence detector, the unit is the scan interval, and intervals that were skipped
+    because an earlier probe round was still running are not counted.
     """
 
     def __init__(self) -> None:
         self._paces: dict[Process, _Pace] = {}
 
     def step(self, simulation: Simulation) -> None:
-        """Look at every running process."""
+        """Update the counts of all running processes."""
         for process in simulation.processes.values():
-            node = node_of(process)
+            context = context_of(process)
             pace = self._of(process)
-            score = max(pace.score, node.awareness.score)
+            score = max(pace.score, context.awareness.score)
             if not pace.away:
                 config = process.config
-                interval = config.scan_interval if weighs(process) else config.probe_interval
-                skipped = node.counters.get("probe_skipped", 0)
-                passed = (node.now - pace.time) / interval / (1 + score)
+                interval = (
+                    config.scan_interval
+                    if uses_evidence_detector(process)
+                    else config.probe_interval
+                )
+                skipped = context.counters.get("probe_skipped", 0)
+                passed = (context.now - pace.time) / interval / (1 + score)
                 pace.intervals += max(0.0, passed - skipped + pace.skipped)
                 pace.skipped = skipped
-            pace.away = node.leaving
-            pace.time = node.now
-            pace.score = node.awareness.score
-            pace.peak = max(pace.peak, node.table.active)
+            pace.away = context.leaving
+            pace.time = context.now
+            pace.score = context.awareness.score
+            pace.peak = max(pace.peak, context.table.active)
 
     def _of(self, process: Process) -> _Pace:
         pace = self._paces.get(process)
         if pace is None:
-            began = max(process.engine.time, process.started_at)  # it has no time before it starts
+            # The engine's time is unset before it starts.
+            began = max(process.engine.time, process.started_at)
             pace = self._paces[process] = _Pace(began, 0)
         return pace
 
     def intervals(self, process: Process) -> float:
-        """Healthy probe intervals of a process until the last step."""
+        """Return the healthy probe intervals that a process has had up to the last :meth:`step`."""
         return self._of(process).intervals
 
     def peak(self, process: Process) -> int:
-        """The most members that a process has counted at any step, or counts now."""
-        return max(self._of(process).peak, active_of(process))
+        """Return the highest number of active members that a process has had, now or at any
+        step.
+        """
+        return max(self._of(process).peak, active_count_of(process))

@@ -1,4 +1,8 @@
-"""What members say of themselves, and what may be believed of them: incarnations only rise."""
+"""Checkers for incarnation numbers and the precedence of claims (SWIM section 4.2).
+
+Only a member itself may raise its incarnation, incarnations never decrease, and each incarnation
+identifies one version of the member's address and metadata.
+"""
 # ruff: noqa: D102 - the hooks are described in Observer and Checker
 
 from __future__ import annotations
@@ -9,11 +13,11 @@ import attrs
 
 from trio_gossip._model.members import INCARNATION_JUMP_MAX, INCARNATION_MAX, Member, MemberState
 from trio_gossip.codec.messages import Dead, Leave, Suspect
-from trio_gossip.testing.checkers.base import Checker, News, Row
+from trio_gossip.testing.checkers.base import Checker, Messages, TableEntry
 from trio_gossip.testing.checkers.inside import (
+    context_of,
     evidence_of,
-    node_of,
-    weighs,
+    uses_evidence_detector,
 )
 
 if TYPE_CHECKING:
@@ -21,73 +25,79 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.process import Process
 
 Content: TypeAlias = "tuple[Address, bytes, bytes]"
-"""Address, metadata and versions: what an incarnation of a member stands for."""
+"""The address, metadata and versions that one incarnation of a member identifies."""
 
 
 @attrs.define
-class _Said:
+class _OwnClaims:
     processes: list[Process] = attrs.field(factory=list["Process"])
     contents: list[Content] = attrs.field(factory=list["Content"])
     left: bool = False
 
 
 class Ledger:
-    """Kept up to date by whoever sees the changes of rows; only those of a process's own row
-    count.
+    """The ground truth: a history of what each member has claimed about itself.
+
+    The owner passes every change of a table entry to :meth:`record`. Only changes of a process's
+    own entry are stored.
     """
 
     def __init__(self) -> None:
-        self._said: dict[str, dict[int, _Said]] = {}
+        self._own_claims: dict[str, dict[int, _OwnClaims]] = {}
         self._top: dict[str, int] = {}
 
-    def note(self, process: Process, name: str, after: Member | None) -> None:
-        """A row of ``process`` has changed."""
+    def record(self, process: Process, name: str, after: Member | None) -> None:
+        """Record a change in the table of ``process``, if it concerns the process's own entry."""
         if after is None or name != process.name:
             return
-        said = self._said.setdefault(name, {}).setdefault(after.incarnation, _Said())
-        if process not in said.processes:
-            said.processes.append(process)
+        claims = self._own_claims.setdefault(name, {}).setdefault(after.incarnation, _OwnClaims())
+        if process not in claims.processes:
+            claims.processes.append(process)
         content = content_of(after)
-        if content not in said.contents:
-            said.contents.append(content)
-        said.left |= after.state is MemberState.LEFT
+        if content not in claims.contents:
+            claims.contents.append(content)
+        claims.left |= after.state is MemberState.LEFT
         self._top[name] = max(self._top.get(name, 0), after.incarnation)
 
     def top(self, name: str) -> int:
-        """The highest incarnation at which ``name`` ever was; 0 for one that never lived."""
+        """Return the highest incarnation that ``name`` ever had, or 0 if it never ran."""
         return self._top.get(name, 0)
 
     def contents(self, name: str, incarnation: int) -> list[Content]:
-        """What ``name`` was at an incarnation: more than one only if two of its lives came to
-        the same number, which a restart with a lost incarnation can do.
-        """
-        said = self._said.get(name, {}).get(incarnation)
-        return [] if said is None else said.contents
+        """Return the contents that ``name`` had at an incarnation.
 
-    def lives_at(self, name: str, incarnation: int) -> list[Process]:
-        """The lives of ``name`` that were at this incarnation."""
-        said = self._said.get(name, {}).get(incarnation)
-        return [] if said is None else said.processes
+        There is more than one only if two processes of that name reached the same incarnation,
+        which can happen after a restart that loses the incarnation.
+        """
+        claims = self._own_claims.get(name, {}).get(incarnation)
+        return [] if claims is None else claims.contents
+
+    def processes_at(self, name: str, incarnation: int) -> list[Process]:
+        """Return the processes named ``name`` that had this incarnation."""
+        claims = self._own_claims.get(name, {}).get(incarnation)
+        return [] if claims is None else claims.processes
 
     def has_left(self, name: str, incarnation: int) -> bool:
-        """True when ``name`` itself said at this incarnation that it leaves."""
-        said = self._said.get(name, {}).get(incarnation)
-        return said is not None and said.left
+        """Return whether ``name`` itself announced its leave at this incarnation."""
+        claims = self._own_claims.get(name, {}).get(incarnation)
+        return claims is not None and claims.left
 
 
 def content_of(member: Member) -> Content:
-    """What a row says of its member beside its state."""
+    """Return the address, metadata and versions of a table entry."""
     return member.address, member.meta, member.versions
 
 
-class HeldAgainst(Checker):
-    """Knows what each member has truly said of itself."""
+class LedgerChecker(Checker):
+    """Base class for rules that compare tables with what each member really claimed about
+    itself.
+    """
 
     def begin(self) -> None:
         self.ledger = Ledger()
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
-        self.ledger.note(process, name, after)
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
+        self.ledger.record(process, name, after)
 
 
 RANKS = {
@@ -96,132 +106,148 @@ RANKS = {
     MemberState.FAILED: 2,
     MemberState.LEFT: 3,
 }
-"""At one incarnation the higher rank wins (SWIM section 4.2; memberlist adds left)."""
+"""Precedence of states at equal incarnation: the higher rank wins (SWIM section 4.2). The left
+state is memberlist's addition.
+"""
 
 
 class IncarnationMonotone(Checker):
-    """In one table the incarnation of a member never falls, nor does the evidence of it, and the
-    evidence is never below the row (SWIM section 4.2). No tolerance.
+    """A member's incarnation never decreases within one table (SWIM section 4.2). The highest
+    incarnation that the process has accepted for the member never decreases either, and is never
+    below the entry's.
+
+    There is no tolerance.
     """
 
     def begin(self) -> None:
         self._evidence: dict[tuple[Process, str], int] = {}
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         key = (process, name)
         if after is None:
             self._evidence.pop(key, None)
             return
         evidence = evidence_of(process, name)
         if before is not None and after.incarnation < before.incarnation:
-            self.wrong(f"{process.name}: {name} fell from {before.incarnation} to {after}")
+            self.wrong(f"{process.name}: incarnation fell from {before.incarnation} to {after}")
         elif evidence < max(after.incarnation, self._evidence.get(key, 0)):
-            self.wrong(f"{process.name}: evidence of {name} is {evidence}, beside {after}")
+            self.wrong(
+                f"{process.name}: highest accepted incarnation {evidence} fell or is below {after}"
+            )
         else:
             self.ok()
         self._evidence[key] = evidence
 
 
 class ClaimOrder(Checker):
-    """At one incarnation alive gives way to suspect, suspect to failed and failed to left, and
-    never the other way (SWIM section 4.2).
+    """At one incarnation, a member's state moves only in the order alive, suspect, failed, left,
+    and never backwards (SWIM section 4.2).
 
-    Only a suspicion of which nobody was told may end so, with the detector that weighs evidence:
-    no accusation of that incarnation has gone to anybody but the suspect since it began.
+    The one exception is a private suspicion of the evidence detector, which may return to alive. A
+    suspicion is private if, since it began, the process has sent no accusation of that incarnation
+    to anyone but the suspect.
     """
 
     def begin(self) -> None:
-        self._told: dict[tuple[Process, str], int] = {}
+        self._gossiped: dict[tuple[Process, str], int] = {}
 
-    def news_sent(self, process: Process, news: News, address: Address, *, answering: bool) -> None:
+    def news_sent(
+        self, process: Process, news: Messages, address: Address, *, answering: bool
+    ) -> None:
         for message in news:
             if isinstance(message, Suspect):
-                row = process.engine.member(message.name)
-                if row is not None and row.address != address:
-                    self._told[process, message.name] = message.incarnation
+                entry = process.engine.member(message.name)
+                if entry is not None and entry.address != address:
+                    self._gossiped[process, message.name] = message.incarnation
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         if before is None or after is None or before.incarnation != after.incarnation:
             return
         if before.state is MemberState.ALIVE:
-            self._told.pop((process, name), None)
+            self._gossiped.pop((process, name), None)
         if (
             (before.state, after.state) == (MemberState.SUSPECT, MemberState.ALIVE)
-            and weighs(process)
-            and self._told.get((process, name), -1) < after.incarnation
+            and uses_evidence_detector(process)
+            and self._gossiped.get((process, name), -1) < after.incarnation
         ):
             self.ok()
         elif RANKS[after.state] < RANKS[before.state]:
             self.wrong(
                 f"{process.name}: {name} went from {before.state} back to {after.state}"
-                f" at {after.incarnation}"
+                f" at incarnation {after.incarnation}"
             )
         else:
             self.ok()
 
 
 class NoResurrection(Checker):
-    """A member that failed or left does not return without an incarnation above all that is known
-    against it: its row, accusations that came later, and its tombstone (memberlist forgets the
-    second, al8n/memberlist pull request 197). Accusations are taken from packets, those of streams
-    are not seen; a tombstone counts for ``tombstone_time``.
+    """A failed or left member becomes active again only with an incarnation above that of its
+    entry, of any later accusation, and of its tombstone.
+
+    memberlist forgets the later accusations (al8n/memberlist pull request 197). The checker sees
+    accusations in packets, but not in streams. A tombstone counts for ``tombstone_time``.
     """
 
     def begin(self) -> None:
-        self._heard: dict[tuple[Process, str], int] = {}
-        self._buried: dict[tuple[Process, str], tuple[int, float]] = {}
+        self._accusations: dict[tuple[Process, str], int] = {}
+        self._tombstones: dict[tuple[Process, str], tuple[int, float]] = {}
         self._pending: list[tuple[str, int]] = []
 
-    def news_arrived(self, process: Process, news: News, data: bytes, source: Address) -> None:
+    def news_arrived(self, process: Process, news: Messages, data: bytes, source: Address) -> None:
         for message in news:
             if type(message) is Suspect and message.accuser == message.name:
                 continue
             if isinstance(message, Suspect | Dead | Leave) and message.name != process.name:
-                row = process.engine.member(message.name)
+                entry = process.engine.member(message.name)
                 if (
-                    row is not None
-                    and not row.is_active
-                    and 0 <= message.incarnation - row.incarnation <= INCARNATION_JUMP_MAX
+                    entry is not None
+                    and not entry.is_active
+                    and 0 <= message.incarnation - entry.incarnation <= INCARNATION_JUMP_MAX
                 ):
                     self._pending.append((message.name, message.incarnation))
 
     def taken(self, process: Process) -> None:
-        # What stands in one packet is taken in its order: it counts when all of it is.
+        # The messages of a packet are handled in order, so an accusation counts only once the whole
+        # packet has been handled.
         for name, incarnation in self._pending:
-            row = process.engine.member(name)
-            if row is not None and not row.is_active:
+            entry = process.engine.member(name)
+            if entry is not None and not entry.is_active:
                 key = (process, name)
-                self._heard[key] = max(self._heard.get(key, 0), incarnation)
+                self._accusations[key] = max(self._accusations.get(key, 0), incarnation)
         self._pending.clear()
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         key = (process, name)
         if after is None:
             if before is not None:
-                known = max(before.incarnation, self._heard.pop(key, 0))
-                self._buried[key] = (known, process.engine.time)
+                known = max(before.incarnation, self._accusations.pop(key, 0))
+                self._tombstones[key] = (known, process.engine.time)
             return
         if not after.is_active or (before is not None and before.is_active):
             return
         if before is not None:
-            held = max(before.incarnation, self._heard.pop(key, 0))
+            held = max(before.incarnation, self._accusations.pop(key, 0))
         else:
-            held, buried_at = self._buried.pop(key, (0, 0.0))
-            if not held or process.engine.time - buried_at > process.config.tombstone_time:
+            held, reaped_at = self._tombstones.pop(key, (0, 0.0))
+            if not held or process.engine.time - reaped_at > process.config.tombstone_time:
                 return
         if after.incarnation <= held:
-            self.wrong(f"{process.name}: {after} returned against evidence of {held}")
+            self.wrong(
+                f"{process.name}: {after} was resurrected despite a claim at incarnation {held}"
+            )
         else:
             self.ok()
 
 
-class OwnIncarnation(HeldAgainst):
-    """Nobody holds a member above the highest incarnation that the member itself ever had: only
-    it may raise it (SWIM section 4.2), and by ``INCARNATION_JUMP_MAX`` at once at most, whatever it
-    hears (memberlist issue 358). The former is not judged once strangers' packets were let in.
+class OwnIncarnation(LedgerChecker):
+    """Only a member itself raises its incarnation (SWIM section 4.2), so no table lists a member
+    above the highest incarnation that it ever had. Whatever a member receives, it never refutes a
+    claim more than ``INCARNATION_JUMP_MAX`` ahead of its own incarnation (memberlist issue 358).
+
+    The first part does not apply after forged packets were injected.
     """
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         super().changed(process, name, before, after)
         if after is not None and before is not None and name == process.name:
             rise = after.incarnation - before.incarnation
@@ -231,40 +257,45 @@ class OwnIncarnation(HeldAgainst):
             return
         top = self.ledger.top(name)
         if after.incarnation > top:
-            self.wrong(f"{process.name} holds {after}, which never was above {top}")
+            self.wrong(f"{process.name} lists {after}, whose incarnation never exceeded {top}")
         else:
             self.ok()
 
 
-class OneContent(HeldAgainst):
-    """An incarnation of a member stands for one address, metadata and versions, in every table.
+class OneContent(LedgerChecker):
+    """An incarnation of a member has the same address, metadata and versions in every table.
 
-    Looked at when a row becomes alive, as an accusation carries no content: a suspect may show the
-    content of an older incarnation. Two lives of a name that came to the same number may differ.
-    Not judged once strangers' packets were let in.
+    The rule is checked when an entry becomes alive. An accusation carries no such content, so a
+    suspect may show the content of an older incarnation. Two processes of the same name that
+    reached the same incarnation may differ. The rule does not apply after forged packets were
+    injected.
     """
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         super().changed(process, name, before, after)
         if after is None or after.state is not MemberState.ALIVE or self.strangers_spoke:
             return
-        said = self.ledger.contents(name, after.incarnation)
+        claims = self.ledger.contents(name, after.incarnation)
         if name == process.name:
-            lives = self.ledger.lives_at(name, after.incarnation)
-            if len(said) > len(lives):
-                self.wrong(f"{name} said two things of itself at {after.incarnation}: {said}")
-        elif content_of(after) not in said:
-            self.wrong(f"{process.name} holds {after}, which itself said {said}")
+            lives = self.ledger.processes_at(name, after.incarnation)
+            if len(claims) > len(lives):
+                self.wrong(
+                    f"{name} changed its entry within incarnation {after.incarnation}: {claims}"
+                )
+        elif content_of(after) not in claims:
+            self.wrong(f"{process.name} lists {after}, but that member announced {claims}")
         else:
             self.ok()
 
 
 class NoOwnDeath(Checker):
-    """No process holds itself suspect or failed, nor forgets itself; and it has left only if it
-    was told to (SWIM section 4.2: the accused refutes). No tolerance.
+    """A process never marks itself suspect or failed, because it refutes accusations instead (SWIM
+    section 4.2). It never removes its own entry, and marks itself left only when asked to leave.
+
+    There is no tolerance.
     """
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         if name != process.name:
             return
         if after is None:
@@ -274,19 +305,21 @@ class NoOwnDeath(Checker):
         ):
             self.ok()
         else:
-            self.wrong(f"{name} holds itself {after.state}")
+            self.wrong(f"{name} lists itself as {after.state}")
 
 
 class Refutation(Checker):
-    """A member that hears an accusation of itself at its own incarnation or above has a higher one
-    when the turn ends (SWIM section 4.2). Not demanded of a member that leaves, for an incarnation
-    that cannot be, or when the turn had made all the answers that it may make.
+    """A member that receives an accusation at or above its own incarnation refutes it: by the end
+    of the turn, its incarnation is higher than the accusation's (SWIM section 4.2).
+
+    The rule does not apply to a member that is leaving, to an implausible incarnation, or to a turn
+    that has used up its allowance of replies.
     """
 
     def begin(self) -> None:
         self._accused: tuple[Process, int, int] | None = None
 
-    def news_arrived(self, process: Process, news: News, data: bytes, source: Address) -> None:
+    def news_arrived(self, process: Process, news: Messages, data: bytes, source: Address) -> None:
         mine = process.engine.local
         highest = 0
         for message in news:
@@ -309,10 +342,13 @@ class Refutation(Checker):
             return
         mine = process.engine.local
         if mine.incarnation <= incarnation:
-            self.wrong(f"{mine.name} is at {mine.incarnation}, accused at {incarnation}")
+            self.wrong(
+                f"{mine.name} did not refute an accusation at incarnation {incarnation}, and"
+                f" is at {mine.incarnation}"
+            )
         else:
             self.ok()
 
 
 def _withheld(process: Process) -> int:
-    return node_of(process).counters.get("answer_withheld", 0)
+    return context_of(process).counters.get("answer_withheld", 0)

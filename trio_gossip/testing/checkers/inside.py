@@ -1,7 +1,7 @@
-"""What checkers look into: packets, decoded once for all of them, and the inside of an engine."""
+"""White-box access for checkers: cached packet decoding, and read-only views of engine state."""
 
-# This is the one place where they see more than an engine says and sends: how long it really
-# waited, what it still keeps. Nothing there is ever changed.
+# This is the only module that gives checkers more than an engine's outputs, such as how long the
+# engine really waited and what it still stores. Nothing here may modify an engine.
 # pyright: reportPrivateUsage=false
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ if TYPE_CHECKING:
 
 
 PACKETS_REMEMBERED: Final = 1024
-"""Decoded packets that are kept for the next checker; the least used goes."""
+"""Size of the LRU cache of decoded packets, which all checkers share."""
 
 PING: Final = Ping.code
 
 INDIRECT_PING: Final = IndirectPing.code
 
-NEWS: Final = frozenset(
+UPDATE_CODES: Final = frozenset(
     (
         Alive.code,
         Suspect.code,
@@ -55,21 +55,24 @@ NEWS: Final = frozenset(
         ServiceNews.code,
     )
 )
-"""Messages that can change a table or have to be told on."""
+"""Codes of the messages that can change a membership table or that are gossiped onwards."""
 
 _LONG_HEAD: Final = b"\x98"
-"""First byte of an array with more than 23 items: its length is in the next byte."""
+"""First byte of a CBOR array of more than 23 items. The next byte holds the length."""
 
 _TWO_ITEMS: Final = 0x82
-"""First byte of an array of two: the version and one message."""
+"""First byte of a CBOR array of two items: the protocol version and a single message."""
 
 _NATIVE: Final = 0x80
-"""Packets of the native wire begin at least so high, and others below."""
+"""Lowest first byte of a packet in the native wire format. Other formats start with a lower
+byte.
+"""
 
 
 def first_code(data: bytes) -> int:
-    """The code of the first message of a well-formed packet, without decoding it; -1 when there is
-    none.
+    """Return the code of the first message in a well-formed packet, or -1 if there is none.
+
+    A packet in the native wire format is not decoded for this.
     """
     if data and data[0] < _NATIVE:
         return getattr(next(iter(messages_of(data)), None), "code", -1)
@@ -77,9 +80,13 @@ def first_code(data: bytes) -> int:
     return data[at] if len(data) > at else -1
 
 
-def carries_news(data: bytes) -> bool:
-    """False for a packet with one message that is no news: most of what an idle cluster sends."""
-    return len(data) < 4 or data[0] != _TWO_ITEMS or data[3] in NEWS
+def carries_updates(data: bytes) -> bool:
+    """Return whether a packet may carry updates.
+
+    The result is False for a single message that is not an update, which is most of an idle
+    cluster's traffic.
+    """
+    return len(data) < 4 or data[0] != _TWO_ITEMS or data[3] in UPDATE_CODES
 
 
 @lru_cache(maxsize=PACKETS_REMEMBERED)
@@ -91,139 +98,147 @@ def _decoded(data: bytes) -> tuple[Message, ...] | None:
 
 
 def messages_of(data: bytes) -> tuple[Message, ...]:
-    """The messages of a packet, not to be changed; none when it is malformed."""
+    """Return the messages of a packet (read-only), or an empty tuple if it is malformed."""
     return _decoded(data) or ()
 
 
 def is_well_formed(data: bytes) -> bool:
-    """True for a packet that a member can read."""
+    """Return whether a member can decode the packet."""
     return _decoded(data) is not None
 
 
-def all_lives(simulation: Simulation) -> list[Process]:
-    """The processes that run, and all that ever ran."""
+def all_processes(simulation: Simulation) -> list[Process]:
+    """Return all processes, both running and ended."""
     return [*simulation.processes.values(), *simulation.graves]
 
 
 def names_ever(simulation: Simulation) -> set[str]:
-    """The members that run, and all that ever ran."""
-    return {process.name for process in all_lives(simulation)}
+    """Return the member names of all processes, both running and ended."""
+    return {process.name for process in all_processes(simulation)}
 
 
-def node_of(process: Process) -> Context:
-    """What the parts of an engine share, to be read only."""
+def context_of(process: Process) -> Context:
+    """Return the context that an engine's components share. Callers must not modify it."""
     return process.engine._node
 
 
-def counts(process: Process, name: str) -> bool:
-    """True when ``name`` is an active member for a process."""
-    row = process.engine.member(name)
-    return row is not None and row.is_active
+def sees_active(process: Process, name: str) -> bool:
+    """Return whether ``process`` considers the member ``name`` active."""
+    entry = process.engine.member(name)
+    return entry is not None and entry.is_active
 
 
-def counts_at_home(process: Process, other: Process) -> bool:
-    """True when a process counts another one, at the address where it lives."""
-    row = process.engine.member(other.name)
-    return row is not None and row.is_active and row.address == other.address
+def sees_active_at_address(process: Process, other: Process) -> bool:
+    """Return whether ``process`` considers ``other`` active and has its actual address."""
+    entry = process.engine.member(other.name)
+    return entry is not None and entry.is_active and entry.address == other.address
 
 
-def repairs(process: Process) -> bool:
-    """True when a process compares what it knows with its peers."""
+def compares_digests(process: Process) -> bool:
+    """Return whether a process currently compares digests with its peers."""
     return process.can_run and process.config.summaries and not process.engine.is_leaving
 
 
-def weighs(process: Process) -> bool:
-    """True when a process finds failures by evidence, False when by the rules of memberlist."""
+def uses_evidence_detector(process: Process) -> bool:
+    """Return whether a process uses the evidence detector rather than memberlist's rules."""
     return process.config.detector == "evidence"
 
 
-def cases_of(process: Process) -> dict[str, BaseSuspicion]:
-    """The suspicions that an engine keeps, by suspect, whatever its rules."""
+def suspicions_of(process: Process) -> dict[str, BaseSuspicion]:
+    """Return an engine's suspicions by the suspect's name, whichever detector it uses."""
     return process.engine._parts.claims.suspicions
 
 
-def suspicions_of(process: Process) -> dict[str, Suspicion]:
-    """The suspicions that an engine keeps by the rules of memberlist, by suspect."""
-    kept = cases_of(process)
-    return {name: case for name, case in kept.items() if isinstance(case, Suspicion)}
+def lifeguard_suspicions_of(process: Process) -> dict[str, Suspicion]:
+    """Return the suspicions that follow memberlist's (Lifeguard) rules, by the suspect's name."""
+    kept = suspicions_of(process)
+    return {name: suspicion for name, suspicion in kept.items() if isinstance(suspicion, Suspicion)}
 
 
 def is_rechecked(process: Process, name: str) -> bool:
-    """True while helpers are asked about a suspect that nobody was told of."""
-    judge = process.engine._parts.claims.judge
-    return isinstance(judge, SuspicionTracker) and judge._interviews[name].recheck is not None
+    """Return whether intermediaries are probing ``name`` for a suspicion that is still private."""
+    policy = process.engine._parts.claims.judge
+    return isinstance(policy, SuspicionTracker) and policy._interviews[name].recheck is not None
 
 
-def askings_with_timers(process: Process) -> list[Probe]:
-    """What must not end by an answer alone: attempts, and the interviews of those it accuses."""
-    scanner = process.engine._parts.detector
-    if not isinstance(scanner, ProbeScheduler):
+def probes_with_timers(process: Process) -> list[Probe]:
+    """Return the probes that need a timer, because they cannot rely on an ack to end them.
+
+    These are the probe rounds, the rechecks, and the reprobes of members that the process accuses.
+    """
+    scheduler = process.engine._parts.detector
+    if not isinstance(scheduler, ProbeScheduler):
         return []
-    interviews = scanner.inquiry._interviews.values()
+    reprobes = scheduler.inquiry._interviews.values()
     return [
-        *scanner._busy.values(),
-        *(each.recheck for each in interviews if each.recheck is not None),
-        *(each for each in interviews if process.name in each._suspicion.found),
+        *scheduler._busy.values(),
+        *(each.recheck for each in reprobes if each.recheck is not None),
+        *(each for each in reprobes if process.name in each._suspicion.found),
     ]
 
 
-def looked_at(process: Process) -> dict[int, str]:
-    """Whose lifelines have broken, so that a process takes a quick look, by sequence number."""
+def fast_probes_of(process: Process) -> dict[int, str]:
+    """Return the targets of fast probes, which follow a broken lifeline, by sequence number."""
     numbers = process.engine._parts.askings._numbers
     return {number: each.name for number, each in numbers.items() if isinstance(each, Look)}
 
 
 def holds_lifeline(process: Process, name: str) -> bool:
-    """True while a process would hear at once that ``name`` has ended."""
+    """Return whether a process holds a lifeline to ``name``, and would notice its exit
+    immediately.
+    """
     line = process.engine._parts.lifelines._ours.get(name)
     return line is not None and line.is_held
 
 
-def asks_whether_it_is_back(process: Process, address: Address, tries: int) -> bool:
-    """True when a process asks there for a member that is said to be back, and for the first time
-    or for one up to ``tries``.
+def is_checking_revival(process: Process, address: Address, tries: int) -> bool:
+    """Return whether a process is probing ``address`` for a member that is reported to be back.
+
+    Only the first ``tries`` attempts count.
     """
     asked = process.engine._parts.returns._asked
     return any(each.address == address and each.tries <= tries for each in asked.values())
 
 
-def active_of(process: Process) -> int:
-    """How many members a process counts, itself included: the N of the formulas."""
-    return node_of(process).table.active
+def active_count_of(process: Process) -> int:
+    """Return the number of active members in a process's table, itself included: N in the
+    formulas.
+    """
+    return context_of(process).table.active
 
 
 def evidence_of(process: Process, name: str) -> int:
-    """The highest incarnation of ``name`` that a process has admitted; 0 when it has no row."""
-    entry = node_of(process).table.get(name)
+    """Return the highest incarnation of ``name`` that a process accepted, or 0 without an entry."""
+    entry = context_of(process).table.get(name)
     return 0 if entry is None else entry.proven
 
 
 def is_open_stream(process: Process, exchange: int) -> bool:
-    """True while an engine has a stream of this number."""
+    """Return whether an engine has an open stream with the ID ``exchange``."""
     streams = process.engine._parts.streams
     return streams.find(exchange) is not None
 
 
 def held_records_of(process: Process) -> int:
-    """Records of peers' tables that an engine holds and has not merged yet."""
+    """Return the number of push/pull records that an engine has received but not yet merged."""
     return process.engine._parts.sync.held
 
 
 def held_bytes_of(process: Process) -> int:
-    """Bytes of reliable messages that an engine holds and has not delivered yet."""
+    """Return the bytes of reliable messages that an engine has received but not yet delivered."""
     return process.engine._parts.mail.held
 
 
-def accusations_to_tell(process: Process) -> int:
-    """How many accusations an engine has to tell, which wait beside other news of their members."""
-    return sum(isinstance(key, tuple) for key in node_of(process).queue.membership._level_of)
+def queued_accusations_of(process: Process) -> int:
+    """Return the number of accusations that are queued beside other updates of the same members."""
+    return sum(isinstance(key, tuple) for key in context_of(process).queue.membership._level_of)
 
 
-def held_letters_of(process: Process) -> int:
-    """Bytes of long broadcasts that an engine keeps for others."""
+def large_broadcast_bytes_of(process: Process) -> int:
+    """Return the bytes of large broadcasts that an engine stores for other members to fetch."""
     return process.engine._parts.mail.parcels.bytes
 
 
 def packet_limit_of(process: Process) -> int:
-    """Most bytes in a packet of this process."""
-    return node_of(process).packet_limit
+    """Return the maximum size of a packet that a process may send, in bytes."""
+    return context_of(process).packet_limit

@@ -1,4 +1,4 @@
-"""Who comes, leaves and fails, as the application is told of it."""
+"""Checkers for joins, leaves, failures and restarts, and for the events that report them."""
 # ruff: noqa: D102 - the hooks are described in Observer and Checker
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from trio_gossip._model.events import (
 from trio_gossip._model.members import INCARNATION_JUMP_MAX, Member, MemberState
 from trio_gossip.codec.messages import Ack, Dead, Leave
 from trio_gossip.engine import Complete, OpenExchange
-from trio_gossip.testing.checkers.base import Checker, Looking, News, Row
-from trio_gossip.testing.checkers.incarnations import HeldAgainst, content_of
+from trio_gossip.testing.checkers.base import Checker, Messages, PeriodicChecker, TableEntry
+from trio_gossip.testing.checkers.incarnations import LedgerChecker, content_of
 from trio_gossip.testing.checkers.inside import (
     PING,
+    context_of,
+    fast_probes_of,
     first_code,
-    looked_at,
     messages_of,
-    node_of,
 )
 
 if TYPE_CHECKING:
@@ -50,12 +50,16 @@ TRANSITIONS: Final[dict[type, tuple[frozenset[MemberState | None], MemberState |
     MemberLeft: (frozenset((_ALIVE, _SUSPECT, _FAILED)), _LEFT),
     MemberReaped: (frozenset((_FAILED, _LEFT)), None),
 }
-"""For each event the states before it (None: not in the table) and the state after it."""
+"""The allowed previous states and the new state, for each event type. None means "not in the
+table".
+"""
 
 
-class VersionsWithoutGap(Looking):
-    """Every change has the next version of its table, and between two turns the table is at the
-    version of its last event. No tolerance.
+class VersionsWithoutGap(PeriodicChecker):
+    """Table versions have no gaps. Each membership event carries the next version of its table, and
+    between turns the table has the version of its last event.
+
+    There is no tolerance.
     """
 
     every: ClassVar[int] = 1
@@ -67,7 +71,7 @@ class VersionsWithoutGap(Looking):
         if isinstance(event, MemberEvent):
             last = self._last.get(process, 0)
             if event.version != last + 1:
-                self.wrong(f"{process.name}: version {event.version} after {last}: {event}")
+                self.wrong(f"{process.name}: version {event.version} follows {last}: {event}")
             self._last[process] = event.version
 
     def look(self, process: Process) -> None:
@@ -80,8 +84,11 @@ class VersionsWithoutGap(Looking):
 
 
 class LegalTransitions(Checker):
-    """Events follow the table of states in ``docs/concepts``: joined out of nothing, failed or
-    left; recovered out of suspect alone; reaped out of failed or left. No tolerance.
+    """Membership events follow the state machine in ``docs/concepts``. For example, a member joins
+    only if it was unknown, failed or left, recovers only if it was suspect, and is reaped only if
+    it was failed or left.
+
+    There is no tolerance.
     """
 
     def begin(self) -> None:
@@ -96,7 +103,10 @@ class LegalTransitions(Checker):
         allowed, after = TRANSITIONS[type(event)]
         reaped = after is None
         if before not in allowed or event.member.state is not (before if reaped else after):
-            self.wrong(f"{process.name}: {type(event).__name__} {event.member} out of {before}")
+            self.wrong(
+                f"{process.name}: illegal {type(event).__name__} of"
+                f" {event.member} from state {before}"
+            )
         else:
             self.ok()
         if after is None:
@@ -106,14 +116,17 @@ class LegalTransitions(Checker):
 
 
 class ReapTime(Checker):
-    """A failed or left member goes out of the table ``reap_time`` after it failed or left, neither
-    earlier nor later. In engine time; lateness that is no stall, and a second, are allowed.
+    """A failed or left member is removed from the table ``reap_time`` after it failed or left,
+    neither earlier nor later.
+
+    The time is measured in engine time. The removal may be late by one second, plus any delay that
+    is too short to count as a stall.
     """
 
     def begin(self) -> None:
         self._gone: dict[Process, dict[str, float]] = {}
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         gone = self._gone.setdefault(process, {})
         if after is None:
             since = gone.pop(name, None)
@@ -122,7 +135,7 @@ class ReapTime(Checker):
                 return
             waited = process.engine.time - since
             if waited < process.config.reap_time - 1e-3:
-                self.wrong(f"{process.name} reaped {name} after {waited:.3f} s")
+                self.wrong(f"{process.name} reaped {name} after only {waited:.3f} s")
             else:
                 self.ok()
         elif after.is_active or name == process.name:
@@ -138,14 +151,15 @@ class ReapTime(Checker):
             late = [name for name, since in gone.items() if now - since > most]
             for name in late:
                 del gone[name]
-                self.wrong(f"{process.name} still has {name}, {most:.1f} s after it was gone")
+                self.wrong(f"{process.name} has not reaped {name} after {most:.1f} s")
 
 
-class EventsMatchTable(Looking):
-    """Replaying the events of a process gives its table: the same members in the same states, with
-    the same address, metadata and versions. Incarnations may be behind, as a refutation that
-    changes nothing else is no event, and no update either. Compared every four seconds and at
-    the end.
+class EventsMatchTable(PeriodicChecker):
+    """Replaying a process's events reproduces its table: the same members in the same states, with
+    the same address, metadata and versions.
+
+    Incarnations may lag, because a refutation that changes nothing else must not produce an event,
+    not even ``MemberUpdated``. The rule is checked every four seconds, and at the end.
     """
 
     every: ClassVar[int] = 4
@@ -154,7 +168,7 @@ class EventsMatchTable(Looking):
         self._replayed: dict[Process, dict[str, Member]] = {}
         self._changed: dict[Process, None] = {}
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         self._changed[process] = None
 
     def event(self, process: Process, event: Event) -> None:
@@ -164,7 +178,7 @@ class EventsMatchTable(Looking):
             if type(event) is MemberUpdated:
                 before = event.previous
                 if before is not None and content_of(before) == content_of(event.member):
-                    self.wrong(f"{process.name}: an update changes nothing: {event.member}")
+                    self.wrong(f"{process.name}: MemberUpdated without a change: {event.member}")
             if type(event) is MemberReaped:
                 members.pop(event.member.name, None)
             else:
@@ -178,7 +192,7 @@ class EventsMatchTable(Looking):
         table = process.engine.members(all=True)
         if len(table) != len(replayed):
             names = sorted({member.name for member in table} ^ set(replayed))
-            self.wrong(f"{process.name}: events and table differ about {', '.join(names)}")
+            self.wrong(f"{process.name}: events and table disagree about {', '.join(names)}")
             return
         for member in table:
             told = replayed.get(member.name)
@@ -188,54 +202,63 @@ class EventsMatchTable(Looking):
                 or content_of(told) != content_of(member)
                 or told.incarnation > member.incarnation
             ):
-                self.wrong(f"{process.name}: events say {told}, the table {member}")
+                self.wrong(f"{process.name}: events give {told}, but the table has {member}")
                 return
         self.ok()
 
 
-UNHEARD_SHARE: Final = 0.1
-"""Share of the members that may miss a goodbye: those that were cut off or paused just then."""
+MISSED_LEAVES_SHARE: Final = 0.1
+"""Fraction of members that may miss a leave message, having been cut off or paused at that
+moment.
+"""
 
-UNHEARD_FEW: Final = 3
-"""So many may miss it however few there were."""
+MISSED_LEAVES_ALLOWED: Final = 3
+"""Number of members that may always miss a leave message, however small the cluster."""
 
 
 class GoodbyeBelieved(Checker):
-    """A process that hears a goodbye of a member that it knows, at its incarnation or above, holds
-    it as left, or at a higher incarnation, when the turn is over: the member's own word counts more
-    than what others say (memberlist). Not demanded for an incarnation that cannot be.
+    """A process that receives a leave message from a known member, at or above the known
+    incarnation, lists the member as left (or at a higher incarnation) by the end of the turn.
+
+    As in memberlist, a member's own claim takes precedence over the claims of others. The rule does
+    not apply to an implausible incarnation.
     """
 
     def begin(self) -> None:
-        self._heard: list[tuple[str, int]] = []
+        self._leaves: list[tuple[str, int]] = []
 
-    def news_arrived(self, process: Process, news: News, data: bytes, source: Address) -> None:
+    def news_arrived(self, process: Process, news: Messages, data: bytes, source: Address) -> None:
         for message in news:
             if isinstance(message, Leave) or (isinstance(message, Dead) and message.is_goodbye):
-                row = process.engine.member(message.name)
+                entry = process.engine.member(message.name)
                 if (
-                    row is not None
+                    entry is not None
                     and message.name != process.name
-                    and 0 <= message.incarnation - row.incarnation <= INCARNATION_JUMP_MAX
+                    and 0 <= message.incarnation - entry.incarnation <= INCARNATION_JUMP_MAX
                 ):
-                    self._heard.append((message.name, message.incarnation))
+                    self._leaves.append((message.name, message.incarnation))
 
     def taken(self, process: Process) -> None:
-        for name, incarnation in self._heard:
-            row = process.engine.member(name)
-            if row is None or row.state is MemberState.LEFT or row.incarnation > incarnation:
+        for name, incarnation in self._leaves:
+            entry = process.engine.member(name)
+            if entry is None or entry.state is MemberState.LEFT or entry.incarnation > incarnation:
                 self.ok()
             else:
-                self.wrong(f"{process.name} heard {name} leave at {incarnation}, and holds {row}")
-        self._heard.clear()
+                self.wrong(
+                    f"{process.name} received the leave of {name} at incarnation"
+                    f" {incarnation}, but lists {entry}"
+                )
+        self._leaves.clear()
 
 
-class OwnGoodbye(HeldAgainst):
-    """A member is held to have left only at an incarnation at which it said so itself: what others
-    say makes it failed at most. Not judged once strangers' packets were let in.
+class OwnGoodbye(LedgerChecker):
+    """A member is listed as left only at an incarnation at which it announced its own leave. Claims
+    by other members can at most make it failed.
+
+    The rule does not apply after forged packets were injected.
     """
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         super().changed(process, name, before, after)
         if after is None or after.state is not MemberState.LEFT or name == process.name:
             return
@@ -244,23 +267,29 @@ class OwnGoodbye(HeldAgainst):
         if self.ledger.has_left(name, after.incarnation):
             self.ok()
         else:
-            self.wrong(f"{process.name} saw {name} leave at {after.incarnation}, unsaid")
+            self.wrong(
+                f"{process.name} lists {name} as left at incarnation {after.incarnation},"
+                " which it never announced"
+            )
 
 
 class LeaveIsLeft(Checker):
-    """When a member has ended a graceful leave, those who knew it when it began, and whom it held
-    alive then, hold it as left, not as active or failed: it told them directly, again and again
-    until it ended. One in ten may have missed it for all that, three at least: gossip, then
-    push/pull, tells them later. But not all of three or more. Members that are excused, or
-    cannot run, are not counted, nor is the leave of a member that is.
+    """A member that completes a graceful leave is listed as left, not as active or failed, by the
+    peers that it notified. Over a run, 10% of these peers (or three, if that is more) may miss the
+    leave, but one leave must not be missed by all of three or more peers.
+
+    The notified peers are those that knew the member, and that it considered alive, when the leave
+    began. The member sends to them directly and repeatedly until it exits. Peers that still miss
+    the leave learn of it later by gossip or push/pull. Peers that are excused or cannot run are not
+    counted, nor is the leave of an excused member.
     """
 
     def begin(self) -> None:
-        self._told = 0
+        self._notified = 0
         self._missed: list[str] = []
         self._knew: dict[Process, dict[str, None]] = {}
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         if name == process.name and after is not None and after.state is MemberState.LEFT:
             self._knew[process] = {
                 member.name: None
@@ -270,97 +299,105 @@ class LeaveIsLeft(Checker):
 
     def _knows(self, observer: str, leaver: Member) -> bool:
         process = self.simulation.processes.get(observer)
-        row = None if process is None else process.engine.member(leaver.name)
-        return row is not None and row.is_active and row.incarnation == leaver.incarnation
+        entry = None if process is None else process.engine.member(leaver.name)
+        return entry is not None and entry.is_active and entry.incarnation == leaver.incarnation
 
     def ended(self, process: Process, how: str) -> None:
         excuses = self.simulation.excuses
         if how != "left" or excuses.covers(process.name):
             return
-        told, missed = self._told, len(self._missed)
+        told, missed = self._notified, len(self._missed)
         knew = self._knew.pop(process, {})
         for name, other in self.simulation.processes.items():
-            row = other.engine.member(process.name)
-            if row is None or not other.can_run or excuses.covers(name):
+            entry = other.engine.member(process.name)
+            if entry is None or not other.can_run or excuses.covers(name):
                 continue
             if name not in knew:
-                continue  # it could not be told, or did not know of this life
-            self._told += 1
-            if row.state is not MemberState.LEFT:
-                self._missed.append(f"{name} holds {row.name} {row.state}")
+                continue  # the peer could not be notified, or did not know this process
+            self._notified += 1
+            if entry.state is not MemberState.LEFT:
+                self._missed.append(f"{name} lists {entry.name} as {entry.state}")
             else:
                 self.ok()
-        told, missed = self._told - told, len(self._missed) - missed
-        if told == missed >= UNHEARD_FEW:
-            self.wrong(f"none of {told} members heard that {process.name} left")
+        told, missed = self._notified - told, len(self._missed) - missed
+        if told == missed >= MISSED_LEAVES_ALLOWED:
+            self.wrong(f"none of {told} members learned that {process.name} left")
 
     def finish(self) -> None:
-        if len(self._missed) > max(UNHEARD_FEW, UNHEARD_SHARE * self._told):
+        if len(self._missed) > max(MISSED_LEAVES_ALLOWED, MISSED_LEAVES_SHARE * self._notified):
             first = ", ".join(self._missed[:3])
-            self.wrong(f"{len(self._missed)} of {self._told} goodbyes were missed: {first}")
+            self.wrong(f"{len(self._missed)} of {self._notified} leaves were missed: {first}")
 
 
 class JoinOutcome(Checker):
-    """A join that succeeds has brought the table of its seed: it counts one member at least, who is
-    the seed itself and speaks its version; and the process knows who lives at the seed's address,
-    if that one runs on, or has reaped it and waits for its refutation. Only the first is judged
-    when strangers' packets were let in, or when the seed has changed lives or is leaving.
+    """A successful join has merged the seed's table. The join reports at least one member, the seed
+    has the same versions as the joiner, and the joiner knows the seed afterwards.
+
+    Knowing the seed includes having reaped it and waiting for its refutation. Only the reported
+    count is checked if forged packets were injected, or if the seed has ended, restarted or is
+    leaving.
     """
 
     def begin(self) -> None:
-        self._asked: dict[tuple[Process, int], Process | None] = {}
-        """The member that lived where a process asked to join, by the token of that command."""
+        self._seeds: dict[tuple[Process, int], Process | None] = {}
+        """The process that was running at each join's target address, by joiner and command
+        token.
+        """
 
     def turned(self, process: Process, outputs: list[Output]) -> None:
         for output in outputs:
             if type(output) is OpenExchange and output.peer_name is None:
                 running = self.simulation.processes.values()
                 seed = next((each for each in running if each.address == output.address), None)
-                for token, stream in node_of(process).outbox.commands.items():
+                for token, stream in context_of(process).outbox.commands.items():
                     if stream == output.exchange:
-                        self._asked[process, token] = seed
+                        self._seeds[process, token] = seed
 
     def completed(self, process: Process, complete: Complete) -> None:
         key = (process, complete.token)
-        if key not in self._asked:
+        if key not in self._seeds:
             return
-        seed = self._asked.pop(key)
+        seed = self._seeds.pop(key)
         if complete.error is not None:
             self.ok()
         elif not isinstance(complete.result, int) or complete.result < 1:
-            self.wrong(f"{process.name} joined, and was told of {complete.result!r} members")
+            self.wrong(f"{process.name} joined, but the result was {complete.result!r} members")
         elif seed is None or self.strangers_spoke or not seed.running or seed.engine.is_leaving:
             return
         elif seed.config.versions != process.config.versions:
-            self.wrong(f"{process.name} joined {seed.name}, which speaks another version")
+            self.wrong(f"{process.name} joined {seed.name}, which has different versions")
         elif not _has_heard_of(process, seed.name):
-            self.wrong(f"{process.name} joined through {seed.name}, and does not know it")
+            self.wrong(f"{process.name} joined through {seed.name}, but does not know it")
         else:
             self.ok()
 
 
 def _has_heard_of(process: Process, name: str) -> bool:
-    node = node_of(process)
-    return bool(node.table.get(name) or node.table.tombstone(name, now=node.now))
+    context = context_of(process)
+    return bool(context.table.get(name) or context.table.tombstone(name, now=context.now))
 
 
 class VerdictHasCause(Checker):
-    """A member that was alive is declared failed only when somebody's verdict has come in this
-    turn, in a packet; what a table says of it makes it a suspect (memberlist). Suspects are
-    declared failed by their timers. No tolerance.
+    """An alive member goes directly to failed only if a dead message about it arrived in a packet
+    in the same turn.
+
+    As in memberlist, a failed entry in a peer's table makes the member only a suspect, and suspects
+    are declared failed by their timers. There is no tolerance.
     """
 
     def begin(self) -> None:
         self._verdicts: set[str] = set()
 
-    def news_arrived(self, process: Process, news: News, data: bytes, source: Address) -> None:
+    def news_arrived(self, process: Process, news: Messages, data: bytes, source: Address) -> None:
         self._verdicts = {message.name for message in news if isinstance(message, Dead)}
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         if after is None or after.state is not MemberState.FAILED or before is None:
             return
         if before.state is MemberState.ALIVE and name not in self._verdicts:
-            self.wrong(f"{process.name} declared {name} failed, and nobody had said so")
+            self.wrong(
+                f"{process.name} declared {name} failed without a suspicion or a dead message"
+            )
         else:
             self.ok()
 
@@ -375,18 +412,20 @@ class _Known:
 
 
 class LivesApart(Checker):
-    """A restart is two events, however soon the new process is there: a failure or a goodbye of the
-    old life, then the return of the new one (``docs/quickstart``). No other event carries a member
-    from one life to another. And when all agree in the end, each knows the others by the lives that
-    they have.
+    """A restart produces two events, however quickly the new process starts: the failure or leave
+    of the old process, then the join of the new one. No other event changes a member's ``life``.
+    Once the cluster has converged, every member has been told the current ``life`` of every other.
 
-    A life that is not known, as of members that older versions have told of, is none of these.
+    ``docs/concepts`` describes this. An unknown ``life`` (0), as reported by peers that do not
+    transmit the field, is ignored.
     """
 
     def begin(self) -> None:
         self._known: dict[Process, dict[str, _Known]] = {}
         self._restarted: dict[str, int] = {}
-        """Whose old life has failed in this turn because there is a new one, and which it was."""
+        """The old ``life`` of each member that was declared failed in this turn because it
+        restarted.
+        """
 
     def event(self, process: Process, event: Event) -> None:
         if not isinstance(event, MemberEvent):
@@ -399,9 +438,12 @@ class LivesApart(Checker):
             if begins and before.is_over:
                 self.ok()
             else:
-                self.wrong(f"{process.name}: {type(event).__name__} brings {name} another life")
+                self.wrong(
+                    f"{process.name}: {type(event).__name__} changed the life of"
+                    f" {name} without a restart"
+                )
         if begins and name in self._restarted and self._restarted.pop(name) == life:
-            self.wrong(f"{process.name}: {name} failed as restarted, and is the same")
+            self.wrong(f"{process.name}: {name} failed as restarted, but its life is unchanged")
         if event.reason is Reason.RESTARTED:
             self._restarted[name] = life
         known[name] = _Known(life, isinstance(event, MemberFailed | MemberLeft | MemberReaped))
@@ -410,11 +452,11 @@ class LivesApart(Checker):
         if self._restarted:
             names = ", ".join(self._restarted)
             self._restarted.clear()
-            self.wrong(f"{process.name}: {names} restarted, and did not return")
+            self.wrong(f"{process.name}: {names} failed as restarted, but did not join again")
 
     def finish(self) -> None:
         if not self.simulation.agree():
-            return  # that is for others to say
+            return  # other checkers report this
         running = self.simulation.processes
         for process in running.values():
             for name, told in self._known.get(process, {}).items():
@@ -423,36 +465,38 @@ class LivesApart(Checker):
                 if told.life == running[name].engine.local.life:
                     self.ok()
                 else:
-                    self.wrong(f"{process.name} was not told that {name} has restarted")
+                    self.wrong(f"{process.name} got no event for the restart of {name}")
 
 
 class EndedIsGone(Checker):
-    """Nobody is declared failed as *ended* whose process runs: a broken lifeline is a reason to
-    look, and never a verdict (``docs/detector_rules``). Nor anybody who has answered the quick
-    look, be it to a helper.
+    """A running process is never declared failed with the reason *ended*. A broken lifeline
+    triggers a fast probe, and is never a verdict by itself (``docs/detector_rules``). A member that
+    answers the fast probe, even through an intermediary, is not declared ended either.
 
-    The first is not judged once streams to members that run were refused, with which nothing but an
-    answer tells that they live, nor once strangers have spoken.
+    The first part does not apply after forged packets were injected. Nor does it apply after the
+    network has refused streams to running members, because then only an ack can show that they are
+    alive.
     """
 
     def begin(self) -> None:
         self._answered: dict[tuple[Process, str], int] = {}
-        """The last quick look that somebody has answered, by its number."""
+        """Sequence number of the last answered fast probe, by prober and target."""
 
     def arrived(self, process: Process, data: bytes, source: Address) -> None:
-        looks = looked_at(process)
-        if looks and first_code(data) == Ack.code:
+        fast_probes = fast_probes_of(process)
+        if fast_probes and first_code(data) == Ack.code:
             for message in messages_of(data):
-                if isinstance(message, Ack) and message.sequence in looks:
-                    self._answered[process, looks[message.sequence]] = message.sequence
+                if isinstance(message, Ack) and message.sequence in fast_probes:
+                    self._answered[process, fast_probes[message.sequence]] = message.sequence
 
     def sent(self, process: Process, data: bytes, address: Address) -> None:
-        looks = looked_at(process)
-        if looks and first_code(data) == PING:
+        fast_probes = fast_probes_of(process)
+        if fast_probes and first_code(data) == PING:
             sequence = getattr(messages_of(data)[0], "sequence", 0)
-            name = looks.get(sequence)
+            name = fast_probes.get(sequence)
             if name is not None and self._answered.get((process, name)) != sequence:
-                self._answered.pop((process, name), None)  # that was another look
+                # The ack belonged to an earlier fast probe.
+                self._answered.pop((process, name), None)
 
     def event(self, process: Process, event: Event) -> None:
         if type(event) is not MemberFailed or event.reason is not Reason.ENDED:
@@ -462,8 +506,8 @@ class EndedIsGone(Checker):
         runs = subject is not None and subject.engine.local.life == member.life
         excused = self.simulation.injected["dial_refuse"] > 0 or self.strangers_spoke
         if (process, member.name) in self._answered:
-            self.wrong(f"{process.name} says that {member.name} has ended, which has answered")
+            self.wrong(f"{process.name} declared {member.name} ended, but it had answered")
         elif runs and not excused:
-            self.wrong(f"{process.name} says that {member.name} has ended, which runs")
+            self.wrong(f"{process.name} declared {member.name} ended, but it is running")
         else:
             self.ok()

@@ -1,4 +1,4 @@
-"""What a sealed cluster keeps from strangers, and how its keys change."""
+"""Checkers for encrypted clusters: confidentiality, unique nonces, replays and key rotation."""
 # ruff: noqa: D102 - the hooks are described in Observer and Checker
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from trio_gossip.codec import DecodeError
 from trio_gossip.codec._native.frames import FrameDecoder
 from trio_gossip.services._keys.report import KeyChangeError, KeyReport
 from trio_gossip.testing.checkers.base import Checker
-from trio_gossip.testing.checkers.inside import all_lives, is_well_formed
+from trio_gossip.testing.checkers.inside import all_processes, is_well_formed
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -19,10 +19,12 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.process import Process
 
 DATAGRAMS_MAX: Final = 65_536
-"""Datagrams that were sent and are remembered; the oldest goes, and proves nothing any more."""
+"""Maximum number of sent datagrams to remember. A replay of an evicted datagram goes undetected."""
 
-TELLING_BYTES: Final = 8
-"""A packet of fewer bytes may by chance be found in a sealed one."""
+PLAINTEXT_BYTES_MIN: Final = 8
+"""Minimum length of a packet to search for in ciphertext. A shorter one could appear by
+accident.
+"""
 
 _HEADER_BYTES: Final = 19
 _HELLO: Final = 0xE1
@@ -34,8 +36,8 @@ _STREAMS: Final = _PREFACES | {_RECORD, 0xEA}
 
 
 class NothingInClear(Checker):
-    """On the links of a sealed cluster there is nothing but its sealed format: no datagram that the
-    codec can read or that holds a packet as its sender made it, no frame that it can read.
+    """An encrypted cluster sends no plaintext. No datagram is readable by the codec or contains the
+    sender's unencrypted packet, and no stream carries a readable frame.
     """
 
     def begin(self) -> None:
@@ -47,21 +49,21 @@ class NothingInClear(Checker):
     def carried(self, process: Process, data: bytes, address: Address) -> None:
         last = self._last
         if data[0] not in _DATAGRAMS or is_well_formed(data):
-            self.wrong(f"{process.name} sent a datagram that is not sealed: {data[:40]!r}")
+            self.wrong(f"{process.name} sent an unencrypted datagram: {data[:40]!r}")
         elif last is not None and last[0] is process and _holds(data, last[1]):
-            self.wrong(f"{process.name} sent a packet in the clear within a datagram")
+            self.wrong(f"{process.name} sent a datagram that contains a plaintext packet")
         else:
             self.ok()
 
     def streamed(self, process: Process, data: bytes, peer: Process) -> None:
         if data[0] not in _STREAMS or _is_frame(data):
-            self.wrong(f"{process.name} wrote to a stream what is not sealed: {data[:40]!r}")
+            self.wrong(f"{process.name} wrote unencrypted data to a stream: {data[:40]!r}")
         else:
             self.ok()
 
 
 def _holds(sealed: bytes, packet: bytes) -> bool:
-    return len(packet) >= TELLING_BYTES and packet in sealed
+    return len(packet) >= PLAINTEXT_BYTES_MIN and packet in sealed
 
 
 def _is_frame(data: bytes) -> bool:
@@ -72,10 +74,11 @@ def _is_frame(data: bytes) -> bool:
 
 
 class NoncesOnce(Checker):
-    """No pair of key and nonce comes twice, for with AES-GCM that gives everything away. The keys
-    of a sender follow from its boot id, so no two lives may have the same one, and the numbers
-    of a life only ever rise. Those of a stream follow from the random parts of its prefaces, of
-    which none may come twice.
+    """No pair of key and nonce is used twice, because nonce reuse breaks AES-GCM completely.
+
+    A sender's keys are derived from its boot ID, so no two processes may share a boot ID, and the
+    packet numbers of one process must strictly increase. A stream's keys are derived from the
+    random parts of its prefaces, so none of those may repeat.
     """
 
     def begin(self) -> None:
@@ -85,14 +88,14 @@ class NoncesOnce(Checker):
 
     def carried(self, process: Process, data: bytes, address: Address) -> None:
         if data[0] == _NOTICE:
-            return  # in the clear, and believed for nothing
+            return  # notices are sent in plaintext, and are never trusted
         number = int.from_bytes(data[13:_HEADER_BYTES], "big")
         before = self._highest.get(process, -1)
         self._highest[process] = max(number, before)
         if number <= before:
-            self.wrong(f"{process.name} sealed number {number} after {before}")
+            self.wrong(f"{process.name} used packet number {number} after {before}")
         elif data[0] == _HELLO and self._boots.setdefault(data[5:13], process) is not process:
-            self.wrong(f"{process.name} has the boot id of another life")
+            self.wrong(f"{process.name} reused the boot ID of another process")
         else:
             self.ok()
 
@@ -101,15 +104,17 @@ class NoncesOnce(Checker):
             return
         random = data[5:21]
         if len(random) < 16 or random in self._randoms:
-            self.wrong(f"{process.name} began a stream with a random part that was there before")
+            self.wrong(f"{process.name} reused the random part of a stream preface")
         else:
             self.ok()
         self._randoms.add(random)
 
 
 class AcceptedOnce(Checker):
-    """What a member takes for good was sealed by a member, and nothing is taken twice, by nobody:
-    not what the network repeats, nor what a stranger recorded and plays again, there or elsewhere.
+    """Every datagram that a member accepts was encrypted by a member, and is accepted only once in
+    the whole cluster. This covers both network duplicates and replays by an attacker, to the same
+    member or to another.
+
     The last 65,536 datagrams are remembered.
     """
 
@@ -130,36 +135,37 @@ class AcceptedOnce(Checker):
             return
         before = self._accepted.get(data)
         if before:
-            self.wrong(f"{process.name} took a datagram from {source} that was taken before")
+            self.wrong(f"{process.name} accepted a replayed datagram from {source}")
         elif before is None and not self._forgotten:
-            self.wrong(f"{process.name} took a datagram from {source} that nobody sealed")
+            self.wrong(f"{process.name} accepted a forged datagram from {source}")
         else:
             self.ok()
         self._accepted[data] = True
 
 
 class KeysChanged(Checker):
-    """What the report of a change of keys says of a member is true of its ring when the report is
-    there; and a member that is said to have made the change has the new key after ``install``,
-    seals with it after ``use``, and has the old one no more after ``remove``. Of a refused change
-    the report says what was there before, so nothing has changed.
+    """The report of a key change matches each member's keyring when the command completes. A member
+    that reports success has the new key after ``install``, encrypts with it after ``use``, and no
+    longer has the old key after ``remove``. A refused change leaves the keyrings as they were.
 
-    A member that has restarted since the change began is not judged: its former life may have
-    answered, with the keys of another file, and the report waits half a minute for the last of all.
+    A member that restarted after the change began is not checked. Its previous process may have
+    answered with the keys of another file, and the report waits up to half a minute for the last
+    member.
 
-    Nor are answers compared with rings when another operator was at work in that time: each member
-    is free for the next change as soon as it has made this one, or was told that it is refused,
-    while the report waits for one that never answers. What was refused has not happened even then.
-    That is not said of ``remove``: another operator may mean the same old key.
+    Answers are not compared with keyrings if another operator was changing keys at the same time.
+    Each member is free for the next change as soon as it has applied this change or learned of its
+    refusal, while the report may still be waiting for a member that never answers. Even then, a
+    refused change must not have been applied. The exception is ``remove``, because the other
+    operator may be removing the same old key.
     """
 
     def begin(self) -> None:
-        self._lives: dict[str, int] = {}
+        self._starts: dict[str, int] = {}
         self._ends: dict[tuple[Process, int], float] = {}
-        """When each command ended."""
+        """Completion time of each key command, by process and token."""
 
     def started(self, process: Process) -> None:
-        self._lives[process.name] = self._lives.get(process.name, 0) + 1
+        self._starts[process.name] = self._starts.get(process.name, 0) + 1
 
     def completed(self, process: Process, complete: Complete) -> None:
         asked = process.key_tokens.get(complete.token)
@@ -174,10 +180,11 @@ class KeysChanged(Checker):
             self._compare(report, asked, alone=alone)
 
     def _others_changed(self, operator: Process, since: float) -> bool:
-        """True when a command of another process was under way at some moment since then, or when
-        what one that is gone had asked for could still arrive.
+        """Return whether another process may have changed keys at or after the time ``since``.
+
+        This includes requests of an ended process that could still have been in flight.
         """
-        for process in all_lives(self.simulation):
+        for process in all_processes(self.simulation):
             gone_at = process.ended_at + process.config.stream_timeout
             if process is not operator and any(
                 self._ends.get((process, token), gone_at) >= since for token in process.key_tokens
@@ -190,21 +197,21 @@ class KeysChanged(Checker):
     ) -> None:
         for name, answer in report.answers.items():
             if not answer.keys:
-                continue  # it did not answer
+                continue  # the member did not answer
             changed = not refused and report.operation != "list"
             if changed and answer.ok and not _is_done(report, answer.keys):
-                self.wrong(f"{name} says {report.operation} is done, and has {answer.keys}")
+                self.wrong(f"{name} reported {report.operation} as done, but has {answer.keys}")
                 continue
             process = self.simulation.processes.get(name)
             if process is None or process.seal is None:
                 continue
-            if self._lives.get(name, 1) > 1 and process.started_at > asked:
+            if self._starts.get(name, 1) > 1 and process.started_at > asked:
                 continue
             ring = process.seal.key_ids
             if ring == answer.keys:
                 self.ok()
             elif alone:
-                self.wrong(f"{name} said {answer.keys}, and has {ring}")
+                self.wrong(f"{name} reported keys {answer.keys}, but has {ring}")
             elif refused and report.operation != "remove" and _is_done(report, ring):
                 self.wrong(f"{name} has {ring}, though {report.operation} was refused")
 
@@ -218,13 +225,13 @@ def _is_done(report: KeyReport, ring: tuple[str, ...]) -> bool:
 
 
 class KeysShared(Checker):
-    """When all is over and the members agree on who is there, each can open what any other seals:
-    also those that were away while the keys were changed.
+    """At the end of a run in which the membership has converged, every member can decrypt what any
+    other member encrypts. This includes members that were away during a key rotation.
     """
 
     def finish(self) -> None:
         if not self.simulation.agree():
-            return  # that is for others to say
+            return  # other checkers report this
         rings = {
             process.name: process.seal.key_ids
             for process in self.simulation.processes.values()
@@ -233,6 +240,8 @@ class KeysShared(Checker):
         for name, ids in rings.items():
             others = [other for other, ring in rings.items() if ids[0] not in ring]
             if others:
-                self.wrong(f"{name} seals with {ids[0]}, which {', '.join(others)} cannot open")
+                self.wrong(
+                    f"{name} encrypts with {ids[0]}, which {', '.join(others)} cannot decrypt"
+                )
             else:
                 self.ok()

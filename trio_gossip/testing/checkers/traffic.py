@@ -1,4 +1,4 @@
-"""What goes over the network: how much, how large, how well formed; silence when all is told."""
+"""Checkers for network traffic: packet size and format, amplification, retransmits, quiescence."""
 # ruff: noqa: D102 - the hooks are described in Observer and Checker
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from trio_gossip.codec.messages import (
 )
 from trio_gossip.engine import Complete, OpenExchange
 from trio_gossip.services._state.records import Scope
-from trio_gossip.testing.checkers.base import Checker, News, Row
+from trio_gossip.testing.checkers.base import Checker, Messages, TableEntry
 from trio_gossip.testing.checkers.convergence import Settling
 from trio_gossip.testing.checkers.expected import (
     Pace,
@@ -31,12 +31,12 @@ from trio_gossip.testing.checkers.expected import (
     transmit_limit,
 )
 from trio_gossip.testing.checkers.inside import (
-    active_of,
-    carries_news,
+    active_count_of,
+    carries_updates,
+    context_of,
     is_well_formed,
+    lifeguard_suspicions_of,
     messages_of,
-    node_of,
-    suspicions_of,
 )
 
 if TYPE_CHECKING:
@@ -48,12 +48,16 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.process import Process
 
 PLAIN_SAMPLE: Final = 16
-"""Of packets with a single ping or answer one in so many is decoded; of all others each."""
+"""Sampling interval for decoding packets with a single ping or ack. All other packets are
+decoded.
+"""
 
 
 class PacketLimit(Checker):
-    """No packet is empty, or larger than its sender's limit: the smaller of ``packet_bytes_max``
-    and what its transport allows; and nobody sends one to itself. No tolerance.
+    """No packet is empty, addressed to its own sender, or larger than the sender's limit, which is
+    the smaller of ``packet_bytes_max`` and the transport's limit.
+
+    There is no tolerance.
     """
 
     def sent(self, process: Process, data: bytes, address: Address) -> None:
@@ -61,97 +65,110 @@ class PacketLimit(Checker):
         if 0 < len(data) <= limit and address != process.address:
             self.ok()
         else:
-            self.wrong(f"{process.name} sent {len(data)} of {limit} bytes to {address}")
+            self.wrong(
+                f"{process.name} sent an empty, oversized or self-addressed packet: {len(data)}"
+                f" bytes to {address}, limit {limit}"
+            )
 
 
 class WellFormed(Checker):
-    """Every packet that is sent can be read by the other members, and has messages in it that
-    they know. Single pings and answers are sampled, one in sixteen. No tolerance.
+    """Every packet that a member sends can be decoded by the other members, and contains only known
+    message types.
+
+    Packets with a single ping or ack are sampled, one in sixteen. There is no tolerance.
     """
 
     def begin(self) -> None:
         self._plain = 0
 
     def sent(self, process: Process, data: bytes, address: Address) -> None:
-        if not carries_news(data):
+        if not carries_updates(data):
             self._plain += 1
             if self._plain % PLAIN_SAMPLE:
                 return
         messages = messages_of(data)
         if not is_well_formed(data) or not messages:
-            self.wrong(f"{process.name} sent {len(data)} bytes that nobody can read")
+            self.wrong(f"{process.name} sent a malformed packet of {len(data)} bytes")
         elif any(type(message) is Unknown for message in messages):
-            self.wrong(f"{process.name} sent a message of an unknown kind")
+            self.wrong(f"{process.name} sent a message of an unknown type")
         else:
             self.ok()
 
 
 class Amplification(Checker):
-    """A stranger gets no more bytes from a process than it sent to it: nobody can turn
-    a member against a third party with a forged source (QUIC's RFC 9000 allows three times
-    as much before it knows an address).
+    """A process sends an unknown peer no more bytes than it received from that peer. A forged
+    source address therefore cannot turn a member into a traffic amplifier against a third party.
 
-    Looked at for addresses at which no process ever was and of which the sender holds no row. For
-    others that it does not know, what is sent in the turn of a packet is compared with that packet.
+    For comparison, QUIC (RFC 9000) allows three times as much before it has validated an address.
+
+    Totals are kept for addresses that no process ever had and no table ever listed. For any other
+    address that the sender does not know, the bytes sent in one turn are compared with the packet
+    that caused the turn.
     """
 
     def begin(self) -> None:
-        self._places: set[Address] = set()
+        self._member_addresses: set[Address] = set()
         self._credit: dict[tuple[Process, Address], int] = {}
-        self._answer: tuple[Process, Address] | None = None
-        """Which process answers which unknown address in the present turn."""
+        self._reply: tuple[Process, Address] | None = None
+        """The process and the unknown address that it is replying to in the current turn."""
         self._left = 0
 
     def started(self, process: Process) -> None:
-        self._places.add(process.address)
+        self._member_addresses.add(process.address)
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         if after is not None:
-            self._places.add(after.address)  # true or not: it is held to be a member
+            self._member_addresses.add(
+                after.address
+            )  # genuine or not, the address is treated as a member's
 
     def arrived(self, process: Process, data: bytes, source: Address) -> None:
-        if source not in self._places:
+        if source not in self._member_addresses:
             key = (process, source)
             self._credit[key] = self._credit.get(key, 0) + len(data)
         elif not _knows(process, source):
-            self._answer, self._left = (process, source), len(data)
+            self._reply, self._left = (process, source), len(data)
 
     def turned(self, process: Process, outputs: list[Output]) -> None:
-        self._answer = None
+        self._reply = None
 
     def sent(self, process: Process, data: bytes, address: Address) -> None:
-        if address in self._places:
-            if self._answer == (process, address) and not _knows(process, address):
+        if address in self._member_addresses:
+            if self._reply == (process, address) and not _knows(process, address):
                 self._left -= len(data)
                 if self._left < 0:
-                    self.wrong(f"{process.name} answers {address}, unknown to it, with more bytes")
+                    self.wrong(
+                        f"{process.name} replied to unknown peer {address} with more"
+                        " bytes than it received"
+                    )
                 else:
                     self.ok()
             return
         key = (process, address)
         credit = self._credit[key] = self._credit.get(key, 0) - len(data)
         if credit < 0:
-            self.wrong(f"{process.name} sent {-credit} bytes more to {address} than came from it")
+            self.wrong(f"{process.name} sent {address} {-credit} bytes more than it received")
         else:
             self.ok()
 
 
 def _knows(process: Process, address: Address) -> bool:
-    return node_of(process).table.knows_address(address)
+    return context_of(process).table.knows_address(address)
 
 
-Rumour: TypeAlias = "tuple[object, ...]"
+UpdateKey: TypeAlias = "tuple[object, ...]"
 
 
-def is_retold(messages: Sequence[Message], *, answering: bool) -> bool:
-    """True for broadcasts that are sent again to a member that missed them: no gossip, but an
-    answer that begins with one.
+def is_resent(messages: Sequence[Message], *, answering: bool) -> bool:
+    """Return whether a packet resends broadcasts to a member that missed them.
+
+    Such a packet is not gossip. It is recognized as a reply that starts with a broadcast.
     """
     return answering and bool(messages) and isinstance(messages[0], Broadcast | Announce)
 
 
-def _asks_back(messages: Sequence[Message]) -> bool:
-    """True for a goodbye that each member is told by itself, and has to answer."""
+def _is_direct_leave(messages: Sequence[Message]) -> bool:
+    """Return whether a packet is a leave message sent directly to a member, which must ack it."""
     return (
         len(messages) > 1
         and isinstance(messages[0], Dead)
@@ -161,67 +178,80 @@ def _asks_back(messages: Sequence[Message]) -> bool:
 
 
 @attrs.define
-class _Teller:
-    """What one process has told, and what its limit follows from."""
+class _Sender:
+    """The updates that one process has sent, and the inputs of its transmit limit."""
 
-    sent: Counter[Rumour] = attrs.Factory(Counter["Rumour"])
+    sent: Counter[UpdateKey] = attrs.Factory(Counter["UpdateKey"])
     removed: dict[str, float] = attrs.Factory(dict[str, float])
-    """When members went out of its table."""
+    """Time at which each member was removed from the process's table."""
     peak: int = 1
-    """The most members that it has counted."""
+    """Highest number of active members that the process has had."""
     lossy: bool = False
-    """It was found to lose packets, once."""
-    verdicts: set[tuple[Address, Rumour]] = attrs.Factory(set[tuple["Address", "Rumour"]])
-    """The members that it has told directly that others have ended."""
+    """True if the process has ever detected packet loss."""
+    verdicts: set[tuple[Address, UpdateKey]] = attrs.Factory(set[tuple["Address", "UpdateKey"]])
+    """The verdicts on ended processes that this process has sent directly, with their
+    recipients.
+    """
 
 
 class SendsPerRumour(Checker):
-    """A process sends one piece of news at most ``retransmit_mult * ceil(log10(N + 1))`` times
-    (SWIM section 5), N being the most members that it has counted; and never more often than the
-    floors that its configuration sets, of which the higher one counts once it was found to lose
-    packets.
+    """A process gossips each update at most ``retransmit_mult * ceil(log10(N + 1))`` times (SWIM
+    section 5), where N is the highest number of active members that it has had. The configured
+    floors can raise this limit, and the higher floor applies once the process has detected packet
+    loss.
 
-    What goes directly to one member is not gossip and not counted: a broadcast that it has missed,
-    an accusation in a ping of its target (Lifeguard's buddy system), and a claim at the head of a
-    packet if that may be an answer (something arrived in that turn), an introduction (the sender's
-    own claim) or is about the very member at that address; nor the verdict that a process has
-    ended, with its accusation, once to each member. What a process has forgotten with the tombstone
-    of a member is news again, as is an accusation with other accusers or other evidence.
-    And each record that repair has told a peer, which the process counts, excuses one more.
+    Messages that are sent directly to one member are not gossip, and are not counted:
+
+    * A broadcast that the recipient missed.
+    * An accusation attached to a ping of the accused (Lifeguard's buddy system).
+    * A claim at the head of a packet, if the packet may be a reply (a packet arrived in that turn),
+      if the claim is the sender's own (an introduction), or if it concerns the member at the
+      destination.
+    * The verdict that a process has ended, with its accusation, once for each recipient.
+
+    Updates about a member count as new again once its tombstone has expired, and so does an
+    accusation with different accusers or evidence. Each record that the process counts as sent by
+    anti-entropy allows one extra transmission.
     """
 
     def begin(self) -> None:
-        self._tellers: defaultdict[Process, _Teller] = defaultdict(_Teller)
+        self._senders: defaultdict[Process, _Sender] = defaultdict(_Sender)
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
-        # In the middle of a turn: the engine sets its limit when the change is complete.
-        teller = self._tellers[process]
-        teller.peak = max(teller.peak, active_of(process))
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
+        # Track the peak in mid-turn, because the engine updates its limit as soon as the change is
+        # complete.
+        sender = self._senders[process]
+        sender.peak = max(sender.peak, active_count_of(process))
         now = process.engine.time
         if after is None:
-            teller.removed[name] = now
-        elif now - teller.removed.pop(name, now) >= process.config.tombstone_time:
-            for rumour in [each for each in teller.sent if each[1] == name]:
-                del teller.sent[rumour]
+            sender.removed[name] = now
+        elif now - sender.removed.pop(name, now) >= process.config.tombstone_time:
+            for update in [each for each in sender.sent if each[1] == name]:
+                del sender.sent[update]
 
-    def news_sent(self, process: Process, news: News, address: Address, *, answering: bool) -> None:
-        if is_retold(news, answering=answering) or self._is_verdict(process, news, address):
+    def news_sent(
+        self, process: Process, news: Messages, address: Address, *, answering: bool
+    ) -> None:
+        if is_resent(news, answering=answering) or self._is_verdict(process, news, address):
             return
         head = news[0] if news else None
         for position, message in enumerate(news):
-            rumour = _rumour(message)
-            if rumour is None:
+            update = _update_key(message)
+            if update is None:
                 continue
             if isinstance(message, Alive | Suspect | Dead) and (
-                answering or self._is_direct(process, message, address) or _asks_back(news)
+                answering or self._is_direct(process, message, address) or _is_direct_leave(news)
                 if position == 0
                 else isinstance(head, Ping) and message.name == head.target
             ):
                 continue
-            self._count(process, rumour)
+            self._count(process, update)
 
     def _is_verdict(self, process: Process, messages: Sequence[Message], address: Address) -> bool:
-        """True the first time that a process tells a member how it found out that another ended."""
+        """Return whether a packet is the first to tell ``address`` of the sender's own verdict.
+
+        Such a packet holds the accusation and the dead message about a process that has ended.
+        """
         if len(messages) != 2:
             return False
         accusation, verdict = messages
@@ -232,38 +262,38 @@ class SendsPerRumour(Checker):
             or not accusation.accuser == verdict.accuser == process.name
         ):
             return False
-        told = self._tellers[process].verdicts
-        rumour = (address, (verdict.name, verdict.incarnation))
-        is_first = rumour not in told
-        told.add(rumour)
+        told = self._senders[process].verdicts
+        update = (address, (verdict.name, verdict.incarnation))
+        is_first = update not in told
+        told.add(update)
         return is_first
 
     def _is_direct(self, process: Process, claim: Alive | Suspect | Dead, address: Address) -> bool:
         if type(claim) is Alive and claim.name == process.name:
             return True
-        row = process.engine.member(claim.name)
-        if row is None or address == row.address:
-            return True  # also a claim with another address, which contradicts what is held
+        entry = process.engine.member(claim.name)
+        if entry is None or address == entry.address:
+            return True  # includes a claim with another address, which contradicts the entry
         return isinstance(claim, Alive) and claim.address == address
 
-    def _count(self, process: Process, rumour: Rumour) -> None:
-        teller = self._tellers[process]
-        teller.sent[rumour] += 1
-        count = teller.sent[rumour]
-        teller.lossy |= node_of(process).losses.is_lossy
-        limit = (lossy_limit if teller.lossy else transmit_limit)(process.config, teller.peak)
-        # Counted anew each time: what was too much under an earlier, lower limit may not be now.
+    def _count(self, process: Process, update: UpdateKey) -> None:
+        sender = self._senders[process]
+        sender.sent[update] += 1
+        count = sender.sent[update]
+        sender.lossy |= context_of(process).losses.is_lossy
+        limit = (lossy_limit if sender.lossy else transmit_limit)(process.config, sender.peak)
+        # Recompute the excess each time: what exceeded an earlier, lower limit may be allowed now.
         if count > limit and (
-            sum(max(0, each - limit) for each in teller.sent.values())
-            > node_of(process).counters.get("repair_told", 0)
+            sum(max(0, each - limit) for each in sender.sent.values())
+            > context_of(process).counters.get("repair_told", 0)
         ):
-            self.wrong(f"{process.name} sent {rumour} {count} times, at most {limit} are allowed")
+            self.wrong(f"{process.name} sent {update} {count} times, but the limit is {limit}")
         else:
             self.ok()
 
 
-def _rumour(message: Message) -> Rumour | None:
-    """What makes a message the same piece of news; None for what is not gossiped."""
+def _update_key(message: Message) -> UpdateKey | None:
+    """Return the key that identifies a gossiped update, or None if the message is not gossip."""
     if isinstance(message, Broadcast | Announce):
         return ("broadcast", message.origin, message.epoch, message.counter)
     if isinstance(message, Alive):
@@ -276,34 +306,40 @@ def _rumour(message: Message) -> Rumour | None:
     return None
 
 
-TOLD: Final = (Alive, Suspect, Dead, Broadcast, Announce, Leave, ServiceNews)
-"""Messages that an idle cluster does not send."""
+UPDATE_TYPES: Final = (Alive, Suspect, Dead, Broadcast, Announce, Leave, ServiceNews)
+"""Message types that an idle cluster does not send."""
 
 QUEUE_SECONDS: Final = 20.0
-"""How long after the last change of any row news may be queued: a hundred rounds of gossip."""
+"""Time after the last change of any entry for which updates may stay queued: 100 gossip rounds."""
 
 REST_SECONDS: Final = 15.0
-"""How long all tables must have been equal before silence is demanded: an exchange with an older
-snapshot may still be under way for ``stream_timeout``."""
+"""Time for which all tables must be equal before the cluster must be quiet. An exchange with an
+older snapshot may still be in progress for ``stream_timeout``.
+"""
 
 STREAMS_EACH: Final = 1 + len(Scope)
-"""Of an exchange: one of tables, and then one of each plane of state."""
+"""Streams per exchange: one for the membership table, then one for each plane of state."""
 
 
 class Quiescence(Settling):
-    """When nothing changes, only probes and their answers travel, and streams no oftener than
-    push/pull and the tries of lost addresses have it (ringpop issue 143: two members exchange
-    their tables for ever). Without summaries, each push/pull is followed by a stream for each plane
-    of state. Demanded once all tables have been equal, failed and left members included, with
-    nothing queued, for fifteen seconds. And the queues of all who count three members are empty
-    when no row and no state has changed anywhere for twenty, unless they suspect somebody, whom one
-    more may accuse.
+    """An idle cluster is quiet. It sends only probes and acks, and opens no more streams than
+    periodic push/pull and retries of lost addresses require. Its gossip queues drain.
 
-    Not demanded while a command of an application is under way: a change of keys that nobody waits
-    for any more gives back its leases a while later, one stream for each member. That commands end
-    is what ``commands-complete`` is for. Nor before each process has had a whole probe interval,
-    in its own pace, since the last thing that happened: a probe that was lost under the faults
-    fails when its round ends, and that takes an unhealthy process up to nine intervals (Lifeguard).
+    In ringpop issue 143, by contrast, two members exchange their tables forever. Without
+    ``summaries``, each push/pull is followed by one stream for each plane of state.
+
+    The cluster must be quiet once all tables, including failed and left members, have been equal
+    for 15 s with nothing queued. After 20 s without a change of any entry or state, the queues of
+    each process with at least three active members must be empty. A process that holds a suspicion
+    under memberlist's rules is exempt, because another member may still confirm the suspicion.
+
+    The cluster need not be quiet while an application's command is in progress. For example, an
+    abandoned key change releases its leases some time later, with one stream for each member.
+    ``commands-complete`` checks that commands end.
+
+    Nor need the cluster be quiet before each process has had a full probe interval, at its own
+    pace, since the last disturbance. A probe that was lost during the faults fails only when its
+    round ends, which takes an unhealthy process up to nine intervals (Lifeguard).
     """
 
     def begin(self) -> None:
@@ -311,53 +347,58 @@ class Quiescence(Settling):
         self._resting: float | None = None
         self._last_change = 0.0
         self._digests: list[int] = []
-        """Of the state that each process holds, at the last look."""
-        self._news: str = ""
-        self._said: dict[Process, tuple[int, int]] = {}
+        """Digests of each process's state at the previous check."""
+        self._unexpected_update: str = ""
+        self._last_broadcast: dict[Process, tuple[int, int]] = {}
         self._dials: dict[Process, int] = {}
         self._retried: dict[Process, int] = {}
-        """How often each one had tried somebody who was lost just now, when the rest began."""
+        """Each process's count of attempts to reach lost members, at the start of the quiet
+        period.
+        """
         self._pace = Pace()
         self._paces: dict[Process, float] = {}
-        """How far each process had come at the first look after the last thing that happened."""
+        """Each process's count of probe intervals at the first check after the last disturbance."""
 
     def disturbed(self) -> None:
         super().disturbed()
         self._equal_since = self._resting = None
-        self._news = ""
+        self._unexpected_update = ""
         self._paces.clear()
 
-    def changed(self, process: Process, name: str, before: Row, after: Row) -> None:
+    def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         super().changed(process, name, before, after)
         self._last_change = self.simulation.now
 
-    def news_sent(self, process: Process, news: News, address: Address, *, answering: bool) -> None:
+    def news_sent(
+        self, process: Process, news: Messages, address: Address, *, answering: bool
+    ) -> None:
         if self._calm is None:
             return
         for message in news:
             if isinstance(message, Broadcast | Announce) and message.origin == process.name:
                 key = (message.epoch, message.counter)
-                if key > self._said.get(process, (0, 0)):
-                    self._said[process] = key
-                    self.disturbed()  # the application said something
+                if key > self._last_broadcast.get(process, (0, 0)):
+                    self._last_broadcast[process] = key
+                    self.disturbed()  # the application sent a new broadcast
                     return
-            # A member that looks for a dead one tells it why it has to speak up.
+            # A member that looks for a failed member sends the dead message, to prompt a
+            # refutation.
             there = [each.address for each in self.simulation.processes.values()]
             is_search = type(message) is Dead and address not in there
-            if self._resting is not None and isinstance(message, TOLD) and not is_search:
-                self._news = f"{process.name} tells {address}: {message}"
+            if self._resting is not None and isinstance(message, UPDATE_TYPES) and not is_search:
+                self._unexpected_update = f"{process.name} sent {message} to {address}"
 
     def turned(self, process: Process, outputs: list[Output]) -> None:
         if self._resting is None:
             return
         for output in outputs:
             if type(output) is Complete:
-                self.disturbed()  # a command of the application, perhaps a join
+                self.disturbed()  # a command of the application, such as a join
                 return
             if type(output) is OpenExchange:
                 self._dials[process] = self._dials.get(process, 0) + 1
-        if self._news:
-            self.wrong(f"nothing changes, and yet {self._news}")
+        if self._unexpected_update:
+            self.wrong(f"the cluster is idle, but {self._unexpected_update}")
             self.disturbed()
 
     def tick(self) -> None:
@@ -373,8 +414,8 @@ class Quiescence(Settling):
             self._digests = digests
             self._last_change = now
         if now - max(self._calm, self._last_change) > QUEUE_SECONDS:
-            self._look_at_queues()
-        if not self._is_left_alone() or not self._is_equal():
+            self._check_queues()
+        if not self._is_undisturbed() or not self._is_equal():
             self._equal_since = self._resting = None
             return
         if self._equal_since is None:
@@ -387,11 +428,11 @@ class Quiescence(Settling):
             self.ok()
             self._count_dials(now - self._resting)
 
-    def _look_at_queues(self) -> None:
+    def _check_queues(self) -> None:
         for process in self.simulation.processes.values():
-            queue = node_of(process).queue
-            if len(queue) and active_of(process) > 2 and not suspicions_of(process):
-                self.wrong(f"{process.name} still has {len(queue)} news to tell")
+            queue = context_of(process).queue
+            if len(queue) and active_count_of(process) > 2 and not lifeguard_suspicions_of(process):
+                self.wrong(f"{process.name} still has {len(queue)} queued updates")
                 self.disturbed()
                 return
 
@@ -400,15 +441,17 @@ class Quiescence(Settling):
             config = process.config
             pulls = seconds / push_pull_seconds(config, 1)
             tries = _retried(process) - self._retried.get(process, 0)
-            # Where pings do not compare, each exchange goes on with one of each plane of state.
+            # Without digests in pings, each exchange continues with one stream per plane of state.
             streams = 1 if config.summaries else STREAMS_EACH
             if dials > streams * (2 + pulls + tries):
-                self.wrong(f"{process.name} opened {dials} streams in {seconds:.0f} quiet seconds")
+                self.wrong(f"{process.name} opened {dials} streams in {seconds:.0f} idle seconds")
                 self.disturbed()
                 return
 
-    def _is_left_alone(self) -> bool:
-        """True when nothing goes on that began before: no command, and no probe."""
+    def _is_undisturbed(self) -> bool:
+        """Return whether all commands, and all probes from before the last disturbance, have
+        ended.
+        """
         processes = self.simulation.processes.values()
         self._pace.step(self.simulation)
         if not self._paces:
@@ -416,12 +459,12 @@ class Quiescence(Settling):
         probed = all(
             self._pace.intervals(process) - since > 1.0 for process, since in self._paces.items()
         )
-        return probed and not any(node_of(process).outbox.commands for process in processes)
+        return probed and not any(context_of(process).outbox.commands for process in processes)
 
     def _is_equal(self) -> bool:
-        """True when no news can be left: equal tables, equal state and empty queues."""
+        """Return whether nothing is left to gossip: equal tables, equal state and empty queues."""
         processes = self.simulation.processes.values()
-        if any(len(node_of(process).queue) for process in processes) or not self.agree():
+        if any(len(context_of(process).queue) for process in processes) or not self.agree():
             return False
         if any(
             len({process.state.planes[scope].digest for process in processes}) > 1
@@ -439,4 +482,4 @@ class Quiescence(Settling):
 
 
 def _retried(process: Process) -> int:
-    return node_of(process).counters.get("rejoin_tried", 0)
+    return context_of(process).counters.get("rejoin_tried", 0)
