@@ -105,7 +105,7 @@ def spread(n: int, mode: str, seed: int) -> Spread:
     step = INTERVAL
     for process in simulation.processes.values():
         # All in step: the first exchange was to come at a random moment before this one.
-        process.engine._node.timers.set(("push_pull", 0), simulation.now + step)
+        process.engine._context.timers.set(("push_pull", 0), simulation.now + step)
     simulation.run(step / 2)
     changed = names[n // 2]
     simulation.do(changed, "update_meta", b"new")

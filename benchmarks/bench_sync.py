@@ -157,7 +157,7 @@ class Pair:
             self.perform(name, written)
 
     def is_equal(self) -> bool:
-        one, other = (engine._node.table.tally for engine in self.engines.values())
+        one, other = (engine._context.table.tally for engine in self.engines.values())
         return one.digest == other.digest
 
 
@@ -212,7 +212,7 @@ def sync(differences: int, known: bool, behind: bool, seed: int) -> tuple[float,
     pair = Pair(base, base if known else news, names)
     pair.start(names[0] if behind else names[1])
     if known:
-        table = pair.engines[names[1]]._node.table
+        table = pair.engines[names[1]]._context.table
         for member in changed.values():
             table.replace(table.get(member.name), member, now=pair.now)
     pair.now += 5.0
@@ -251,7 +251,7 @@ def sync_state(count: int, writers: int, differences: int, seed: int) -> int:
     while comparison.question is not None:
         answer, _ = answer_untrusted(sides[1], comparison.question, now_ms=now_ms + count)
         size += len(comparison.question) + len(answer)
-        comparison.take(answer, now_ms=now_ms + count)
+        comparison.handle_response(answer, now_ms=now_ms + count)
     assert sides[0].digest == sides[1].digest
     return size
 

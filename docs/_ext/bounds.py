@@ -63,6 +63,10 @@ def spell(value: object) -> str:
     return f"{value:,}" if type(value) is int else str(value)
 
 
+COUNTING = ("increment", "bump")
+"""Names of the methods that add to a counter."""
+
+
 @cache
 def limits() -> dict[str, str]:
     """Every bound of both packages with its meaning: constants, settings and caches."""
@@ -123,7 +127,7 @@ def counters() -> frozenset[str]:
     """Every counter of the engine. A name that the code builds has ``{}`` in it."""
     found: set[str] = set()
     calls = [node for _, tree in _modules() for node in ast.walk(tree) if _is_call(node)]
-    counting = {"bump", *_functions_that_count_by_an_argument()}
+    counting = {*COUNTING, *_functions_that_count_by_an_argument()}
     for call in calls:
         if _name(call.func) in counting:
             for argument in call.args:
@@ -142,9 +146,9 @@ def _functions_that_count_by_an_argument() -> set[str]:
         function.name
         for _, tree in _modules()
         for function in ast.walk(tree)
-        if isinstance(function, ast.FunctionDef) and function.name != "bump"
+        if isinstance(function, ast.FunctionDef) and function.name not in COUNTING
         for node in ast.walk(function)
-        if _is_call(node) and _name(node.func) == "bump" and node.args
+        if _is_call(node) and _name(node.func) in COUNTING and node.args
         if ast.unparse(node.args[0]) in {argument.arg for argument in function.args.args}
     }
 

@@ -130,7 +130,7 @@ async def test_cut_off_and_slow_are_told_apart(gossip_network, monkeypatch):
             assert (a.trouble()[0], b.trouble()) == ("cut off", None)
         await gossip_network.run_for(60)
         assert a.trouble() is None
-        a._driver.engine._node.awareness.apply(3)
+        a._driver.engine._context.awareness.apply(3)
         assert a.trouble()[0] == "slow"
         lag = LoopLag(smoothed=0.5)
         assert b.trouble()[1].startswith("this process is 0.5 s late")
@@ -194,6 +194,6 @@ async def test_cut_off_lasts_until_nobody_is_missed(gossip_network, on_time, det
 
 async def test_a_member_that_keeps_no_list_has_nothing_to_forget(gossip_network):
     async with gossip_network.clusters(*"abc") as (a, b, c):
-        b._driver.functions.by_name.clear()  # as an older one
+        b._driver.rpc_server.by_name.clear()  # as an older one
         await c.leave()
         assert await a.forget("c") == {"a": True, "b": False}

@@ -87,7 +87,7 @@ async def test_who_gives_up_a_join_leaves_nothing_behind(gossip_network):
         for wait in (0.0005, 0.001, 0.0015, 0.002, 0.003, 0.004):
             with trio.move_on_after(wait):
                 await alone.join([NAMES[0]])
-        assert not alone._driver.engine._node.outbox.commands
+        assert not alone._driver.engine._context.outbox.commands
         await alone.join([NAMES[0]])
         await gossip_network.wait_agreed(*clusters, alone)
 

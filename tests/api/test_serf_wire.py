@@ -82,7 +82,7 @@ async def test_one_some_and_all_answer(clusters):
 
 async def test_calls_that_ask_the_same_in_one_moment_share_one_question(clusters):
     clusters[0].answers("load")(answer)
-    clock = clusters[1]._driver.engine._parts.requests.find(SERF_SERVICE).questions._clock
+    clock = clusters[1]._driver.engine._components.requests.find(SERF_SERVICE).questions._clock
     before = clock.time
     async with clusters[1].ask_all({}, "load") as replies:
         assert await anext(replies)
@@ -149,9 +149,9 @@ async def test_who_gives_up_leaves_nothing_behind(clusters):
         await clusters[0].ask(NAMES[1], "nothing")
     await trio.sleep(0.1)
     driver = clusters[0]._driver
-    assert not driver.questions._calls
-    assert not driver.questions._rounds
-    assert not driver.engine._node.outbox.commands
+    assert not driver.rpc_client._calls
+    assert not driver.rpc_client._rounds
+    assert not driver.engine._context.outbox.commands
 
 
 async def test_a_question_waits_while_too_much_was_told_and_may_be_given_up_meanwhile(clusters):
@@ -220,7 +220,7 @@ async def test_who_buries_a_live_member_hears_of_it_also_where_there_is_nobody_e
         leave = write_map(LEAVE, LTime=30, Node=NAMES[0], Prune=False)
         driver.turn(driver.engine.receive_packet, b"\x08" + leave, other.local.address)
         await gossip_network.run_for(0.05)  # before tables are exchanged again
-        serf = other._driver.engine._parts.requests.find(SERF_SERVICE)
+        serf = other._driver.engine._components.requests.find(SERF_SERVICE)
         assert serf._statuses[NAMES[0]] == 31
 
 

@@ -59,7 +59,7 @@ async def test_it_goes_on_alone_while_no_seed_answers(caplog):
 async def test_it_goes_on_alone_while_its_seed_is_busy(caplog):
     hasty = Config.local(name="b", stream_timeout=0.6)
     async with open_member("a", HERE) as a:
-        a._driver.engine._parts.sync.answering = a.config.sync_concurrent_max
+        a._driver.engine._components.push_pull.answering = a.config.sync_concurrent_max
         async with open_member("b", HERE, join=[a.local.address], config=hasty) as b:
             assert len(b.members()) == 1
     assert "retried in the background" in caplog.text
@@ -110,7 +110,7 @@ async def test_calls_during_the_start_wait_for_their_handlers(monkeypatch):
 
     async def join_until_both_calls_wait(member, *rest):
         await join(member, *rest)
-        while member._driver.functions.unregistered.free > server.ANSWERS_DEFAULT - 2:
+        while member._driver.rpc_server.unregistered.free > server.ANSWERS_DEFAULT - 2:
             assert not results
             await trio.lowlevel.checkpoint()
 

@@ -117,7 +117,7 @@ def test_an_address_stays_known_when_another_name_claimed_it_for_a_while():
         alive("z", 2, address=Address("h-elsewhere", 1)),
         Dead(1, "u", "u"),
     )
-    table = bench.engine._node.table
+    table = bench.engine._context.table
     assert table.knows_address(shared)
     bench.receive("x", alive("u", 2, address=Address("h-elsewhere", 2)))
     assert table.name_at(shared) == "y"
@@ -180,12 +180,12 @@ def test_tables_of_peers_are_held_up_to_a_bound_and_name_each_member_once():
     bench.frames(fifth, opening, chunk)
     assert refusal_of(bench, fifth).reason == RefusalReason.BUSY
     bench.wait(bench.config.stream_timeout + 0.1)
-    assert bench.engine._parts.sync.held == 0
+    assert bench.engine._components.push_pull.held == 0
     doubled = bench.accept()
     records = [record("peer"), record("g"), record("g")]
     bench.frames(doubled, opening, SyncMembers(records), SyncEnd(3))
     assert refusal_of(bench, doubled).reason == RefusalReason.MALFORMED
-    assert bench.engine._parts.sync.answering == 0
+    assert bench.engine._components.push_pull.answering == 0
 
 
 def test_invented_accusers_do_not_shorten_a_suspicion():
@@ -205,7 +205,7 @@ def test_a_claim_beyond_the_bound_at_first_hand_is_not_asked_for_again():
     """Question and answer went on at the speed of the network: 16,000 packets in five seconds."""
     world = cluster("x", "v")
     engine = world.processes["v"].engine
-    engine._parts.refutation.bid(engine.local.incarnation + 2 * INCARNATION_JUMP_MAX)
+    engine._components.refutation.bid(engine.local.incarnation + 2 * INCARNATION_JUMP_MAX)
     world.do("v", "handle_timeout")
     assert packets(world, 5.0) < 200
     assert active(world, "x") == {"x", "v"}

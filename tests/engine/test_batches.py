@@ -25,13 +25,15 @@ def resting(members=20, **changes):
 
 def queue_news(bench, count, size=50, source=None):
     """Queue distinct pieces of news, and return their payloads."""
-    node = bench.engine._node
+    context = bench.engine._context
     bench.do("handle_timeout")
-    node.source = None if source is None else address_of(source)
+    context.source = None if source is None else address_of(source)
     payloads = [number.to_bytes(size, "big") for number in range(count)]
     for payload in payloads:
-        bench.engine._parts.requests.tell(SERVICE, payload, payload, is_ours=False)
-    node.source = None
+        bench.engine._components.requests.enqueue_broadcast(
+            SERVICE, payload, payload, is_ours=False
+        )
+    context.source = None
     return payloads
 
 
@@ -92,7 +94,7 @@ def test_rounds_without_eager_copies_have_no_batches():
 def test_a_backlog_from_the_only_other_member_does_not_hold_up_our_news(size):
     bench = resting(members=1)
     queue_news(bench, 20, size, source="n0")
-    bench.engine._parts.requests.tell(SERVICE, "key", b"ours", is_ours=True)
+    bench.engine._components.requests.enqueue_broadcast(SERVICE, "key", b"ours", is_ours=True)
     bench.wait(5.0)
-    copies = bench.engine._node.queue.pace.copies
+    copies = bench.engine._context.queue.pace.copies
     assert bench.messages(ServiceNews) == [ServiceNews(SERVICE, b"ours")] * copies

@@ -16,7 +16,7 @@ def test_two_members_with_nothing_to_tell_each_other_sleep():
     bench.know("a")
     bench.answer("a")
     bench.wait(5.0)
-    assert ("gossip", 0) not in bench.engine._node.timers
+    assert ("gossip", 0) not in bench.engine._context.timers
     assert bench.engine.statistics().membership_queue == 1
     bench.clear()
     bench.know("b")
@@ -141,8 +141,8 @@ def circle(bench, *members):
 
 def following(engine, wanted, count=32):
     """The successor of this engine's member, looked for anew."""
-    node = engine._node
-    return Successors(node.table, node.name)(node.now, wanted, count)
+    context = engine._context
+    return Successors(context.table, context.name)(context.now, wanted, count)
 
 
 MEMBERS = tuple(f"n{number}" for number in range(12))
@@ -183,7 +183,7 @@ def test_a_large_table_is_not_kept_a_second_time():
 def test_a_newcomer_has_its_place_after_a_moment_and_who_is_gone_has_none():
     bench = quiet(*MEMBERS)
     bench.receive("x", alive("another"))
-    successors = Successors(bench.engine._node.table, "me")
+    successors = Successors(bench.engine._context.table, "me")
     assert names(successors(bench.now, anybody)) == circle(bench, *MEMBERS, "another")
     bench.receive("x", alive("late"))
     assert "late" not in names(successors(bench.now, anybody)), (
@@ -258,7 +258,7 @@ def test_later_copies_in_a_small_cluster_do_not_wait_for_the_end_of_a_flood():
         bench.do("broadcast", b"flood")
         bench.wait(0.01)
     told = [message.payload for message in bench.messages(Broadcast)]
-    assert told.count(b"first") == bench.engine._node.queue.pace.copies
+    assert told.count(b"first") == bench.engine._context.queue.pace.copies
 
 
 class Told(Observer):

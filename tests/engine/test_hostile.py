@@ -79,8 +79,8 @@ SLOW = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow], max
 
 
 def check_invariants(bench):
-    node = bench.engine._node
-    table = node.table
+    context = bench.engine._context
+    table = context.table
     rows = list(table)
     assert table.active == sum(entry.member.is_active for entry in rows)
     assert len(table._order) == len(rows)
@@ -89,11 +89,11 @@ def check_invariants(bench):
     for entry in rows:
         member = entry.member
         assert entry.proven >= member.incarnation
-        suspected = member.name in bench.engine._parts.claims.suspicions
+        suspected = member.name in bench.engine._components.claims.suspicions
         assert suspected == (member.state == "suspect")
         assert suspected == has_an_end(bench, member.name)
-        ended = not member.is_active and entry is not node.me
-        assert ended == (("reap", member.name) in node.timers)
+        ended = not member.is_active and entry is not context.me
+        assert ended == (("reap", member.name) in context.timers)
     versions = [event.version for event in bench.events if hasattr(event, "version")]
     assert versions == sorted(set(versions))
 
@@ -111,11 +111,11 @@ def test_any_sequence_of_well_formed_packets_keeps_the_invariants(steps):
     bench.know("a", "b", "c")
     for source, messages, pause in steps:
         data = CODEC.pack([CODEC.encode(message) for message in messages])
-        known = bench.engine._node.table.knows_address(source)
+        known = bench.engine._context.table.knows_address(source)
         before = len(bench.sent)
         bench.do("receive_packet", data, source)
         back = sum(s.size for s in bench.sent[before:] if s.address == source)
-        if not known and not bench.engine._node.table.knows_address(source):
+        if not known and not bench.engine._context.table.knows_address(source):
             assert back <= len(data), "a stranger got more than it sent"
         check_invariants(bench)
         bench.wait(pause)
@@ -183,6 +183,6 @@ def test_any_bytes_on_a_stream_end_in_an_orderly_way(frames, dialled):
         bench.do("exchange_received", exchange, data)
         bench.frames_sent(exchange)
     bench.wait(130.0)
-    assert bench.engine._parts.streams.find(exchange) is None
-    assert bench.engine._parts.sync.answering == 0
+    assert bench.engine._components.streams.find(exchange) is None
+    assert bench.engine._components.push_pull.answering == 0
     assert not dialled or 1 in bench.results

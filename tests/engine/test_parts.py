@@ -180,21 +180,21 @@ def test_seen_agrees_with_a_set_inside_the_window(seed, size):
 
 def test_a_bucket_admits_a_burst_and_then_its_rate():
     bucket = TokenBucket(rate=2.0, burst=3.0)
-    assert [bucket.take(0.0) for _ in range(4)] == [True, True, True, False]
+    assert [bucket.try_acquire(0.0) for _ in range(4)] == [True, True, True, False]
     assert bucket.ready_at(0.0) == 0.5
-    assert not bucket.take(0.25)
-    assert bucket.take(0.5)
-    assert not bucket.take(0.5)
-    assert sum(bucket.take(100.0) for _ in range(9)) == 3, "a long pause saves up no more"
+    assert not bucket.try_acquire(0.25)
+    assert bucket.try_acquire(0.5)
+    assert not bucket.try_acquire(0.5)
+    assert sum(bucket.try_acquire(100.0) for _ in range(9)) == 3, "a long pause saves up no more"
 
 
 def test_a_bucket_gives_several_tokens_at_once_and_never_asks_for_more_than_a_burst():
     bucket = TokenBucket(rate=2.0, burst=3.0)
-    assert bucket.take(0.0, 2.5)
-    assert not bucket.take(0.0, 1.0)
+    assert bucket.try_acquire(0.0, 2.5)
+    assert not bucket.try_acquire(0.0, 1.0)
     assert bucket.ready_at(0.0, 2.0) == 0.75
     assert bucket.ready_at(0.0, 1000.0) == 1.25, "a burst is all that there ever is"
-    assert bucket.take(1.25, 1000.0)
+    assert bucket.try_acquire(1.25, 1000.0)
     assert bucket.ready_at(1.25) == 1.75
 
 
@@ -232,14 +232,14 @@ def test_after_any_stall_a_deadline_is_not_served_before_its_time():
     """
     bench = Bench(gossip_interval=0.1)
     rng = random.Random(1)
-    node = bench.engine._node
+    context = bench.engine._context
     for _ in range(300):
         bench.now = bench.engine.next_deadline + 1.0 + rng.random()
         bench.do("handle_timeout")
-        due = node.timers.earliest
+        due = context.timers.earliest
         bench.now = bench.engine.next_deadline
         bench.do("handle_timeout")
-        assert node.now >= due
+        assert context.now >= due
 
 
 def test_the_memory_of_origins_is_bounded():

@@ -27,7 +27,7 @@ def queue(user_max=100, share=0.25, news_share=0.25):
         user_max=user_max,
         user_share=share,
         news_share=news_share,
-        bump=dropped.append,
+        increment=dropped.append,
     )
     return subject, dropped
 

@@ -218,7 +218,7 @@ def test_a_newcomer_tells_members_itself():
     told = {
         sent.address
         for sent in bench.sent
-        if any(m == bench.engine._node.own_claim() for m in sent.messages)
+        if any(m == bench.engine._context.own_claim() for m in sent.messages)
     }
     assert told == {address_of("peer"), address_of("a"), address_of("b")}
 
@@ -348,7 +348,7 @@ def test_exchanges_beyond_the_limit_are_refused_as_busy_and_others_free_their_pl
         exchange = bench.accept()
         bench.frames(exchange, opening, opening)
         assert refusal_of(bench, exchange).reason == RefusalReason.MALFORMED
-    assert bench.engine._parts.sync.answering == 0
+    assert bench.engine._components.push_pull.answering == 0
 
 
 def test_a_leaving_member_refuses_exchanges():
@@ -403,7 +403,7 @@ def test_frames_after_the_end_of_a_table_are_refused():
     bench.frames(exchange, *table(record("peer")), SyncMembers([record("late")]))
     assert bench.count("frame_unexpected") == 1
     assert bench.engine.member("late") is None
-    assert bench.engine._parts.sync.answering == 0
+    assert bench.engine._components.push_pull.answering == 0
 
 
 def test_tables_that_wait_to_be_merged_keep_their_place():
@@ -435,15 +435,15 @@ def pinging():
     bench.clear()
     answers = []
     member = bench.member("a")
-    streams = bench.engine._parts.streams
+    streams = bench.engine._components.streams
     bench.wait(0.0)
     exchange = streams.ping(member, 0.2, lambda found: found is None and answers.append("a"))
-    bench.take(bench.engine._node.outbox.take())
+    bench.take(bench.engine._context.outbox.drain())
     return bench, exchange, answers
 
 
 def found(bench, exchange):
-    return bench.engine._parts.streams.find(exchange)
+    return bench.engine._components.streams.find(exchange)
 
 
 def connect(bench, exchange):
@@ -456,7 +456,7 @@ def test_a_taken_connection_is_no_progress():
     bench.wait(0.15)
     connect(bench, exchange)
     bench.wait(0.06)
-    assert bench.engine._parts.streams.find(exchange) is None
+    assert bench.engine._components.streams.find(exchange) is None
     assert bench.count("dial_timed_out") == 1
 
 

@@ -24,7 +24,7 @@ class Listener:
         self.counters = Counter()
         self.unseen = []
 
-    def bump(self, name, by):
+    def increment(self, name, by):
         self.counters[name] += by
 
     def readable(self, queues):
@@ -103,7 +103,7 @@ class World:
     def read(self, index):
         queue, owed, newest = self.queues[index], self.owed[index], self.newest[index]
         while queue.items:
-            item = queue.take()
+            item = queue.pop()
             if isinstance(item, Gap):
                 owed.clear()
             elif self.is_honest:

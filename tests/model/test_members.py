@@ -16,7 +16,7 @@ from trio_gossip._model.members import (
     Member,
     MemberState,
     Versions,
-    name_fault,
+    name_error,
 )
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._native import fields
@@ -75,7 +75,7 @@ def test_plausible_incarnations_leave_room_above_them():
     ids=ascii,
 )
 def test_what_is_no_name_gets_a_few_words(name, fault):
-    assert name_fault(name) == fault
+    assert name_error(name) == fault
 
 
 @pytest.mark.long
@@ -86,4 +86,4 @@ def test_a_member_may_have_exactly_the_names_that_others_accept(name):
         accepted = fields.name(name) == name
     except (DecodeError, UnicodeEncodeError):
         accepted = False
-    assert accepted == (name_fault(name) is None)
+    assert accepted == (name_error(name) is None)

@@ -1,7 +1,8 @@
 """A catalogue of planted bugs: those that other programs had, and one slip for each rule.
 
 Importing the themes enters their bugs into it. Plant at a door that everything passes, such as
-``Claims.alive``, ``Node.tell`` or ``Outbox.notify``, and the bug outlives changes behind it.
+``Claims.alive``, ``Context.enqueue_broadcast`` or ``Outbox.notify``, and the bug outlives
+changes behind it.
 """
 
 from importlib import import_module

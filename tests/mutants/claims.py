@@ -35,7 +35,7 @@ def alive_at_the_same_incarnation_revives(patch):
     """
 
     def alive(original, self, claim, origin):
-        entry = self._node.table.get(claim.name)
+        entry = self._context.table.get(claim.name)
         if entry is not None and entry.member.state is not MemberState.ALIVE:
             claim = attrs.evolve(claim, incarnation=claim.incarnation + 1)
         original(self, claim, origin)
@@ -48,7 +48,7 @@ def an_old_death_is_believed(patch):
     """News of the death of a former life kills the present one."""
 
     def accusation(original, self, claim, origin, tried=()):
-        entry = self._node.table.get(claim.name)
+        entry = self._context.table.get(claim.name)
         if entry is not None and isinstance(claim, Dead) and not claim.is_goodbye:
             known = max(claim.incarnation, entry.member.incarnation)
             claim = attrs.evolve(claim, incarnation=known)
@@ -114,7 +114,7 @@ def an_older_life_is_not_outbid(patch):
 )
 def a_stale_alive_is_not_answered(patch):
     """A member that returns with a low incarnation is not told of the accusation, and stays out."""
-    patch.returns(RevivalCheck, "held_against")
+    patch.returns(RevivalCheck, "on_stale_claim")
 
 
 @mutant("memberlist 311, for members whose row is gone and whose tombstone is left", point=3)
@@ -122,8 +122,8 @@ def a_reaped_member_is_not_answered(patch):
     """Old news of a reaped member is ignored even when it comes from the member itself."""
 
     def alive(original, self, claim, origin):
-        node = self._node
-        stone = node.table.tombstone(claim.name, now=node.now)
+        context = self._context
+        stone = context.table.tombstone(claim.name, now=context.now)
         if stone is None or claim.incarnation > stone.incarnation:
             original(self, claim, origin)
 
@@ -159,7 +159,7 @@ def a_name_never_moves_while_alive(patch):
     """
 
     def verify(original, self, claim, entry, origin):
-        self._node.counters.bump("takeover_refused")
+        self._context.counters.increment("takeover_refused")
 
     patch.wrap(Takeover, "verify", verify)
 

@@ -28,7 +28,7 @@ def a_long_attempt_ends_its_loop(patch):
         busy = bool(self._loops)
         original(self)
         if busy:
-            self._node.timers.cancel(("probe_tick", 0))
+            self._context.timers.cancel(("probe_tick", 0))
 
     patch.wrap(ProbeScheduler, "tick", tick)
 
@@ -93,11 +93,11 @@ def nothing_is_private(patch):
 def testimony_is_told_for_ever(patch):
     """Members tell each other the same accusation until the verdict."""
 
-    def testify(original, self, name, evidence):
+    def confirm(original, self, name, evidence):
         original(self, name, evidence)
         return True
 
-    patch.wrap(GradedSuspicion, "testify", testify)
+    patch.wrap(GradedSuspicion, "confirm", confirm)
 
 
 @mutant("detector study, rule S0: a deaf member that all hold dead goes on accusing")
@@ -115,7 +115,7 @@ def the_end_of_a_lifeline_is_no_news(patch):
 
     def failed(original, self, line, failure):
         original(self, line, failure)
-        self._node.timers.cancel(("lifeline", line.name))
+        self._context.timers.cancel(("lifeline", line.name))
 
     patch.wrap(Lifelines, "failed", failed)
 
@@ -124,14 +124,14 @@ def the_end_of_a_lifeline_is_no_news(patch):
 def a_broken_lifeline_is_a_verdict(patch):
     """Whose lifeline breaks is declared failed without a question."""
 
-    def begin(original, self, name):
+    def start(original, self, name):
         original(self, name)
         look = self._looks.get(name)
         if look is not None:
-            look.findings[self._node.name] = Evidence.REFUSED
+            look.findings[self._context.name] = Evidence.REFUSED
             look._finish(is_gone=True)
 
-    patch.wrap(FastProbe, "begin", begin)
+    patch.wrap(FastProbe, "start", start)
 
 
 @mutant("memberlist: a restart before anybody noticed is no event, and its state is taken for held")

@@ -51,7 +51,7 @@ def a_suspect_is_not_heard(patch):
     """Alive claims of a suspect are put off until the suspicion is over."""
 
     def alive(original, self, claim, origin):
-        entry = self._node.table.get(claim.name)
+        entry = self._context.table.get(claim.name)
         if entry is None or entry.member.state is not MemberState.SUSPECT:
             original(self, claim, origin)
 
@@ -62,8 +62,8 @@ def a_suspect_is_not_heard(patch):
 def verdicts_stay_private(patch):
     """A member that declares another failed, or hears its goodbye, tells nobody."""
 
-    def tell(original, self, claim):
+    def enqueue_broadcast(original, self, claim):
         if type(claim) is not Dead:
             original(self, claim)
 
-    patch.wrap(Context, "tell", tell)
+    patch.wrap(Context, "enqueue_broadcast", enqueue_broadcast)

@@ -20,7 +20,7 @@ def a_hung_exchange_stays(patch):
     def register(original, self, exchange):
         original(self, exchange)
         for kind in ("exchange", "exchange_life"):
-            self._node.timers.cancel((kind, exchange.id))
+            self._context.timers.cancel((kind, exchange.id))
 
     patch.wrap(Streams, "_register", register)
     patch.returns(Streams, "_progress")
@@ -52,7 +52,7 @@ def only_seeds_are_tried(patch):
 @mutant("slip: what a peer's table says of a buried member is old news and dropped", point=5)
 def the_buried_are_not_asked(patch):
     """After a partition nobody asks the members of the other side whether they are there."""
-    patch.returns(RevivalCheck, "_begin")
+    patch.returns(RevivalCheck, "_start")
 
 
 @mutant("atomix 962 and the notes of quickwit/chitchat: a push/pull brought removed members back")

@@ -33,7 +33,7 @@ def broadcasts_are_not_passed_on(patch):
     """Only the origin sends its broadcast, to as many as the retransmit limit allows."""
 
     def queue(original, self, message, key):
-        if message.origin == self._node.name:
+        if message.origin == self._context.name:
             original(self, message, key)
 
     patch.wrap(Messaging, "_queue", queue)

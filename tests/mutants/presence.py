@@ -12,11 +12,11 @@ from trio_gossip.engine._lifecycle import Lifecycle
 def newcomers_are_not_passed_on(patch):
     """A member that learns of a newcomer, or of new metadata, tells nobody."""
 
-    def tell(original, self, claim):
+    def enqueue_broadcast(original, self, claim):
         if type(claim) is not Alive or claim.name == self.name:
             original(self, claim)
 
-    patch.wrap(Context, "tell", tell)
+    patch.wrap(Context, "enqueue_broadcast", enqueue_broadcast)
 
 
 @mutant("slip: only a refutation raises the incarnation")
@@ -24,7 +24,7 @@ def new_metadata_keeps_the_incarnation(patch):
     """New metadata is announced at the same incarnation, so that nobody takes it for news."""
 
     def with_meta(original, self, meta):
-        me = self._node.me.member
+        me = self._context.me.member
         return Member(me.name, me.address, me.state, me.incarnation, meta, me.versions)
 
     patch.wrap(Lifecycle, "_with_meta", with_meta)
@@ -40,14 +40,14 @@ def a_goodbye_waits_its_turn(patch):
 
     def start(original, self, token):
         original(self, token)
-        queue = self._node.queue
+        queue = self._context.queue
         waiting = [entry for level in queue.urgent._levels for entry in level.values()]
         queue.urgent.clear()
         for entry in waiting:
             queue.membership.put(entry.key, entry.data)
 
     def step(original, self):
-        self._node.timers.set(("leave_timeout", 0), self._node.now + 0.01)
+        self._context.timers.set(("leave_timeout", 0), self._context.now + 0.01)
 
     patch.wrap(Leaving, "start", start)
     patch.wrap(Goodbye, "step", step)
@@ -58,7 +58,7 @@ def a_newcomer_tells_only_its_seed(patch):
     """A newcomer introduces itself to nobody and does not gossip that it is there."""
 
     def introduce(original, self):
-        self._node.queue.membership.discard(self._node.name)
+        self._context.queue.membership.discard(self._context.name)
 
     patch.wrap(Lifecycle, "introduce", introduce)
 

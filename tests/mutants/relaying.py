@@ -67,7 +67,7 @@ def answers_pings_for_others(patch):
     """A process answers every ping that reaches it, also for the name that lived there before."""
 
     def ping(original, self, message, source):
-        message.target = self._node.name
+        message.target = self._context.name
         original(self, message, source)
 
     patch.wrap(PingResponder, "ping", ping)

@@ -34,14 +34,14 @@ def an_unchanged_member_is_told_as_updated(patch):
     """Alive claims make update events in which nothing has changed."""
 
     def alive(original, self, claim, origin):
-        table = self._node.table
+        table = self._context.table
         before, version = table.get(claim.name), table.version
         original(self, claim, origin)
         if before is not None and version == table.version:
             table.version += 1
             member = before.member
             event = MemberUpdated(member, table.version, origin.reason, previous=member)
-            self._node.outbox.notify(event)
+            self._context.outbox.notify(event)
 
     patch.wrap(Claims, "alive", alive)
 

@@ -49,8 +49,8 @@ def a_second_death_postpones_the_reaping(patch):
     def accusation(original, self, claim, origin, tried=()):
         original(self, claim, origin, tried)
         key = ("reap", claim.name)
-        if key in self._node.timers:
-            self._node.timers.set(key, self._node.now + self._node.config.reap_time)
+        if key in self._context.timers:
+            self._context.timers.set(key, self._context.now + self._context.config.reap_time)
 
     patch.wrap(Claims, "accusation", accusation)
 
@@ -121,10 +121,10 @@ def a_refused_newcomer_leaves_a_row(patch):
 
     def alive(original, self, claim, origin):
         original(self, claim, origin)
-        node = self._node
-        stone = node.table.tombstone(claim.name, now=node.now)
-        if node.table.get(claim.name) is None and stone is None:
+        context = self._context
+        stone = context.table.tombstone(claim.name, now=context.now)
+        if context.table.get(claim.name) is None and stone is None:
             ghost = with_state(claimed_member(claim), MemberState.FAILED, claim.incarnation)
-            node.table.insert(ghost, now=node.now, rng=node.rng)
+            context.table.insert(ghost, now=context.now, rng=context.rng)
 
     patch.wrap(Claims, "alive", alive)

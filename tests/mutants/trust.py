@@ -26,7 +26,7 @@ def helps_strangers(patch):
     """A request for help is served whoever it comes from."""
 
     def request(original, self, message, source):
-        table = self._node.table
+        table = self._context.table
         if table.knows_address(source):
             original(self, message, source)
             return
@@ -54,8 +54,8 @@ def the_veto_is_asked_at_the_join_only(patch):
         def admits(self, claim, entry, names=()):
             return True
 
-    def init(original, self, askings, rows, admission, refutation):
-        original(self, askings, rows, Open(), refutation)
+    def init(original, self, probes, writer, admission, refutation):
+        original(self, probes, writer, Open(), refutation)
 
     patch.wrap(Claims, "__init__", init)
 
@@ -83,7 +83,7 @@ def the_table_takes_everybody(patch):
 )
 def settings_are_not_checked(patch):
     """A probe timeout above the probe interval is taken, and other nonsense as well."""
-    patch.returns(config, "config_faults", iter(()))
+    patch.returns(config, "validate", iter(()))
 
 
 @mutant("slip: the state changes before the check that refuses the call", point=13)
@@ -94,7 +94,7 @@ def a_refused_command_has_an_effect(patch):
         try:
             return original(self, meta, now=now)
         except LocalProtocolError:
-            self._begin(now)
+            self._start(now)
             self._presence.update_meta(meta[:512])
             raise
 

@@ -6,7 +6,7 @@ import trio
 from tests.runtime.world import host_of, seed_of
 from tests.runtime.wrapping import WrappedTransport
 from trio_gossip import Address, JoinError
-from trio_gossip._runtime import streams as conduits_module
+from trio_gossip._runtime import streams as streams_module
 from trio_gossip._runtime.driver import REFUSALS_PER_SECOND
 from trio_gossip._runtime.loop_lag import Lag, LagMeter
 from trio_gossip.transport import Refused, abort_stream
@@ -71,7 +71,7 @@ async def test_probes_by_stream_are_aborted_and_no_error_for_who_answers(world, 
         aborted.append(stream)
         await abort_stream(stream)
 
-    monkeypatch.setattr(conduits_module, "abort_stream", abort)
+    monkeypatch.setattr(streams_module, "abort_stream", abort)
     a, b = await world.cluster_of("ab")
     world.network.set_faults(loss=1.0)  # of datagrams only
     await trio.sleep(20)

@@ -52,7 +52,7 @@ def test_a_planted_bug_is_found_shrunk_and_told_as_a_scenario(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def with_meta_alone(self: Lifecycle, meta: bytes) -> Member:
-        return attrs.evolve(self._node.me.member, meta=meta)
+        return attrs.evolve(self._context.me.member, meta=meta)
 
     monkeypatch.setattr(Lifecycle, "_with_meta", with_meta_alone)
     with pytest.raises(AssertionError) as caught:

@@ -14,15 +14,15 @@ def filled(*packets):
 
 def test_urgent_packets_come_first_and_each_kind_keeps_its_order():
     inbox = filled(b"1", b"!1", b"2", b"!2")
-    assert [inbox.take() for _ in range(len(inbox))] == [b"!1", b"!2", b"1", b"2"]
+    assert [inbox.pop() for _ in range(len(inbox))] == [b"!1", b"!2", b"1", b"2"]
     assert not inbox
     with pytest.raises(IndexError):
-        inbox.take()
+        inbox.pop()
 
 
 def test_a_flood_of_urgent_packets_does_not_silence_the_others():
     inbox = filled(b"1", b"2", *[b"!"] * (3 * URGENT_IN_TURN))
-    order = [inbox.take() for _ in range(len(inbox))]
+    order = [inbox.pop() for _ in range(len(inbox))]
     assert order.index(b"1") == URGENT_IN_TURN
     assert order.index(b"2") == 2 * URGENT_IN_TURN + 1
     assert order[-1] == b"!"
@@ -33,7 +33,7 @@ def test_an_inbox_is_full_of_packets_or_of_bytes():
     assert not inbox.is_full
     inbox.put(b"!", b"!")
     assert inbox.is_full
-    inbox.take()
+    inbox.pop()
     assert not inbox.is_full
 
     half = bytes(INBOX_BYTES_MAX // 2)
@@ -41,6 +41,6 @@ def test_an_inbox_is_full_of_packets_or_of_bytes():
     assert not inbox.is_full
     inbox.put(half, half)
     assert inbox.is_full
-    inbox.take()
-    inbox.take()
+    inbox.pop()
+    inbox.pop()
     assert inbox.bytes == 0

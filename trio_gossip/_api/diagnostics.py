@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from trio_gossip._model.errors import GossipError, LocalProtocolError, QuestionRefusedError
-from trio_gossip._model.members import MemberState, name_fault
+from trio_gossip._model.members import MemberState, name_error
 from trio_gossip._runtime.exceptions import raise_unwrapped
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ class DiagnosticsMixin:
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
         if driver.config.wire == "native":
-            driver.functions.add(FORGET, self._forget_for, FORGETTING_MAX)
+            driver.rpc_server.add(FORGET, self._forget_for, FORGETTING_MAX)
 
     def gone(self) -> list[GoneMember]:
         """Members that have failed or left, with the time and the reason.
@@ -75,7 +75,7 @@ class DiagnosticsMixin:
         """
         driver = self._driver
         await driver.check_running()
-        if fault := name_fault(name):
+        if fault := name_error(name):
             raise LocalProtocolError(f"the name {fault}")
         members = driver.engine.members()
         if any(member.name == name for member in members):
@@ -86,7 +86,7 @@ class DiagnosticsMixin:
         found[driver.config.name] = driver.history.forget(name)
         limiter = trio.CapacityLimiter(FORGETTING_MAX)
 
-        async def tell(member: Member) -> None:
+        async def forward(member: Member) -> None:
             async with limiter:
                 with trio.move_on_after(FORGET_SECONDS), suppress(GossipError):
                     found[member.name] = await self._have_forget(member, name)
@@ -94,7 +94,7 @@ class DiagnosticsMixin:
         try:
             async with trio.open_nursery() as nursery:
                 for member in others:
-                    nursery.start_soon(tell, member)
+                    nursery.start_soon(forward, member)
         except BaseExceptionGroup as group:
             raise_unwrapped(group)
         return found
@@ -105,7 +105,7 @@ class DiagnosticsMixin:
         """
         for _ in range(2):
             with suppress(QuestionRefusedError):
-                return bool(await self._driver.questions.ask(member, FORGET, name.encode()))
+                return bool(await self._driver.rpc_client.ask(member, FORGET, name.encode()))
         return False
 
     async def _forget_for(self, question: Question) -> bytes:

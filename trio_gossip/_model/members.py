@@ -145,7 +145,7 @@ class Candidate(Member):
     authenticated_names: tuple[str, ...] = ()
 
 
-def name_fault(name: str) -> str | None:
+def name_error(name: str) -> str | None:
     """Say in a few words why ``name`` cannot name a member; None when it can."""
     if not name:
         return "is empty"

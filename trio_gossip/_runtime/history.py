@@ -81,7 +81,7 @@ class History:
             MemberState.LEFT: LRUDict(),
         }
 
-    def note(self, event: MemberEvent, now: float) -> None:
+    def record(self, event: MemberEvent, now: float) -> None:
         """Remember a change."""
         name = event.member.name
         before = self._changes.get(name, ())
@@ -90,15 +90,15 @@ class History:
         else:
             changes = (*before, _Change(now, event))[-CHANGES_KEPT:]
             self._unlist(name)
-        self._changes.note(name, changes, MEMBERS_KEPT)
+        self._changes.put(name, changes, MEMBERS_KEPT)
         if isinstance(event, MemberSuspected | MemberFailed | MemberLeft):
             has_spoken = isinstance(event, MemberLeft) or finding_of(event) in _OF_HOSTS
             self.silent = None if has_spoken else name
 
-    def note_end(self, name: str, unix_time: float) -> bool:
+    def record_end(self, name: str, unix_time: float) -> bool:
         """The last change of a member was its end. False if another member had to go for it."""
         change = self._changes[name][-1]
-        oldest = self._gone[change.event.member.state].note(name, (change, unix_time), GONE_MAX)
+        oldest = self._gone[change.event.member.state].put(name, (change, unix_time), GONE_MAX)
         return oldest is None or change.at - oldest[1][0].at >= self._gone_time
 
     def forget(self, name: str) -> bool:

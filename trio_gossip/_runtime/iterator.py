@@ -72,12 +72,12 @@ class BufferedIterator(ABC, Generic[Item]):
             if self._closed:
                 raise StopAsyncIteration
             await self._arrived.park()
-        return self._take()
+        return self._pop_buffered()
 
     def _wake(self) -> None:
         """There is one more to read."""
         self._arrived.unpark()
 
     @abstractmethod
-    def _take(self) -> Item:
+    def _pop_buffered(self) -> Item:
         """The next one; there is one."""

@@ -98,7 +98,7 @@ class JobRun:
             await trio.sleep_forever()
         self._stopping.set()
 
-    def _note_owner_check(self, *, is_elsewhere: bool) -> None:
+    def _record_owner_check(self, *, is_elsewhere: bool) -> None:
         self._checks_owners, self._defers_to_owner = True, self._may_defer and is_elsewhere
 
     def _stop(self) -> None:
@@ -127,7 +127,7 @@ def current_job() -> JobRun:
         raise LocalProtocolError(text) from None
 
 
-def note_owner_check(key: str, owners: Sequence[Member], local_name: str) -> None:
+def record_owner_check(key: str, owners: Sequence[Member], local_name: str) -> None:
     """Note that the calling job looks up its own key, as a thread does to find out when to stop.
 
     Its return then does not mean that the work is finished, so it must not hold back the owner.
@@ -136,7 +136,7 @@ def note_owner_check(key: str, owners: Sequence[Member], local_name: str) -> Non
     run = CURRENT_JOB.get(None)
     if run is not None and run.key == key:
         is_elsewhere = len(owners) == 1 and owners[0].name != local_name
-        run._note_owner_check(is_elsewhere=is_elsewhere)  # pyright: ignore[reportPrivateUsage] - same module
+        run._record_owner_check(is_elsewhere=is_elsewhere)  # pyright: ignore[reportPrivateUsage] - same module
 
 
 @contextmanager

@@ -66,7 +66,7 @@ class StateChanges(BufferedIterator[StateChange]):
         self._pending[slot] = change
         self._wake()
 
-    def _take(self) -> StateChange:
+    def _pop_buffered(self) -> StateChange:
         slot, change = self._pending.popitem(last=False)
         if change.value is None:
             self._told.pop(slot, None)

@@ -39,7 +39,7 @@ class Durations:
         self._counts = [0] * (len(BOUNDS) + 1)
         self._total = 0.0
 
-    def note(self, seconds: float) -> None:
+    def record(self, seconds: float) -> None:
         """Something took so long."""
         self._counts[bisect_left(BOUNDS, seconds)] += 1
         self._total += seconds

@@ -56,7 +56,7 @@ class Inbox(Generic[T]):
         queue.append((len(data), item))
         self.bytes += len(data)
 
-    def take(self) -> T:
+    def pop(self) -> T:
         """The next item.
 
         Raises:

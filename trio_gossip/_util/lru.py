@@ -10,7 +10,7 @@ V = TypeVar("V")
 class LRUDict(OrderedDict[K, V]):
     """Entries in the order in which they were noted last."""
 
-    def note(self, key: K, value: V, most: int) -> tuple[K, V] | None:
+    def put(self, key: K, value: V, most: int) -> tuple[K, V] | None:
         """Remember ``value`` as the latest, among ``most`` entries; returns what is forgotten."""
         self[key] = value
         self.move_to_end(key)

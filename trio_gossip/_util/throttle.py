@@ -38,5 +38,5 @@ class LogThrottle:
             return False
         recurs = now - last < 2.0 * pause
         pause = min(2.0 * pause, self._pause_max) if recurs else self._pause
-        self._admitted.note(topic, (now, pause), self._topics_max)
+        self._admitted.put(topic, (now, pause), self._topics_max)
         return True

@@ -35,7 +35,7 @@ class TokenBucket:
         self.ready_at(now)
         return int(self._tokens + MOMENT * self._rate)
 
-    def take(self, now: float, tokens: float = 1.0) -> bool:
+    def try_acquire(self, now: float, tokens: float = 1.0) -> bool:
         """Use so many tokens, at most a burst; False when there are fewer."""
         if self.ready_at(now, tokens) > now:
             return False

@@ -141,7 +141,7 @@ class Router:
             if channel is None:
                 self._close_unused()
                 if len(self._channels) >= CHANNELS_MAX:
-                    self._losses.note("refused")
+                    self._losses.record("refused")
                     raise LocalProtocolError(f"a process has at most {CHANNELS_MAX} channels")
                 if self._subscription is None:
                     self._subscribe()
@@ -198,7 +198,7 @@ class Router:
     def _expire(self, channel: _Channel, now: float) -> None:
         while channel.queue and channel.queue[0][0] <= now:
             channel.pop()
-            self._losses.note("expired", "dropped a message that %r did not read", channel.name)
+            self._losses.record("expired", "dropped a message that %r did not read", channel.name)
 
     # -- sending ------------------------------------------------------------------------
 
@@ -206,7 +206,7 @@ class Router:
         """Send to a channel, and return False if it is local and full."""
         if self.is_local(name):
             return self._send_here(name, body)
-        self._tell("send", name, body)
+        self._publish_operation("send", name, body)
         return True
 
     def send_to_group(self, group: str, body: bytes) -> None:
@@ -214,7 +214,7 @@ class Router:
         self.cluster.publish(self._group_topic + group, body)
         self._send_to_group_here(group, body)
 
-    def _tell(self, operation: str, channel: str, *arguments: object) -> None:
+    def _publish_operation(self, operation: str, channel: str, *arguments: object) -> None:
         topic = self._process_topic + owner_of(channel)
         self.cluster.publish(topic, pack([operation, channel, *arguments]))
 
@@ -223,7 +223,7 @@ class Router:
             self._close_unused()
             if (channel := self._channels.get(name)) is not None:
                 return self._put([channel], body)
-        self._losses.note("no_channel")
+        self._losses.record("no_channel")
         return True
 
     def _send_to_group_here(self, group: str, body: bytes) -> None:
@@ -244,7 +244,7 @@ class Router:
                 or channel.size + len(body) > CHANNEL_BYTES_MAX
             ):
                 all_had_room = False
-                self._losses.note("full", "dropped a message: channel %r is full", channel.name)
+                self._losses.record("full", "dropped a message: channel %r is full", channel.name)
                 continue
             channel.queue.append(entry)
             channel.size += len(body)
@@ -265,9 +265,9 @@ class Router:
             return
         reply = self._acquire(self.new_name("reply"))
         try:
-            self._tell(operation, name, group, reply.name)
+            self._publish_operation(operation, name, group, reply.name)
             if all(token_of(each.name) != owner_of(name) for each in self.cluster.members()):
-                self._losses.note("no_channel")  # the name has outlived its process
+                self._losses.record("no_channel")  # the name has outlived its process
                 return
             try:
                 async with asyncio.timeout(CONFIRM_SECONDS):
@@ -282,7 +282,7 @@ class Router:
     def _change_here(self, operation: str, group: str, name: str) -> None:
         with self._lock:
             if (channel := self._channels.get(name)) is None:
-                self._losses.note("no_channel")
+                self._losses.record("no_channel")
             elif operation == "add" and group not in channel.groups:
                 self._add(group, channel)
             elif operation == "discard" and group in channel.groups:
@@ -290,7 +290,7 @@ class Router:
 
     def _add(self, group: str, channel: _Channel) -> None:
         if self._memberships >= MEMBERSHIPS_MAX:
-            self._losses.note("refused")
+            self._losses.record("refused")
             raise LocalProtocolError(f"a process has at most {MEMBERSHIPS_MAX} group memberships")
         if group not in self._groups:
             self._subscription.add(self._group_topic + group)
@@ -319,7 +319,7 @@ class Router:
             with suppress(LocalProtocolError):  # the member has stopped
                 for item in self._subscription:
                     if isinstance(item, Gap):
-                        self._losses.note_gap(item)
+                        self._losses.record_gap(item)
                     elif item.sender != self._name:
                         self._handle(item)
         finally:
@@ -341,11 +341,11 @@ class Router:
                 except (GossipError, ValueError) as error:
                     refusal = str(error).encode()
                 try:
-                    self._tell("send", reply, refusal)
+                    self._publish_operation("send", reply, refusal)
                 except (GossipError, ValueError) as error:
-                    self._losses.note("refused", "cannot confirm a change of a group: %r", error)
+                    self._losses.record("refused", "cannot confirm a change of a group: %r", error)
             case _:
-                self._losses.note_malformed()
+                self._losses.record_malformed()
 
 
 def _wake(waiters: Iterable[asyncio.Future[None]]) -> None:

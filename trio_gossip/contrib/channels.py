@@ -139,7 +139,7 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
                 f"cannot read {channel!r}: another process created it, or its member has stopped"
             )
         while not isinstance(message := unpack(await router.receive(channel)), dict):
-            self._member.losses.note_malformed()
+            self._member.losses.record_malformed()
         return message
 
     async def group_add(self, group: str, channel: str) -> None:

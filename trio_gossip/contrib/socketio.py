@@ -93,13 +93,13 @@ class _OnTopics:
     def _decode(self, item: TopicMessage | Gap) -> Any:
         """Return another process's message as a dict, or None. The base class decodes nothing."""
         if isinstance(item, Gap):
-            self._member.losses.note_gap(item)
+            self._member.losses.record_gap(item)
         elif item.sender != self._own_name:
             with suppress(ValueError, RecursionError):
                 message: Any = self.json.loads(item.payload.decode())
                 if type(message) is dict and "method" in message:
                     return message  # pyright: ignore[reportUnknownVariableType] - it is JSON
-            self._member.losses.note_malformed()
+            self._member.losses.record_malformed()
         return None
 
     def _send(self, cluster: BlockingCluster, data: object) -> None:

@@ -162,7 +162,7 @@ class Context:
             user_max=config.broadcast_queue_max,
             user_share=config.broadcast_share,
             news_share=config.state_share,
-            bump=self.counters.bump,
+            increment=self.counters.increment,
         )
         self.successors = Successors(self.table, config.name)
         self.outbox = Outbox(codec, self.queue, self.counters, packet_limit, self.paths)
@@ -220,7 +220,7 @@ class Context:
 
     def probed(self, *, lost: bool) -> None:
         """A direct probe was answered in time or not: where much is lost, more is told."""
-        if self.losses.note(lost=lost):
+        if self.losses.record(lost=lost):
             self._set_pace()
 
     def weighed(self, evidence: Evidence) -> Evidence:
@@ -230,19 +230,19 @@ class Context:
     def _set_pace(self) -> None:
         self.queue.pace = pace_for(self.config, self.table.active, lossy=self.losses.is_lossy)
 
-    def tell(self, claim: Claim) -> None:
+    def enqueue_broadcast(self, claim: Claim) -> None:
         """Queue news of a member for everybody; it replaces queued older news of that member."""
         if self.guard.isolated and type(claim) is not Alive and not _is_goodbye(claim):
             # If this member hears nobody, it reports no silence of others: the fault is its own.
-            self.counters.bump("gossip_withheld")
+            self.counters.increment("gossip_withheld")
             return
         data = self.codec.encode(claim)
         if not self.outbox.fits(data):
-            self.counters.bump("message_too_large")  # another member has a larger packet limit
+            self.counters.increment("message_too_large")  # another member has a larger packet limit
             return
         is_pushed = self.config.exchange == "push"
-        if is_pushed and not self.changes.note(claim.name, self.table.active):
-            self.counters.bump("changes_dropped")
+        if is_pushed and not self.changes.record(claim.name, self.table.active):
+            self.counters.increment("changes_dropped")
         news = self.queue.membership
         subject = claim.name if type(claim) is Alive else None
         # A verdict does not replace the accusation that it rests on: a member that has not heard of
@@ -298,7 +298,7 @@ class Context:
         table = self.table
         if asked == source or table.knows_address(source) or not table.knows_address(asked):
             return source
-        self.voices.note(source, asked, VOICES_MAX)
+        self.voices.put(source, asked, VOICES_MAX)
         return asked
 
     def speaks_from(self, member: Member, host: str) -> bool:
@@ -361,7 +361,7 @@ class Context:
     def spend_answer(self) -> bool:
         """Count one reaction to the present turn's input; False when there were enough."""
         if not self.answers:
-            self.counters.bump("answer_withheld")
+            self.counters.increment("answer_withheld")
             return False
         self.answers -= 1
         return True
@@ -370,7 +370,7 @@ class Context:
         """Take the size of a packet with ``message`` from what a stranger may still get."""
         size = len(self.codec.pack([self.codec.encode(message)]))
         if size > self.allowance:
-            self.counters.bump("answer_withheld")
+            self.counters.increment("answer_withheld")
             return False
         self.allowance -= size
         return True

@@ -49,129 +49,131 @@ class Gossiper:
         carry: takes a packet for a member that lacks datagrams; False if it is to be sent as well.
     """
 
-    def __init__(self, node: Context, *, carry: Callable[[Member, bytes], bool]) -> None:
-        config = node.config
-        self._node = node
+    def __init__(self, context: Context, *, carry: Callable[[Member, bytes], bool]) -> None:
+        config = context.config
+        self._context = context
         self._carry = carry
         self._any = TokenBucket(config.eager_rate, config.eager_burst)
         self._full = TokenBucket(config.eager_full_rate, config.eager_full_burst)
 
     def lag(self) -> None:
         """The present turn came too late: no hot packets for a while."""
-        node = self._node
-        if node.now >= node.eager_not_before:
-            node.counters.bump("eager_paused")
-        node.eager_not_before = node.now + LAG_SECONDS
+        context = self._context
+        if context.now >= context.eager_not_before:
+            context.counters.increment("eager_paused")
+        context.eager_not_before = context.now + LAG_SECONDS
 
     def flush(self) -> None:
         """Timer: tell what is hot, as far as the tokens go."""
-        node = self._node
-        queue = node.queue
-        if node.now < node.eager_not_before:
+        context = self._context
+        queue = context.queue
+        if context.now < context.eager_not_before:
             return  # the rounds take it
         targets: list[Entry] = []
         missed = 0
         while queue.hot_size:
-            is_full = queue.hot_size >= FULL_SHARE * node.packet_limit
-            any_at = self._any.ready_at(node.now)
+            is_full = queue.hot_size >= FULL_SHARE * context.packet_limit
+            any_at = self._any.ready_at(context.now)
             _, batch = self._backlog(queue.pace)
-            full_at = self._full.ready_at(node.now, batch) if is_full else math.inf
-            if min(any_at, full_at) > node.now:
-                node.timers.set(("flush", 0), min(any_at, full_at))
+            full_at = self._full.ready_at(context.now, batch) if is_full else math.inf
+            if min(any_at, full_at) > context.now:
+                context.timers.set(("flush", 0), min(any_at, full_at))
                 return
             if not targets:
-                targets = node.table.pick(TARGETS_MAX, self._wanted, node.rng)
+                targets = context.table.pick(TARGETS_MAX, self._wanted, context.rng)
                 if queue.is_fresh:
                     # The first to hear it is the next one. Amid other news that one would get all.
-                    targets = _with_last(targets, node.successors(node.now, self._wanted, 1))
+                    targets = _with_last(targets, context.successors(context.now, self._wanted, 1))
             if missed >= len(targets):
                 return  # nobody is there for whom it is news
             target = targets.pop().member
-            tokens = self._any.available(node.now) + self._full.available(node.now)
-            packets = self._tell(target, queue.pace, max(1, tokens))
+            tokens = self._any.available(context.now) + self._full.available(context.now)
+            packets = self._send_updates(target, queue.pace, max(1, tokens))
             for _ in range(packets):
-                if not (is_full and self._full.take(node.now)):
-                    self._any.take(node.now)
+                if not (is_full and self._full.try_acquire(context.now)):
+                    self._any.try_acquire(context.now)
             missed = 0 if packets else missed + 1
 
     def tick(self) -> None:
         """Timer: one round. Each target gets its own packets, filled from the queue anew."""
-        node = self._node
-        queue = node.queue
-        node.gossip_not_before = node.now + queue.pace.interval
+        context = self._context
+        queue = context.queue
+        context.gossip_not_before = context.now + queue.pace.interval
         if not queue:
             return
-        told = self._tell_successors() if queue.pace.eager else []
-        targets = node.table.pick(queue.pace.packets, self._wanted, node.rng)
+        told = self._send_to_successors() if queue.pace.eager else []
+        targets = context.table.pick(queue.pace.packets, self._wanted, context.rng)
         for entry in targets:
-            if len(told) >= queue.pace.packets or queue.next_due() > node.now:
+            if len(told) >= queue.pace.packets or queue.next_due() > context.now:
                 break
             if entry not in told:
                 left = queue.pace.packets - len(told)
-                told += [entry] * self._tell(entry.member, queue.pace, left)
+                told += [entry] * self._send_updates(entry.member, queue.pace, left)
         # Of two members, neither tells the other what that one said itself: such news waits
         # for a third, without waking us up.
-        is_for_others = told or node.table.active > 2
-        again = queue.next_due(-math.inf if is_for_others else node.now)
+        is_for_others = told or context.table.active > 2
+        again = queue.next_due(-math.inf if is_for_others else context.now)
         if targets and again < math.inf:
-            node.timers.set(("gossip", 0), max(node.gossip_not_before, again))
+            context.timers.set(("gossip", 0), max(context.gossip_not_before, again))
 
     def _backlog(self, pace: Pace) -> tuple[int, int]:
         """Return how often the next news was sent, and how many packets its batch may have.
 
         A batch has one packet unless service news fills several and nothing else is queued.
         """
-        node = self._node
-        if not pace.eager or not node.queue.has_only_news:
+        context = self._context
+        if not pace.eager or not context.queue.has_only_news:
             return 0, 1
-        sent, size = node.queue.news.backlog(pace, node.now)
-        return sent, max(1, min(BATCH_PACKETS, int(size / node.packet_limit + 1 - FULL_SHARE)))
+        sent, size = context.queue.news.backlog(pace, context.now)
+        return sent, max(1, min(BATCH_PACKETS, int(size / context.packet_limit + 1 - FULL_SHARE)))
 
-    def _tell(self, member: Member, pace: Pace, most: int) -> int:
+    def _send_updates(self, member: Member, pace: Pace, most: int) -> int:
         """Send queued news to a member in up to ``most`` packets, and return how many were sent."""
-        node = self._node
+        context = self._context
         sent, batch = self._backlog(pace)
         batch = min(batch, most)
         for count in range(batch):
             if count == 1:
                 # A message leaves its level when it is sent, so the member gets none of them twice.
                 pace = pace.at_level(sent)
-            packet = node.outbox.news_for(member.name, pace)
+            packet = context.outbox.news_for(member.name, pace)
             if packet is None:
                 return count
-            if not node.paths.may_lack_datagrams(member.name) or not self._carry(member, packet):
-                node.outbox.send(packet, member.address, member.name)
+            if not context.paths.may_lack_datagrams(member.name) or not self._carry(member, packet):
+                context.outbox.send(packet, member.address, member.name)
         return batch
 
-    def _tell_successors(self) -> list[Entry]:
+    def _send_to_successors(self) -> list[Entry]:
         """Tell what is no longer hot to the members after this one, and return the receiver of
         each packet. A message goes to the second of them once it is due, then to the third and so
         on, so that it comes to every member from each of those before.
         """
-        node = self._node
-        pace = node.queue.pace
-        after = node.successors(node.now, self._wanted, pace.copies - pace.eager + 1)
+        context = self._context
+        pace = context.queue.pace
+        after = context.successors(context.now, self._wanted, pace.copies - pace.eager + 1)
         told: list[Entry] = []
         for turn in range(min(len(after), pace.copies - pace.eager)):
-            if len(told) == pace.packets or node.queue.next_due() > node.now:
+            if len(told) == pace.packets or context.queue.next_due() > context.now:
                 break
             entry = after[(turn + 1) % len(after)]
             # Where they are few, it is the turn of each of them again and again.
             levels = range(pace.eager + turn, pace.copies, len(after))
-            told += [entry] * self._tell(entry.member, pace.only(levels), pace.packets - len(told))
+            told += [entry] * self._send_updates(
+                entry.member, pace.only(levels), pace.packets - len(told)
+            )
         return told
 
     def _wanted(self, entry: Entry) -> bool:
         """Alive and suspect members, and failed ones for a while: they may refute."""
-        node = self._node
+        context = self._context
         member = entry.member
-        if entry is node.me:
+        if entry is context.me:
             return False
         if member.is_active:
             return True
         return (
             member.state is MemberState.FAILED
-            and node.now - entry.changed_at <= node.config.gossip_to_dead_time
+            and context.now - entry.changed_at <= context.config.gossip_to_dead_time
         )
 
 

@@ -30,28 +30,28 @@ INTRODUCTIONS_MAX: Final = 32
 class Lifecycle:
     """Changes of this member that it makes itself."""
 
-    def __init__(self, node: Context, parts: Components) -> None:
-        self._node = node
-        self._parts = parts
-        parts.timers["farewell"] = self._leave
+    def __init__(self, context: Context, components: Components) -> None:
+        self._context = context
+        self._components = components
+        components.timers["farewell"] = self._leave
         self._farewells: list[Token] = []
         """Commands to leave that wait for what has to be said before."""
-        me = node.me.member
+        me = context.me.member
         if not self._fits(me):
             raise ConfigError(
                 f"name ({len(me.name)} characters) and meta ({len(me.meta)} bytes) do not fit a"
-                f" packet of {node.packet_limit} bytes"
+                f" packet of {context.packet_limit} bytes"
             )
         ping = Ping(2**32 - 1, me.name, me.name, summary=bytes(SUMMARY_BYTES))
-        if not node.outbox.fits(node.codec.encode(ping)):
-            raise ConfigError(f"packets of {node.packet_limit} bytes cannot hold a ping")
+        if not context.outbox.fits(context.codec.encode(ping)):
+            raise ConfigError(f"packets of {context.packet_limit} bytes cannot hold a ping")
 
     def start(self, *, known: bool = False) -> None:
         """Appear for the first time, or as a member that everybody knows already."""
-        node = self._node
-        node.table.touch(node.me, now=node.now)
+        context = self._context
+        context.table.touch(context.me, now=context.now)
         if not known:
-            node.tell(node.own_claim())
+            context.enqueue_broadcast(context.own_claim())
         self._appear()
 
     def introduce(self) -> None:
@@ -60,16 +60,16 @@ class Lifecycle:
         The transmit limit lets one piece of news in twenty miss somebody in a cluster of eight,
         and a member that is thought dead must not stay so until the next push/pull.
         """
-        node = self._node
-        if node.leaving:
+        context = self._context
+        if context.leaving:
             return
-        for entry in node.peers(INTRODUCTIONS_MAX):
+        for entry in context.peers(INTRODUCTIONS_MAX):
             member = entry.member
-            node.outbox.packet(member.address, member.name, node.own_claim())
+            context.outbox.packet(member.address, member.name, context.own_claim())
 
     def check_present(self) -> None:
         """Raise LocalProtocolError when this member has left."""
-        if self._node.leaving:
+        if self._context.leaving:
             raise LocalProtocolError("this member has left; join again first")
 
     def check_meta(self, meta: bytes) -> None:
@@ -84,89 +84,89 @@ class Lifecycle:
 
     def update_meta(self, meta: bytes) -> None:
         """Announce other metadata; ``check_meta`` has been asked."""
-        self._announce(self._node.me.member, self._with_meta(meta))
+        self._announce(self._context.me.member, self._with_meta(meta))
 
     def move(self, address: Address) -> None:
         """Announce another address; a leaving member has none to announce."""
-        node = self._node
-        before = node.me.member
-        if node.leaving or address == before.address:
+        context = self._context
+        before = context.me.member
+        if context.leaving or address == before.address:
             return
         after = attrs.evolve(before, incarnation=before.incarnation + 1, address=address)
         self._announce(before, after)
-        self._parts.reach.start()
+        self._components.reach.start()
 
     def _announce(self, before: Member, after: Member) -> None:
-        node = self._node
-        self._parts.refutation.announce(after)
-        node.table.version += 1
-        node.outbox.notify(
-            MemberUpdated(after, node.table.version, Reason.ANNOUNCED, previous=before)
+        context = self._context
+        self._components.refutation.announce(after)
+        context.table.version += 1
+        context.outbox.notify(
+            MemberUpdated(after, context.table.version, Reason.ANNOUNCED, previous=before)
         )
 
     def leave(self, token: Token) -> None:
         """Stop taking part and say goodbye, once services have said what has to come before."""
-        node = self._node
-        wait = 0.0 if node.leaving else self._parts.requests.farewell()
+        context = self._context
+        wait = 0.0 if context.leaving else self._components.requests.farewell()
         if wait:
             self._farewells.append(token)
-            node.timers.set(("farewell", token), node.now + wait)
+            context.timers.set(("farewell", token), context.now + wait)
         else:
             self._leave(token)
 
     def _leave(self, token: Token) -> None:
         if token in self._farewells:
             self._farewells.remove(token)
-        parts = self._parts
-        news = not self._node.leaving
-        parts.detector.stop()
-        parts.sync.stop()
-        parts.rejoin.stop()
-        parts.reach.stop()
-        parts.takeover.clear()
-        parts.returns.clear()
-        parts.leaving.start(token)
+        components = self._components
+        news = not self._context.leaving
+        components.detector.stop()
+        components.push_pull.stop()
+        components.rejoin.stop()
+        components.reach.stop()
+        components.takeover.clear()
+        components.revival.clear()
+        components.leaving.start(token)
         if news:
-            self._tell_change(MemberLeft, Reason.GOODBYE)
+            self._announce_change(MemberLeft, Reason.GOODBYE)
 
     def come_back(self) -> None:
         """After a leave: be a member again, above the incarnation at which we left."""
-        node = self._node
+        context = self._context
         for token in self._farewells:
-            node.timers.cancel(("farewell", token))
-            node.outbox.complete(token, 0)
+            context.timers.cancel(("farewell", token))
+            context.outbox.complete(token, 0)
         self._farewells.clear()
-        if not node.leaving:
+        if not context.leaving:
             return
-        self._parts.leaving.finish()
-        node.leaving = False
-        mine = node.me.member
+        self._components.leaving.finish()
+        context.leaving = False
+        mine = context.me.member
         back = with_state(mine, MemberState.ALIVE, mine.incarnation + 1)
-        node.table.replace(node.me, back, now=node.now)
-        node.members_changed()
-        node.tell(node.own_claim())
+        context.table.replace(context.me, back, now=context.now)
+        context.members_changed()
+        context.enqueue_broadcast(context.own_claim())
         self._appear()
 
     def _appear(self) -> None:
-        self._tell_change(MemberJoined, Reason.STARTED)
-        self._parts.detector.start()
-        self._parts.sync.start()
-        self._parts.rejoin.start()
-        self._parts.reach.start()
+        self._announce_change(MemberJoined, Reason.STARTED)
+        self._components.detector.start()
+        self._components.push_pull.start()
+        self._components.rejoin.start()
+        self._components.reach.start()
 
-    def _tell_change(self, event: type[MemberJoined | MemberLeft], reason: Reason) -> None:
-        node = self._node
-        node.table.version += 1
-        me = node.me.member
-        score = node.awareness.score
-        node.outbox.notify(event(me, node.table.version, reason, health_score=score))
+    def _announce_change(self, event: type[MemberJoined | MemberLeft], reason: Reason) -> None:
+        context = self._context
+        context.table.version += 1
+        me = context.me.member
+        score = context.awareness.score
+        context.outbox.notify(event(me, context.table.version, reason, health_score=score))
 
     def _with_meta(self, meta: bytes) -> Member:
-        me = self._node.me.member
+        me = self._context.me.member
         return attrs.evolve(me, incarnation=me.incarnation + 1, meta=meta)
 
     def _fits(self, me: Member) -> bool:
         """True when every member can pass on what we say of ourselves."""
         claim = claim_of(me)
         claim.vouched_by = "x" * VOUCHER_BYTES
-        return self._node.outbox.fits(self._node.codec.encode(claim))
+        return self._context.outbox.fits(self._context.codec.encode(claim))

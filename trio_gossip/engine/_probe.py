@@ -70,14 +70,14 @@ class Probe(ABC):
     compares: ClassVar[bool] = False
     """Whether the pings bring a summary of what we know, and so get one back."""
 
-    def __init__(self, askings: ProbeTable, name: str, address: Address, reserved: int = 0) -> None:
-        self._askings = askings
-        self._node = askings.node
+    def __init__(self, probes: ProbeTable, name: str, address: Address, reserved: int = 0) -> None:
+        self._probes = probes
+        self._context = probes.context
         self._reserved = reserved
-        askings.made = self.id = askings.made + 1
+        probes.made = self.id = probes.made + 1
         self.name = name
         self.address = address
-        self.began = self._node.now
+        self.began = self._context.now
         self.sequence: int | None = None
         self.helpers: dict[int, Member] = {}
         self.nacks: dict[str, Evidence] = {}
@@ -89,7 +89,7 @@ class Probe(ABC):
     def number(self) -> int | None:
         """The number that an answer has to bear; None when too many questions are open."""
         if self.sequence is None:
-            self.sequence = self._askings.draw(self, self._reserved)
+            self.sequence = self._probes.draw(self, self._reserved)
         return self.sequence
 
     def ping(self, held: Claim | None = None, *, piggyback: bool = False) -> None:
@@ -99,60 +99,62 @@ class Probe(ABC):
         first: its receiver may take us for a stranger, which gets no more bytes than it sent, and
         the refutation matters more than the ack.
         """
-        node, sequence = self._node, self.number()
+        context, sequence = self._context, self.number()
         if sequence is None:
             return
-        summary = self._askings.summary() if self.compares else b""
-        ping = Ping(sequence, self.name, node.name, None, summary)
+        summary = self._probes.summary() if self.compares else b""
+        ping = Ping(sequence, self.name, context.name, None, summary)
         if held is None:
-            node.outbox.packet(self.address, self.name, ping, piggyback=piggyback)
+            context.outbox.packet(self.address, self.name, ping, piggyback=piggyback)
         else:
             both = (ping, held) if type(held) is Suspect else (held, ping)
-            node.outbox.packet(self.address, self.name, *both, piggyback=False)
+            context.outbox.packet(self.address, self.name, *both, piggyback=False)
 
-    def through(self, helpers: Iterable[Entry], seconds: float, *, piggyback: bool) -> list[str]:
+    def ping_indirect(
+        self, helpers: Iterable[Entry], seconds: float, *, piggyback: bool
+    ) -> list[str]:
         """Have others ask, and say within ``seconds`` what they found. Returns their names."""
-        node = self._node
+        context = self._context
         budget = min(max(int(1000 * seconds), 0), BUDGET_MS_MAX)
         asked: list[str] = []
         for entry in helpers:
-            sequence = self._askings.draw(self)
+            sequence = self._probes.draw(self)
             if sequence is None:
                 break
             helper = self.helpers[sequence] = entry.member
             asked.append(helper.name)
-            request = IndirectPing(sequence, self.name, self.address, node.name, budget)
-            node.outbox.packet(helper.address, helper.name, request, piggyback=piggyback)
+            request = IndirectPing(sequence, self.name, self.address, context.name, budget)
+            context.outbox.packet(helper.address, helper.name, request, piggyback=piggyback)
         return asked
 
     def dial(self, member: Member, patience: float) -> None:
         """Ask by stream, unless one is under way or the settings forbid it."""
-        streams = self._askings.streams
+        streams = self._probes.streams
         if self.stream is None and streams.may_ping(member):
             self.dials += 1
             self.stream = streams.ping(member, patience, self._dialled)
 
     def wait(self, until: float) -> None:
         """Have :meth:`step` called then, instead of at the time that was set before."""
-        self._askings.waiting[self.id] = self
-        self._node.timers.set(("asking", self.id), max(until, self._node.now))
+        self._probes.waiting[self.id] = self
+        self._context.timers.set(("probe_step", self.id), max(until, self._context.now))
 
     def end(self) -> None:
         """Nobody wants to know any more."""
-        askings = self._askings
-        askings.release(self.sequence)
+        probes = self._probes
+        probes.release(self.sequence)
         for sequence in self.helpers:
-            askings.release(sequence)
-        if askings.waiting.pop(self.id, None) is not None:
-            self._node.timers.cancel(("asking", self.id))
+            probes.release(sequence)
+        if probes.waiting.pop(self.id, None) is not None:
+            self._context.timers.cancel(("probe_step", self.id))
         if self.stream is not None:
-            askings.streams.cancel(self.stream)
+            probes.streams.cancel(self.stream)
             self.stream = None
 
     @property
     def is_stalled(self) -> bool:
         """Whether the member's host has taken our stream, and the process has not answered."""
-        return self.stream is not None and self._askings.streams.is_connected(self.stream)
+        return self.stream is not None and self._probes.streams.is_connected(self.stream)
 
     def tried(self) -> tuple[str, ...]:
         """The ways that were taken, as events name them."""
@@ -192,7 +194,7 @@ class Probe(ABC):
 class SimpleProbe(Probe):
     """The plain question: pings in even steps, until ``done`` hears whether one was answered."""
 
-    def begin(
+    def start(
         self, done: Callable[[bool], None], seconds: float, pings: int, held: Claim | None = None
     ) -> None:
         """Send the first ping."""
@@ -205,7 +207,7 @@ class SimpleProbe(Probe):
     def step(self) -> None:
         if self._pings:
             self._pings -= 1
-            self.wait(self._node.now + self._pause)
+            self.wait(self._context.now + self._pause)
             self.ping(self._held)
         else:
             self.end()
@@ -226,8 +228,8 @@ class ProbeTable:
     summary: Callable[[], bytes]
     """What we know, in short. Repair is made later, as it asks members itself."""
 
-    def __init__(self, node: Context, streams: Streams) -> None:
-        self.node = node
+    def __init__(self, context: Context, streams: Streams) -> None:
+        self.context = context
         self.streams = streams
         self.made = 0
         """How many askings there have been."""
@@ -242,88 +244,90 @@ class ProbeTable:
 
     def time(self, member: Member, token: Token) -> None:
         """Ping a member once for the application; completes with seconds or with an error."""
-        node, call = self.node, SimpleProbe(self, member.name, member.address)
+        context, call = self.context, SimpleProbe(self, member.name, member.address)
 
         def done(has_answered: bool) -> None:
             if has_answered:
-                node.outbox.complete(token, node.now - call.began)
+                context.outbox.complete(token, context.now - call.began)
             else:
-                text = f"{member.name} did not answer within {node.config.probe_timeout} s"
-                node.outbox.complete(token, error=PeerUnreachableError(text))
+                text = f"{member.name} did not answer within {context.config.probe_timeout} s"
+                context.outbox.complete(token, error=PeerUnreachableError(text))
 
         if call.number() is None:
-            node.outbox.complete(token, error=PeerUnreachableError("too many questions are open"))
+            context.outbox.complete(
+                token, error=PeerUnreachableError("too many questions are open")
+            )
         else:
-            call.begin(done, node.config.probe_timeout, 1)
+            call.start(done, context.config.probe_timeout, 1)
 
     def look_for(self, member: Member, token: Token) -> None:
         """Ask for a member that need not be in the table; completes with whether it answered."""
-        node, call = self.node, SimpleProbe(self, member.name, member.address)
+        context, call = self.context, SimpleProbe(self, member.name, member.address)
         call.dial(member, LOOK_FOR_SECONDS)
-        call.begin(partial(node.outbox.complete, token), LOOK_FOR_SECONDS, LOOK_FOR_PINGS)
+        call.start(partial(context.outbox.complete, token), LOOK_FOR_SECONDS, LOOK_FOR_PINGS)
 
-    def draw(self, asking: Probe, reserved: int = 0) -> int | None:
+    def draw(self, probe: Probe, reserved: int = 0) -> int | None:
         """A new number; None when no more than ``reserved`` places are left."""
-        node = self.node
+        context = self.context
         if len(self._numbers) >= QUESTIONS_MAX - reserved:
-            node.counters.bump("questions_full")
+            context.counters.increment("questions_full")
             return None
-        sequence = node.rng.getrandbits(32)
+        sequence = context.rng.getrandbits(32)
         while sequence in self._numbers:
-            sequence = node.rng.getrandbits(32)
-        self._numbers[sequence] = asking
+            sequence = context.rng.getrandbits(32)
+        self._numbers[sequence] = probe
         return sequence
 
     def release(self, sequence: int | None) -> None:
         """No answer with this number is wanted any more."""
-        asking = None if sequence is None else self._numbers.pop(sequence, None)
-        if sequence is None or asking is None:
+        probe = None if sequence is None else self._numbers.pop(sequence, None)
+        if sequence is None or probe is None:
             return
-        if sequence == asking.sequence:
-            asking.sequence = None
+        if sequence == probe.sequence:
+            probe.sequence = None
         else:
-            self._over.note(sequence, None, OVER_MAX)
+            self._over.put(sequence, None, OVER_MAX)
 
     def on_ack(self, ack: Ack, source: Address) -> tuple[Address, bool] | None:
         """An ack arrived. Returns where its sender is reached and whether that member had our
         summary; None if nobody waits for it.
         """
-        node = self.node
-        asking = self._numbers.get(ack.sequence)
-        if asking is None:
-            node.counters.bump("ack_unexpected")
+        context = self.context
+        probe = self._numbers.get(ack.sequence)
+        if probe is None:
+            context.counters.increment("ack_unexpected")
             return None
         self.release(ack.sequence)
-        helper = asking.helpers.get(ack.sequence)
+        helper = probe.helpers.get(ack.sequence)
         if helper is not None:
-            source = node.recognise(source, helper.address)
-            asking.helper_answered(helper.name, ack)
+            source = context.recognise(source, helper.address)
+            probe.helper_answered(helper.name, ack)
             return source, False
-        if asking.compares:  # other pings go where members may not be, to find that out
-            source = node.recognise(source, asking.address)
-        asking.answered(Way.DIRECT)
-        return source, asking.compares and source == asking.address
+        if probe.compares:  # other pings go where members may not be, to find that out
+            source = context.recognise(source, probe.address)
+        probe.answered(Way.DIRECT)
+        return source, probe.compares and source == probe.address
 
     def on_nack(self, nack: Nack) -> None:
         """A nack arrived. Most askings end before all helpers have spoken, with the first answer
         or with as many findings as are needed: the nacks after that are late.
         """
-        node = self.node
-        asking = self._numbers.get(nack.sequence)
-        helper = None if asking is None else asking.helpers.get(nack.sequence)
-        if asking is None and nack.sequence in self._over:
-            node.counters.bump("nack_late")
-        elif asking is None or helper is None or helper.name in asking.nacks:
-            node.counters.bump("nack_unexpected")
+        context = self.context
+        probe = self._numbers.get(nack.sequence)
+        helper = None if probe is None else probe.helpers.get(nack.sequence)
+        if probe is None and nack.sequence in self._over:
+            context.counters.increment("nack_late")
+        elif probe is None or helper is None or helper.name in probe.nacks:
+            context.counters.increment("nack_unexpected")
         else:
-            asking.nacks[helper.name] = node.weighed(Evidence(nack.evidence))
-            asking.helper_failed(helper.name)
+            probe.nacks[helper.name] = context.weighed(Evidence(nack.evidence))
+            probe.helper_failed(helper.name)
 
     def port_closed(self, address: Address) -> None:
         """A host says that nobody takes packets at this address (ICMP)."""
-        for asking in [each for each in self.waiting.values() if each.address == address]:
-            if asking.id in self.waiting:  # the one before may have ended it
-                asking.port_closed()
+        for probe in [each for each in self.waiting.values() if each.address == address]:
+            if probe.id in self.waiting:  # the one before may have ended it
+                probe.port_closed()
 
     def step(self, which: int) -> None:
         """Timer: an asking has waited as long as it wanted to."""

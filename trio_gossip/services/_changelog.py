@@ -29,13 +29,13 @@ class Changes(Generic[K]):
     def __len__(self) -> int:
         return len(self._left)
 
-    def note(self, key: K, members: int) -> bool:
+    def record(self, key: K, members: int) -> bool:
         """Push ``key`` in the next rounds, in a cluster of so many; False when the one that changed
         longest ago had to go for it, which waits for the next comparison of all.
         """
-        return self._left.note(key, push_rounds(members), self._most) is None
+        return self._left.put(key, push_rounds(members), self._most) is None
 
-    def take(self) -> list[K]:
+    def next_round(self) -> list[K]:
         """What to push in this round, what changed first before the rest."""
         keys = list(self._left)
         for key in keys:
@@ -77,7 +77,7 @@ class ChangeLog:
     def __len__(self) -> int:
         return len(self._terms)
 
-    def note(self, name: str, old: int, new: int) -> None:
+    def record(self, name: str, old: int, new: int) -> None:
         """A record has changed, and what it contributes with it."""
         former = self._terms.pop(name, None)
         if former is None:

@@ -81,7 +81,7 @@ class Fetcher(ABC, Generic[News, Goods]):
         """What an answer holds, if that is what was announced."""
 
     @abstractmethod
-    def _take(self, news: News, goods: Goods, teller: str) -> None:
+    def _on_fetched(self, news: News, goods: Goods, teller: str) -> None:
         """It has come. Called once, even if it was given up or replaced meanwhile."""
 
     @abstractmethod
@@ -170,7 +170,7 @@ class Fetcher(ABC, Generic[News, Goods]):
             wanted.has_come = True
             if self._wanted.get(wanted.key) is wanted:
                 del self._wanted[wanted.key]
-            self._take(wanted.news, goods, teller)
+            self._on_fetched(wanted.news, goods, teller)
         self._fetch_on()  # a place is free
 
     def _failed(self, wanted: _Wanted[News]) -> None:

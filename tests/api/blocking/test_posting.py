@@ -110,7 +110,7 @@ def test_a_caller_waits_when_too_many_messages_are_posted(monkeypatch):
 def test_a_drain_that_overtakes_a_posted_broadcast_flushes_it():
     with pair() as (a, b), b.events() as events:
         with held(a):
-            a._thread.soon(a._inside._driver.draining._begin)
+            a._thread.soon(a._inside._driver.draining._start)
             a.broadcast(b"last words")
             left = []
             a._thread.soon(lambda: left.append(a._inside._driver.draining._ended.is_set()))

@@ -17,7 +17,7 @@ from trio_gossip.testing.checkers.inside import context_of
 
 def sums_of(made, **changed):
     """Our own sums, with something added in the buckets of these names."""
-    sums = list(made.engine._node.table.tally.buckets)
+    sums = list(made.engine._context.table.tally.buckets)
     for name, more in changed.items():
         at = bucket_of(mark_of(name))
         sums[at] = (sums[at] + more) % 2**32
@@ -43,8 +43,8 @@ def begin(made, peer="a"):
     """Begin a comparison; returns its number, and what it will come to."""
     made.clear()
     ended = []
-    made.engine._parts.buckets.start(peer, ended.append)
-    made.take(made.engine._node.outbox.take())
+    made.engine._components.buckets.start(peer, ended.append)
+    made.take(made.engine._context.outbox.take())
     ((sent, sums),) = [(sent, message) for sent in made.sent for message in sent.messages]
     assert sent.address == address_of(peer)
     assert sums == BucketSums(sums.sequence, "me", sums_of(made))
@@ -223,13 +223,13 @@ def test_rows_of_others_or_too_many_are_refused(monkeypatch):
 def missed(world, victim, subject, *, logged):
     """All but one member hear that another is at a higher incarnation; nobody gossips of it."""
     for name, process in world.processes.items():
-        node = context_of(process)
-        entry = node.table.get(subject)
+        context = context_of(process)
+        entry = context.table.get(subject)
         if name != victim:
             newer = alive_again(entry.member)
-            node.table.replace(entry, newer, now=node.now)
+            context.table.replace(entry, newer, now=context.now)
         if not logged:
-            node.table.tally.log = ChangeLog()
+            context.table.tally.log = ChangeLog()
 
 
 def alive_again(member):

@@ -96,7 +96,7 @@ def test_a_pull_tells_only_who_asks_and_brings_the_table_of_the_other():
 def test_a_push_is_answered_by_who_we_are_alone_and_is_believed():
     bench = bench_in("push-pull", "a", "b")
     answer = answered(bench, "b", "x", mode=PUSH)
-    assert answer[0] == SyncOpen("me", bench.engine._node.me.member.address, False, PUSH)
+    assert answer[0] == SyncOpen("me", bench.engine._context.me.member.address, False, PUSH)
     assert names_in(answer) == ["me"]
     assert bench.state("x") is MemberState.ALIVE
 
@@ -141,10 +141,10 @@ def test_the_mode_takes_no_byte_more_and_comes_through():
 
 def test_changes_to_push_are_bounded_and_the_oldest_goes():
     changes = Changes(2)
-    assert [changes.note(name, 1) for name in ("a", "b", "a", "c")] == [True, True, True, False]
+    assert [changes.record(name, 1) for name in ("a", "b", "a", "c")] == [True, True, True, False]
     assert len(changes) == 2
-    assert changes.take() == ["a", "c"]
-    assert changes.take() == []
+    assert changes.next_round() == ["a", "c"]
+    assert changes.next_round() == []
 
 
 @pytest.mark.parametrize("mode", ["", "both", 1, None, ["push"]])
@@ -226,7 +226,7 @@ def probe(bench, summary):
 
 
 def agrees(bench):
-    return bench.engine._parts.repair.agrees()
+    return bench.engine._components.anti_entropy.agrees()
 
 
 def test_some_equal_sums_in_a_row_are_agreement_and_one_difference_ends_it():

@@ -15,12 +15,12 @@ from trio_gossip.testing.checkers.inside import context_of
 def learn(made, number):
     """Hear of so many newcomers from one member; returns how many are to be told."""
     made.receive("a", *(alive(f"new{each}") for each in range(number)))
-    return len(made.engine._node.queue.membership)
+    return len(made.engine._context.queue.membership)
 
 
 def test_a_few_are_told_and_a_crowd_is_left_to_comparing():
     made = settled("a", "b")
-    told = len(made.engine._node.queue.membership)
+    told = len(made.engine._context.queue.membership)
     assert learn(made, 40) == told + TOLD_SINGLY
     made.clear()
     made.wait(2 * COMPARE_SECONDS)
@@ -35,16 +35,16 @@ def test_a_few_are_told_and_a_crowd_is_left_to_comparing():
 @pytest.mark.parametrize("setting", [{"summaries": False}, {"exchange": "push"}])
 def test_where_comparing_does_not_bring_them_all_are_told(setting):
     made = settled("a", "b", **setting)
-    told = len(made.engine._node.queue.membership)
+    told = len(made.engine._context.queue.membership)
     assert learn(made, 40) == told + 40
 
 
 def test_whom_no_datagrams_reach_is_told_by_stream():
     made = settled("a")
     learn(made, 40)
-    for entry in made.engine._node.table:
+    for entry in made.engine._context.table:
         for _ in range(CERTAIN):
-            made.engine._node.paths.answered(entry.member.name, by_stream=True)
+            made.engine._context.paths.answered(entry.member.name, by_stream=True)
     made.clear()
     made.wait(2 * COMPARE_SECONDS)
     assert not made.messages(BucketSums)
@@ -54,7 +54,7 @@ def test_whom_no_datagrams_reach_is_told_by_stream():
 def test_a_process_that_is_late_compares_later():
     made = settled("a")
     learn(made, 40)
-    made.engine._node.eager_not_before = made.now + 2.0
+    made.engine._context.eager_not_before = made.now + 2.0
     made.clear()
     made.wait(1.9)
     assert not made.messages(BucketSums)

@@ -215,7 +215,7 @@ def test_a_seed_that_the_application_still_dials_is_not_dialled_beside_it():
 def test_the_own_address_among_the_seeds_is_no_reason_to_wake_up():
     bench = joining()
     bench.do("remember_seeds", [address_of("me")])
-    assert ("rejoin", 0) not in bench.engine._node.timers
+    assert ("rejoin", 0) not in bench.engine._context.timers
 
 
 def test_who_leaves_looks_for_nobody_until_it_is_back():

@@ -45,7 +45,7 @@ ODD = 0x123456789ABCDEF
 
 
 def digest(made):
-    return made.engine._node.table.tally.digest
+    return made.engine._context.table.tally.digest
 
 
 def term(made, name):
@@ -55,7 +55,7 @@ def term(made, name):
 def ask(made, name, less):
     """A member whose sum is ours ``less`` this pings us; returns what it is sent."""
     made.clear()
-    total = total_of(made.engine._parts.planes)
+    total = total_of(made.engine._components.planes)
     made.receive(name, Ping(7, "me", name, None, pack_sum((total - less) & SUM_MASK)))
     return [message for sent in made.sent for message in sent.messages]
 
@@ -90,7 +90,7 @@ class State:
 
 def with_state(made):
     plane = State()
-    made.engine._parts.planes.append(plane)
+    made.engine._components.planes.append(plane)
     return plane
 
 
@@ -228,7 +228,7 @@ def test_who_answers_to_a_helper_hears_from_it_what_it_lacks():
     made = settled("a", "b", "c")
     made.receive("a", IndirectPing(5, "b", address_of("b"), "a", 500))
     [ping] = made.messages(Ping, to="b")
-    assert ping.summary == pack_sum(total_of(made.engine._parts.planes))
+    assert ping.summary == pack_sum(total_of(made.engine._components.planes))
     made.clear()
     sums = pack_sums(OLD, {0: (digest(made) - term(made, "c")) & SUM_MASK})
     made.receive("b", Ack(ping.sequence, b"", sums))
@@ -283,13 +283,13 @@ def test_comparisons_in_vain_become_rare_until_one_finds_something():
             probe(made, int(ODD + made.now * 1000))
         (sums,) = made.messages(BucketSums)
         made.receive("a", BucketRows(sums.sequence, "a", 0, b""))
-        assert made.engine._parts.repair._hold == wait
+        assert made.engine._components.anti_entropy._hold == wait
     assert made.count("repair_vain") == 6
     while not made.messages(BucketSums):
         probe(made, int(ODD + made.now * 1000))
     (sums,) = made.messages(BucketSums)
     made.receive("a", BucketRows(sums.sequence, "a", 2**64 - 1, bytes(7)))
-    assert made.engine._parts.repair._hold == 1.0
+    assert made.engine._components.anti_entropy._hold == 1.0
 
 
 def test_a_record_that_a_peer_refuses_is_not_told_it_for_ever():
@@ -379,7 +379,7 @@ def test_who_does_not_know_us_hears_of_us_now_and_then():
     told = [probed(made) for _ in range(30)]
     most = INTRODUCTIONS + INTRODUCTIONS_PER_SECOND * (made.now - began)
     introductions = [messages for messages in told if messages]
-    assert introductions == [[made.engine._node.own_claim()]] * len(introductions)
+    assert introductions == [[made.engine._context.own_claim()]] * len(introductions)
     assert told[0]
     assert most - 1 <= len(introductions) <= most
 

@@ -143,8 +143,8 @@ def test_a_member_reaped_meanwhile_is_forgotten_here_too():
     bench.wait(0.0)
     bench.receive("b", Dead(1, "a", "b"))
     bench.wait(29.9)
-    takeover = bench.engine._parts.takeover
-    entry = bench.engine._node.table.get("a")
+    takeover = bench.engine._components.takeover
+    entry = bench.engine._context.table.get("a")
     from trio_gossip.engine._claims.origin import OWN
 
     takeover.verify(alive("a", 5, address=NEW), entry, OWN)
@@ -169,7 +169,7 @@ def test_the_memory_of_verdicts_is_bounded():
     for port in range(1, PENDING_MAX + 20):
         bench.receive("b", alive("a", 5, address=Address("h-x", port)))
         bench.receive("a", Ack(bench.messages(Ping, to="a")[-1].sequence))
-    assert len(bench.engine._parts.takeover._verdicts) == PENDING_MAX
+    assert len(bench.engine._components.takeover._verdicts) == PENDING_MAX
 
 
 def test_a_leave_ends_what_is_being_verified():
@@ -266,7 +266,7 @@ def test_one_that_was_moved_where_it_is_said_to_be_is_asked_no_further():
     bench.receive("c", alive("a", 4, address=NEW, vouched_by="c"))
     bench.receive("a", Ack(ping.sequence))
     assert not bench.seen(NameConflict)
-    assert len(bench.engine._parts.takeover._pending) == 0
+    assert len(bench.engine._components.takeover._pending) == 0
 
 
 # -- one forged packet must not do more than its victim can mend ------------------------

@@ -35,7 +35,7 @@ def test_one_that_never_answers_is_told_a_few_times_and_stays_buried():
     assert len(asked(bench)) == TRIES
     assert bench.engine.member("a") is None
     assert bench.count("return_unanswered") == 1
-    assert len(bench.engine._parts.returns) == 0
+    assert len(bench.engine._components.revival) == 0
     assert not bench.engine.statistics().questions
 
 
@@ -190,8 +190,8 @@ def test_no_more_are_asked_than_there_is_room_for(monkeypatch):
     bench = buried(*names)
     told(bench, *(record(name, 1 + number % 2) for number, name in enumerate(names)))
     assert bench.count("returns_full") == 2
-    assert len(bench.engine._parts.returns) == 3
-    assert [name in bench.engine._parts.returns for name in names].count(True) == 3
+    assert len(bench.engine._components.revival) == 3
+    assert [name in bench.engine._components.revival for name in names].count(True) == 3
 
 
 def test_without_room_for_questions_it_is_tried_again(monkeypatch):

@@ -25,22 +25,22 @@ def test_a_member_is_given_four_times_its_usual_time_within_bounds():
     for rtt, timeout in ((0.0, 0.1), (0.001, 0.1), (0.05, 0.2), (0.1, 0.4), (0.4, 0.5), (9.0, 0.5)):
         found = times()
         for _ in range(50):
-            found.note("a", rtt)
+            found.record("a", rtt)
         assert found.timeout("a", 0) == pytest.approx(timeout, abs=0.01)
 
 
 def test_a_member_with_jitter_is_given_more():
     steady, jumpy = times(), times()
     for number in range(100):
-        steady.note("a", 0.04)
-        jumpy.note("a", 0.04 + 0.03 * (-1) ** number)
+        steady.record("a", 0.04)
+        jumpy.record("a", 0.04 + 0.03 * (-1) ** number)
     assert jumpy.timeout("a", 0) > steady.timeout("a", 0) + 0.05
 
 
 def test_one_slow_answer_in_thirty_does_not_slow_down_strangers():
     found = times()
     for number in range(60):
-        found.note(f"n{number}", 0.5 if number == 7 else 0.01)
+        found.record(f"n{number}", 0.5 if number == 7 else 0.01)
     assert found.timeout("unknown", 0) == pytest.approx(0.1)
 
 
@@ -48,13 +48,13 @@ def test_one_slow_answer_in_thirty_does_not_slow_down_strangers():
 def test_the_timeout_for_strangers_follows_the_last_answers_alone(former, latest):
     found = times()
     for seconds in [former] * 1300 + [latest] * 64:
-        found.note("a", seconds)
+        found.record("a", seconds)
     assert found.timeout("unknown", 0) == pytest.approx(4 * latest)
 
 
 def test_bad_health_stretches_a_timeout_up_to_four_times_the_longest():
     found = times()
-    found.note("a", 0.02)
+    found.record("a", 0.02)
     usual = found.timeout("a", 0)
     assert found.timeout("a", 1) == pytest.approx(2 * usual)
     assert found.timeout("a", 7) == pytest.approx(8 * usual)
@@ -65,7 +65,7 @@ def test_of_so_many_members_the_one_measured_longest_ago_is_forgotten(monkeypatc
     monkeypatch.setattr("trio_gossip.engine._turn.rtt.PEERS_MAX", 2)
     found = times()
     for name, rtt in (("a", 0.1), ("b", 0.1), ("a", 0.1), ("c", 0.001)):
-        found.note(name, rtt)
+        found.record(name, rtt)
     assert set(found._peers) == {"a", "c"}
     found.forget("a")
     found.forget("a")
@@ -76,7 +76,7 @@ def test_a_member_that_is_reaped_is_forgotten():
     bench = watching("x", "a", reap_time=0.1, gossip_to_dead_time=0.1)
     ping = doubt(bench, wide=False)
     bench.receive("x", Ack(ping.sequence))
-    peers = bench.engine._node.round_trips._peers
+    peers = bench.engine._context.round_trips._peers
     assert "x" in peers
     bench.receive("a", Dead(1, "x", "a"))
     bench.wait(1.0)
@@ -157,8 +157,8 @@ def _waits_between_pings(bench, *names, expected):
 
 def next_of(bench):
     """Whom the ring would ask now."""
-    near = bench.engine._parts.detector._near
-    return bench.engine._node.successors(bench.now, near)[0].member.name
+    near = bench.engine._components.detector._near
+    return bench.engine._context.successors(bench.now, near)[0].member.name
 
 
 def test_the_ring_goes_on_to_the_next_one_behind_who_is_suspected_or_asked():
@@ -200,9 +200,9 @@ def test_after_a_stall_each_loop_asks_once_and_does_not_catch_up():
 def test_a_far_member_among_near_ones_gets_a_timeout_of_its_own_from_late_answers():
     trips = RoundTrips(Config.lan(name="a"))
     for _ in range(64):
-        trips.note("near", 0.001)
+        trips.record("near", 0.001)
     assert trips.timeout("far", 0) == 0.1, "nobody knows it yet"
-    trips.note("far", 0.2, is_late=True)
+    trips.record("far", 0.2, is_late=True)
     assert trips.timeout("far", 0) == 0.5
     assert trips.timeout("unknown", 0) == 0.1, "late answers say nothing of others"
 
@@ -213,21 +213,21 @@ def test_a_far_member_among_near_ones_gets_a_timeout_of_its_own_from_late_answer
 def test_the_share_of_lost_probes_is_an_average_of_the_last_ones():
     losses = Losses()
     assert losses.share == 0.0
-    losses.note(lost=True)
+    losses.record(lost=True)
     assert losses.share == WEIGHT
-    losses.note(lost=False)
+    losses.record(lost=False)
     assert losses.share == WEIGHT * (1 - WEIGHT)
     for _ in range(200):
-        losses.note(lost=True)
+        losses.record(lost=True)
     assert losses.share == pytest.approx(1.0, abs=1e-3)
 
 
 def test_one_or_two_probes_without_an_answer_are_no_lossy_network():
     losses = Losses()
-    assert not losses.note(lost=True)
-    assert not losses.note(lost=True)
+    assert not losses.record(lost=True)
+    assert not losses.record(lost=True)
     assert not losses.is_lossy
-    changes = [losses.note(lost=True) for _ in range(4)]
+    changes = [losses.record(lost=True) for _ in range(4)]
     assert changes.count(True) == 1, "the change is told once"
     assert losses.is_lossy
     assert losses.share > LOSSY
@@ -273,9 +273,9 @@ def test_a_suspect_that_is_silent_says_nothing_of_the_network(detector, seconds)
     bench.answering.clear()
     bench.receive("b", Suspect(1, "a", "b"))
     bench.receive("a", Suspect(1, "b", "a"))
-    before = bench.engine._node.losses.share
+    before = bench.engine._context.losses.share
     bench.wait(seconds)
-    assert bench.engine._node.losses.share == before
+    assert bench.engine._context.losses.share == before
 
 
 def test_a_member_that_crashes_does_not_make_the_network_lossy():
@@ -287,7 +287,7 @@ def test_a_member_that_crashes_does_not_make_the_network_lossy():
     for _ in range(60):
         world.run(0.5)
         for process in world.processes.values():
-            assert not process.engine._node.losses.is_lossy
+            assert not process.engine._context.losses.is_lossy
 
 
 @pytest.mark.long
@@ -295,5 +295,5 @@ def test_where_a_quarter_of_all_packets_is_lost_everybody_notices():
     world = Simulation(1, loss=0.25)
     world.start_converged([f"n{number:02}" for number in range(10)])
     world.run(60.0)
-    lossy = [process.engine._node.losses.is_lossy for process in world.processes.values()]
+    lossy = [process.engine._context.losses.is_lossy for process in world.processes.values()]
     assert sum(lossy) >= 9

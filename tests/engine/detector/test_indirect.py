@@ -233,7 +233,7 @@ def test_a_helper_asks_again_at_once_on_an_icmp_answer():
 
 def test_what_a_helper_said_is_its_own_word_for_a_minute():
     bench, _ = helping()
-    said_of = bench.engine._parts.relay.said_of
+    said_of = bench.engine._components.responder.said_of
     assert not said_of("x")
     bench.wait(1.0)
     assert said_of("x")
@@ -251,7 +251,7 @@ def test_so_many_members_of_which_a_helper_spoke_are_remembered(monkeypatch):
     for number, name in enumerate(("x", "y", "x", "z")):
         bench.receive("a", IndirectPing(number, name, address_of(name), "a", 10))
         bench.wait(0.1)
-    relay = bench.engine._parts.relay
+    relay = bench.engine._components.responder
     assert [relay.said_of(name) for name in ("x", "y", "z")] == [True, False, True]
 
 

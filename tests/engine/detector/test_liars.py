@@ -283,7 +283,7 @@ def play(bench, kind, who, what):
     engine = bench.engine
     if kind == "receive" and isinstance(what, tuple):
         answer, number = what
-        asked = sorted(engine._parts.askings._numbers)
+        asked = sorted(engine._components.probes._numbers)
         sequence = asked[number % len(asked)] if asked else number
         message = Ack(sequence) if answer == "ack" else Nack(sequence, number)
         bench.receive(str(who), message)
@@ -292,7 +292,7 @@ def play(bench, kind, who, what):
     elif kind == "refuse":
         bench.take(engine.packet_refused(address_of(str(who)), now=bench.now))
     elif kind == "stream":
-        for exchange in list(engine._parts.streams._open)[:1]:
+        for exchange in list(engine._components.streams._open)[:1]:
             if who == "open":
                 bench.take(engine.exchange_opened(exchange, now=bench.now))
             else:
@@ -313,26 +313,26 @@ def play(bench, kind, who, what):
 def check(bench):
     """Each suspicion has a timer or an attempt that ends it, and nothing is left of the others."""
     engine = bench.engine
-    parts, live = engine._parts, engine._node.timers._live
-    judge = parts.claims.judge
+    parts, live = engine._components, engine._context.timers._live
+    policy = parts.claims.policy
     for name in parts.claims.suspicions:
         assert bench.state(name) is MemberState.SUSPECT
-        assert ("suspicion", name) in live or judge._interviews[name].recheck
-    members = [row.member for row in engine._node.table]
+        assert ("suspicion", name) in live or policy._reprobes[name].recheck
+    members = [row.member for row in engine._context.table]
     suspects = {each.name for each in members if each.state is MemberState.SUSPECT}
     assert suspects == set(parts.claims.suspicions)
     for kind, name in live:
         if kind == "suspicion":
             assert name in parts.claims.suspicions
-    assert set(judge._interviews) == suspects
-    waiting = parts.askings.waiting
-    assert {key[1] for key in live if key[0] == "asking"} == set(waiting)
-    rechecks = {each.recheck for each in judge._interviews.values()} - {None}
+    assert set(policy._reprobes) == suspects
+    waiting = parts.probes.waiting
+    assert {key[1] for key in live if key[0] == "probe_step"} == set(waiting)
+    rechecks = {each.recheck for each in policy._reprobes.values()} - {None}
     attempts = {each for each in waiting.values() if isinstance(each, ProbeRound)}
     assert attempts == {*parts.detector._busy.values(), *rechecks}
-    interviews = {each for each in waiting.values() if isinstance(each, Reprobe)}
-    assert interviews <= set(judge._interviews.values())
-    assert judge._private == sum(each.private for each in parts.claims.suspicions.values())
+    reprobes = {each for each in waiting.values() if isinstance(each, Reprobe)}
+    assert reprobes <= set(policy._reprobes.values())
+    assert policy._private == sum(each.private for each in parts.claims.suspicions.values())
 
 
 CUT_OFF_AFTER_A_STALL = [

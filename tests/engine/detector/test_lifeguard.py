@@ -85,9 +85,9 @@ def test_an_alias_of_a_helper_was_taken_for_another_one():
     bench = Bench()
     bench.know("a", "b")
     bench.receive("x", alive("x"), alive("y", address=address_of("x")))
-    others = bench.engine._node.peers(3, after=["x", "a"])
+    others = bench.engine._context.peers(3, after=["x", "a"])
     assert [entry.member.name for entry in others] == ["b"]
-    everybody = bench.engine._node.peers(3, after=["x", "a", "b"])
+    everybody = bench.engine._context.peers(3, after=["x", "a", "b"])
     assert {entry.member.address for entry in everybody} == {address_of(n) for n in "xab"}
 
 
@@ -222,7 +222,7 @@ def test_failed_and_left_members_are_not_probed():
     bench.receive("c", Dead(1, "a", "c"), Dead(1, "b", "b"))
     bench.answer("c")
     bench.clear()
-    bench.engine._parts.rejoin.stop()
+    bench.engine._components.rejoin.stop()
     bench.wait(8.0)
     assert {ping.target for ping in bench.messages(Ping)} == {"c"}
 
@@ -317,7 +317,7 @@ def test_where_nobody_can_confirm_a_suspect_has_the_shorter_time():
 def test_an_answer_after_the_timeout_says_nothing_good_of_the_network():
     bench, ping, _ = probing("a", "b")
     bench.wait(0.6)
-    lost = bench.engine._node.losses.share
+    lost = bench.engine._context.losses.share
     bench.receive(ping.target, Ack(ping.sequence))
-    assert bench.engine._node.losses.share == lost > 0.0
+    assert bench.engine._context.losses.share == lost > 0.0
     assert bench.count("probe_acked") == 1

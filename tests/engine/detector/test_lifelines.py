@@ -64,7 +64,7 @@ def hold_all(bench, *, works=True):
 
 def lines(bench):
     """The exchange of each lifeline that the bench dialled, the nearest member first."""
-    lifelines = bench.engine._parts.lifelines
+    lifelines = bench.engine._components.lifelines
     return {name: lifelines._ours[name].exchange for name in lifelines._next}
 
 
@@ -90,7 +90,7 @@ def test_the_next_two_on_the_ring_are_dialled_one_after_another():
     bench.clear()
     bench.wait(LIFELINE_PAUSE)
     assert not bench.opened(), "who is next may change at once while members come"
-    following = bench.engine._node.successors(bench.now, lambda _: True, 2)
+    following = bench.engine._context.successors(bench.now, lambda _: True, 2)
     nearest = [entry.member.name for entry in following]
     for count in (1, 2, 2):
         bench.wait(LIFELINE_PAUSE)

@@ -56,11 +56,11 @@ def test_a_suspicion_is_told_to_the_application_at_once_and_to_nobody_else():
 def test_others_see_a_private_suspect_as_alive():
     bench = watching("x", *OTHERS)
     in_private(bench)
-    parts = bench.engine._parts
+    parts = bench.engine._components
     assert bench.state("x") is MemberState.SUSPECT
     assert parts.merge.shown(bench.member("x")).state is MemberState.ALIVE
     assert parts.merge.shown(bench.member("a")) == bench.member("a")
-    claim = parts.buckets._claims_of.about("x")
+    claim = parts.buckets._claims_of.current_claim("x")
     assert isinstance(claim, Alive)
     assert claim.incarnation == 1
 
@@ -94,12 +94,12 @@ def test_neither_loop_nor_a_doubt_asks_for_a_private_suspect():
     bench = watching("x", "a", "b", "c")
     in_private(bench)
     bench.answer("a", "b", "c")
-    scanner = bench.engine._parts.detector
-    node = bench.engine._node
+    scheduler = bench.engine._components.detector
+    context = bench.engine._context
     for _ in range(20):
-        entry = node.table.next_in_walk(scanner._wanted, node.rng)
+        entry = context.table.next_in_walk(scheduler._wanted, context.rng)
         assert entry.member.name in "abc"
-    scanner.look(node.table.get("x"), 1)
+    scheduler.look(context.table.get("x"), 1)
     assert not asking(bench, ProbeRound)
 
 
@@ -139,7 +139,7 @@ def test_a_higher_accusation_replaces_a_private_suspicion():
     bench.receive("g", accuse("x", "g", incarnation=3))
     suspicion = suspicion_of(bench, "x")
     assert (suspicion.incarnation, list(suspicion.found)) == (3, ["g"])
-    assert not bench.engine._parts.claims.judge._private
+    assert not bench.engine._components.claims.policy._private
     assert not asking(bench, Reprobe), "we have not asked this incarnation"
 
 

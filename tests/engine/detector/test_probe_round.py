@@ -112,14 +112,14 @@ def test_an_answer_by_stream_ends_the_attempt():
 
 def test_any_answer_makes_our_health_better_and_ends_isolation():
     bench = watching("x", "a")
-    node = bench.engine._node
-    node.awareness.apply(3)
+    context = bench.engine._context
+    context.awareness.apply(3)
     for _ in range(9):
-        node.guard.silent(bench.now)
+        context.guard.silent(bench.now)
     ping = look(bench)
     bench.receive("x", Ack(ping.sequence))
     assert bench.engine.health_score == 2
-    assert not node.guard.isolated
+    assert not context.guard.isolated
 
 
 def test_only_answers_to_the_first_questions_are_measured():
@@ -127,12 +127,12 @@ def test_only_answers_to_the_first_questions_are_measured():
     ping = look(bench)
     bench.wait(0.3)
     bench.receive("x", Ack(ping.sequence))
-    times = bench.engine._node.round_trips
+    times = bench.engine._context.round_trips
     assert times.timeout("x", 0) == times.timeout("nobody", 0) == 0.5, "that may be anything"
     bench, ping = probing("x")
     bench.wait(0.01)
     bench.receive("x", Ack(ping.sequence))
-    assert bench.engine._node.round_trips.timeout("x", 0) == pytest.approx(0.1)
+    assert bench.engine._context.round_trips.timeout("x", 0) == pytest.approx(0.1)
 
 
 def test_a_member_that_answers_late_slows_down_nobody_else():
@@ -140,7 +140,7 @@ def test_a_member_that_answers_late_slows_down_nobody_else():
     ping = look(bench)
     bench.wait(0.03)
     bench.receive("x", Ack(ping.sequence))
-    times = bench.engine._node.round_trips
+    times = bench.engine._context.round_trips
     assert times.timeout("x", 0) == pytest.approx(0.18), "it may have answered any of the pings"
     assert times.timeout("nobody", 0) == 0.5, "of others this says nothing"
 
@@ -247,7 +247,7 @@ def test_a_nack_of_a_former_round_still_counts():
 def test_who_takes_itself_for_cut_off_accuses_nobody_for_a_long_time():
     bench = watching("x", "a", "b", "c")
     for _ in range(2):
-        bench.engine._node.guard.silent(bench.now)
+        bench.engine._context.guard.silent(bench.now)
     look(bench)
     bench.wait(15.0)
     assert bench.engine.is_isolated
@@ -403,4 +403,4 @@ def test_when_too_many_questions_are_open_nothing_is_asked(monkeypatch):
     bench.wait(4.0)
     assert not bench.messages(Ping)
     assert bench.count("questions_full") >= 3
-    assert not bench.engine._parts.detector._busy
+    assert not bench.engine._components.detector._busy

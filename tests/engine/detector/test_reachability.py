@@ -78,7 +78,7 @@ def answer_by_stream(bench):
                 bench.frames(opened.exchange, StreamAck(question.sequence))
 
 
-def judge(bench):
+def policy(bench):
     """Let the next look come."""
     bench.wait(31.0)
     return bench.engine.reached
@@ -117,7 +117,7 @@ def test_what_two_helpers_find_twice_makes_one_line_for_a_person(trial, verdict,
     assert cure in text
     assert bench.engine.statistics().reach_trouble == text
     find(bench, BOTH, BOTH)
-    assert judge(bench) is Reached.YES
+    assert policy(bench) is Reached.YES
     assert remarks(bench)[1:] == ["others reach this member at h-me:7946 again"]
     assert not bench.engine.statistics().reach_trouble
 
@@ -182,7 +182,7 @@ def test_an_older_helper_says_enough():
     bench.wait_for(IndirectPing)
     for where, request in requests(bench).items():
         bench.receive(where, Ping(1, "me", where.host[2:]), Ack(request.sequence))
-    assert judge(bench) is Reached.YES
+    assert policy(bench) is Reached.YES
 
 
 def test_a_helper_that_speaks_nonsense_is_counted():
@@ -251,7 +251,7 @@ def test_a_helper_tries_both_ways_and_says_from_where_the_asker_speaks():
 def test_a_helper_that_hears_nothing_says_so_in_time_and_no_stranger_gets_more_than_it_sent():
     bench = watching("a", "b")
     bench.receive(ELSEWHERE, own_request("a"))
-    bench.engine._node.tell(alive("b", 3))
+    bench.engine._context.enqueue_broadcast(alive("b", 3))
     bench.wait(1.0)
     [sent] = [sent for sent in bench.sent if sent.address == ELSEWHERE]
     [message] = sent.messages
@@ -294,7 +294,7 @@ def test_a_member_that_speaks_from_elsewhere_gets_help_at_its_own_address():
 def test_a_member_that_nobody_reaches_hears_where_it_speaks_who_is_gone():
     bench = watching("x", "a", "b")
     bench.receive("b", Dead(1, "x", "b"))
-    bench.engine._node.tell(alive("b", 3))
+    bench.engine._context.enqueue_broadcast(alive("b", 3))
     bench.clear()
     bench.receive(ELSEWHERE, IndirectPing(7, "a", address_of("a"), "x", 400))
     bench.receive(ELSEWHERE, IndirectPing(8, "a", address_of("a"), "stranger", 400))
@@ -315,14 +315,14 @@ def test_strangers_that_ask_in_the_name_of_a_member_take_none_of_its_places():
 
 def test_an_answer_shows_from_where_a_member_speaks_and_no_stranger_can_say_so():
     bench = watching("x", "a")
-    node = bench.engine._node
+    context = bench.engine._context
     ping = look(bench)
     bench.receive(ELSEWHERE, Ack(ping.sequence ^ 1))
-    assert node.home(ELSEWHERE) == ELSEWHERE
+    assert context.home(ELSEWHERE) == ELSEWHERE
     bench.receive(ELSEWHERE, Ack(ping.sequence))
-    assert node.home(ELSEWHERE) == address_of("x")
+    assert context.home(ELSEWHERE) == address_of("x")
     bench.receive("a", alive("c", address=ELSEWHERE))
-    assert node.home(ELSEWHERE) == ELSEWHERE, "whoever tells an address has it"
+    assert context.home(ELSEWHERE) == ELSEWHERE, "whoever tells an address has it"
 
 
 def test_a_failed_member_is_back_once_it_answers_wherever_it_speaks_from():
@@ -399,7 +399,7 @@ def test_an_older_member_that_refuses_packets_by_stream_gets_datagrams():
 def test_carried_gossip_counts_as_much_as_a_datagram_from_there(host):
     bench = watching("a", "b")
     exchange = bench.accept(host)
-    packet = bench.engine._node.codec
+    packet = bench.engine._context.codec
     claim = packet.pack([packet.encode(alive("c", 1))])
     bench.frames(exchange, ServiceRequest("a", "me", 11, claim))
     assert isinstance(bench.frames_sent(exchange)[-1], ServiceAnswer)

@@ -38,7 +38,7 @@ def suspicion(*found, wanted=2, started=0.0, received=0.0):
     first, *rest = found
     made = GradedSuspicion(1, started, received, wanted, {"n0": first})
     for number, each in enumerate(rest, 1):
-        made.testify(f"n{number}", each)
+        made.confirm(f"n{number}", each)
     return made
 
 
@@ -46,7 +46,7 @@ def merged(testimony, wanted):
     (name, found), *rest = testimony
     made = GradedSuspicion(1, 0.0, 0.0, wanted, {name: found})
     for each in rest:
-        made.testify(*each)
+        made.confirm(*each)
     return made
 
 
@@ -117,7 +117,7 @@ def test_a_confirmation_of_the_same_class_never_makes_it_longer(
 ):
     made = merged(testimony, wanted)
     before, was = made.deadline(config, health), made.evidence
-    made.testify(name, SILENT)
+    made.confirm(name, SILENT)
     if made.evidence is was:
         assert made.deadline(config, health) <= before
 
@@ -146,22 +146,22 @@ def test_more_accusers_than_count_are_kept_to_a_bound_and_those_refused_beyond_i
     made = suspicion(*[SILENT] * 20)
     assert len(made.found) == CONFIRMATIONS + 1 + SPARE_ACCUSERS
     for number in range(20, 40):
-        made.testify(f"n{number}", REFUSED)
+        made.confirm(f"n{number}", REFUSED)
     assert len(made.found) == ACCUSERS_MAX
     assert made.evidence is REFUSED
 
 
 def test_only_what_changes_something_is_worth_telling():
     made = suspicion(SILENT)
-    assert made.testify("b", SILENT), "a confirmation"
-    assert not made.testify("b", SILENT), "said before"
-    assert made.testify("c", SILENT), "a confirmation"
-    assert not made.testify("d", SILENT), "more than count"
-    assert made.testify("d", STALLED), "another class"
-    assert not made.testify("d", SILENT), "less than it said before"
-    assert not made.testify("c", STALLED), "nothing new"
-    assert not made.testify("e", REFUSED), "one alone changes nothing"
-    assert made.testify("c", REFUSED), "the second one does"
+    assert made.confirm("b", SILENT), "a confirmation"
+    assert not made.confirm("b", SILENT), "said before"
+    assert made.confirm("c", SILENT), "a confirmation"
+    assert not made.confirm("d", SILENT), "more than count"
+    assert made.confirm("d", STALLED), "another class"
+    assert not made.confirm("d", SILENT), "less than it said before"
+    assert not made.confirm("c", STALLED), "nothing new"
+    assert not made.confirm("e", REFUSED), "one alone changes nothing"
+    assert made.confirm("c", REFUSED), "the second one does"
 
 
 @pytest.mark.long
@@ -187,9 +187,9 @@ def test_hearing_everything_again_changes_nothing(wanted, testimony):
     made = merged(testimony, wanted)
     for _ in range(2):  # one that was turned away may find room as a refused one
         for each in testimony:
-            made.testify(*each)
+            made.confirm(*each)
     before = dict(made.found)
-    assert not any(made.testify(*each) for each in testimony)
+    assert not any(made.confirm(*each) for each in testimony)
     assert made.found == before
     assert len(made.found) <= ACCUSERS_MAX
 
@@ -219,7 +219,7 @@ def test_with_the_longest_names_it_still_fits_the_smallest_packet():
     """It was never told once, as it was longer than a packet."""
     made = GradedSuspicion(INCARNATION_MAX, 0.0, 0.0, 2, {"a" * 255: SILENT})
     for letter in "bcdefgh":
-        made.testify(letter * 255, SILENT if letter < "d" else REFUSED)
+        made.confirm(letter * 255, SILENT if letter < "d" else REFUSED)
     told = made.accusation("x" * 255, 1e9)
     assert len(CODEC.pack([CODEC.encode(told)])) <= PACKET_BYTES_MIN
     assert told.others == (("d" * 255, REFUSED),), "what says most goes first"

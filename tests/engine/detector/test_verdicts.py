@@ -224,8 +224,8 @@ def test_one_stream_at_a_time_is_tried():
     bench = accusing()
     bench.wait(0.6)
     exchange = stream_connects(bench, "x")
-    bench.engine._parts.streams.find(exchange).patience = 100.0
-    bench.engine._parts.streams._progress(bench.engine._parts.streams.find(exchange))
+    bench.engine._components.streams.find(exchange).patience = 100.0
+    bench.engine._components.streams._progress(bench.engine._components.streams.find(exchange))
     bench.wait(2.0)
     assert len(streams_to(bench, "x")) == 1
 
@@ -297,9 +297,9 @@ def test_after_a_stall_of_ours_nobody_is_declared_failed_for_a_while():
             bench.wait(0.05)
         bench.now = bench.engine.next_deadline + stall
         bench.do("handle_timeout")
-        node = bench.engine._node
-        assert node.guard.hold == pytest.approx(node.now + hold)
-        node.awareness.apply(-7)  # a stall makes it worse, which would put it off as well
+        context = bench.engine._context
+        assert context.guard.hold == pytest.approx(context.now + hold)
+        context.awareness.apply(-7)  # a stall makes it worse, which would put it off as well
         assert not bench.seen(MemberFailed)
         assert fails_after(bench) == pytest.approx(hold + 0.5), "with a last ping after it"
 
@@ -307,9 +307,9 @@ def test_after_a_stall_of_ours_nobody_is_declared_failed_for_a_while():
 def test_who_takes_itself_for_cut_off_declares_nobody_failed():
     bench = watching("x", *OTHERS)
     in_public(bench, "x", "a", "b", "c")
-    guard = bench.engine._node.guard
+    guard = bench.engine._context.guard
     for _ in range(3):
-        guard.silent(bench.engine._node.now)
+        guard.silent(bench.engine._context.now)
     bench.wait(20.0)
     assert bench.state("x") is MemberState.SUSPECT
     bench.wait(6.0)
@@ -332,9 +332,9 @@ def test_the_application_hears_once_that_contact_is_lost_and_once_that_it_is_bac
 
 def test_an_answer_of_a_suspect_ends_the_isolation():
     bench = accusing()
-    guard = bench.engine._node.guard
+    guard = bench.engine._context.guard
     for _ in range(3):
-        guard.silent(bench.engine._node.now)
+        guard.silent(bench.engine._context.now)
     bench.wait(0.1)
     assert guard.isolated
     ack(bench, "x")
@@ -343,9 +343,9 @@ def test_an_answer_of_a_suspect_ends_the_isolation():
 
 def test_who_is_cut_off_passes_on_no_accusation_but_its_own_news_and_goodbyes():
     bench = watching("x", "y", *OTHERS)
-    guard = bench.engine._node.guard
+    guard = bench.engine._context.guard
     for _ in range(3):
-        guard.silent(bench.engine._node.now)
+        guard.silent(bench.engine._context.now)
     bench.receive("a", accuse("x", "a"), Dead(1, "y", "a"))
     bench.clear()
     bench.wait(1.0)

@@ -104,7 +104,7 @@ def test_an_invented_name_at_the_address_of_a_member_speaks_for_it_only_until_it
     bench = Bench()
     bench.know("x", "real")
     place = address_of("real")
-    table = bench.engine._node.table
+    table = bench.engine._context.table
     bench.receive("x", alive("ghost", address=place))
     assert table.name_at(place) == "ghost", "perhaps a process that was restarted as another one"
     bench.receive("x", Suspect(1, "ghost", "x"))
@@ -139,7 +139,7 @@ def test_an_engine_takes_the_row_that_its_table_has_for_it_already():
     row = table.insert(me, now=0.0, rng=rng)
     engine = engine_on(table)
     engine.start(now=5.0)
-    assert engine._node.me is row
+    assert engine._context.me is row
     assert row.changed_at == 5.0
     assert {member.name for member in engine.members()} == {"n0", "n1", "n2", "me"}
 
@@ -227,7 +227,7 @@ def test_dead_and_left_members_do_not_count_in_the_formulas():
         name = f"n{number}"
         bench.receive("n98", Dead(1, name, name))
     assert bench.engine.statistics().active == 5
-    assert bench.engine._node.queue.pace.copies == 8, "4 for five members, and 8 at least"
+    assert bench.engine._context.queue.pace.copies == 8, "4 for five members, and 8 at least"
     bench.receive("n98", Suspect(1, "n97", "n98"))
     for accuser in ("n95", "n96"):
         bench.receive(accuser, Suspect(1, "n97", accuser))
@@ -243,7 +243,7 @@ def test_a_flood_of_reaped_names_keeps_a_bounded_number_of_tombstones(monkeypatc
     for number in range(60):
         bench.receive("x", alive(f"n{number}"), Dead(1, f"n{number}", f"n{number}"))
     bench.wait(31.0)
-    assert len(list(bench.engine._node.table.tombstones())) == 20
+    assert len(list(bench.engine._context.table.tombstones())) == 20
     assert bench.count("tombstone_dropped") == 40
 
 
@@ -371,7 +371,7 @@ def changed(log, name, *versions):
     """The record went through these versions; 0 is none."""
     numbers = [term(name, version) if version else 0 for version in versions]
     for old, new in pairwise(numbers):
-        log.note(name, old, new)
+        log.record(name, old, new)
 
 
 def test_one_missed_change_is_found():

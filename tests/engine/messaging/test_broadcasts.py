@@ -214,7 +214,7 @@ def test_only_the_last_ones_are_kept(monkeypatch):
     bench.receive("b", word(QUESTION, 10, 1, 0b111111))
     assert [message.counter for message in bench.messages(Broadcast)] == [4, 5, 6]
     assert words(bench, "b") == [(GONE, 10, 1, 0b111)]
-    assert len(bench.engine._parts.mail.missed._keyed) == 3
+    assert len(bench.engine._components.messaging.gaps._keyed) == 3
 
 
 def bench_of_sender(count, size):
@@ -259,8 +259,8 @@ def test_a_member_that_asks_for_ever_gets_no_more_than_its_share(monkeypatch):
     assert len(bench.messages(Broadcast, to="c")) == 3
     bench.receive("a", word(QUESTION, 10, 1, 0b11111))
     assert not bench.messages(Broadcast, to="a"), "the shares of two are all that there is"
-    bench.engine._parts.requests.forget("b")
-    assert len(bench.engine._parts.mail.missed._shares) == 2
+    bench.engine._components.requests.forget("b")
+    assert len(bench.engine._components.messaging.gaps._shares) == 2
 
 
 def test_there_is_neither_a_command_nor_an_answer_by_stream():
@@ -304,8 +304,8 @@ def test_what_overtakes_others_is_held_back_until_they_have_come():
     assert got(bench) == [b"1"]
     say(bench, 2)
     assert got(bench) == [b"1", b"2", b"3", b"4", b"5"]
-    assert bench.engine._parts.mail.in_order.held == 0
-    assert bench.engine._parts.mail.in_order.bytes == 0
+    assert bench.engine._components.messaging.in_order.held == 0
+    assert bench.engine._components.messaging.in_order.bytes == 0
 
 
 def test_other_senders_do_not_wait():
@@ -379,7 +379,7 @@ def test_what_the_sender_has_replaced_is_not_waited_for():
     say(bench, 3)  # a last copy under way
     bench.receive("a", word(GONE, 1, 2, 0b001))
     assert got(bench) == [b"1", b"3", b"5"]
-    assert bench.engine._parts.mail.in_order.held == 0
+    assert bench.engine._components.messaging.in_order.held == 0
 
 
 def test_what_came_before_the_word_that_it_is_gone_is_not_lost():
@@ -395,7 +395,7 @@ def test_what_came_before_the_word_that_it_is_gone_is_not_lost():
     give(bench)
     assert got(bench) == [b"1", b"2", b"3", LONG, b"5"]
     assert bench.count("broadcast_gone") == 0
-    assert bench.engine._parts.mail.in_order.bytes == 0
+    assert bench.engine._components.messaging.in_order.bytes == 0
 
 
 def test_what_nobody_asks_for_is_waited_for_no_longer_than_it_may_be_late(monkeypatch):
@@ -423,10 +423,10 @@ def test_what_nobody_asks_for_is_waited_for_no_longer_than_it_may_be_late(monkey
 def test_what_is_held_is_not_replaced_even_if_its_window_was_forgotten():
     bench = ordered()
     say(bench, 1, 3)
-    bench.engine._parts.mail.missed._seen._windows.clear()
+    bench.engine._components.messaging.gaps._seen._windows.clear()
     say(bench, 3, 2)
     assert got(bench) == [b"1", b"2", b"3"]
-    assert bench.engine._parts.mail.in_order.bytes == 0
+    assert bench.engine._components.messaging.in_order.bytes == 0
 
 
 def test_the_first_one_of_a_sender_waits_for_a_moment_alone():
@@ -485,5 +485,5 @@ def test_whatever_comes_late_or_never_the_order_is_kept_and_nothing_is_held_for_
     delivered = [int(payload) for payload in got(bench)]
     assert delivered == sorted(set(delivered))
     assert len(delivered) + bench.count("broadcast_too_late") == len(arrivals)
-    held = bench.engine._parts.mail.in_order
+    held = bench.engine._components.messaging.in_order
     assert (held.held, held.bytes, held._waiting) == (0, 0, {})

@@ -11,7 +11,7 @@ from trio_gossip._model.errors import BroadcastRateError, LocalProtocolError
 from trio_gossip._model.events import Delivery, MessageReceived
 from trio_gossip._model.failures import DialFailure
 from trio_gossip.codec.messages import (
-    PARCEL_BYTES_MAX,
+    LAZY_PUSH_BYTES_MAX,
     Announce,
     Broadcast,
     Dead,
@@ -21,7 +21,7 @@ from trio_gossip.codec.messages import (
     ServiceRequest,
 )
 from trio_gossip.engine._messaging import gaps, lazy_push
-from trio_gossip.engine._messaging.messages import PARCEL_UNIT
+from trio_gossip.engine._messaging.messages import LAZY_PUSH_UNIT
 from trio_gossip.services import _fetching as fetching
 from trio_gossip.testing import Simulation
 
@@ -48,7 +48,7 @@ def give(bench, payload=LONG):
 def request_to(bench, mark, source="a"):
     """Ask the engine for a long broadcast; returns the answer."""
     exchange = bench.accept(source)
-    bench.frames(exchange, ServiceRequest(source, "me", lazy_push.PARCELS_SERVICE, mark))
+    bench.frames(exchange, ServiceRequest(source, "me", lazy_push.LAZY_PUSH_SERVICE, mark))
     return bench.frames_sent(exchange)[-1]
 
 
@@ -185,7 +185,7 @@ def test_who_gives_nothing_leaves_places_and_requests_to_others():
     bench.receive("b", *(Announce("b", 1, number + 1, 10) for number in range(64)))
     bench.wait(5 * fetching.FETCH_SECONDS)
     assert {each.address for each in bench.opened()} == {address_of("b")}
-    assert bench.engine._parts.requests.asked == fetching.WANTED_EACH_MAX
+    assert bench.engine._components.requests.asked == fetching.WANTED_EACH_MAX
     bench.receive("b", NEWS)
     assert bench.count("parcel_not_fetched") == 1
     bench.receive("c", NEWS)
@@ -216,7 +216,7 @@ def test_all_tellers_together_have_so_many_places():
     for first, name in enumerate(names):
         counters = range(1 + 100 * first, 1 + 100 * first + fetching.WANTED_EACH_MAX)
         bench.receive(name, *(Announce("a", 1, counter, 10) for counter in counters))
-    assert len(bench.engine._parts.mail.parcels._wanted) == fetching.WANTED_MAX
+    assert len(bench.engine._components.messaging.lazy_push._wanted) == fetching.WANTED_MAX
     assert bench.count("parcel_not_fetched") == fetching.WANTED_EACH_MAX
 
 
@@ -226,14 +226,14 @@ def test_as_many_tellers_are_remembered_as_there_may_be():
     bench.know("a", *names)
     for name in names:
         bench.receive(name, NEWS)
-    (wanted,) = bench.engine._parts.mail.parcels._wanted.values()
+    (wanted,) = bench.engine._components.messaging.lazy_push._wanted.values()
     assert wanted.tellers + wanted.again == [*names[fetching.TELLERS_MAX - 1 :: -1]]
 
 
 def test_what_is_held_goes_after_its_time_or_when_there_is_too_much():
     bench = bench_of_three(broadcast_burst=1048576)
-    held = bench.engine._parts.mail.parcels
-    size = PARCEL_BYTES_MAX
+    held = bench.engine._components.messaging.lazy_push
+    size = LAZY_PUSH_BYTES_MAX
     for _ in range(lazy_push.HELD_BYTES_MAX // size + 2):
         bench.do("broadcast", bytes(size))
     assert held.bytes == lazy_push.HELD_BYTES_MAX
@@ -296,8 +296,8 @@ def test_each_is_fetched_at_its_own_time():
 def test_a_long_broadcast_has_a_limit_and_a_rate():
     bench = Bench(broadcast_burst=100)
     with pytest.raises(LocalProtocolError, match="over the limit of 65536 bytes"):
-        bench.engine.broadcast(bytes(PARCEL_BYTES_MAX + 1), now=bench.now)
-    for _ in range(100 * PARCEL_UNIT // 50_000):
+        bench.engine.broadcast(bytes(LAZY_PUSH_BYTES_MAX + 1), now=bench.now)
+    for _ in range(100 * LAZY_PUSH_UNIT // 50_000):
         bench.do("broadcast", bytes(50_000))
     with pytest.raises(BroadcastRateError):
         bench.engine.broadcast(bytes(50_000), now=bench.now)
@@ -314,7 +314,7 @@ def test_of_two_members_none_announces_what_the_other_one_gave():
 def test_a_service_of_the_application_has_no_commands_for_it():
     bench = Bench()
     with pytest.raises(LocalProtocolError, match="sent by broadcast"):
-        bench.engine.call_service(lazy_push.PARCELS_SERVICE, None, token=1, now=bench.now)
+        bench.engine.call_service(lazy_push.LAZY_PUSH_SERVICE, None, token=1, now=bench.now)
 
 
 @pytest.mark.long
@@ -344,7 +344,7 @@ def test_what_is_held_is_not_fetched_again_even_if_its_window_was_forgotten():
     bench = bench_of_three()
     bench.receive("b", NEWS)
     give(bench)
-    bench.engine._parts.mail.missed._seen._windows.clear()
+    bench.engine._components.messaging.gaps._seen._windows.clear()
     bench.receive("c", NEWS)
     assert len(bench.opened()) == 1
     assert bench.count("broadcast_repeated") == 1

@@ -182,7 +182,7 @@ def test_sequence_numbers_in_use_are_not_used_twice(monkeypatch):
         def getrandbits(self, _):
             return next(numbers)
 
-    monkeypatch.setattr(bench.engine._node, "rng", Dice())
+    monkeypatch.setattr(bench.engine._context, "rng", Dice())
     bench.do("ping", "a", token=1)
     bench.do("ping", "a", token=2)
     assert [ping.sequence for ping in bench.messages(Ping)] == [7, 8]
@@ -359,4 +359,4 @@ def test_messages_that_nobody_reads_are_held_up_to_a_bound():
     bench.do("exchange_failed", waiting[1], DialFailure.RESET)
     bench.frames(waiting[2], Refusal(RefusalReason.BUSY, ""))
     bench.wait(bench.config.stream_timeout + 0.1)
-    assert bench.engine._parts.mail.held == 0
+    assert bench.engine._components.messaging.held == 0

@@ -232,7 +232,7 @@ async def test_answers_of_a_liar_reach_nobody(gossip_network, members, monkeypat
         await stream.send_all(CODEC.encode_frame(wire.Answer(1, 0, b"", 1 << 31)))
         await trio.sleep_forever()
 
-    monkeypatch.setattr(b._driver.functions, "serve", lie)
+    monkeypatch.setattr(b._driver.rpc_server, "serve", lie)
     with trio.move_on_after(1):
         await a.ask("b", "echo", b"1")
     with pytest.raises(PeerUnreachableError, match="makes no sense"):

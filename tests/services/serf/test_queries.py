@@ -298,20 +298,20 @@ def by_tag(tag, pattern):
     ],
 )
 def test_a_pattern_means_what_it_means_to_agents(pattern, value, is_for):
-    assert filters.fits([by_tag("role", pattern)], "a", {"role": value}) is is_for
+    assert filters.selects([by_tag("role", pattern)], "a", {"role": value}) is is_for
 
 
 @pytest.mark.parametrize("told", [b"", b"\2\x80", b"\0\xc1"])
 def test_a_malformed_filter_fits_nobody(told):
     with pytest.raises(DecodeError, match="filter"):
-        filters.fits([told], "a", {"role": "web"})
+        filters.selects([told], "a", {"role": "web"})
 
 
 def test_the_patterns_of_a_question_share_one_budget():
     costly = by_tag("role", "a{0,1000}")
-    assert filters.fits([costly], "a", {})
+    assert filters.selects([costly], "a", {})
     with pytest.raises(PatternError, match="steps"):
-        filters.fits([costly] * 16, "a", {})
+        filters.selects([costly] * 16, "a", {})
 
 
 def test_a_question_with_a_refused_pattern_is_logged_and_still_passed_on(world, serf, host):

@@ -170,7 +170,7 @@ class SharedModel:
         answer, _ = other.version.reconcile.answer_untrusted(
             other.keys, comparison.question, now_ms=self.wall(giver), chunk_bytes=1500
         )
-        comparison.take(answer, now_ms=self.wall(asker))
+        comparison.handle_response(answer, now_ms=self.wall(asker))
         life.is_new &= not comparison.is_whole
         return comparison.question is not None
 
@@ -191,7 +191,7 @@ class SharedModel:
         self._deliver()
         for name, life in self.lives.items():
             life.keys.collect(now_ms=self.wall(name))
-            self._tell(name, life.keys.take_news())
+            self._tell(name, life.keys.drain_updates())
             self._look(life)
 
     def run(self, steps=200):

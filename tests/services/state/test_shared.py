@@ -192,7 +192,7 @@ def test_a_deletion_that_was_made_for_another_key_is_undone():
     a.set("config", b"v", now_ms=NOW)
     tell(a, b)
     horizon = attrs.evolve(come_and_go(a, "k"), key="config")
-    a.take_news()
+    a.drain_updates()
     for keys in (a, b):
         keys.receive(horizon, now_ms=NOW)
     assert shown(b) == {}, "it cannot know"

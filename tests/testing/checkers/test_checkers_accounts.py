@@ -29,7 +29,7 @@ breaks, CASES = breaking()
 @breaks("versions-without-gap")
 def a_version_is_skipped(monkeypatch):
     def skip(self, *arguments):
-        self._node.table.version += 1
+        self._context.table.version += 1
 
     patch(monkeypatch, TableWriter, "_notify", after(skip))
     return "form"
@@ -45,7 +45,7 @@ def the_wrong_event(monkeypatch):
 def reaped_too_soon(monkeypatch):
     def soon(self, member, *arguments):
         if not member.is_active:
-            self._node.timers.set(("reap", member.name), self._node.now + 1.0)
+            self._context.timers.set(("reap", member.name), self._context.now + 1.0)
 
     patch(monkeypatch, TableWriter, "write", after(soon))
     return "form ends"
@@ -54,7 +54,7 @@ def reaped_too_soon(monkeypatch):
 @breaks("reap-time")
 def never_reaped(monkeypatch):
     def never(self, member, *arguments):
-        self._node.timers.cancel(("reap", member.name))
+        self._context.timers.cancel(("reap", member.name))
 
     patch(monkeypatch, TableWriter, "write", after(never))
     return "form ends isolate"
@@ -78,10 +78,10 @@ def a_failure_is_not_told(monkeypatch):
 
 @breaks("queue-bounds")
 def old_news_stay(monkeypatch):
-    def tell(self, claim):
+    def enqueue_broadcast(self, claim):
         self.queue.membership.put(len(self.queue), self.codec.encode(claim))
 
-    monkeypatch.setattr(Context, "tell", tell)
+    monkeypatch.setattr(Context, "enqueue_broadcast", enqueue_broadcast)
     monkeypatch.setattr(Lane, "fill", lambda *arguments: [])
     return "form work ends"
 
@@ -90,7 +90,7 @@ def old_news_stay(monkeypatch):
 def questions_stay(monkeypatch):
     def leak(self, *arguments):
         for _ in range(8):
-            self._numbers[self.node.rng.getrandbits(32)] = next(iter(self._numbers.values()))
+            self._numbers[self.context.rng.getrandbits(32)] = next(iter(self._numbers.values()))
 
     patch(monkeypatch, ProbeTable, "draw", after(leak))
     return "form work ends"
@@ -133,7 +133,7 @@ def a_leave_is_forgotten(monkeypatch):
 @breaks("progress")
 def turn_after_turn(monkeypatch):
     def again(gossiper):
-        gossiper._node.timers.set(("gossip", 0), gossiper._node.now)
+        gossiper._context.timers.set(("gossip", 0), gossiper._context.now)
 
     patch(monkeypatch, Gossiper, "tick", after(again))
     return "form"

@@ -63,11 +63,11 @@ def equal_alive_is_news(original):
     told = {}
 
     def alive(self, claim, origin):
-        entry = self._node.table.get(claim.name)
-        if entry is None or entry is self._node.me or claim.incarnation > entry.proven:
+        entry = self._context.table.get(claim.name)
+        if entry is None or entry is self._context.me or claim.incarnation > entry.proven:
             original(self, claim, origin)
         elif claim.incarnation == entry.member.incarnation:
-            now = self._node.now
+            now = self._context.now
             if entry.member.state is MemberState.ALIVE:
                 if now - told.get((self, claim.name), -ECHO_SECONDS) < ECHO_SECONDS:
                     return
@@ -87,11 +87,11 @@ def alive_beats_suspect(monkeypatch):
 def a_second_verdict_revives(monkeypatch):
     def make(original):
         def accusation(self, claim, origin, tried=()):
-            entry = self._node.table.get(claim.name)
+            entry = self._context.table.get(claim.name)
             is_failed = entry is not None and entry.member.state is MemberState.FAILED
             if is_failed and isinstance(claim, Dead):
                 member = with_state(entry.member, MemberState.ALIVE, entry.member.incarnation)
-                self._node.table.replace(entry, member, now=self._node.now)
+                self._context.table.replace(entry, member, now=self._context.now)
             else:
                 original(self, claim, origin, tried)
 
@@ -126,9 +126,9 @@ def meta_is_lost(monkeypatch):
 @breaks("no-own-death")
 def death_is_accepted(monkeypatch):
     def accused(self, incarnation, origin, accusers=()):
-        node = self._node
-        dead = with_state(node.me.member, MemberState.SUSPECT, incarnation)
-        node.table.replace(node.me, dead, now=node.now)
+        context = self._context
+        dead = with_state(context.me.member, MemberState.SUSPECT, incarnation)
+        context.table.replace(context.me, dead, now=context.now)
 
     monkeypatch.setattr(Refutation, "accused", accused)
     return "form isolate settle"

@@ -20,7 +20,7 @@ breaks, CASES = breaking()
 def all_say_that_they_have_the_same(monkeypatch):
     def make(original):
         def accept(self, claim, reason):
-            if (self._node.name, claim.name) != ("c", "d"):
+            if (self._context.name, claim.name) != ("c", "d"):
                 original(self, claim, reason)
 
         return accept

@@ -44,7 +44,7 @@ def pings_of_one_that_asks_ghosts() -> tuple[Findings, int]:
     simulation.observe(postman)
     for number, address in enumerate(ghosts):
         claim = Alive(1, f"ghost{number}", address, b"", VERSIONS_DEFAULT)
-        process.engine._parts.returns.verify(claim, None, Origin(Reason.SYNCED, peer="b"))
+        process.engine._components.revival.verify(claim, None, Origin(Reason.SYNCED, peer="b"))
     simulation.run(20.0)
     assert len(process.engine.members()) == 2, "a ghost does not answer"
     return findings, sum(address in ghosts for address in postman.addresses)

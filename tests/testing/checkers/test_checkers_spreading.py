@@ -7,7 +7,7 @@ import pytest
 from tests.testing.checkers.test_checkers_proofs import breaking, nothing, notices, patch
 from trio_gossip.codec._native import codec
 from trio_gossip.codec.messages import Broadcast, Dead, Suspect
-from trio_gossip.engine._anti_entropy.push_pull import _Asking
+from trio_gossip.engine._anti_entropy.push_pull import _Initiator
 from trio_gossip.engine._claims.rules import Claims
 from trio_gossip.engine._messaging import lazy_push
 from trio_gossip.engine._messaging.lazy_push import LazyPush
@@ -51,7 +51,7 @@ def a_join_is_done_before_it_began(monkeypatch):
 
         return complete
 
-    patch(monkeypatch, _Asking, "_complete", make)
+    patch(monkeypatch, _Initiator, "_complete", make)
     return "form"
 
 
@@ -74,7 +74,7 @@ def a_suspicion_is_a_verdict(monkeypatch):
     def make(original):
         def accusation(self, claim, origin, tried=()):
             if isinstance(claim, Suspect):
-                claim = Dead(claim.incarnation, claim.name, self._node.name)
+                claim = Dead(claim.incarnation, claim.name, self._context.name)
             original(self, claim, origin)
 
         return accusation

@@ -87,7 +87,7 @@ def test_nothing_is_demanded_of_members_without_summaries() -> None:
 
 
 def test_state_that_is_not_repaired_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(State, "_tell", lambda *_: None)
+    monkeypatch.setattr(State, "_gossip", lambda *_: None)
     monkeypatch.setattr(StatePlane, "explain", lambda *_: [])
     monkeypatch.setattr(StatePlane, "reconcile", lambda self, peer, ended: ended(False))
     counts = play().counts
@@ -96,7 +96,7 @@ def test_state_that_is_not_repaired_is_noticed(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_a_digest_that_says_nothing_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(State, "_tell", lambda *_: None)
+    monkeypatch.setattr(State, "_gossip", lambda *_: None)
     monkeypatch.setattr(StatePlane, "digest", property(lambda self: 1))
     assert play().counts["state-agrees"] > 0
 

@@ -29,8 +29,8 @@ breaks, CASES = breaking()
 @breaks("probe-rate")
 def too_many_probes(monkeypatch):
     def sooner(prober):
-        node = prober._node
-        node.timers.set(("probe_tick", 0), node.now + node.config.probe_interval / 3)
+        context = prober._context
+        context.timers.set(("probe_tick", 0), context.now + context.config.probe_interval / 3)
 
     patch(monkeypatch, Prober, "tick", after(sooner))
     return "form work"
@@ -39,8 +39,8 @@ def too_many_probes(monkeypatch):
 @breaks("probe-rate")
 def too_few_probes(monkeypatch):
     def later(prober):
-        node = prober._node
-        node.timers.set(("probe_tick", 0), node.now + 9 * node.config.probe_interval)
+        context = prober._context
+        context.timers.set(("probe_tick", 0), context.now + 9 * context.config.probe_interval)
 
     patch(monkeypatch, Prober, "tick", after(later))
     return "form work"
@@ -59,7 +59,7 @@ def lost_members_are_forgotten(monkeypatch):
 def changes_are_ignored(monkeypatch):
     def make(original):
         def accept(self, claim, reason):
-            if self._node.table.get(claim.name) is None:
+            if self._context.table.get(claim.name) is None:
                 original(self, claim, reason)
 
         return accept
@@ -82,7 +82,7 @@ def news_never_end(monkeypatch):
 @breaks("quiescence")
 def answers_bring_news(monkeypatch):
     def tell_more(self, message, source):
-        self._node.outbox.packet(source, None, self._node.own_claim())
+        self._context.outbox.packet(source, None, self._context.own_claim())
 
     patch(monkeypatch, PingResponder, "ping", after(tell_more))
     return "form settle"

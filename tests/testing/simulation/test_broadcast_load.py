@@ -51,7 +51,7 @@ class Watch(Observer):
         self.suspected: list[str] = []
 
     def turned(self, process: Process, outputs: list[Output]) -> None:
-        queue = process.engine._node.queue
+        queue = process.engine._context.queue
         self.user = max(self.user, len(queue.user))
         self.membership = max(self.membership, len(queue.membership))
 

@@ -29,11 +29,11 @@ def converged(seed: int = 1) -> tuple[Simulation, TableBase]:
     """A simulation of members that all know each other, and what they share."""
     simulation = Simulation(seed)
     processes = simulation.start_converged(NAMES)
-    return simulation, processes[0].engine._node.table._base
+    return simulation, processes[0].engine._context.table._base
 
 
 def private_rows(process: Process) -> list[str]:
-    return list(process.engine._node.table._rows)
+    return list(process.engine._context.table._entries)
 
 
 class Kinds(Observer):
@@ -83,7 +83,7 @@ def test_all_learn_that_one_crashed_and_later_forget_it() -> None:
     for process in world.processes.values():
         assert len(process.seen(MemberReaped)) == 1
         assert len(process.engine.members(all=True)) == 19
-        assert process.engine._node.table.tombstone("n7", now=world.now) is not None
+        assert process.engine._context.table.tombstone("n7", now=world.now) is not None
     assert base.rows["n7"].member.state is MemberState.ALIVE
     assert world.agree()
 
@@ -116,7 +116,7 @@ def test_members_come_back_and_new_ones_come() -> None:
     assert states(world, "n4") == {"left", "unknown"}  # those that came last never knew it
     for name in NAMES[5:]:
         process = world.processes[name]
-        table = process.engine._node.table
+        table = process.engine._context.table
         assert table.name_at(Address("h-n3", 7946)) is None
         assert table.name_at(Address("h-elsewhere", 7946)) == "n3"
         me, *others = [event.member.name for event in process.seen(MemberJoined)]

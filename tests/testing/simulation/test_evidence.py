@@ -45,16 +45,16 @@ def ask(simulation: Simulation, asker: str, target: str, count: int = 1) -> list
     """Ping a member by stream, so many times at once, with half a second of patience."""
     process = simulation.processes[asker]
     engine = process.engine
-    streams = engine._parts.streams
+    streams = engine._components.streams
     address = engine.member(target).address
     asked: list[Asking] = []
 
     def begin(*, now: float) -> list[Any]:
-        engine._begin(now)
+        engine._start_turn(now)
         for _ in range(count):
             asked.append(Asking(streams, target))
             streams.dial(asked[-1], address, target, 0.5)
-        return engine._node.outbox.take()
+        return engine._context.outbox.drain()
 
     simulation._runtime.give(process, begin)
     return asked

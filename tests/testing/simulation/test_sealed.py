@@ -205,7 +205,7 @@ def _refusing(accepted, engine):
     def refuse(exchange: int, source: Address, names: tuple[str, ...] = (), *, now: float):
         accepted(exchange, source, names, now=now)
         engine.exchange_failed(exchange, DialFailure.RESET, now=now)
-        frame = engine._node.codec.encode_frame(Refusal(RefusalReason.BUSY, "no more"))
+        frame = engine._context.codec.encode_frame(Refusal(RefusalReason.BUSY, "no more"))
         return [SendFrame(exchange, frame), CloseExchange(exchange, drain=True)]
 
     return refuse

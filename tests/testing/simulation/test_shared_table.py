@@ -192,9 +192,9 @@ def test_reading_copies_no_row() -> None:
     walk(table, rng, 400)
     table.pick(150, anybody, rng)
     assert len(list(table)) == len(table) == table.active == 200
-    assert not table._rows
+    assert not table._entries
     me = table.adopt(members(200)[7], now=0.0, rng=rng)
-    assert list(table._rows.values()) == [me]
+    assert list(table._entries.values()) == [me]
 
 
 def bad_bases() -> list[tuple[list[Member], str]]:

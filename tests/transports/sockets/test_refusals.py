@@ -110,7 +110,7 @@ def test_what_is_no_refusal_or_finds_no_room_is_counted_and_refuses_nobody(monke
     assert queue.is_open
     queue._udp = Made()
     assert queue.read() == 9
-    assert queue.take() == [Refused(Address(*target)) for target in targets[:2]]
+    assert queue.pop() == [Refused(Address(*target)) for target in targets[:2]]
     assert (queue.refused, queue.dropped) == (5, 2)
     assert queue.others == {"EHOSTUNREACH": 1, "ECONNREFUSED": 1}
 

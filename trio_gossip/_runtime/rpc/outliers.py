@@ -44,7 +44,7 @@ class Outliers:
         if errors > ERRORS_TOLERATED:
             doublings = min(errors - ERRORS_TOLERATED - 1, 16)
             seconds = min(AVOID_SECONDS * 2**doublings, AVOID_SECONDS_MAX)
-        self._failing.note((member, handler), (errors, now + seconds), OUTLIERS_MAX)
+        self._failing.put((member, handler), (errors, now + seconds), OUTLIERS_MAX)
 
     def record_success(self, member: str, handler: str) -> None:
         """Record that a handler answered, which ends any penalty."""

@@ -49,5 +49,5 @@ class Replies(BufferedIterator[tuple[str, bytes]]):
         if not self._waiting:
             self.end()
 
-    def _take(self) -> tuple[str, bytes]:
+    def _pop_buffered(self) -> tuple[str, bytes]:
         return self._answers.popleft()

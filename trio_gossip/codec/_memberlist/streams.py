@@ -121,7 +121,7 @@ class StreamReader:
         self._is_expanded = is_expanded
         self._unpacker = unpacker(2 * VALUE_BYTES_MAX)
         self._fed = 0
-        self._steps = self._begin()
+        self._steps = self._start()
         self.is_behind = False
         self._withheld_end: SyncEnd | None = None
         """Set when only unwanted state remains. The reader of the compressed bytes then drops the
@@ -157,7 +157,7 @@ class StreamReader:
 
     # Each of these yields frames, and what it cannot go on without.
 
-    def _begin(self) -> Steps:
+    def _start(self) -> Steps:
         kind = (yield from self._bytes(1))[0]
         if kind == COMPRESSED and not self._is_expanded:
             yield from self._expanded()

@@ -40,7 +40,7 @@ from trio_gossip.codec.messages import (
     AGE_MS_MAX,
     BUDGET_MS_MAX,
     EVIDENCE_MAX,
-    PARCEL_BYTES_MAX,
+    LAZY_PUSH_BYTES_MAX,
     Ack,
     Alive,
     Announce,
@@ -305,7 +305,7 @@ def _broadcast(f: list[Any]) -> Broadcast:
 
 def _announce(f: list[Any]) -> Announce:
     size = fields.uint32(f[4])
-    if not 0 < size <= PARCEL_BYTES_MAX:
+    if not 0 < size <= LAZY_PUSH_BYTES_MAX:
         raise DecodeError("field")
     return Announce(fields.name(f[1]), fields.incarnation(f[2]), fields.incarnation(f[3]), size)
 

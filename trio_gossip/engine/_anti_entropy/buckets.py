@@ -73,50 +73,50 @@ class _Asked:
 class Buckets:
     """Both sides of the comparison of two member tables."""
 
-    def __init__(self, node: Context, claims_of: ClaimBuilder, sync: PushPull) -> None:
-        self._node = node
+    def __init__(self, context: Context, claims_of: ClaimBuilder, push_pull: PushPull) -> None:
+        self._context = context
         self._claims_of = claims_of
-        self._sync = sync
+        self._push_pull = push_pull
         self._asked: LRUDict[int, _Asked] = LRUDict()
         self._served: LRUDict[tuple[int, str], int] = LRUDict()
         self._tokens = TokenBucket(ANSWERS_PER_SECOND, ANSWERS_PER_SECOND)
 
     def start(self, peer: str, ended: Ended, *before: Message) -> None:
         """Send the first leg to an active member, and something that it should know before."""
-        node = self._node
-        entry = node.table.get(peer)
+        context = self._context
+        entry = context.table.get(peer)
         assert entry is not None, "a comparison with nobody"
-        sequence = node.rng.getrandbits(32)
-        self._asked.note(sequence, _Asked(peer, ended), COMPARISONS_MAX)
-        sums = _SUMS.pack(*node.table.tally.buckets)
-        self._send(entry.member.address, peer, [*before, BucketSums(sequence, node.name, sums)])
+        sequence = context.rng.getrandbits(32)
+        self._asked.put(sequence, _Asked(peer, ended), COMPARISONS_MAX)
+        sums = _SUMS.pack(*context.table.tally.buckets)
+        self._send(entry.member.address, peer, [*before, BucketSums(sequence, context.name, sums)])
 
     def on_sums(self, message: BucketSums, source: Address) -> None:
         """First leg, from a peer: answer with what we have in the buckets that differ."""
-        node = self._node
-        if not node.is_peer(message.source, source):
-            node.counters.bump("repair_refused")
+        context = self._context
+        if not context.is_peer(message.source, source):
+            context.counters.increment("repair_refused")
             return
-        if not self._tokens.take(node.now):
-            node.counters.bump("repair_busy")
+        if not self._tokens.try_acquire(context.now):
+            context.counters.increment("repair_busy")
             return
-        mine = node.table.tally.buckets
+        mine = context.table.tally.buckets
         theirs = _SUMS.unpack(message.sums)
         differing = [at for at in range(BUCKETS) if mine[at] != theirs[at]]
         answers = [
-            BucketRows(message.sequence, node.name, mask, rows)
+            BucketRows(message.sequence, context.name, mask, rows)
             for mask, rows in self._rows(differing)
         ]
-        self._served.note((message.sequence, message.source), len(answers), COMPARISONS_MAX)
+        self._served.put((message.sequence, message.source), len(answers), COMPARISONS_MAX)
         self._send(source, message.source, answers)
 
     def _rows(self, buckets: list[int]) -> list[tuple[int, bytes]]:
         """Bits of buckets and the rows in them, a pair for each packet: all buckets and no rows,
         which asks for an exchange of whole tables, when there is too much of them.
         """
-        node = self._node
-        empty = node.codec.encode(BucketRows(0, node.name, 0, b""))
-        free = node.codec.room(node.packet_limit).free - len(empty) - HEADS_BYTES
+        context = self._context
+        empty = context.codec.encode(BucketRows(0, context.name, 0, b""))
+        free = context.codec.room(context.packet_limit).free - len(empty) - HEADS_BYTES
         found: dict[int, list[bytes]] = {at: [] for at in buckets}
         for mark, entry in self._active():
             there = found.get(bucket_of(mark))
@@ -134,27 +134,27 @@ class Buckets:
         return packets
 
     def _active(self) -> Iterator[tuple[int, Entry]]:
-        for entry in self._node.table:
+        for entry in self._context.table:
             if entry.member.is_active:
                 yield mark_of(entry.member.name), entry
 
     def on_rows(self, message: BucketRows, source: Address) -> None:
         """Second leg: compare, tell and ask."""
-        node = self._node
+        context = self._context
         asked = self._asked.get(message.sequence)
         if (
             asked is None
             or asked.peer != message.source
-            or not node.is_peer(message.source, source)
+            or not context.is_peer(message.source, source)
         ):
-            node.counters.bump("repair_refused")
+            context.counters.increment("repair_refused")
             return
         asked.left -= 1
         if not asked.left:
             del self._asked[message.sequence]
         if message.buckets == EVERYTHING and not message.rows:
-            node.counters.bump("repair_by_stream")
-            self._sync.open(source, message.source)
+            context.counters.increment("repair_by_stream")
+            self._push_pull.open(source, message.source)
             asked.ended(True)
             return
         theirs = _versions(message.rows)
@@ -172,16 +172,16 @@ class Buckets:
         if told or theirs:
             ids = list(told)[:RECORDS_MAX]
             wants = BucketWants(
-                message.sequence, node.name, _packed(list(theirs)[:RECORDS_MAX]), _packed(ids)
+                message.sequence, context.name, _packed(list(theirs)[:RECORDS_MAX]), _packed(ids)
             )
-            self._tell(source, message.source, [told[each] for each in ids], wants)
+            self._send_claims(source, message.source, [told[each] for each in ids], wants)
 
     def on_wants(self, message: BucketWants, source: Address) -> None:
         """Third leg, from a peer: tell it what it lacks, and of whom it does not know the end."""
-        node = self._node
+        context = self._context
         key = (message.sequence, message.source)
-        if key not in self._served or not node.is_peer(message.source, source):
-            node.counters.bump("repair_refused")
+        if key not in self._served or not context.is_peer(message.source, source):
+            context.counters.increment("repair_refused")
             return
         self._served[key] -= 1
         if not self._served[key]:
@@ -190,25 +190,29 @@ class Buckets:
         names = [e.member.name for mark, e in self._active() if id_of(mark) in wanted]
         told = _unpacked(message.told)
         names += [name for name in self._gone() if id_of(mark_of(name)) in told]
-        self._tell(source, message.source, names[:RECORDS_MAX])
+        self._send_claims(source, message.source, names[:RECORDS_MAX])
 
     def _gone(self) -> Iterator[str]:
         """Members whose end we know."""
-        table = self._node.table
+        table = self._context.table
         for entry in table:
             if not entry.member.is_active:
                 yield entry.member.name
         for name, _ in table.tombstones():
             yield name
 
-    def _tell(self, address: Address, peer: str, names: Iterable[str], *also: Message) -> None:
-        claims = [claim for name in names if (claim := self._claims_of.about(name)) is not None]
-        self._node.counters.bump("repair_told", len(claims))
+    def _send_claims(
+        self, address: Address, peer: str, names: Iterable[str], *also: Message
+    ) -> None:
+        claims = [
+            claim for name in names if (claim := self._claims_of.current_claim(name)) is not None
+        ]
+        self._context.counters.increment("repair_told", len(claims))
         self._send(address, peer, [*claims, *also])
 
     def _send(self, address: Address, peer: str, messages: Sequence[Message]) -> None:
         if messages:
-            self._node.outbox.packets(address, peer, messages)
+            self._context.outbox.packets(address, peer, messages)
 
 
 def _is_newer(one: int, other: int) -> bool:
@@ -242,26 +246,26 @@ def _unpacked(data: bytes) -> set[int]:
 class MemberPlane:
     """A :class:`~trio_gossip.services._plane.Plane` over the member table."""
 
-    def __init__(self, node: Context, claims_of: ClaimBuilder, buckets: Buckets) -> None:
+    def __init__(self, context: Context, claims_of: ClaimBuilder, buckets: Buckets) -> None:
         self.code = MEMBERS
-        self._node = node
+        self._context = context
         self._claims_of = claims_of
         self._buckets = buckets
 
     @property
     def digest(self) -> int:
         """The sum over all active members."""
-        return self._node.table.tally.digest
+        return self._context.table.tally.digest
 
     @property
     def changed_at(self) -> float:
         """Engine time of its last change."""
-        return self._node.table.tally.changed_at
+        return self._context.table.tally.changed_at
 
     def explain(self, difference: int) -> list[Message]:
         """Claims about the members whose last changes make up the difference."""
-        names = self._node.table.tally.log.explain(difference)
-        claims = map(self._claims_of.about, names)
+        names = self._context.table.tally.log.explain(difference)
+        claims = map(self._claims_of.current_claim, names)
         return [claim for claim in claims if claim is not None]
 
     def reconcile(self, peer: str, ended: Ended) -> None:

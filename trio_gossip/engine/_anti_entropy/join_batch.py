@@ -29,21 +29,21 @@ class JoinBatcher:
     lacks.
     """
 
-    def __init__(self, node: Context, buckets: Buckets, sync: PushPull) -> None:
-        self._node = node
+    def __init__(self, context: Context, buckets: Buckets, push_pull: PushPull) -> None:
+        self._context = context
         self._buckets = buckets
-        self._sync = sync
+        self._push_pull = push_pull
         self._tokens = TokenBucket(TOLD_PER_SECOND, TOLD_SINGLY)
         self._compared = 0
 
-    def may_tell(self) -> bool:
+    def may_announce(self) -> bool:
         """Whether to tell others of the newcomer just learned, or to leave it to comparing."""
-        node = self._node
-        if not node.config.summaries or node.config.exchange == "push":
+        context = self._context
+        if not context.config.summaries or context.config.exchange == "push":
             return True  # nothing compares, or exchanges bring only what was told
-        if ("crowd", 0) in node.timers:
+        if ("crowd", 0) in context.timers:
             return False
-        if self._tokens.take(node.now):
+        if self._tokens.try_acquire(context.now):
             return True
         self._set_timer()
         return False
@@ -52,24 +52,24 @@ class JoinBatcher:
         """Timer: compare with a random member if there was news since the last time. Once there is
         none, pings find what is left.
         """
-        node = self._node
-        digest = node.table.tally.digest
-        if node.leaving or digest == self._compared:
+        context = self._context
+        digest = context.table.tally.digest
+        if context.leaving or digest == self._compared:
             return
         self._set_timer()
-        if node.now < node.eager_not_before:
+        if context.now < context.eager_not_before:
             return  # this process was late: first those who join, then this
         self._compared = digest
-        for peer in node.peers(1):
+        for peer in context.peers(1):
             name = peer.member.name
-            if node.paths.lacks_datagrams(name):
-                self._sync.open(peer.member.address, name)
+            if context.paths.lacks_datagrams(name):
+                self._push_pull.open(peer.member.address, name)
                 continue
-            node.counters.bump("repair_started")
+            context.counters.increment("repair_started")
             # A peer that does not know us yet would not answer.
-            self._buckets.start(name, lambda _: None, node.own_claim())
+            self._buckets.start(name, lambda _: None, context.own_claim())
 
     def _set_timer(self) -> None:
-        node = self._node
-        wait = COMPARE_SECONDS * (0.5 + node.rng.random())
-        node.timers.set(("crowd", 0), node.now + wait)
+        context = self._context
+        wait = COMPARE_SECONDS * (0.5 + context.rng.random())
+        context.timers.set(("crowd", 0), context.now + wait)

@@ -42,8 +42,8 @@ class Merge:
     * suspect or failed: only a suspicion of ours. Hearsay never declares a member failed.
     """
 
-    def __init__(self, node: Context, claims: Claims, requests: Requests) -> None:
-        self._node = node
+    def __init__(self, context: Context, claims: Claims, requests: Requests) -> None:
+        self._context = context
         self._claims = claims
         self.requests = requests
         """Its services have something at the end of tables."""
@@ -51,7 +51,7 @@ class Merge:
 
     def shown(self, member: Member) -> Member:
         """A member as a peer is to hear of it."""
-        return self._claims.judge.shown(member)
+        return self._claims.policy.shown(member)
 
     def start(
         self,
@@ -70,14 +70,14 @@ class Merge:
 
     def step(self, job_id: int) -> None:
         """Timer: merge the next slice; comes again at once until all are merged."""
-        node = self._node
+        context = self._context
         job = self._jobs[job_id]
         for record in job.records[job.at : job.at + SLICE]:
             if not self._is_known(record):
                 self._claim(record, job.origin)
         job.at += SLICE
         if job.at < len(job.records):
-            node.timers.set(("merge", job_id), node.now)
+            context.timers.set(("merge", job_id), context.now)
             return
         del self._jobs[job_id]
         if job.state:
@@ -88,8 +88,8 @@ class Merge:
         """True when both sides hold a member alive in one version: the ordinary case, and
         of most records in a cluster at rest. No rule has anything to say about it.
         """
-        node = self._node
-        entry = node.table.get(record.name)
+        context = self._context
+        entry = context.table.get(record.name)
         return (
             entry is not None
             and entry.proven == record.incarnation
@@ -97,7 +97,7 @@ class Merge:
             and says_the_same(record, entry.member)
             and (entry.member.life != 0 or not record.life)
             and STATE_BY_NUMBER[record.state] is MemberState.ALIVE
-            and entry is not node.me
+            and entry is not context.me
         )
 
     def _claim(self, record: Record, origin: Origin) -> None:
@@ -106,6 +106,6 @@ class Merge:
             self._claims.alive(claim_of(record), origin)
         elif state is MemberState.LEFT:
             self._claims.accusation(Dead(record.incarnation, record.name, record.name), origin)
-        elif not self._claims.judge.listed(record, self._node.table.get(record.name), origin):
-            accusation = Suspect(record.incarnation, record.name, self._node.name)
+        elif not self._claims.policy.listed(record, self._context.table.get(record.name), origin):
+            accusation = Suspect(record.incarnation, record.name, self._context.name)
             self._claims.accusation(accusation, origin)

@@ -95,18 +95,18 @@ class JoinPreflight:
 
     def __init__(
         self,
-        node: Context,
-        sync: PushPull,
+        context: Context,
+        push_pull: PushPull,
         admission: Admission,
         refutation: Refutation,
-        namesake: NameCheck,
+        name_check: NameCheck,
     ) -> None:
-        self._node = node
-        self._sync = sync
+        self._context = context
+        self._push_pull = push_pull
         self._admission = admission
         self._refutation = refutation
-        self._namesake = namesake
-        self.streams = sync.streams
+        self._name_check = name_check
+        self.streams = push_pull.streams
         self._waiting: dict[int, Callable[[], object]] = {}
         self._last = 0
 
@@ -118,26 +118,26 @@ class JoinPreflight:
         """
 
         def fail(error: Exception) -> None:
-            self._node.counters.bump("look_refused")
+            self._context.counters.increment("look_refused")
             done(0, error, None)
 
         def seen(look: Exchange, records: list[Record], error: Exception | None) -> None:
-            fault = error or self._fault(address, records, joining=joining)
+            fault = error or self._error(address, records, joining=joining)
             if fault is not None:
                 fail(fault)
                 return
-            mine = self._node.me.member
+            mine = self._context.me.member
             held = next((each for each in records if each.name == mine.name), None)
             if held is not None and held.address != mine.address and not _has_left(held):
-                self._namesake.ask(held, partial(elsewhere, held))
+                self._name_check.ask(held, partial(elsewhere, held))
                 return
             if held is not None and (held.incarnation, held.state) > (mine.incarnation, 0):
                 self._refutation.bid(held.incarnation + 1)
             if joining:
-                table = self._sync.table_sender(True, PUSH_PULL, answer=False)
+                table = self._push_pull.table_sender(True, PUSH_PULL, answer=False)
                 self._look(address, peer_name, shown, table, after=look)
             else:
-                self._sync.open(address, peer_name, done=done)
+                self._push_pull.open(address, peer_name, done=done)
 
         def shown(telling: Exchange, _: list[Record], error: Exception | None) -> None:
             if error is None:
@@ -166,23 +166,23 @@ class JoinPreflight:
         after: Exchange | None = None,
     ) -> ExchangeId:
         empty = TableSender(SyncOpen("", address, joining=False), (), 1, b"")
-        session = _Look(self.streams, table or empty, self._sync.reader(), seen)
-        patience = self._node.config.stream_timeout
+        session = _Look(self.streams, table or empty, self._push_pull.reader(), seen)
+        patience = self._context.config.stream_timeout
         look = self.streams.dial(session, address, peer_name, patience)
-        commands = self._node.outbox.commands
+        commands = self._context.outbox.commands
         for token, exchange in commands.items():
             if after is not None and exchange == after.id:
                 commands[token] = look  # giving up the join ends this one
         return look
 
-    def _fault(self, address: Address, records: list[Record], *, joining: bool) -> Exception | None:
+    def _error(self, address: Address, records: list[Record], *, joining: bool) -> Exception | None:
         """Why we must not tell a peer of us."""
-        stranger = self._sync.fault_of_cluster(str(address), records, b"", invited=joining)
+        stranger = self._push_pull.cluster_error(str(address), records, b"", invited=joining)
         if stranger is not None:
             return RemoteProtocolError(f"{address}: {stranger}")
         for record in records:
             if _active(record) and not self._admission.compatible(record.versions):
-                text = self._sync.difference(record.name, record.versions)
+                text = self._push_pull.difference(record.name, record.versions)
                 return RemoteProtocolError(f"{address}: {text}")
         return None
 
@@ -190,17 +190,17 @@ class JoinPreflight:
         """A peer has our table. Once it knows us we believe what it says."""
 
         def seen(exchange: Exchange, records: list[Record], error: Exception | None) -> None:
-            if any(each.name == self._node.name for each in records):
+            if any(each.name == self._context.name for each in records):
                 there = (each.name for each in records if each.address == exchange.address)
                 found = len(records) - 1, None, next(there, None)  # without us
-                self._sync.merge.start(exchange, "", records, lambda: done(*found))
+                self._push_pull.merge.start(exchange, "", records, lambda: done(*found))
             elif error is not None or looks == LOOKS:
                 text = f"{before.address} does not take us: the rules there refuse this member"
                 done(0, error or RemoteProtocolError(text), None)
             else:
                 self._last += 1
                 self._waiting[self._last] = partial(self._join, exchange, done, looks + 1)
-                self._node.timers.set(("look", self._last), self._node.now + AGAIN)
+                self._context.timers.set(("look", self._last), self._context.now + AGAIN)
 
         self._look(before.address, before.peer_name, seen, after=before)
 

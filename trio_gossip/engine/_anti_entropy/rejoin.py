@@ -89,12 +89,12 @@ class Rejoin:
     """
 
     def __init__(
-        self, askings: ProbeTable, known: ClaimBuilder, sync: PushPull | JoinPreflight
+        self, probes: ProbeTable, known: ClaimBuilder, push_pull: PushPull | JoinPreflight
     ) -> None:
-        self._node = askings.node
-        self._askings = askings
+        self._context = probes.context
+        self._probes = probes
         self._known = known
-        self._sync = sync
+        self._push_pull = push_pull
         self._seeds: LRUDict[Address, str | None] = LRUDict()
         """With the name that answered there last: perhaps a member that tells another address."""
         self._lost: LRUDict[Address, _Lost] = LRUDict()
@@ -107,13 +107,13 @@ class Rejoin:
 
     def stop(self) -> None:
         """Stop; lost members stay remembered."""
-        self._node.timers.cancel(("rejoin", 0))
+        self._context.timers.cancel(("rejoin", 0))
 
     def join(self, seed: Address, done: Callable[[int, Exception | None], None]) -> ExchangeId:
         """Exchange tables with a seed for the application, and remember it. ``done`` hears how
         many members it told of, or why it did not.
         """
-        self._seeds.note(seed, None, SEEDS_MAX)
+        self._seeds.put(seed, None, SEEDS_MAX)
 
         def ended(members: int, error: Exception | None, _: str | None) -> None:
             if error is not None:
@@ -126,7 +126,7 @@ class Rejoin:
         """Replace the addresses to come back to; of too many the latest are kept."""
         before, self._seeds = self._seeds, LRUDict()
         for seed in seeds:
-            self._seeds.note(seed, before.get(seed), SEEDS_MAX)
+            self._seeds.put(seed, before.get(seed), SEEDS_MAX)
         for seed in self._seeds:
             if seed not in before:
                 self.lost(seed)
@@ -135,16 +135,20 @@ class Rejoin:
         """A member is gone, or a seed did not answer: look there from now on, and at seeds that led
         to this member.
         """
-        node = self._node
+        context = self._context
         for seed, answered in list(self._seeds.items()):
             if answered is not None and answered == name and seed != address:
                 self.lost(seed)
-        if node.leaving or address == node.me.member.address or not self._is_lost(address, name):
+        if (
+            context.leaving
+            or address == context.me.member.address
+            or not self._is_lost(address, name)
+        ):
             return
         self._forget(address)
-        lost = _Lost(name, node.now)
+        lost = _Lost(name, context.now)
         self._set_next(address, lost)
-        oldest = self._lost.note(address, lost, LOST_MAX)
+        oldest = self._lost.put(address, lost, LOST_MAX)
         if oldest is not None:
             oldest[1].hang_up()
         self._set_timer()
@@ -157,10 +161,10 @@ class Rejoin:
 
     def tick(self) -> None:
         """Timer: try those whose time has come."""
-        node = self._node
-        oldest = node.now - node.config.rejoin_memory
+        context = self._context
+        oldest = context.now - context.config.rejoin_memory
         for address, lost in list(self._lost.items()):
-            if lost.at > node.now:
+            if lost.at > context.now:
                 continue
             is_old = address not in self._seeds and lost.since < oldest
             if is_old or not self._is_lost(address, lost.name):
@@ -177,9 +181,9 @@ class Rejoin:
         A dial that still waits is given up for the new one: a host that is back answers this at
         once, and the other when its kernel tries again, which may be 16 seconds later.
         """
-        streams, before = self._sync.streams, self._dialling.get(address)
+        streams, before = self._push_pull.streams, self._dialling.get(address)
         if before is not None:
-            if streams.is_connected(before) or before in self._node.outbox.commands.values():
+            if streams.is_connected(before) or before in self._context.outbox.commands.values():
                 return False
             streams.cancel(before)
 
@@ -190,31 +194,31 @@ class Rejoin:
 
     def _is_lost(self, address: Address, name: str | None) -> bool:
         """Whether to look there: for anybody at a seed, else for a member that said no goodbye."""
-        node = self._node
-        there = node.table.get(node.table.name_at(address) or "")
+        context = self._context
+        there = context.table.get(context.table.name_at(address) or "")
         if there is not None and there.member.is_active:
             return False
         if address in self._seeds or name is None:
             return address in self._seeds
-        held = self._known.against(name)
+        held = self._known.claim_to_refute(name)
         return isinstance(held, Dead) and not held.is_goodbye
 
     def _try(self, address: Address, lost: _Lost) -> None:
-        node = self._node
+        context = self._context
         is_seed = address in self._seeds
-        held = None if is_seed or lost.name is None else self._known.against(lost.name)
+        held = None if is_seed or lost.name is None else self._known.claim_to_refute(lost.name)
         may_dial = len(self._dialling) < DIALS_MAX
         # Where a look comes first, it also annoys nobody who has the address by now.
         if held is None or (
-            may_dial and (node.traits.looks_first or node.rng.random() * BY_STREAM < 1.0)
+            may_dial and (context.traits.looks_first or context.rng.random() * BY_STREAM < 1.0)
         ):
             if self.open(address, None if is_seed else lost.name):
-                node.counters.bump("rejoin_tried")
+                context.counters.increment("rejoin_tried")
             return
-        node.counters.bump("rejoin_tried")
+        context.counters.increment("rejoin_tried")
         lost.hang_up()
-        lost.call = SimpleProbe(self._askings, held.name, address, RESERVED)
-        lost.call.begin(partial(self._called, address, lost), ANSWER_SECONDS, 1, held)
+        lost.call = SimpleProbe(self._probes, held.name, address, RESERVED)
+        lost.call.start(partial(self._called, address, lost), ANSWER_SECONDS, 1, held)
 
     def _called(self, address: Address, lost: _Lost, has_answered: bool) -> None:
         lost.call = None
@@ -228,23 +232,23 @@ class Rejoin:
 
     def _set_next(self, address: Address, lost: _Lost) -> None:
         """Choose a moment: all who look for it do so as often together as one alone would."""
-        node = self._node
-        age = max(node.now - lost.since, FIRST_TRY)
-        pause = node.rng.expovariate(1.0) * math.sqrt(1.0 + len(self._lost) / MANY)
-        sharing = node.table.active
+        context = self._context
+        age = max(context.now - lost.since, FIRST_TRY)
+        pause = context.rng.expovariate(1.0) * math.sqrt(1.0 + len(self._lost) / MANY)
+        sharing = context.table.active
         if address in self._seeds:
             sharing = SEED_SHARING
             lost_seeds = sum(self._is_lost(each, None) for each in self._seeds)
             pause *= max(1.0, lost_seeds / SEEDS_FEW)
         soon = (math.sqrt(age) + PAUSE * sharing * pause) ** 2 - age
-        longest = node.config.rejoin_interval * node.table.active * pause
+        longest = context.config.rejoin_interval * context.table.active * pause
         lost.at = lost.since + age + min(soon, longest)
 
     def _set_timer(self) -> None:
-        node = self._node
+        context = self._context
         at = min((lost.at for lost in self._lost.values()), default=math.inf)
         if at < math.inf:
-            node.timers.set(("rejoin", 0), max(at, node.now + PACE))
+            context.timers.set(("rejoin", 0), max(at, context.now + PACE))
 
     def _dial(
         self,
@@ -265,6 +269,6 @@ class Rejoin:
         # Only a person may bring strangers: else the address of a dead member that a member of
         # another cluster has by now would make the two one.
         joining = joining or address in self._seeds
-        opened = self._sync.open(address, name, joining=joining, done=ended)
+        opened = self._push_pull.open(address, name, joining=joining, done=ended)
         self._dialling[address] = opened
         return opened

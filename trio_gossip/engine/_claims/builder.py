@@ -23,37 +23,37 @@ peer may come from a part of the cluster that was cut off, in which that member 
 class ClaimBuilder:
     """Makes claims out of rows and tombstones. They are ordinary ones, and weighed as such."""
 
-    __slots__ = ("_node", "_suspicions")
+    __slots__ = ("_context", "_suspicions")
 
-    def __init__(self, node: Context, suspicions: Mapping[str, BaseSuspicion]) -> None:
-        self._node = node
+    def __init__(self, context: Context, suspicions: Mapping[str, BaseSuspicion]) -> None:
+        self._context = context
         self._suspicions = suspicions
 
-    def against(self, name: str) -> Alive | Suspect | Dead | None:
+    def claim_to_refute(self, name: str) -> Alive | Suspect | Dead | None:
         """The claim that makes a member bid higher; None when nothing is remembered of it. It must
         answer whatever is not below its own incarnation, so what was ``proven`` is what it has to
         exceed.
         """
-        node = self._node
-        entry = node.table.get(name)
+        context = self._context
+        entry = context.table.get(name)
         if entry is None:
-            stone = node.table.tombstone(name, now=node.now)
+            stone = context.table.tombstone(name, now=context.now)
             if stone is None:
                 return None
-            return end_of(name, stone.incarnation, stone.state, node.name)
+            return end_of(name, stone.incarnation, stone.state, context.name)
         state = entry.member.state
         if state is MemberState.ALIVE:
             return claim_of(entry.member)
         if state is MemberState.SUSPECT:
-            return Suspect(entry.proven, name, node.name)
-        return end_of(name, entry.proven, state, node.name)
+            return Suspect(entry.proven, name, context.name)
+        return end_of(name, entry.proven, state, context.name)
 
-    def about(self, name: str) -> Alive | Suspect | Dead | None:
+    def current_claim(self, name: str) -> Alive | Suspect | Dead | None:
         """The claim about a member; None when nothing is remembered of it."""
-        node = self._node
-        entry = node.table.get(name)
+        context = self._context
+        entry = context.table.get(name)
         if entry is None:
-            stone = node.table.tombstone(name, now=node.now)
+            stone = context.table.tombstone(name, now=context.now)
             if stone is None:
                 return None
             return self._gone(name, stone.incarnation, stone.state, recent=False)
@@ -65,13 +65,13 @@ class ClaimBuilder:
             if suspicion.private:
                 return claim_of(member)  # in its own words, at the incarnation that it said
             # Otherwise never as alive: of a higher incarnation we may not have its words.
-            return suspicion.accusation(name, node.now)
-        recent = node.now - entry.changed_at <= DEATH_SECONDS
+            return suspicion.accusation(name, context.now)
+        recent = context.now - entry.changed_at <= DEATH_SECONDS
         return self._gone(name, member.incarnation, member.state, recent=recent)
 
     def _gone(
         self, name: str, incarnation: int, state: MemberState, *, recent: bool
     ) -> Suspect | Dead:
         if recent or state is MemberState.LEFT:
-            return end_of(name, incarnation, state, self._node.name)
-        return Suspect(incarnation, name, self._node.name)
+            return end_of(name, incarnation, state, self._context.name)
+        return Suspect(incarnation, name, self._context.name)

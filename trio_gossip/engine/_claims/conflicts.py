@@ -55,7 +55,7 @@ class _Pending:
     claim: Alive
     names: tuple[str, ...]
     old: Address
-    may_tell: bool
+    may_announce: bool
     call: SimpleProbe
 
 
@@ -72,15 +72,15 @@ class Takeover:
 
     def __init__(
         self,
-        askings: ProbeTable,
+        probes: ProbeTable,
         admission: Admission,
         refutation: Refutation,
         *,
         accept: Callable[[Alive, Reason], None],
         ask: Callable[[Address, str], None],
     ) -> None:
-        self._node = askings.node
-        self._askings = askings
+        self._context = probes.context
+        self._probes = probes
         self._accept = accept
         self._ask = ask
         self._admission = admission
@@ -99,7 +99,7 @@ class Takeover:
             return False
         if origin.is_of(member) and claim.life == member.life:
             return False  # the same process says so itself, on the host where it was before
-        voucher = self._node.table.get(claim.vouched_by) if claim.vouched_by else None
+        voucher = self._context.table.get(claim.vouched_by) if claim.vouched_by else None
         return (
             voucher is None
             or not voucher.member.is_active
@@ -109,23 +109,23 @@ class Takeover:
 
     def _takes_back(self, claim: Alive) -> bool:
         former, moved = self._unasked.get(claim.name, (None, -math.inf))
-        return former == claim.address and self._node.now - moved < TAKE_BACK_SECONDS
+        return former == claim.address and self._context.now - moved < TAKE_BACK_SECONDS
 
     def unasked(self, claim: Alive, old: Address) -> None:
         """A claim is believed, of which the old address was not asked here."""
         if claim.address == old:
             return
         if not self._takes_back(claim):
-            self._unasked.note(claim.name, (old, self._node.now), MOVES_MAX)
+            self._unasked.put(claim.name, (old, self._context.now), MOVES_MAX)
         else:
             del self._unasked[claim.name]
 
     def verify(self, claim: Alive, entry: Entry, origin: Origin) -> None:
         """Begin to ask the old address, unless that is being done or was done just now."""
-        node = self._node
+        context = self._context
         verdict = self._verdicts.get((claim.name, claim.address))
-        if verdict is not None and node.now - verdict < VERDICT_QUIET:
-            node.counters.bump("takeover_refused")
+        if verdict is not None and context.now - verdict < VERDICT_QUIET:
+            context.counters.increment("takeover_refused")
             return
         pending = self._pending.get(claim.name)
         if pending is not None and pending.old != entry.member.address:
@@ -135,29 +135,31 @@ class Takeover:
             if claim.incarnation > pending.claim.incarnation:
                 pending.claim = claim
                 pending.names = origin.vouches_for(claim.name)
-                pending.may_tell = self._may_tell(claim, pending.old, origin)
+                pending.may_announce = self._may_notify(claim, pending.old, origin)
             return
         if len(self._pending) >= PENDING_MAX:
-            node.counters.bump("takeover_full")
+            context.counters.increment("takeover_full")
             return
-        may_tell = self._may_tell(claim, entry.member.address, origin)
-        self._begin(claim, origin.vouches_for(claim.name), entry.member, may_tell=may_tell)
+        may_announce = self._may_notify(claim, entry.member.address, origin)
+        self._start(claim, origin.vouches_for(claim.name), entry.member, may_announce=may_announce)
 
-    def _begin(self, claim: Alive, names: tuple[str, ...], old: Member, *, may_tell: bool) -> None:
-        call = SimpleProbe(self._askings, old.name, old.address)
-        self._pending[old.name] = _Pending(claim, names, old.address, may_tell, call)
-        seconds = self._node.config.probe_timeout
+    def _start(
+        self, claim: Alive, names: tuple[str, ...], old: Member, *, may_announce: bool
+    ) -> None:
+        call = SimpleProbe(self._probes, old.name, old.address)
+        self._pending[old.name] = _Pending(claim, names, old.address, may_announce, call)
+        seconds = self._context.config.probe_timeout
         call.dial(old, seconds)
-        call.begin(partial(self._called, old.name), seconds, PINGS)
+        call.start(partial(self._called, old.name), seconds, PINGS)
 
-    def _may_tell(self, claim: Alive, old: Address, origin: Origin) -> bool:
+    def _may_notify(self, claim: Alive, old: Address, origin: Origin) -> bool:
         """True when a verdict may be sent to the claimant, who is a stranger: it has a stream
         with us from that host, or it sent us at least as many bytes itself.
         """
         if origin.host == claim.address.host:
             return True
         message = Conflict(claim.name, old, claim.address)
-        return origin.address == claim.address and self._node.spend_allowance(message)
+        return origin.address == claim.address and self._context.spend_allowance(message)
 
     def forget(self, name: str) -> None:
         """The row of ``name`` is gone."""
@@ -170,22 +172,22 @@ class Takeover:
             self.forget(name)
 
     def _called(self, name: str, has_answered: bool) -> None:
-        pending, entry = self._pending.pop(name), self._node.table.get(name)
+        pending, entry = self._pending.pop(name), self._context.table.get(name)
         assert entry is not None, "a name was verified after its row had gone"
         (self._answered if has_answered else self._silent)(pending, entry)
 
     def _silent(self, pending: _Pending, entry: Entry) -> None:
-        node, claim = self._node, pending.claim
+        context, claim = self._context, pending.claim
         if claim.incarnation <= entry.proven:
             return  # the member has spoken up meanwhile
         if self._is_elsewhere(pending, entry):
-            self._begin(claim, pending.names, entry.member, may_tell=pending.may_tell)
+            self._start(claim, pending.names, entry.member, may_announce=pending.may_announce)
             return
         if not self._admission.admits(claim, entry, pending.names):
             return
-        node.counters.bump("takeover_accepted")
+        context.counters.increment("takeover_accepted")
         self.unasked(claim, entry.member.address)  # as all others note it, which believe us
-        self._accept(attrs.evolve(claim, vouched_by=node.name), Reason.TAKEOVER)
+        self._accept(attrs.evolve(claim, vouched_by=context.name), Reason.TAKEOVER)
 
     @staticmethod
     def _is_elsewhere(pending: _Pending, entry: Entry) -> bool:
@@ -194,27 +196,27 @@ class Takeover:
         return member.is_active and member.address not in (pending.old, pending.claim.address)
 
     def _answered(self, pending: _Pending, entry: Entry) -> None:
-        node, claim, name = self._node, pending.claim, pending.claim.name
+        context, claim, name = self._context, pending.claim, pending.claim.name
         if entry.member.address != pending.old:
             if claim.incarnation > entry.proven and self._is_elsewhere(pending, entry):
-                self._begin(claim, pending.names, entry.member, may_tell=pending.may_tell)
+                self._start(claim, pending.names, entry.member, may_announce=pending.may_announce)
             return
         is_new = (name, claim.address) not in self._verdicts
-        self._verdicts.note((name, claim.address), node.now, PENDING_MAX)
+        self._verdicts.put((name, claim.address), context.now, PENDING_MAX)
         if is_new and claim.life and claim.life == entry.member.life:
             # Perhaps one process at two addresses of its host: it says itself where it is.
             self._ask(pending.old, name)
             return
-        node.counters.bump("takeover_refused")
+        context.counters.increment("takeover_refused")
         holder = entry.member.address
         self._refutation.report(entry.member, claim.address, holder)
         message = Conflict(name, holder, claim.address)
-        node.outbox.packet(holder, name, message)
-        if pending.may_tell:
-            node.outbox.packet(claim.address, name, message, piggyback=False)
+        context.outbox.packet(holder, name, message)
+        if pending.may_announce:
+            context.outbox.packet(claim.address, name, message, piggyback=False)
 
 
-NAMESAKE_SECONDS: Final = 1.5
+NAME_CHECK_SECONDS: Final = 1.5
 """Seconds for which a process that joins waits for another one that may have its name."""
 
 
@@ -223,8 +225,8 @@ class NameCheck:
     name is alive elsewhere. Perhaps that was this member before it was restarted.
     """
 
-    def __init__(self, askings: ProbeTable) -> None:
-        self._askings = askings
+    def __init__(self, probes: ProbeTable) -> None:
+        self._probes = probes
         self._asked: set[Address] = set()
 
     def ask(self, record: Record, done: Callable[[bool], None]) -> None:
@@ -239,6 +241,6 @@ class NameCheck:
             done(is_taken)
 
         self._asked.add(at)
-        call = SimpleProbe(self._askings, record.name, at)
-        call.dial(claimed_member(claim_of(record)), NAMESAKE_SECONDS)
-        call.begin(called, NAMESAKE_SECONDS, PINGS)
+        call = SimpleProbe(self._probes, record.name, at)
+        call.dial(claimed_member(claim_of(record)), NAME_CHECK_SECONDS)
+        call.start(called, NAME_CHECK_SECONDS, PINGS)

@@ -32,17 +32,17 @@ class Goodbye(Probe):
         is_gone: whether its host says that it is not there; it is told on, but not waited for.
     """
 
-    def __init__(self, askings: ProbeTable, member: Member, changed: Callable[[], None]) -> None:
-        super().__init__(askings, member.name, member.address)
+    def __init__(self, probes: ProbeTable, member: Member, changed: Callable[[], None]) -> None:
+        super().__init__(probes, member.name, member.address)
         self._changed = changed
         self.is_heard = self.is_gone = False
 
     def step(self) -> None:
-        node, sequence = self._node, self.number()
+        context, sequence = self._context, self.number()
         if sequence is not None:
-            message = Leave(sequence, node.me.member.incarnation, node.name)
-            node.outbox.packet(self.address, self.name, message)
-        self.wait(node.now + node.config.gossip_interval)
+            message = Leave(sequence, context.me.member.incarnation, context.name)
+            context.outbox.packet(self.address, self.name, message)
+        self.wait(context.now + context.config.gossip_interval)
 
     def answered(self, way: Way) -> None:
         self.end()
@@ -59,9 +59,9 @@ class Leaving:
     left, and counts it as told when it was *sent* often enough.
     """
 
-    def __init__(self, askings: ProbeTable, claims: Claims) -> None:
-        self._node = askings.node
-        self._askings = askings
+    def __init__(self, probes: ProbeTable, claims: Claims) -> None:
+        self._context = probes.context
+        self._probes = probes
         self._claims = claims
         self._tokens: list[Token] = []
         """The commands that wait; none when no leave is under way."""
@@ -73,59 +73,59 @@ class Leaving:
 
     def start(self, token: Token) -> None:
         """Leave, or wait for the leave that is under way."""
-        node = self._node
-        if node.leaving:
+        context = self._context
+        if context.leaving:
             if self._tokens:
                 self._tokens.append(token)
             else:
-                node.outbox.complete(token, self._heard)
+                context.outbox.complete(token, self._heard)
             return
-        node.leaving = True
+        context.leaving = True
         self._tokens = [token]
         # The others would take the goodbye of a twin for that of the member that has the name.
-        peers = [] if node.is_twin else node.peers(TOLD_MAX)
-        self._goodbyes = [Goodbye(self._askings, each.member, self._changed) for each in peers]
-        mine = node.me.member
-        node.table.replace(
-            node.me, with_state(mine, MemberState.LEFT, mine.incarnation), now=node.now
+        peers = [] if context.is_twin else context.peers(TOLD_MAX)
+        self._goodbyes = [Goodbye(self._probes, each.member, self._changed) for each in peers]
+        mine = context.me.member
+        context.table.replace(
+            context.me, with_state(mine, MemberState.LEFT, mine.incarnation), now=context.now
         )
-        node.members_changed()
-        node.queue.membership.discard(mine.name)
-        if not node.is_twin:
+        context.members_changed()
+        context.queue.membership.discard(mine.name)
+        if not context.is_twin:
             goodbye = Dead(mine.incarnation, mine.name, mine.name)
-            node.queue.urgent.put(mine.name, node.codec.encode(goodbye))
-            node.wake_gossip()
-        node.timers.set(("leave_timeout", 0), node.now + node.config.leave_timeout)
+            context.queue.urgent.put(mine.name, context.codec.encode(goodbye))
+            context.wake_gossip()
+        context.timers.set(("leave_timeout", 0), context.now + context.config.leave_timeout)
         for each in self._goodbyes:
             each.step()
-        if not min(node.config.leave_acks, len(peers)):
+        if not min(context.config.leave_acks, len(peers)):
             self.finish()
 
     def _changed(self) -> None:
         """Linger as soon as enough members have heard it."""
-        node = self._node
+        context = self._context
         there = sum(each.is_heard or not each.is_gone for each in self._goodbyes)
-        if self._heard < min(node.config.leave_acks, there):
+        if self._heard < min(context.config.leave_acks, there):
             return
-        if ("leave_linger", 0) not in node.timers:
-            node.timers.set(("leave_linger", 0), node.now + node.config.leave_linger)
+        if ("leave_linger", 0) not in context.timers:
+            context.timers.set(("leave_linger", 0), context.now + context.config.leave_linger)
 
     def finish(self) -> None:
         """End the leave that is under way: nobody can be in the middle of probing us any more, it
         has taken as long as it may, or this member joins again.
         """
-        node = self._node
-        node.timers.cancel(("leave_linger", 0))
-        node.timers.cancel(("leave_timeout", 0))
+        context = self._context
+        context.timers.cancel(("leave_linger", 0))
+        context.timers.cancel(("leave_timeout", 0))
         for goodbye in self._goodbyes:
             goodbye.end()
-        node.queue.urgent.clear()
+        context.queue.urgent.clear()
         tokens, self._tokens = self._tokens, []
         for token in tokens:
-            node.outbox.complete(token, self._heard)
+            context.outbox.complete(token, self._heard)
 
     def on_leave(self, message: Leave, source: Address) -> None:
         """Another member tells us that it leaves."""
         goodbye = Dead(message.incarnation, message.name, message.name)
         self._claims.accusation(goodbye, Origin(Reason.GOODBYE, source))
-        self._node.answer(source, message.name, Ack(message.sequence))
+        self._context.answer(source, message.name, Ack(message.sequence))

@@ -45,10 +45,10 @@ class Origin:
         """
         return self.peer == member.name and self.host == member.address.host
 
-    def answer(self, node: Context, peer_name: str | None, message: Message) -> None:
+    def answer(self, context: Context, peer_name: str | None, message: Message) -> None:
         """Send a message back to the source of the packet, if there is one."""
         if self.address is not None:
-            node.answer(self.address, peer_name, message)
+            context.answer(self.address, peer_name, message)
 
 
 OWN: Final = Origin(Reason.PROBE_FAILED)

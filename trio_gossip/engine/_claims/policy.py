@@ -62,7 +62,7 @@ class SuspicionPolicy(ABC):
         """An accusation without those accusers who cannot be believed; None if nobody is left."""
 
     @abstractmethod
-    def begin(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> BaseSuspicion:
+    def start(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> BaseSuspicion:
         """Begin a suspicion and set its timer."""
 
     @abstractmethod

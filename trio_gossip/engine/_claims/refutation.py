@@ -33,8 +33,8 @@ reported."""
 class Refutation:
     """Raises this member's incarnation above whatever is held against it."""
 
-    def __init__(self, node: Context) -> None:
-        self._node = node
+    def __init__(self, context: Context) -> None:
+        self._context = context
         self._next_bid = -math.inf
         self._next_blame = -math.inf
         self._reported: LRUDict[tuple[str, Address], float] = LRUDict()
@@ -43,56 +43,60 @@ class Refutation:
         """Somebody suspects this member or says that it is dead. ``accusers`` hear from us
         directly: it is they who would declare us failed.
         """
-        node = self._node
-        mine = node.me.member
-        if node.leaving or mine.state is MemberState.LEFT:
+        context = self._context
+        mine = context.me.member
+        if context.leaving or mine.state is MemberState.LEFT:
             return
         if incarnation < mine.incarnation:
             # An old accusation: the refutation has not reached that member yet.
-            node.counters.bump("accusation_stale")
-            origin.answer(node, None, node.own_claim())
+            context.counters.increment("accusation_stale")
+            origin.answer(context, None, context.own_claim())
             return
         if self.bid(incarnation + 1):
-            node.counters.bump("refuted")
+            context.counters.increment("refuted")
             self._blame()
-            origin.answer(node, None, node.own_claim())
-            self._tell(accusers, besides=origin.address)
+            origin.answer(context, None, context.own_claim())
+            self._send_claims(accusers, besides=origin.address)
 
     def declared_failed(self, claim: Dead) -> None:
         """For a person: if this goes on, it is the address that is wrong."""
-        node = self._node
-        if not node.leaving and claim.accuser != node.name:  # its former life left
-            reason = f"no answer from {node.me.member.address}"
-            if node.now < node.guard.hold:
-                reason = f"this process stood still for {node.guard.stall:.1f} s"
+        context = self._context
+        if not context.leaving and claim.accuser != context.name:  # its former life left
+            reason = f"no answer from {context.me.member.address}"
+            if context.now < context.guard.hold:
+                reason = f"this process stood still for {context.guard.stall:.1f} s"
             text = f"{claim.accuser} has declared this member failed: {reason}"
-            node.outbox.remark("declared failed", text)
+            context.outbox.remark("declared failed", text)
 
     def _blame(self) -> None:
         """A member that has to refute may be slow itself. Once for each probe, whose answer takes
         it back: a peer that accuses all members without end would otherwise have them all wait for
         the dead.
         """
-        node = self._node
-        if node.now >= self._next_blame:
-            node.awareness.apply(+1)
-            if node.config.detector != "memberlist":
-                self._next_blame = node.now + node.config.scan_interval
+        context = self._context
+        if context.now >= self._next_blame:
+            context.awareness.apply(+1)
+            if context.config.detector != "memberlist":
+                self._next_blame = context.now + context.config.scan_interval
 
-    def _tell(self, accusers: Iterable[str], *, besides: Address | None) -> None:
-        node = self._node
+    def _send_claims(self, accusers: Iterable[str], *, besides: Address | None) -> None:
+        context = self._context
         for name in islice(accusers, ACCUSERS_TOLD):
-            entry = node.table.get(name)
-            if entry is None or entry is node.me or entry.member.address == besides:
+            entry = context.table.get(name)
+            if entry is None or entry is context.me or entry.member.address == besides:
                 continue
-            if entry.member.is_active and node.spend_answer():
-                node.outbox.packet(entry.member.address, name, node.own_claim())
+            if entry.member.is_active and context.spend_answer():
+                context.outbox.packet(entry.member.address, name, context.own_claim())
 
     def alive_about_me(self, claim: Alive, origin: Origin) -> None:
         """Somebody passes on an alive message of this name: an echo, an older life, or a twin."""
-        node = self._node
-        mine = node.me.member
-        if node.leaving or mine.state is MemberState.LEFT or claim.incarnation < mine.incarnation:
+        context = self._context
+        mine = context.me.member
+        if (
+            context.leaving
+            or mine.state is MemberState.LEFT
+            or claim.incarnation < mine.incarnation
+        ):
             return
         if claim.incarnation == mine.incarnation and says_the_same(claim, mine):
             return
@@ -100,67 +104,67 @@ class Refutation:
         # this one. The members that hold the other address find out whether it was a former life or
         # is a live twin; a twin is reported by `conflict`. No direct answer, and not in a hurry:
         # two twins would outbid each other as fast as the network is.
-        if node.now >= self._next_bid and self.bid(claim.incarnation + 1):
-            self._next_bid = node.now + node.config.gossip_interval
-            node.counters.bump("refuted")
+        if context.now >= self._next_bid and self.bid(claim.incarnation + 1):
+            self._next_bid = context.now + context.config.gossip_interval
+            context.counters.increment("refuted")
             if is_another_life(claim, mine):  # which may have numbered its broadcasts further
-                node.epoch = node.me.member.incarnation
+                context.epoch = context.me.member.incarnation
 
     def bid(self, incarnation: int) -> bool:
         """Announce this member at ``incarnation``; False beyond the last one there is, or when
         one packet makes us do it too often.
         """
-        node = self._node
-        if incarnation > node.traits.incarnation_max:
-            node.counters.bump("incarnation_exhausted")
+        context = self._context
+        if incarnation > context.traits.incarnation_max:
+            context.counters.increment("incarnation_exhausted")
             return False
-        if not node.spend_answer():
+        if not context.spend_answer():
             return False
-        mine = node.me.member
+        mine = context.me.member
         if incarnation > mine.incarnation + 1:
             # A former life of this name reached a higher incarnation. If a member remembers the
             # broadcasts of that life, it must not take ours for repeats.
-            node.epoch = incarnation
+            context.epoch = incarnation
         self.announce(with_state(mine, MemberState.ALIVE, incarnation))
         return True
 
     def announce(self, member: Member) -> None:
         """Make ``member`` the truth about this member and tell everybody."""
-        node = self._node
-        node.table.replace(node.me, member, now=node.now)
-        node.tell(node.own_claim())
+        context = self._context
+        context.table.replace(context.me, member, now=context.now)
+        context.enqueue_broadcast(context.own_claim())
 
     def conflict(self, message: Conflict, source: Address) -> None:
         """A member found that this name is claimed at two addresses that both answer."""
-        node = self._node
-        mine = node.me.member
-        known = node.table.knows_address(source)
-        if message.name != node.name or node.leaving or not known:
-            node.counters.bump("conflict_ignored")
+        context = self._context
+        mine = context.me.member
+        known = context.table.knows_address(source)
+        if message.name != context.name or context.leaving or not known:
+            context.counters.increment("conflict_ignored")
             return
         other = message.other if message.holder == mine.address else message.holder
         if other != mine.address:
-            node.is_twin = message.holder != mine.address
+            context.is_twin = message.holder != mine.address
             self.report(mine, other, message.holder)
 
     def met(self, address: Address) -> None:
         """Somebody at ``address`` exchanges tables with us under our name: a twin, unless it is
         ourselves. There may be no third member to find that out.
         """
-        mine = self._node.me.member
+        mine = self._context.me.member
         if address != mine.address:
             self.report(mine, address, None)
 
     def report(self, existing: Member, other: Address, holder: Address | None) -> None:
         """Tell the application of a conflict, once in a while for each claimant."""
-        node = self._node
+        context = self._context
         key = (existing.name, other)
-        reported, since = self._reported, node.now - CONFLICT_QUIET
+        reported, since = self._reported, context.now - CONFLICT_QUIET
         if reported.get(key, -math.inf) > since:
             return
         if len(reported) >= CONFLICTS_MAX and next(iter(reported.values())) > since:
-            node.counters.bump("conflict_ignored")
+            context.counters.increment("conflict_ignored")
             return
-        reported.note(key, node.now, CONFLICTS_MAX)
-        node.counters.bump("name_conflict")
-        node.outbox.notify(NameConflict(existing, other, holder))
+        reported.put(key, context.now, CONFLICTS_MAX)
+        context.counters.increment("name_conflict")
+        context.outbox.notify(NameConflict(existing, other, holder))

@@ -79,13 +79,13 @@ class _Asked(Probe):
 
     def __init__(
         self,
-        askings: ProbeTable,
+        probes: ProbeTable,
         name: str,
         address: Address,
         held: Claim | None,
         is_there: Callable[[_Asked], None],
     ) -> None:
-        super().__init__(askings, name, address, RESERVED)
+        super().__init__(probes, name, address, RESERVED)
         self._is_there = is_there
         self.held = held
         self.claim: Alive | None = None
@@ -103,13 +103,13 @@ class RevivalCheck:
 
     def __init__(
         self,
-        askings: ProbeTable,
+        probes: ProbeTable,
         admission: Admission,
         known: ClaimBuilder,
         accept: Callable[[Alive, Reason], None],
     ) -> None:
-        self._node = askings.node
-        self._askings = askings
+        self._context = probes.context
+        self._probes = probes
         self._known = known
         self._accept = accept
         self._admission = admission
@@ -129,15 +129,15 @@ class RevivalCheck:
 
     # -- what is said of the buried -----------------------------------------------------
 
-    def held_against(self, claim: Alive, address: Address, origin: Origin) -> None:
+    def on_stale_claim(self, claim: Alive, address: Address, origin: Origin) -> None:
         """Old news of a member that was last at this address. If it comes from the member itself,
         restarted with a low incarnation, it must hear what is held against it, or it stays out for
         ever. If a peer's table has it, the member is asked.
         """
-        held = self._known.against(claim.name)
+        held = self._known.claim_to_refute(claim.name)
         assert held is not None, "old news of nobody"
         if origin.address == claim.address:
-            origin.answer(self._node, claim.name, held)
+            origin.answer(self._context, claim.name, held)
         elif origin.reason is Reason.SYNCED and address == claim.address:
             self.ask(held, address)
 
@@ -157,9 +157,9 @@ class RevivalCheck:
             return True
         teller = origin.peer
         if origin.address is not None:
-            teller = self._node.table.name_at(origin.address)
+            teller = self._context.table.name_at(origin.address)
         back = self._back.get(teller) if teller is not None else None
-        return back is not None and self._node.now - back < AWAY_SECONDS
+        return back is not None and self._context.now - back < AWAY_SECONDS
 
     def is_from_elsewhere(self, claim: Alive, origin: Origin) -> bool:
         """True when a member says itself where it is, and says so from another place. Perhaps its
@@ -168,7 +168,7 @@ class RevivalCheck:
         if origin.peer == claim.name:
             return origin.host != claim.address.host
         source = origin.address
-        return source not in (None, claim.address) and not self._node.table.knows_address(source)
+        return source not in (None, claim.address) and not self._context.table.knows_address(source)
 
     def has_to_answer(self, claim: Alive, state: MemberState, origin: Origin) -> bool:
         """True for a process that failed when it had been here for a moment only, unless we have
@@ -183,10 +183,10 @@ class RevivalCheck:
         """Ask the member before the claim is believed."""
         held = None
         if stone is not None and stone.state is MemberState.FAILED:
-            held = self._known.against(claim.name)
+            held = self._known.claim_to_refute(claim.name)
         asked = self._asked.get(claim.name)
         if asked is None:
-            asked = self._begin(claim.name, claim.address, held)
+            asked = self._start(claim.name, claim.address, held)
         if asked is not None and (
             asked.claim is None or asked.claim.incarnation < claim.incarnation
         ):
@@ -200,49 +200,49 @@ class RevivalCheck:
     def ask(self, held: Claim, address: Address) -> None:
         """Tell a member what is held against it, until it speaks up or was told often enough."""
         if held.name not in self._asked:
-            self._begin(held.name, address, held)
+            self._start(held.name, address, held)
 
-    def _begin(self, name: str, address: Address, held: Claim | None) -> _Asked | None:
-        node = self._node
+    def _start(self, name: str, address: Address, held: Claim | None) -> _Asked | None:
+        context = self._context
         if len(self._asked) >= ASKED_MAX:
-            node.counters.bump("returns_full")
+            context.counters.increment("returns_full")
             return None
-        asked = self._asked[name] = _Asked(self._askings, name, address, held, self._answered)
+        asked = self._asked[name] = _Asked(self._probes, name, address, held, self._answered)
         self._asked.move_to_end(name, last=False)
-        soon = max(node.now, self._next)
-        if node.timers.deadline(("returns", 0)) > soon:
-            node.timers.set(("returns", 0), soon)
+        soon = max(context.now, self._next)
+        if context.timers.deadline(("returns", 0)) > soon:
+            context.timers.set(("returns", 0), soon)
         return asked
 
     # -- asking -------------------------------------------------------------------------
 
     def tick(self) -> None:
         """Timer: ask the next few, and first those that were not asked yet."""
-        node = self._node
-        self._next = node.now + PACE
+        context = self._context
+        self._next = context.now + PACE
         for _ in range(min(BATCH, len(self._asked))):
             name, asked = next(iter(self._asked.items()))
-            if asked.due > node.now:
+            if asked.due > context.now:
                 break
-            entry = node.table.get(name)
+            entry = context.table.get(name)
             if entry is not None and entry.member.is_active:
                 self._drop(name)
             elif asked.tries == TRIES:
                 self._drop(name)
-                node.counters.bump("return_unanswered")
+                context.counters.increment("return_unanswered")
                 if name in self._brief and entry is not None:
                     text = f"{name} calls others and does not answer at {asked.address}"
-                    node.outbox.remark("deaf", f"{text}, so that it stays failed")
+                    context.outbox.remark("deaf", f"{text}, so that it stays failed")
             else:
                 self._send(name, asked)
         if self._asked:
             first = next(iter(self._asked.values()))
-            node.timers.set(("returns", 0), max(first.due, self._next))
+            context.timers.set(("returns", 0), max(first.due, self._next))
 
     def _send(self, name: str, asked: _Asked) -> None:
-        node = self._node
+        context = self._context
         asked.tries += 1
-        asked.due = node.now + AGAIN
+        asked.due = context.now + AGAIN
         self._asked.move_to_end(name)
         if asked.claim is not None and asked.tries == BY_STREAM and name in self._brief:
             asked.dial(claimed_member(asked.claim), TRIES * AGAIN)
@@ -252,20 +252,20 @@ class RevivalCheck:
         """It is there, wherever its packets come from. Whether its own claim found room beside the
         ack, the table tells.
         """
-        node, name, claim = self._node, asked.name, asked.claim
+        context, name, claim = self._context, asked.name, asked.claim
         if claim is None:
             return  # without hearsay only its own claim says at which incarnation it is
         self._drop(name)
-        entry = node.table.get(name)
+        entry = context.table.get(name)
         if entry is not None and (
             entry.member.state is MemberState.ALIVE or claim.incarnation <= entry.proven
         ):
             return
-        stone = node.table.tombstone(name, now=node.now)
+        stone = context.table.tombstone(name, now=context.now)
         if stone is not None and claim.incarnation <= stone.incarnation:
             return
         if self._admission.admits(claim, entry, asked.names):
-            node.counters.bump("return_verified")
+            context.counters.increment("return_verified")
             self._accept(claim, asked.reason)
 
     def _drop(self, name: str) -> None:
@@ -275,21 +275,21 @@ class RevivalCheck:
         """Ask nobody any more; those that came back stay remembered."""
         for name in list(self._asked):
             self._drop(name)
-        self._node.timers.cancel(("returns", 0))
+        self._context.timers.cancel(("returns", 0))
 
     # -- those that are back ------------------------------------------------------------
 
     def member_changed(self, member: Member, was: MemberState | None) -> None:
         """Note who comes, who comes back, and who fails as soon as it has come."""
-        now, name = self._node.now, member.name
+        now, name = self._context.now, member.name
         if member.is_active:
-            self._appeared.note(name, now, BACK_MAX)
+            self._appeared.put(name, now, BACK_MAX)
             if was is MemberState.FAILED:
-                self._back.note(name, now, BACK_MAX)
+                self._back.put(name, now, BACK_MAX)
                 if name in self._asked:
                     self._drop(name)
         elif member.state is MemberState.FAILED:
             if now - self._appeared.get(name, -math.inf) < BRIEF_SECONDS:
-                self._brief.note(name, member.life, BACK_MAX)
+                self._brief.put(name, member.life, BACK_MAX)
             else:
                 self._brief.pop(name, None)

@@ -50,23 +50,23 @@ class Search(Protocol):
 class Claims:
     """Weighs what is said of members, and has the table changed by what counts."""
 
-    judge: SuspicionPolicy
+    policy: SuspicionPolicy
     """Says how long suspects have. It is made later, as it needs these rules."""
 
     search: Search
     """Finds members again. It is made later, as what it finds comes here."""
 
     def __init__(
-        self, askings: ProbeTable, rows: TableWriter, admission: Admission, refutation: Refutation
+        self, probes: ProbeTable, writer: TableWriter, admission: Admission, refutation: Refutation
     ) -> None:
-        node = self._node = askings.node
-        self._rows = rows
+        context = self._context = probes.context
+        self._writer = writer
         self._admission = admission
         self._refutation = refutation
-        self.takeover = Takeover(askings, admission, refutation, accept=self.accept, ask=self._ask)
-        self.suspicions = rows.suspicions
-        self.known = ClaimBuilder(node, self.suspicions)
-        self.returns = RevivalCheck(askings, admission, self.known, self.accept)
+        self.takeover = Takeover(probes, admission, refutation, accept=self.accept, ask=self._ask)
+        self.suspicions = writer.suspicions
+        self.known = ClaimBuilder(context, self.suspicions)
+        self.revival = RevivalCheck(probes, admission, self.known, self.accept)
 
     def _ask(self, address: Address, name: str) -> None:
         """Have a member say by stream what is true of it."""
@@ -76,22 +76,22 @@ class Claims:
         """What a claim counts for: :data:`~trio_gossip._model.members.INCARNATION_JUMP_MAX`. The
         member is asked by stream, where its own word counts whole.
         """
-        node = self._node
-        whole, jump = node.traits.accusation_whole, node.traits.accusation_jump
+        context = self._context
+        whole, jump = context.traits.accusation_whole, context.traits.accusation_jump
         if type(claim) is Alive:
             whole = jump = INCARNATION_JUMP_MAX
         if claim.incarnation <= whole:
             return claim
-        entry = node.table.get(claim.name)
+        entry = context.table.get(claim.name)
         if entry is not None:
             known = entry.proven
         else:
-            tombstone = node.table.tombstone(claim.name, now=node.now)
+            tombstone = context.table.tombstone(claim.name, now=context.now)
             known = 0 if tombstone is None else tombstone.incarnation
         if claim.incarnation <= known + jump:
             return claim
-        node.counters.bump("incarnation_far")
-        if entry not in (None, node.me) and not node.leaving and node.spend_answer():
+        context.counters.increment("incarnation_far")
+        if entry not in (None, context.me) and not context.leaving and context.spend_answer():
             self._ask(entry.member.address, claim.name)
         return attrs.evolve(claim, incarnation=known + jump)
 
@@ -99,25 +99,25 @@ class Claims:
 
     def alive(self, claim: Alive, origin: Origin) -> None:
         """A member is said to be alive, at this incarnation, address and meta."""
-        node = self._node
+        context = self._context
         if not origin.is_of(claim):
             claim = self._bounded(claim)
-        if claim.name == node.name:
+        if claim.name == context.name:
             self._refutation.alive_about_me(claim, origin)
             return
-        entry = node.table.get(claim.name)
+        entry = context.table.get(claim.name)
         if entry is None:
             self._newcomer(claim, origin)
-        elif not node.traits.moves_names and self._is_elsewhere(claim, entry.member):
+        elif not context.traits.moves_names and self._is_elsewhere(claim, entry.member):
             self._refutation.report(entry.member, claim.address, entry.member.address)
         elif verdict_on(claim, entry) is Verdict.OLD:
             self._learn_life(claim, entry)
             self._stale_alive(claim, entry, origin)
         elif entry.member.state is not MemberState.ALIVE and (
-            self.returns.is_from_elsewhere(claim, origin)
-            or self.returns.has_to_answer(claim, entry.member.state, origin)
+            self.revival.is_from_elsewhere(claim, origin)
+            or self.revival.has_to_answer(claim, entry.member.state, origin)
         ):
-            self.returns.verify(claim, None, origin)
+            self.revival.verify(claim, None, origin)
         elif self.takeover.must_verify(claim, entry, origin):
             self.takeover.verify(claim, entry, origin)
         elif self._is_admitted(claim, entry, origin):
@@ -133,36 +133,36 @@ class Claims:
         """Older members passed on a member without its life, and now somebody knows it."""
         member = entry.member
         if claim.incarnation == member.incarnation and claim.life and not member.life:
-            self._rows.write(attrs.evolve(member, life=claim.life), Reason.ANNOUNCED)
+            self._writer.write(attrs.evolve(member, life=claim.life), Reason.ANNOUNCED)
 
     def _stale_alive(self, claim: Alive, entry: Entry, origin: Origin) -> None:
         """What we know is as new or newer. Only the member itself is told so; and of a claim that
         contradicts ours at the same incarnation, for neither of the two can win: it has to bid.
         """
-        node = self._node
-        node.counters.bump("alive_stale")
+        context = self._context
+        context.counters.increment("alive_stale")
         held = entry.member
         # Only what makes the other side move: answering an equal claim with our own view lets
         # two members that were told different addresses of a third answer each other for ever.
         news = entry.proven > claim.incarnation or held.state is not MemberState.ALIVE
         if held.state is MemberState.FAILED or (news and origin.address == claim.address):
-            self.returns.held_against(claim, held.address, origin)
+            self.revival.on_stale_claim(claim, held.address, origin)
         contradicts = claim.incarnation == held.incarnation and not says_the_same(claim, held)
-        if contradicts and held.is_active and node.spend_answer():
+        if contradicts and held.is_active and context.spend_answer():
             # After a restart at once it may be ours that is of the life before.
             ours = (claim_of(held),) if is_another_life(claim, held) else ()
-            node.outbox.packet(held.address, held.name, claim, *ours, piggyback=False)
+            context.outbox.packet(held.address, held.name, claim, *ours, piggyback=False)
 
     def _newcomer(self, claim: Alive, origin: Origin) -> None:
-        node = self._node
-        tombstone = node.table.tombstone(claim.name, now=node.now)
+        context = self._context
+        tombstone = context.table.tombstone(claim.name, now=context.now)
         if tombstone is not None and claim.incarnation <= tombstone.incarnation:
-            node.counters.bump("alive_stale")
-            self.returns.held_against(claim, tombstone.address, origin)
+            context.counters.increment("alive_stale")
+            self.revival.on_stale_claim(claim, tombstone.address, origin)
         elif not self._is_admitted(claim, None, origin):
             return
-        elif self.returns.must_verify(claim, tombstone, origin):
-            self.returns.verify(claim, tombstone, origin)
+        elif self.revival.must_verify(claim, tombstone, origin):
+            self.revival.verify(claim, tombstone, origin)
         else:
             self.accept(claim, origin.reason)
 
@@ -171,8 +171,8 @@ class Claims:
 
     def accept(self, claim: Alive, reason: Reason) -> None:
         """Believe a newer alive claim, of a member that is known or not."""
-        rows = self._rows
-        rows.write(claimed_member(claim), reason, claim, rows.grounds(claim.name))
+        writer = self._writer
+        writer.write(claimed_member(claim), reason, claim, writer.grounds(claim.name))
 
     # -- suspect and dead ---------------------------------------------------------------
 
@@ -180,50 +180,50 @@ class Claims:
         self, claim: Suspect | Dead, origin: Origin, tried: tuple[str, ...] = ()
     ) -> None:
         """A member is accused of not answering, or declared failed, or says itself that it left."""
-        node = self._node
+        context = self._context
         claim = self._bounded(claim)
-        entry = node.table.get(claim.name)
+        entry = context.table.get(claim.name)
         verdict = verdict_on(claim, entry)
         if entry is None:
             is_suspect = isinstance(claim, Suspect)
-            node.counters.bump("suspect_unknown" if is_suspect else "dead_unknown")
-        elif entry is node.me:
+            context.counters.increment("suspect_unknown" if is_suspect else "dead_unknown")
+        elif entry is context.me:
             self._accused(claim, origin)
         elif isinstance(claim, Suspect) and claim.accuser == claim.name:
-            node.counters.bump("suspect_of_itself")
+            context.counters.increment("suspect_of_itself")
         elif verdict is Verdict.OLD:
             self._stale_accusation(claim, entry, origin)
         elif verdict is Verdict.WITNESSED:
             # It changes nothing, but proves that this incarnation exists: an alive at or below it
             # is stale.
-            node.table.witness(entry, claim.incarnation)
+            context.table.witness(entry, claim.incarnation)
         elif isinstance(claim, Dead):
             self._ended(claim, entry, origin)
-        elif (admitted := self.judge.admitted(claim, origin)) is None:
+        elif (admitted := self.policy.admitted(claim, origin)) is None:
             return
         elif verdict is Verdict.CONFIRMED:
-            self.judge.confirm(admitted, entry, tried)
+            self.policy.confirm(admitted, entry, tried)
         else:
             self._start_suspicion(admitted, entry, origin, tried)
 
     def _accused(self, claim: Suspect | Dead, origin: Origin) -> None:
         """It is this member that is accused."""
-        accusers = self.judge.to_be_told(claim) if isinstance(claim, Suspect) else ()
+        accusers = self.policy.to_be_told(claim) if isinstance(claim, Suspect) else ()
         if isinstance(claim, Dead):
             self._refutation.declared_failed(claim)
         self._refutation.accused(claim.incarnation, origin, accusers)
 
     def _stale_accusation(self, claim: Suspect | Dead, entry: Entry, origin: Origin) -> None:
         """The accuser has not heard of the refutation: tell it, if it told us itself."""
-        node = self._node
-        node.counters.bump("accusation_stale")
-        accuser = node.table.get(claim.accuser)
+        context = self._context
+        context.counters.increment("accusation_stale")
+        accuser = context.table.get(claim.accuser)
         if (
             entry.member.state is MemberState.ALIVE
             and accuser is not None
             and accuser.member.address == origin.address
         ):
-            origin.answer(node, claim.accuser, claim_of(entry.member))
+            origin.answer(context, claim.accuser, claim_of(entry.member))
 
     def _start_suspicion(
         self, claim: Suspect, entry: Entry, origin: Origin, tried: tuple[str, ...]
@@ -231,30 +231,30 @@ class Claims:
         """Suspect a member, or suspect it anew: an accusation at a higher incarnation proves
         that it refuted the former one, so its time starts again.
         """
-        node = self._node
-        self._rows.drop_suspicion(claim.name)
-        reason = Reason.PROBE_FAILED if claim.accuser == node.name else Reason.ACCUSED
+        context = self._context
+        self._writer.drop_suspicion(claim.name)
+        reason = Reason.PROBE_FAILED if claim.accuser == context.name else Reason.ACCUSED
         if origin.reason is Reason.SYNCED:
             reason = Reason.SYNCED
-        self._suspect(self.judge.begin(claim, entry, tried), entry, reason)
+        self._suspect(self.policy.start(claim, entry, tried), entry, reason)
 
-    def hold(self, suspicion: BaseSuspicion, entry: Entry) -> None:
+    def suspect_privately(self, suspicion: BaseSuspicion, entry: Entry) -> None:
         """Suspect a member in private: the application hears of it, and nobody else."""
         self._suspect(suspicion, entry, Reason.PROBE_FAILED)
 
     def _suspect(self, suspicion: BaseSuspicion, entry: Entry, reason: Reason) -> None:
-        name, now = entry.member.name, self._node.now
+        name, now = entry.member.name, self._context.now
         self.suspicions[name] = suspicion
         suspect = with_state(entry.member, MemberState.SUSPECT, suspicion.incarnation)
         news = None if suspicion.private else suspicion.accusation(name, now)
-        self._rows.write(suspect, reason, news, suspicion.grounds(now))
+        self._writer.write(suspect, reason, news, suspicion.grounds(now))
 
-    def acquit(self, name: str, reason: Reason) -> None:
+    def clear_suspicion(self, name: str, reason: Reason) -> None:
         """End a suspicion that nobody else was told of: the member is alive as it was."""
-        entry = self._node.table.get(name)
+        entry = self._context.table.get(name)
         assert entry is not None, "a suspicion outlived its row"
         alive = with_state(entry.member, MemberState.ALIVE, entry.member.incarnation)
-        self._rows.write(alive, reason, None, self._rows.grounds(name))
+        self._writer.write(alive, reason, None, self._writer.grounds(name))
 
     def is_private(self, name: str) -> bool:
         """Whether this node suspects a member and nobody else was told."""
@@ -262,25 +262,25 @@ class Claims:
         return suspicion is not None and suspicion.private
 
     def _ended(self, claim: Dead, entry: Entry, origin: Origin) -> None:
-        node, member = self._node, entry.member
+        context, member = self._context, entry.member
         if claim.is_goodbye:  # its own word counts more than what others said of it before
             left = with_state(member, MemberState.LEFT, claim.incarnation)
-            self._rows.write(left, Reason.GOODBYE, claim)
+            self._writer.write(left, Reason.GOODBYE, claim)
             return
         # With the accusation in one packet: the member that found out that a process has ended.
-        is_sudden = member.state is MemberState.SUSPECT and entry.changed_at == node.now
-        accuser = node.table.get(claim.accuser)
+        is_sudden = member.state is MemberState.SUSPECT and entry.changed_at == context.now
+        accuser = context.table.get(claim.accuser)
         self.fail(claim, Reason.REPORTED)
         if is_sudden and accuser is not None and accuser.member.address == origin.address:
-            node.is_told_to_all(claim.name)
+            context.is_told_to_all(claim.name)
 
     def fail(self, claim: Dead, reason: Reason) -> None:
         """A member has failed: others say so, or the time of a suspect is over."""
-        entry = self._node.table.get(claim.name)
+        entry = self._context.table.get(claim.name)
         assert entry is not None, "a suspicion outlived its row"
-        grounds = self._rows.grounds(claim.name)
+        grounds = self._writer.grounds(claim.name)
         if reason is Reason.REPORTED:
             accusers = tuple(dict.fromkeys((*grounds.accusers, claim.accuser)))
             grounds = attrs.evolve(grounds, accusers=accusers)
         failed = with_state(entry.member, MemberState.FAILED, claim.incarnation)
-        self._rows.write(failed, reason, claim, grounds)
+        self._writer.write(failed, reason, claim, grounds)

@@ -53,7 +53,7 @@ NO_GROUNDS: Final = Grounds()
 class Newcomers(Protocol):
     """Decides how the others hear of a newcomer."""
 
-    def may_tell(self) -> bool:
+    def may_announce(self) -> bool:
         """Whether to tell them of the one just learned."""
         ...
 
@@ -79,7 +79,7 @@ class Keeper(Protocol):
 class TableWriter:
     """Writes the rows of other members. Of its own the member writes itself, see ``presence``."""
 
-    judge: SuspicionPolicy
+    policy: SuspicionPolicy
     """Says how long suspects have. It is made later, as it needs the rules."""
 
     newcomers: Newcomers
@@ -91,8 +91,8 @@ class TableWriter:
     keepers: Sequence[Keeper]
     """Have to forget a member together with its row."""
 
-    def __init__(self, node: Context) -> None:
-        self._node = node
+    def __init__(self, context: Context) -> None:
+        self._context = context
         self.suspicions: dict[str, BaseSuspicion] = {}
         """Of each row that is suspect."""
 
@@ -109,10 +109,10 @@ class TableWriter:
         members, on which paces depend; the others hear ``news``; the application hears of it; the
         followers.
         """
-        node, name, state = self._node, member.name, member.state
-        entry = node.table.get(name)
+        context, name, state = self._context, member.name, member.state
+        entry = context.table.get(name)
         before = None if entry is None else entry.member
-        held = before or node.table.tombstone(name, now=node.now)
+        held = before or context.table.tombstone(name, now=context.now)
         was = None if held is None else held.state
         was_active = before is not None and before.is_active
         has_come = member.is_active and not was_active
@@ -123,17 +123,17 @@ class TableWriter:
         if state is not MemberState.SUSPECT:
             self.drop_suspicion(name)
         if entry is None:
-            node.table.insert(member, now=node.now, rng=node.rng)
+            context.table.insert(member, now=context.now, rng=context.rng)
         else:
-            node.table.replace(entry, member, now=node.now)
+            context.table.replace(entry, member, now=context.now)
         if has_come:
-            node.timers.cancel(("reap", name))
+            context.timers.cancel(("reap", name))
         elif has_ended:
-            node.timers.set(("reap", name), node.now + node.config.reap_time)
+            context.timers.set(("reap", name), context.now + context.config.reap_time)
         if has_come or has_ended:
-            node.members_changed()
-        if news is not None and (before is not None or self.newcomers.may_tell()):
-            node.tell(news)
+            context.members_changed()
+        if news is not None and (before is not None or self.newcomers.may_announce()):
+            context.enqueue_broadcast(news)
         if before is not None and was_active and state is MemberState.ALIVE:
             self._goes_on(before, member, reason, grounds)
         elif state is not was:
@@ -155,21 +155,21 @@ class TableWriter:
             why = Reason.REFUTED if is_refuted else reason
             self._notify(MemberRecovered, member, why, Grounds(grounds.accusers))
         if moved or before.meta != member.meta or before.versions != member.versions:
-            node = self._node
-            node.table.version += 1
-            version, score = node.table.version, node.awareness.score
-            node.outbox.notify(
+            context = self._context
+            context.table.version += 1
+            version, score = context.table.version, context.awareness.score
+            context.outbox.notify(
                 MemberUpdated(member, version, reason, health_score=score, previous=before)
             )
 
     def reap(self, name: str) -> None:
         """Timer: forget a member that was failed or left for the reap time; its tombstone stays."""
-        node = self._node
-        entry = node.table.get(name)
+        context = self._context
+        entry = context.table.get(name)
         assert entry is not None, "a row went without its reap timer"
-        if node.table.tombstones_full:
-            node.counters.bump("tombstone_dropped")
-        node.table.bury(entry, now=node.now, keep=node.config.tombstone_time)
+        if context.table.tombstones_full:
+            context.counters.increment("tombstone_dropped")
+        context.table.bury(entry, now=context.now, keep=context.config.tombstone_time)
         for keeper in self.keepers:
             keeper.forget(name)
         self._notify(MemberReaped, entry.member, Reason.REAPED)
@@ -180,29 +180,29 @@ class TableWriter:
         """End the suspicion of a member, if there is one."""
         suspicion = self.suspicions.pop(name, None)
         if suspicion is not None:
-            self.judge.dropped(name, suspicion)
+            self.policy.dropped(name, suspicion)
 
     def grounds(self, name: str) -> Grounds:
         """Why a member is suspected, if it is."""
         suspicion = self.suspicions.get(name)
-        return NO_GROUNDS if suspicion is None else suspicion.grounds(self._node.now)
+        return NO_GROUNDS if suspicion is None else suspicion.grounds(self._context.now)
 
     # -- inside -------------------------------------------------------------------------
 
     def _notify(
         self, event: type[_Event], member: Member, reason: Reason, grounds: Grounds = NO_GROUNDS
     ) -> None:
-        node = self._node
-        node.table.version += 1
-        node.counters.bump(f"member_{_COUNTED[event]}")
-        node.outbox.notify(
+        context = self._context
+        context.table.version += 1
+        context.counters.increment(f"member_{_COUNTED[event]}")
+        context.outbox.notify(
             event(
                 member,
-                node.table.version,
+                context.table.version,
                 reason,
                 grounds.accusers,
                 grounds.tried,
-                node.awareness.score,
+                context.awareness.score,
                 evidence=grounds.evidence,
                 testimony=grounds.testimony,
                 steps=grounds.steps,

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from trio_gossip.engine._probe import ProbeTable, Way
     from trio_gossip.engine.membership._table import Entry
 
-QUICK_LOOKS_PER_SECOND: Final = 20.0
+FAST_PROBES_PER_SECOND: Final = 20.0
 """Quick looks that may begin in a second; the probes find the members left out."""
 
 PING_SECONDS: Final = 0.01
@@ -47,27 +47,27 @@ class Look(Probe):
     """One quick look. ``ended`` hears whether the process is gone; None if that is not clear."""
 
     def __init__(
-        self, askings: ProbeTable, target: Member, ended: Callable[[Look, bool | None], None]
+        self, probes: ProbeTable, target: Member, ended: Callable[[Look, bool | None], None]
     ) -> None:
-        super().__init__(askings, target.name, target.address)
+        super().__init__(probes, target.name, target.address)
         self.target = target
         self._ended = ended
-        self._patience = self._node.round_trips.quick(target.name)
+        self._patience = self._context.round_trips.quick(target.name)
         """Seconds in which a member that lives has answered."""
         self._is_unheard = False
         """Whether its host has said that nobody takes packets there either."""
         self.findings: dict[str, Evidence] = {}
         """Those that found the port closed to streams."""
 
-    def begin(self, helpers: list[Entry]) -> None:
+    def start(self, helpers: list[Entry]) -> None:
         """Ask in all ways at once."""
-        self.through(helpers, 2 * self._patience, piggyback=False)
+        self.ping_indirect(helpers, 2 * self._patience, piggyback=False)
         self.dial(self.target, 2 * self._patience)
         self.step()
 
     def step(self) -> None:
         """Ping again, until it is clear or takes too long to be."""
-        now = self._node.now
+        now = self._context.now
         if self._is_clear:
             self._finish(is_gone=True)
         elif now >= self.began + 2 * self._patience and not self._has_ended:
@@ -78,7 +78,7 @@ class Look(Probe):
 
     def answered(self, way: Way) -> None:
         """It lives, whatever its host says of streams."""
-        self._node.guard.heard()
+        self._context.guard.heard()
         self._finish(is_gone=False)
 
     def helper_failed(self, helper: str) -> None:
@@ -88,7 +88,7 @@ class Look(Probe):
 
     def stream_failed(self, found: Evidence) -> None:
         if found is Evidence.REFUSED:
-            self.findings = {self._node.name: found, **self.findings}
+            self.findings = {self._context.name: found, **self.findings}
             self._hurry()
         elif found is Evidence.STALLED and self.dials <= REDIALS:
             self.dial(self.target, 2 * self._patience)
@@ -100,13 +100,13 @@ class Look(Probe):
     @property
     def _has_ended(self) -> bool:
         """We and a helper found its port closed: all that is missing is its silence."""
-        return self._node.name in self.findings and len(self.findings) > 1
+        return self._context.name in self.findings and len(self.findings) > 1
 
     @property
     def _is_clear(self) -> bool:
-        node = self._node
-        patience = self._patience * (LOSSY_FACTOR if node.losses.is_lossy else 1)
-        return self._has_ended and (self._is_unheard or node.now >= self.began + patience)
+        context = self._context
+        patience = self._patience * (LOSSY_FACTOR if context.losses.is_lossy else 1)
+        return self._has_ended and (self._is_unheard or context.now >= self.began + patience)
 
     def _hurry(self) -> None:
         if self._is_clear:
@@ -120,40 +120,40 @@ class Look(Probe):
 class FastProbe:
     """Looks at members whose lifelines have broken, and hands on what is not clear."""
 
-    def __init__(self, askings: ProbeTable, lifelines: Lifelines, scanner: ProbeScheduler) -> None:
-        self._node = askings.node
-        self._askings = askings
+    def __init__(self, probes: ProbeTable, lifelines: Lifelines, scheduler: ProbeScheduler) -> None:
+        self._context = probes.context
+        self._probes = probes
         self._lifelines = lifelines
-        self._scanner = scanner
-        self._tokens = TokenBucket(QUICK_LOOKS_PER_SECOND, QUICK_LOOKS_PER_SECOND)
+        self._scheduler = scheduler
+        self._tokens = TokenBucket(FAST_PROBES_PER_SECOND, FAST_PROBES_PER_SECOND)
         self._looks: dict[str, Look] = {}
 
-    def begin(self, name: str) -> None:
+    def start(self, name: str) -> None:
         """Timer: the host of a member has closed a lifeline, and it is our turn to look."""
-        node = self._node
-        entry = node.table.get(name)
-        if entry is None or not entry.member.is_active or node.leaving or name in self._looks:
+        context = self._context
+        entry = context.table.get(name)
+        if entry is None or not entry.member.is_active or context.leaving or name in self._looks:
             return
-        if not self._tokens.take(node.now):
-            node.counters.bump("quick_looks_full")
+        if not self._tokens.try_acquire(context.now):
+            context.counters.increment("quick_looks_full")
             return
-        look = Look(self._askings, entry.member, self._ended)
+        look = Look(self._probes, entry.member, self._ended)
         if look.number() is not None:
-            node.counters.bump("quick_looks")
+            context.counters.increment("quick_looks")
             self._looks[name] = look
-            look.begin(self._helpers(entry.member))
+            look.start(self._helpers(entry.member))
 
     def _helpers(self, target: Member) -> list[Entry]:
-        node = self._node
+        context = self._context
         near = self._lifelines.neighbours(target)[:NEIGHBOURS]
         names = [entry.member.name for entry in near]
-        others = node.peers(node.config.helpers, besides=target, after=names)
-        return [*near, *(each for each in others if each not in near)][: node.config.helpers]
+        others = context.peers(context.config.helpers, besides=target, after=names)
+        return [*near, *(each for each in others if each not in near)][: context.config.helpers]
 
     def _ended(self, look: Look, is_gone: bool | None) -> None:
         del self._looks[look.name]
         if is_gone:
-            self._scanner.inquiry.convict(look.target, look.findings, look.began)
+            self._scheduler.tracker.convict(look.target, look.findings, look.began)
         elif is_gone is None:
-            self._node.counters.bump("quick_looks_unclear")
-            self._scanner.doubt(look.name)
+            self._context.counters.increment("quick_looks_unclear")
+            self._scheduler.doubt(look.name)

@@ -37,42 +37,42 @@ class LifeguardProbe(Probing):
     """One round. ``ended`` hears whether it has failed."""
 
     def __init__(
-        self, askings: ProbeTable, target: Member, ended: Callable[[LifeguardProbe, bool], None]
+        self, probes: ProbeTable, target: Member, ended: Callable[[LifeguardProbe, bool], None]
     ) -> None:
-        super().__init__(askings, target)
+        super().__init__(probes, target)
         self._ended = ended
-        self._ends = self.began + self._node.awareness.scale(self._node.config.probe_interval)
+        self._ends = self.began + self._context.awareness.scale(self._context.config.probe_interval)
         self._is_late = False
         """Whether the time for a direct answer is over."""
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Ping. A suspect learns of it from the very ping that it can answer: the buddy system."""
-        node, target = self._node, self.target
-        self.wait(min(node.now + node.config.probe_timeout, self._ends))
+        context, target = self._context, self.target
+        self.wait(min(context.now + context.config.probe_timeout, self._ends))
         if target.state is MemberState.SUSPECT:
-            self.ping(Suspect(target.incarnation, target.name, node.name))
+            self.ping(Suspect(target.incarnation, target.name, context.name))
         else:
             self.ping(piggyback=True)
 
     def step(self) -> None:
         """No answer in time: ask helpers and try a stream, or judge when that was done."""
-        node = self._node
+        context = self._context
         if self._is_late:
-            node.counters.bump("probe_failed")
+            context.counters.increment("probe_failed")
             # Each helper that stayed silent is a sign that it is we who cannot hear. Without
             # helpers, the failure itself is one.
-            node.awareness.apply(len(self.helpers) - len(self.nacks) if self.helpers else 1)
+            context.awareness.apply(len(self.helpers) - len(self.nacks) if self.helpers else 1)
             self._ended(self, True)
             return
         self._is_late = True
         self.judge_network(lost=True)
         self.wait(self._ends)
-        helpers = node.peers(node.config.indirect_probes, besides=self.target)
-        self.through(helpers, self._ends - node.now, piggyback=True)
-        self.dial(self.target, self._ends - node.now)
+        helpers = context.peers(context.config.indirect_probes, besides=self.target)
+        self.ping_indirect(helpers, self._ends - context.now, piggyback=True)
+        self.dial(self.target, self._ends - context.now)
 
     def answered(self, way: Way) -> None:
-        self._node.awareness.apply(-1)
+        self._context.awareness.apply(-1)
         self.count(way, is_prompt=not self._is_late)
         self._ended(self, False)
 
@@ -80,48 +80,48 @@ class LifeguardProbe(Probing):
 class Prober(Detector):
     """Runs one probe after another; a failed one becomes a suspicion."""
 
-    def __init__(self, askings: ProbeTable, claims: Claims) -> None:
-        self._node = askings.node
-        self._askings = askings
+    def __init__(self, probes: ProbeTable, claims: Claims) -> None:
+        self._context = probes.context
+        self._probes = probes
         self._claims = claims
         self._probe: LifeguardProbe | None = None
         self._tick_missed = False
 
     def start(self) -> None:
         """Begin, at a random moment of the interval so that members do not probe in step."""
-        node = self._node
-        delay = node.rng.random() * node.config.probe_interval
-        node.timers.set(("probe_tick", 0), node.now + delay)
+        context = self._context
+        delay = context.rng.random() * context.config.probe_interval
+        context.timers.set(("probe_tick", 0), context.now + delay)
 
     def stop(self) -> None:
         """Stop probing; a running probe comes to nothing."""
-        self._node.timers.cancel(("probe_tick", 0))
+        self._context.timers.cancel(("probe_tick", 0))
         self._tick_missed = False
         if self._probe is not None:
             self._ended(self._probe, False)
 
     def tick(self) -> None:
         """Timer: start the next round. One tick that falls into a long round is made up for."""
-        node = self._node
-        node.timers.set(("probe_tick", 0), node.now + node.config.probe_interval)
+        context = self._context
+        context.timers.set(("probe_tick", 0), context.now + context.config.probe_interval)
         if self._probe is not None:
             self._tick_missed = True
             return
-        entry = node.table.next_in_walk(self._wanted, node.rng)
+        entry = context.table.next_in_walk(self._wanted, context.rng)
         if entry is None:
             return
-        probe = LifeguardProbe(self._askings, entry.member, self._ended)
+        probe = LifeguardProbe(self._probes, entry.member, self._ended)
         if probe.number() is not None:
-            if node.awareness.score:
-                node.counters.bump("probe_degraded")
+            if context.awareness.score:
+                context.counters.increment("probe_degraded")
             self._probe = probe
-            probe.begin()
+            probe.start()
 
     def _wanted(self, entry: Entry) -> bool:
-        return entry is not self._node.me and entry.member.is_active
+        return entry is not self._context.me and entry.member.is_active
 
     def _ended(self, probe: LifeguardProbe, has_failed: bool) -> None:
-        node = self._node
+        context = self._context
         self._probe = None
         probe.end()
         if not has_failed or probe.nacks:
@@ -130,9 +130,9 @@ class Prober(Detector):
             self.silent_rounds += 1
         if self._tick_missed:
             self._tick_missed = False
-            node.timers.set(("probe_tick", 0), node.now)
+            context.timers.set(("probe_tick", 0), context.now)
         if has_failed:
-            accusation = Suspect(probe.target.incarnation, probe.name, node.name)
+            accusation = Suspect(probe.target.incarnation, probe.name, context.name)
             self._claims.accusation(accusation, OWN, probe.tried())
 
 
@@ -200,55 +200,55 @@ class Suspicion(BaseSuspicion):
 class Lifeguard(SuspicionPolicy):
     """Lifeguard's LHA-Suspicion, as memberlist has it."""
 
-    def __init__(self, node: Context, claims: Claims) -> None:
-        self._node = node
+    def __init__(self, context: Context, claims: Claims) -> None:
+        self._context = context
         self._claims = claims
 
     def admitted(self, claim: Suspect, origin: Origin) -> Suspect | None:
         return claim
 
-    def begin(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> Suspicion:
-        node = self._node
-        config = node.config
-        n = node.table.active
+    def start(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> Suspicion:
+        context = self._context
+        config = context.config
+        n = context.table.active
         minimum = suspicion_minimum(config.suspicion_mult, n, config.probe_interval)
         suspicion = Suspicion(
             incarnation=claim.incarnation,
-            started=node.now,
+            started=context.now,
             minimum=minimum,
             maximum=minimum * config.suspicion_max_timeout_mult,
             wanted=confirmations_wanted(config.suspicion_mult, n),
             accusers=[claim.accuser],
             tried=tried,
         )
-        node.timers.set(("suspicion", claim.name), suspicion.deadline)
+        context.timers.set(("suspicion", claim.name), suspicion.deadline)
         return suspicion
 
     def confirm(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> None:
-        node = self._node
+        context = self._context
         suspicion = self._of(claim.name)
-        if claim.accuser == node.name and tried:
+        if claim.accuser == context.name and tried:
             suspicion.tried = tried
-        accuser = node.table.get(claim.accuser)
+        accuser = context.table.get(claim.accuser)
         if accuser is None or not accuser.member.is_active:
-            node.counters.bump("accuser_unknown")  # names are free: they must not add up
+            context.counters.increment("accuser_unknown")  # names are free: they must not add up
             return
         if suspicion.confirm(claim.accuser):
             # Never in the past: a deadline that a wake-up could not have met looks like a stall.
-            node.timers.set(("suspicion", claim.name), max(node.now, suspicion.deadline))
-            node.tell(claim)
-            node.counters.bump("suspicion_confirmed")
+            context.timers.set(("suspicion", claim.name), max(context.now, suspicion.deadline))
+            context.enqueue_broadcast(claim)
+            context.counters.increment("suspicion_confirmed")
 
     def expired(self, name: str) -> None:
         """Timer: a suspect did not refute in time. Declare it failed."""
         suspicion = self._of(name)
         if suspicion.confirmations < suspicion.wanted:
-            self._node.counters.bump("suspicion_unconfirmed")
-        accusation = Dead(suspicion.incarnation, name, self._node.name)
+            self._context.counters.increment("suspicion_unconfirmed")
+        accusation = Dead(suspicion.incarnation, name, self._context.name)
         self._claims.fail(accusation, Reason.SUSPICION_EXPIRED)
 
     def dropped(self, name: str, suspicion: BaseSuspicion) -> None:
-        self._node.timers.cancel(("suspicion", name))
+        self._context.timers.cancel(("suspicion", name))
 
     def listed(self, record: Record, entry: Entry | None, origin: Origin) -> bool:
         return False

@@ -112,10 +112,10 @@ class Lifelines:
     failed.
     """
 
-    def __init__(self, node: Context, streams: Streams, *, watches: bool) -> None:
-        self._node = node
+    def __init__(self, context: Context, streams: Streams, *, watches: bool) -> None:
+        self._context = context
         self._streams = streams
-        config = node.config
+        config = context.config
         is_on = watches and config.kernel_evidence and config.detector != "memberlist"
         self._wanted_count = config.lifelines if is_on else 0
         self._is_in_time = config.floor_silent >= config.lifeline_idle + UNANSWERED_SECONDS
@@ -142,17 +142,17 @@ class Lifelines:
         without a word of the process: no router does that for it.
         """
         at, life = self._ended.get(name, (-math.inf, 0))
-        return self._node.now - at < ENDED_SECONDS and life == self._life_of(name)
+        return self._context.now - at < ENDED_SECONDS and life == self._life_of(name)
 
     def _life_of(self, name: str) -> int:
-        entry = self._node.table.get(name)
+        entry = self._context.table.get(name)
         return 0 if entry is None else entry.member.life
 
     def neighbours(self, member: Member) -> list[Entry]:
         """Members that may have lifelines to a member that is next to us as well: they know most of
         it.
         """
-        entries = map(self._node.table.get, (*self._theirs, *self._ours))
+        entries = map(self._context.table.get, (*self._theirs, *self._ours))
         return [
             entry
             for entry in entries
@@ -168,49 +168,49 @@ class Lifelines:
         are not next any more, and dial one that is. A member that was not next at the last look has
         to wait: tables that differ for a moment cost nothing.
         """
-        node = self._node
+        context = self._context
         if not self._wanted_count:
             return
         before = self._next
-        found = node.successors(node.now, self._is_there, self._wanted_count)
+        found = context.successors(context.now, self._is_there, self._wanted_count)
         self._next = [entry.member.name for entry in found]
         self._pauses = {name: self._pauses[name] for name in self._next if name in self._pauses}
         for name, line in list(self._ours.items()):
             if name in self._next:
-                line.wanted = node.now
+                line.wanted = context.now
                 continue
-            entry = node.table.get(name)
-            is_spare = node.now - line.wanted >= SPARE_SECONDS
+            entry = context.table.get(name)
+            is_spare = context.now - line.wanted >= SPARE_SECONDS
             if is_spare or entry is None or not entry.member.is_active:
                 self._release(line)
         missing = [
             entry.member
             for entry in found
             if entry.member.name not in self._ours
-            and self._pauses.get(entry.member.name, (-math.inf, 0.0))[0] <= node.now
+            and self._pauses.get(entry.member.name, (-math.inf, 0.0))[0] <= context.now
         ]
         if missing:
-            node.timers.set(("lifelines", 0), node.now + LIFELINE_PAUSE)
+            context.timers.set(("lifelines", 0), context.now + LIFELINE_PAUSE)
         for member in missing:
             if member.name in before:
                 self._dial(member)
                 return
 
     def _is_there(self, entry: Entry) -> bool:
-        return entry is not self._node.me and entry.member.state is MemberState.ALIVE
+        return entry is not self._context.me and entry.member.state is MemberState.ALIVE
 
     def _dial(self, member: Member) -> None:
         line = self._ours[member.name] = _Line(self, member.name, is_ours=True)
         line.exchange = self._streams.dial(
-            line, member.address, member.name, self._node.config.stream_timeout
+            line, member.address, member.name, self._context.config.stream_timeout
         )
-        self._node.counters.bump("lifeline_dialled")
+        self._context.counters.increment("lifeline_dialled")
 
     def stop(self) -> None:
         """This member leaves, and says so on each lifeline."""
-        self._node.timers.cancel(("lifelines", 0))
+        self._context.timers.cancel(("lifelines", 0))
         for line in (*self._ours.values(), *self._theirs.values()):
-            self._node.timers.cancel(("lifeline", line.name))
+            self._context.timers.cancel(("lifeline", line.name))
             self._release(line)
         self._next.clear()
 
@@ -234,18 +234,22 @@ class Lifelines:
         """Another member wants to hold on to us: one that we know, and from its own host, or one
         from which its packets come, unless the transport vouches for it.
         """
-        node = self._node
-        entry = node.table.get(frame.source)
-        if frame.target != node.name:
-            self._streams.refuse(exchange, RefusalReason.WRONG_MEMBER, f"this is {node.name}"[:200])
+        context = self._context
+        entry = context.table.get(frame.source)
+        if frame.target != context.name:
+            self._streams.refuse(
+                exchange, RefusalReason.WRONG_MEMBER, f"this is {context.name}"[:200]
+            )
         elif not self._wanted_count:
             self._streams.refuse(exchange, RefusalReason.MALFORMED, "no lifelines here")
-        elif node.leaving:
-            self._streams.refuse(exchange, RefusalReason.LEAVING, f"{node.name} is leaving"[:200])
+        elif context.leaving:
+            self._streams.refuse(
+                exchange, RefusalReason.LEAVING, f"{context.name} is leaving"[:200]
+            )
         elif (
             entry is None
             or not entry.member.is_active
-            or not (exchange.names or node.speaks_from(entry.member, exchange.address.host))
+            or not (exchange.names or context.speaks_from(entry.member, exchange.address.host))
         ):
             self._streams.refuse(exchange, RefusalReason.NOT_ADMITTED, "not known here")
         elif not self._has_room(frame.source):
@@ -256,7 +260,7 @@ class Lifelines:
                 self._release(former)
             line = self._theirs[frame.source] = _Line(self, frame.source, is_ours=False)
             line.exchange = exchange.id
-            line.since = node.now
+            line.since = context.now
             exchange.session = line
             exchange.peer_name = frame.source
             self._streams.send(exchange, LineHeld())
@@ -277,19 +281,19 @@ class Lifelines:
 
     def _distance(self, name: str) -> int:
         """From a member to this one, the way that the ring goes."""
-        return (mark_of(self._node.name) - mark_of(name)) % MARKS
+        return (mark_of(self._context.name) - mark_of(name)) % MARKS
 
     # -- what becomes of them -----------------------------------------------------------
 
     def opened(self, exchange: Exchange, line: _Line) -> None:
         """The member has taken our stream."""
-        self._streams.send(exchange, LineOpen(self._node.name, line.name))
+        self._streams.send(exchange, LineOpen(self._context.name, line.name))
 
     def on_frame(self, exchange: Exchange, line: _Line, frame: Frame) -> None:
         """The other end is held, and from now on nothing is sent; or it is let go on purpose."""
         if isinstance(frame, LineHeld) and not line.is_held:
-            line.since = self._node.now
-            self._streams.rest(exchange, self._node.config.lifeline_idle)
+            line.since = self._context.now
+            self._streams.rest(exchange, self._context.config.lifeline_idle)
         elif isinstance(frame, LineReleased) and line.is_held:
             self._streams.close(exchange)
             self.over(line, PAUSE_MIN)
@@ -300,31 +304,31 @@ class Lifelines:
         """There is none for now. As long as that is so, the ring asks this member itself."""
         self._forget(line)
         if line.is_ours:
-            self._pauses[line.name] = (self._node.now + pause, pause)
+            self._pauses[line.name] = (self._context.now + pause, pause)
 
     def failed(self, line: _Line, failure: DialFailure) -> None:
         """A lifeline broke, or could not be had."""
-        node = self._node
-        lasted = node.now - line.since
+        context = self._context
+        lasted = context.now - line.since
         _, before = self._pauses.get(line.name, (0.0, 0.0))
         again = PAUSE_MIN if lasted > PAUSE_MAX else min(max(2 * before, PAUSE_MIN), PAUSE_MAX)
         self.over(line, again)
         if not line.is_held:
             return
-        node.counters.bump(f"lifeline_{failure.value}")
+        context.counters.increment(f"lifeline_{failure.value}")
         if failure is DialFailure.ENDED and line.is_ours:
             # Where we were dialled we do not know whose host it was: others may live there too.
-            self._ended.note(line.name, (node.now, self._life_of(line.name)), ENDED_MAX)
+            self._ended.put(line.name, (context.now, self._life_of(line.name)), ENDED_MAX)
         if failure in SILENCES:
-            node.timers.set(("unheard", line.name), node.now)
+            context.timers.set(("unheard", line.name), context.now)
         elif failure is DialFailure.ENDED:
             key = ("lifeline", line.name)
-            at = node.now + self._turn(line) * TURN_SECONDS
-            node.timers.set(key, min(at, node.timers.deadline(key)))
+            at = context.now + self._turn(line) * TURN_SECONDS
+            context.timers.set(key, min(at, context.timers.deadline(key)))
         elif failure is DialFailure.RESET and line.is_ours:
             # A firewall does that for a host that lives, and refuses the next stream as well: the
             # member is tried at once, but has the time of a suspect.
-            node.timers.set(("port_closed", line.name), node.now)
+            context.timers.set(("port_closed", line.name), context.now)
 
     def _turn(self, line: _Line) -> int:
         """The direct predecessor looks at once, the one before it next, and then the others."""

@@ -58,26 +58,28 @@ class Probing(Probe):
 
     compares = True
 
-    def __init__(self, askings: ProbeTable, target: Member) -> None:
-        super().__init__(askings, target.name, target.address)
+    def __init__(self, probes: ProbeTable, target: Member) -> None:
+        super().__init__(probes, target.name, target.address)
         self.target = target
 
     def count(self, way: Way, *, is_prompt: bool) -> None:
         """Note an answer. If only streams work, that is worth a counter that somebody may watch."""
-        node = self._node
+        context = self._context
         if way is not Way.DIRECT:
             by_stream = way is Way.STREAM
-            node.counters.bump("probe_acked_by_stream" if by_stream else "probe_acked_indirectly")
+            context.counters.increment(
+                "probe_acked_by_stream" if by_stream else "probe_acked_indirectly"
+            )
             return
-        node.counters.bump("probe_acked")
-        node.answer_times.note(node.now - self.began)
+        context.counters.increment("probe_acked")
+        context.answer_times.record(context.now - self.began)
         if is_prompt:
             self.judge_network(lost=False)
 
     def judge_network(self, *, lost: bool) -> None:
         """Of a suspect there may be no answer at all: its silence says nothing of the network."""
         if self.target.state is MemberState.ALIVE:
-            self._node.probed(lost=lost)
+            self._context.probed(lost=lost)
 
 
 class ProbeRound(Probing):
@@ -99,17 +101,17 @@ class ProbeRound(Probing):
 
     def __init__(
         self,
-        askings: ProbeTable,
+        probes: ProbeTable,
         claims: Claims,
         target: Member,
         accused: int,
         ended: Callable[[ProbeRound, Outcome], None],
     ) -> None:
-        super().__init__(askings, target)
-        node = self._node
+        super().__init__(probes, target)
+        context = self._context
         self._claims = claims
         self._ended = ended
-        self._rto = node.round_trips.timeout(target.name, node.awareness.score)
+        self._rto = context.round_trips.timeout(target.name, context.awareness.score)
         self._next = Step.REPEAT
         self._accuses = False
         self._stages = 0
@@ -121,7 +123,7 @@ class ProbeRound(Probing):
         self.broke = self.closed = False
         self.unheard = 0.0
 
-    def begin(
+    def start(
         self, *, wide: bool = False, accuses: bool = False, besides: Collection[str] = ()
     ) -> bool:
         """Ask for the first time; False when too many questions are open.
@@ -148,9 +150,9 @@ class ProbeRound(Probing):
             case Step.WIDEN:
                 self._widen()
             case Step.REPEAT_WIDE:
-                self._ask(Step.JUDGE, self._node.now + self._rto + GRACE)
+                self._ask(Step.JUDGE, self._context.now + self._rto + GRACE)
             case _:
-                self._judge()
+                self._policy()
 
     def hurry(self) -> None:
         """Something says that no answer will come: do not wait for it."""
@@ -158,15 +160,15 @@ class ProbeRound(Probing):
             self._widen()
 
     def _ask(self, then: Step, at: float) -> None:
-        node = self._node
-        entry = node.table.get(self.name)
+        context = self._context
+        entry = context.table.get(self.name)
         member = self.target if entry is None else entry.member
         # What was held against it may have been refuted since, and others told us.
         if (self._accuses and self.accused >= member.incarnation) or (
             member.state is MemberState.SUSPECT and not self._claims.is_private(self.name)
         ):
             # The buddy system: the suspect learns of it from the very ping that it can answer.
-            self.ping(Suspect(max(self.accused, member.incarnation), self.name, node.name))
+            self.ping(Suspect(max(self.accused, member.incarnation), self.name, context.name))
         else:
             self.ping(piggyback=True)
         self._next = then
@@ -174,35 +176,37 @@ class ProbeRound(Probing):
 
     def _widen(self) -> None:
         """Ask helpers, and try a stream beside them."""
-        node = self._node
+        context = self._context
         self._stages += 1
-        self._ask(Step.REPEAT_WIDE, node.now + self._rto)
-        helpers = node.peers(node.config.helpers, besides=self.target, after=self._used)
-        self._stage = self.through(helpers, 2 * self._rto, piggyback=True)
+        self._ask(Step.REPEAT_WIDE, context.now + self._rto)
+        helpers = context.peers(context.config.helpers, besides=self.target, after=self._used)
+        self._stage = self.ping_indirect(helpers, 2 * self._rto, piggyback=True)
         self._used = (*self._used, *self._stage)
         self.dial(self.target, 2 * self._rto)
 
     # -- what comes back ----------------------------------------------------------------
 
     def answered(self, way: Way) -> None:
-        node = self._node
+        context = self._context
         self.count(way, is_prompt=self._next is Step.REPEAT)
         if way is Way.DIRECT:
-            node.round_trips.note(self.name, node.now - self.began, is_late=self._stages > 0)
+            context.round_trips.record(
+                self.name, context.now - self.began, is_late=self._stages > 0
+            )
         if way is not Way.HELPER:
-            node.paths.answered(self.name, by_stream=way is Way.STREAM)
-        node.awareness.apply(-1)
-        node.guard.heard()
+            context.paths.answered(self.name, by_stream=way is Way.STREAM)
+        context.awareness.apply(-1)
+        context.guard.heard()
         self._finish(Outcome.ANSWERED)
 
     def helper_failed(self, helper: str) -> None:
         if self._have_all_failed or self.is_clear:
-            self._judge()
+            self._policy()
 
     def stream_failed(self, found: Evidence) -> None:
-        self.own = max(self.own, self._node.weighed(found))
+        self.own = max(self.own, self._context.weighed(found))
         if self.is_clear:
-            self._judge()
+            self._policy()
 
     def port_closed(self) -> None:
         self.hurry()
@@ -227,32 +231,32 @@ class ProbeRound(Probing):
     @property
     def findings(self) -> dict[str, Evidence]:
         """Each accuser, this node first, and what it found."""
-        return {self._node.name: self._finding, **self.nacks}
+        return {self._context.name: self._finding, **self.nacks}
 
-    def _judge(self) -> None:
+    def _policy(self) -> None:
         """No answer. What does that say of the target, and what of us?
 
         Helpers of all stages count: if nobody is left to be asked after others were silent, this
         node is not the only witness.
         """
-        node = self._node
+        context = self._context
         if self.is_stalled:
-            self.own = node.weighed(Evidence.STALLED)
+            self.own = context.weighed(Evidence.STALLED)
         if self.nacks:
-            node.guard.heard()
+            context.guard.heard()
             if self._have_all_failed:
-                node.awareness.apply(-1)  # we work; it is the target that does not
+                context.awareness.apply(-1)  # we work; it is the target that does not
         elif self.helpers and self._finding is not Evidence.REFUSED:
-            node.awareness.apply(+1)
-            node.guard.silent(node.now)
+            context.awareness.apply(+1)
+            context.guard.silent(context.now)
             if self._stages <= UNVERIFIED_STAGES:
-                node.counters.bump("probe_unverified")
+                context.counters.increment("probe_unverified")
                 self._widen()
                 return
-            if node.now < node.guard.trusted_at:
+            if context.now < context.guard.trusted_at:
                 self._finish(Outcome.NOTHING)
                 return
-        node.counters.bump("probe_failed")
+        context.counters.increment("probe_failed")
         self._finish(Outcome.FOUND)
 
     def _finish(self, outcome: Outcome) -> None:

@@ -65,9 +65,9 @@ class _Round(Probe):
         found: what each of them says.
     """
 
-    def __init__(self, askings: ProbeTable, pinged: Mapping[str, tuple[float, Address]]) -> None:
-        me = askings.node.me.member
-        super().__init__(askings, me.name, me.address)
+    def __init__(self, probes: ProbeTable, pinged: Mapping[str, tuple[float, Address]]) -> None:
+        me = probes.context.me.member
+        super().__init__(probes, me.name, me.address)
         self._pinged = pinged
         self.found: dict[str, Trial] = {}
 
@@ -83,7 +83,7 @@ class _Round(Probe):
         try:
             trial = trial_untrusted(ack.payload) if ack.payload else trial
         except DecodeError as error:
-            self._node.counters.bump(f"packet_{error.reason}")
+            self._context.counters.increment(f"packet_{error.reason}")
         self.found.setdefault(helper, trial)
 
     def helper_failed(self, helper: str) -> None:
@@ -98,10 +98,10 @@ class Reach:
         trouble: what is wrong, and what a person can do; empty while nothing is.
     """
 
-    def __init__(self, askings: ProbeTable) -> None:
-        self._node = askings.node
-        self._askings = askings
-        self._streams = askings.streams
+    def __init__(self, probes: ProbeTable) -> None:
+        self._context = probes.context
+        self._probes = probes
+        self._streams = probes.streams
         self.verdict = Reached.UNKNOWN
         self.trouble = ""
         self._seems = Reached.UNKNOWN
@@ -113,7 +113,7 @@ class Reach:
         self._streams_come: bool | None = None
         self._pinged: LRUDict[str, tuple[float, Address]] = LRUDict()
         """Members that have sent us a ping, and when and from where."""
-        self._round = _Round(askings, self._pinged)
+        self._round = _Round(probes, self._pinged)
 
     def start(self) -> None:
         """This member has appeared, or has another address: nothing is known yet."""
@@ -123,71 +123,71 @@ class Reach:
         self.verdict = self._seems = Reached.UNKNOWN
         self.trouble = ""
         self._pause = SOON
-        self._since = self._node.now
+        self._since = self._context.now
         self._streams_come = None
-        self._node.timers.set(("reach", 0), self._node.now + SOON)
+        self._context.timers.set(("reach", 0), self._context.now + SOON)
 
     @property
     def can_ask(self) -> bool:
         """Whether members of this cluster try addresses for each other."""
-        return self._node.traits.has_services
+        return self._context.traits.has_services
 
     def stop(self) -> None:
         """Ask nobody any more."""
         self._end_round()
-        self._node.timers.cancel(("reach", 0))
+        self._context.timers.cancel(("reach", 0))
 
     def pinged(self, name: str, source: Address) -> None:
         """A member has reached us with a ping."""
-        self._pinged.note(name, (self._node.now, source), CALLERS_MAX)
+        self._pinged.put(name, (self._context.now, source), CALLERS_MAX)
 
     # -- asking -------------------------------------------------------------------------
 
     def tick(self) -> None:
         """Timer: do others call us? If not, have some try."""
-        node = self._node
+        context = self._context
         wanted = self._wanted
         before = self._seems
-        is_well = wanted > 0 and self._judge(wanted)
+        is_well = wanted > 0 and self._policy(wanted)
         if not wanted:
-            self._since = node.now  # from now on somebody could call
+            self._since = context.now  # from now on somebody could call
         self._end_round()
         if not is_well:
-            helpers = self._afar(WITNESSES) or node.peers(WITNESSES)
-            for _ in self._round.through(helpers, TRY_SECONDS, piggyback=False):
-                node.counters.bump("reach_asked")
+            helpers = self._afar(WITNESSES) or context.peers(WITNESSES)
+            for _ in self._round.ping_indirect(helpers, TRY_SECONDS, piggyback=False):
+                context.counters.increment("reach_asked")
         pause = self._pause if is_well or self._seems is before else min(self._pause, AGAIN)
-        node.timers.set(("reach", 0), node.now + pause)
+        context.timers.set(("reach", 0), context.now + pause)
         self._pause = REST if is_well else min(2 * self._pause, REST)
 
     @property
     def _wanted(self) -> int:
         """Members that have to find the same."""
-        table, is_afar = self._node.table, self._node.is_afar
+        table, is_afar = self._context.table, self._context.is_afar
         afar = (each for each in table if each.member.is_active and is_afar(each.member.address))
         return len([*islice(afar, WITNESSES)]) or min(WITNESSES, table.active - 1)
 
     def _afar(self, count: int) -> Sequence[Entry]:
         """Some alive members on other hosts."""
-        node = self._node
+        context = self._context
 
         def wanted(entry: Entry) -> bool:
             member = entry.member
-            return member.state is MemberState.ALIVE and node.is_afar(member.address)
+            return member.state is MemberState.ALIVE and context.is_afar(member.address)
 
-        return node.table.pick(count, wanted, node.rng)
+        return context.table.pick(count, wanted, context.rng)
 
     def _end_round(self) -> None:
         self._round.end()
-        self._round = _Round(self._askings, self._pinged)
+        self._round = _Round(self._probes, self._pinged)
 
     # -- what it means ------------------------------------------------------------------
 
-    def _judge(self, wanted: int) -> bool:
+    def _policy(self, wanted: int) -> bool:
         """Compare all that is known; trouble has to be found twice. True when all is well."""
         datagrams = self._do_datagrams_pass(wanted)
         streams = self._do_streams_come(wanted)
-        if datagrams is False and streams is None and self._node.now - self._since > REST:
+        if datagrams is False and streams is None and self._context.now - self._since > REST:
             streams = False  # others whose datagrams we do not answer open streams
         match datagrams, streams:
             case True, True:
@@ -209,7 +209,7 @@ class Reach:
     @property
     def _recent(self) -> float:
         """Since when the calls of others count."""
-        return max(self._node.now - REST, self._since + SETTLED)
+        return max(self._context.now - REST, self._since + SETTLED)
 
     def _do_streams_come(self, wanted: int) -> bool | None:
         """Whether others can open streams to us; None if that is not known."""
@@ -224,33 +224,33 @@ class Reach:
 
     def _do_datagrams_pass(self, wanted: int) -> bool | None:
         """Both ways; None if that is not known."""
-        node = self._node
+        context = self._context
         by_stream = [
-            node.paths.lacks_datagrams(name)
-            for name in node.paths.latest(CALLERS_MAX)
-            if (entry := node.table.get(name)) and node.is_afar(entry.member.address)
+            context.paths.lacks_datagrams(name)
+            for name in context.paths.latest(CALLERS_MAX)
+            if (entry := context.table.get(name)) and context.is_afar(entry.member.address)
         ]
         if len(by_stream) >= wanted and all(by_stream):
             return False
         since = self._recent
         callers = [source for at, source in self._pinged.values() if at > since]
         # A call from our own host says how others reach us only if there are no other hosts.
-        if any(map(node.is_afar, callers)) or (callers and not self._afar(1)):
+        if any(map(context.is_afar, callers)) or (callers and not self._afar(1)):
             return True
         return _agreed([trial.datagrams for trial in self._round.found.values()], wanted)
 
     def _conclude(self, verdict: Reached) -> None:
         """Tell a person, once."""
-        node = self._node
+        context = self._context
         had_trouble = bool(self.trouble)
         self.verdict = verdict
         self.trouble = self._explain(verdict)
         if self.trouble or had_trouble:
-            text = self.trouble or f"others reach this member at {node.me.member.address} again"
-            node.outbox.remark(f"reach {verdict}", text)
+            text = self.trouble or f"others reach this member at {context.me.member.address} again"
+            context.outbox.remark(f"reach {verdict}", text)
 
     def _explain(self, verdict: Reached) -> str:
-        at = self._node.me.member.address
+        at = self._context.me.member.address
         others = " and ".join(self._round.found) or "others"
         match verdict:
             case Reached.STREAMS:
@@ -289,7 +289,7 @@ def _agreed(found: Sequence[bool | None], wanted: int) -> bool | None:
 class _Trying(Probe):
     """Two pings and a stream. ``ended`` hears whether datagrams pass, and whether streams do."""
 
-    def begin(
+    def start(
         self, member: Member, seconds: float, ended: Callable[[bool, bool | None], None]
     ) -> None:
         """Try both ways at once."""
@@ -301,7 +301,7 @@ class _Trying(Probe):
         self.dial(member, seconds)
 
     def step(self) -> None:
-        if self._node.now >= self._ends:
+        if self._context.now >= self._ends:
             self._finish()
             return
         self.wait(self._ends)
@@ -325,9 +325,9 @@ class _Trying(Probe):
 class Witness:
     """Tries the addresses of members that ask how they are reached."""
 
-    def __init__(self, askings: ProbeTable) -> None:
-        self._node = askings.node
-        self._askings = askings
+    def __init__(self, probes: ProbeTable) -> None:
+        self._context = probes.context
+        self._probes = probes
         self._requesters: set[Address] = set()
         """From where the requests came that are being served."""
 
@@ -337,29 +337,29 @@ class Witness:
         The answer goes to where the request came from, as no other one may lead to that member. A
         stranger gets no more bytes than it sent, and nobody can have us try another address.
         """
-        node = self._node
-        entry = node.table.get(request.target)
-        source = node.heard_at
+        context = self._context
+        entry = context.table.get(request.target)
+        source = context.heard_at
         longest = Ack(request.sequence, pack_trial(Trial(False, False, source)))
         if (
             source is None
             or entry is None
-            or entry is node.me
+            or entry is context.me
             or entry.member.address != request.address
             or len(self._requesters) >= TRIALS_MAX
             or source in self._requesters
-            or not (node.table.knows_address(source) or node.spend_allowance(longest))
+            or not (context.table.knows_address(source) or context.spend_allowance(longest))
         ):
-            node.counters.bump("relay_refused")
+            context.counters.increment("relay_refused")
             return
 
         def ended(datagrams: bool, streams: bool | None) -> None:
             self._requesters.remove(source)
             answer = Ack(request.sequence, pack_trial(Trial(datagrams, streams, source)))
-            node.outbox.packet(source, request.target, answer, piggyback=False)
+            context.outbox.packet(source, request.target, answer, piggyback=False)
 
-        trying = _Trying(self._askings, request.target, request.address)
+        trying = _Trying(self._probes, request.target, request.address)
         if trying.number() is not None:
             self._requesters.add(source)
             seconds = NACK_FRACTION * request.budget / 1000
-            trying.begin(entry.member, min(max(seconds, RELAY_SECONDS_MIN), TRY_SECONDS), ended)
+            trying.start(entry.member, min(max(seconds, RELAY_SECONDS_MIN), TRY_SECONDS), ended)

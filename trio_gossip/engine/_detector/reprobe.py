@@ -40,7 +40,9 @@ class Listener(Protocol):
         """A private suspicion is confirmed."""
         ...
 
-    def testify(self, name: str, suspicion: GradedSuspicion, found: dict[str, Evidence]) -> None:
+    def add_confirmations(
+        self, name: str, suspicion: GradedSuspicion, found: dict[str, Evidence]
+    ) -> None:
         """A stream to a public suspect came to this."""
         ...
 
@@ -56,13 +58,13 @@ class Reprobe(Probe):
 
     def __init__(
         self,
-        askings: ProbeTable,
+        probes: ProbeTable,
         claims: Claims,
         listener: Listener,
         entry: Entry,
         suspicion: GradedSuspicion,
     ) -> None:
-        super().__init__(askings, entry.member.name, entry.member.address)
+        super().__init__(probes, entry.member.name, entry.member.address)
         self._claims = claims
         self._listener = listener
         self._entry = entry
@@ -81,39 +83,41 @@ class Reprobe(Probe):
         """An accuser asks again. A stream shows whether a stalled process has gone meanwhile, or a
         silent one has come to accept.
         """
-        node, is_private = self._node, self._suspicion.private
-        pause = node.config.reprobe
+        context, is_private = self._context, self._suspicion.private
+        pause = context.config.reprobe
         if is_private:
             pause /= 2 if self._pings < HASTY else 1
         elif self._pings >= PATIENT:
             pause *= SLOWER
         self.ask()
         if not is_private and self._pings % 2 == 1:
-            rto = node.round_trips.timeout(self.name, node.awareness.score)
+            rto = context.round_trips.timeout(self.name, context.awareness.score)
             self.dial(self._entry.member, 2 * rto)
         self._pings += 1
-        self.wait(node.now + pause)
+        self.wait(context.now + pause)
 
     def ask(self) -> None:
         """Ping the suspect once, with the accusation if that is public."""
         if self._suspicion.private:
             self.ping(piggyback=True)
         else:
-            self.ping(Suspect(self._suspicion.incarnation, self.name, self._node.name))
+            self.ping(Suspect(self._suspicion.incarnation, self.name, self._context.name))
 
     def answered(self, way: Way) -> None:
         """The suspect lives: what nobody else heard of is over. The rest is not over before its
         refutation, but cannot end in a verdict now.
         """
-        self.heard = self._node.now
+        self.heard = self._context.now
         if way is Way.DIRECT:
-            self._node.guard.heard()
+            self._context.guard.heard()
         if self._suspicion.private:
-            self._claims.acquit(self.name, Reason.ANSWERED)
+            self._claims.clear_suspicion(self.name, Reason.ANSWERED)
 
     def stream_failed(self, found: Evidence) -> None:
-        if self._node.config.kernel_evidence:
-            self._listener.testify(self.name, self._suspicion, {self._node.name: found})
+        if self._context.config.kernel_evidence:
+            self._listener.add_confirmations(
+                self.name, self._suspicion, {self._context.name: found}
+            )
 
     def end(self) -> None:
         self._end_recheck()
@@ -125,9 +129,9 @@ class Reprobe(Probe):
         """Ask other helpers than before; what comes of it is told, or the suspicion ends."""
         suspicion, member = self._suspicion, self._entry.member
         attempt = ProbeRound(
-            self._askings, self._claims, member, suspicion.incarnation, self._checked
+            self._probes, self._claims, member, suspicion.incarnation, self._checked
         )
-        if attempt.begin(wide=True, besides=suspicion.found):
+        if attempt.start(wide=True, besides=suspicion.found):
             self.recheck = attempt
         else:
             self._unconfirmed()
@@ -139,16 +143,18 @@ class Reprobe(Probe):
 
     def _checked(self, attempt: ProbeRound, outcome: Outcome) -> None:
         self.recheck = None
-        suspicion, guard = self._suspicion, self._node.guard
+        suspicion, guard = self._suspicion, self._context.guard
         if outcome is Outcome.ANSWERED:
-            self._claims.acquit(self.name, Reason.ANSWERED)
+            self._claims.clear_suspicion(self.name, Reason.ANSWERED)
             return
         if outcome is Outcome.FOUND:
             for accuser, evidence in attempt.findings.items():
-                suspicion.testify(accuser, evidence)
+                suspicion.confirm(accuser, evidence)
             # Found although we are cut off: nobody has confirmed anything for too long. A closed
             # port that we alone have seen is no reason to wait less for that.
-            alone = not attempt.helpers or (guard.isolated and self._node.now >= guard.trusted_at)
+            alone = not attempt.helpers or (
+                guard.isolated and self._context.now >= guard.trusted_at
+            )
             if alone or attempt.nacks or suspicion.evidence is Evidence.REFUSED:
                 self._listener.publish(self.name, suspicion)
                 return
@@ -156,9 +162,9 @@ class Reprobe(Probe):
 
     def _unconfirmed(self) -> None:
         """Nobody else failed to reach it: perhaps it is us. Try again a little later, or let go."""
-        node = self._node
+        context = self._context
         self._rechecks += 1
         if self._rechecks < RECHECKS:
-            node.timers.set(("suspicion", self.name), node.now + 2 * node.config.reprobe)
+            context.timers.set(("suspicion", self.name), context.now + 2 * context.config.reprobe)
         else:
-            self._claims.acquit(self.name, Reason.UNCONFIRMED)
+            self._claims.clear_suspicion(self.name, Reason.UNCONFIRMED)

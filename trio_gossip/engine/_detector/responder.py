@@ -63,19 +63,19 @@ class _Relayed(Probe):
 
     def __init__(
         self,
-        askings: ProbeTable,
+        probes: ProbeTable,
         target: Member,
         patience: float,
         ended: Callable[[Evidence | None], None],
     ) -> None:
-        super().__init__(askings, target.name, target.address)
+        super().__init__(probes, target.name, target.address)
         self._target = target
         self._ends = self.began + patience
         self._ended = ended
-        self._again = self._node.config.detector != "memberlist"
+        self._again = self._context.config.detector != "memberlist"
         self._found = Evidence.SILENT
 
-    def begin(self, *, has_ended: bool) -> None:
+    def start(self, *, has_ended: bool) -> None:
         """Ask, and by stream at once if our own lifeline says that the process ``has_ended``."""
         if self._again and has_ended:
             self.step()
@@ -90,7 +90,7 @@ class _Relayed(Probe):
         self._again = False
         self.wait(self._ends)
         self.ping(piggyback=True)
-        self.dial(self._target, max(self._ends - self._node.now, STREAM_SECONDS_MIN))
+        self.dial(self._target, max(self._ends - self._context.now, STREAM_SECONDS_MIN))
 
     def answered(self, way: Way) -> None:
         self._finish(None)
@@ -113,37 +113,41 @@ class PingResponder:
     """The answering side of the failure detector."""
 
     def __init__(
-        self, askings: ProbeTable, known: ClaimBuilder, repair: AntiEntropy, lifelines: Lifelines
+        self,
+        probes: ProbeTable,
+        known: ClaimBuilder,
+        anti_entropy: AntiEntropy,
+        lifelines: Lifelines,
     ) -> None:
-        self._node = askings.node
-        self._askings = askings
+        self._context = probes.context
+        self._probes = probes
         self._known = known
         self._lifelines = lifelines
-        self._repair = repair
+        self._anti_entropy = anti_entropy
         self._asked_by = Counter["Address | None"]()
         """How many pings are made for whom; None stands for all at addresses that nobody tells."""
         self._said: LRUDict[str, float] = LRUDict()
 
     def ping(self, message: Ping, source: Address) -> None:
         """Somebody asks whether we are there."""
-        node = self._node
-        if message.target != node.name:
-            node.counters.bump("ping_for_another")
+        context = self._context
+        if message.target != context.name:
+            context.counters.increment("ping_for_another")
             return
-        node.is_twin = False
-        asker = node.table.get(message.source)
+        context.is_twin = False
+        asker = context.table.get(message.source)
         reply_to = message.reply_to
-        to = source if reply_to is None or not node.table.knows_address(reply_to) else reply_to
+        to = source if reply_to is None or not context.table.knows_address(reply_to) else reply_to
         if asker is None or asker.member.state is MemberState.FAILED:
             # It lives, perhaps at another port, and we missed its return: let it speak up. This
             # goes before the ack, for at an address that we do not know there may be no
             # room for both, and only this one mends anything. One that is reaped would stay unknown
             # here for as long as its tombstone lasts.
-            held = self._known.against(message.source)
+            held = self._known.claim_to_refute(message.source)
             if held is not None:
-                node.answer(to, message.source, held)
-        summary, explanation = self._repair.answer(message, to)
-        node.answer(to, message.source, Ack(message.sequence, summary=summary), explanation)
+                context.answer(to, message.source, held)
+        summary, explanation = self._anti_entropy.answer(message, to)
+        context.answer(to, message.source, Ack(message.sequence, summary=summary), explanation)
 
     def request(self, message: IndirectPing, source: Address) -> None:
         """A member asks us to ping a third one: only one that we know, at its own address.
@@ -156,33 +160,33 @@ class PingResponder:
 
         All requests from addresses that nobody tells share the places of one requester.
         """
-        node = self._node
-        entry = node.table.get(message.target)
-        taker = source if node.table.knows_address(source) else None
+        context = self._context
+        entry = context.table.get(message.target)
+        taker = source if context.table.knows_address(source) else None
         requester = self._requester(message, source)
         if (
-            entry is node.me
+            entry is context.me
             or requester is None
             or self._asked_by[taker] >= RELAYS_EACH_MAX
             or self._asked_by.total() >= RELAYS_MAX
         ):
-            node.counters.bump("relay_refused")
+            context.counters.increment("relay_refused")
             return
         if entry is None or entry.member.address != message.address:
-            node.counters.bump("relay_elsewhere")
+            context.counters.increment("relay_elsewhere")
             if message.want_nack:
-                node.answer(requester, message.source, Nack(message.sequence))
+                context.answer(requester, message.source, Nack(message.sequence))
             return
         # The requester must have the nack before its round ends; memberlist's relay waits its
         # own whole probe timeout, which at the defaults is always too late.
-        config = node.config
+        config = context.config
         longest = config.awareness_max * config.probe_interval
         patience = min(max(NACK_FRACTION * message.budget / 1000, RELAY_SECONDS_MIN), longest)
         ended = partial(self._ended, message, requester, taker)
-        relayed = _Relayed(self._askings, entry.member, patience, ended)
+        relayed = _Relayed(self._probes, entry.member, patience, ended)
         if relayed.number() is not None:
             self._asked_by[taker] += 1
-            relayed.begin(has_ended=self._lifelines.has_ended(message.target))
+            relayed.start(has_ended=self._lifelines.has_ended(message.target))
 
     def _requester(self, request: IndirectPing, source: Address) -> Address | None:
         """Where the answer to a request goes; None for a stranger, who gets none.
@@ -190,21 +194,21 @@ class PingResponder:
         That is where the member is reached that it names. If nobody reaches that one, it may live
         nevertheless, and has to hear who is gone: it gets no more bytes than it sent.
         """
-        table = self._node.table
+        table = self._context.table
         if table.knows_address(source):
             return source
         asker = table.get(request.source)
         if asker is not None and asker.member.is_active:
             return asker.member.address
-        was_here = asker or table.tombstone(request.source, now=self._node.now)
+        was_here = asker or table.tombstone(request.source, now=self._context.now)
         longest = Nack(request.sequence, int(Evidence.REFUSED))
-        return source if was_here and self._node.spend_allowance(longest) else None
+        return source if was_here and self._context.spend_allowance(longest) else None
 
     def _ended(
         self, request: IndirectPing, to: Address, taker: Address | None, found: Evidence | None
     ) -> None:
         """Tell the requester what came of it."""
-        node, name = self._node, request.target
+        context, name = self._context, request.target
         self._asked_by[taker] -= 1
         if not self._asked_by[taker]:
             del self._asked_by[taker]
@@ -212,11 +216,13 @@ class PingResponder:
         if found is not None:
             if found is Evidence.SILENT and self._lifelines.has_ended(name):
                 found = Evidence.REFUSED  # the last word of its host
-            self._said.note(name, node.now, SAID_MAX)
-            reply = Nack(request.sequence, int(node.weighed(found)))
+            self._said.put(name, context.now, SAID_MAX)
+            reply = Nack(request.sequence, int(context.weighed(found)))
         if found is None or request.want_nack:
-            node.outbox.packet(to, request.source, reply, piggyback=node.table.knows_address(to))
+            context.outbox.packet(
+                to, request.source, reply, piggyback=context.table.knows_address(to)
+            )
 
     def said_of(self, name: str) -> bool:
         """Whether this node told somebody lately that it could not reach a member."""
-        return self._node.now - self._said.get(name, -math.inf) <= SAID_SECONDS
+        return self._context.now - self._said.get(name, -math.inf) <= SAID_SECONDS

@@ -52,31 +52,31 @@ class ProbeScheduler(Detector):
     """
 
     def __init__(
-        self, askings: ProbeTable, claims: Claims, relay: PingResponder, lifelines: Lifelines
+        self, probes: ProbeTable, claims: Claims, responder: PingResponder, lifelines: Lifelines
     ) -> None:
-        node = self._node = askings.node
-        self._askings = askings
+        context = self._context = probes.context
+        self._probes = probes
         self._claims = claims
-        self.inquiry = SuspicionTracker(askings, claims, relay, self.look)
+        self.tracker = SuspicionTracker(probes, claims, responder, self.look)
         self._lifelines = lifelines
         self._closed_ports = TokenBucket(CLOSED_PORTS_PER_SECOND, CLOSED_PORTS_PER_SECOND)
         self._busy: dict[str, ProbeRound] = {}
         self._loops: dict[int, ProbeRound] = {}
-        self._rounds = node.rng.randrange(RING_EVERY)
-        intervals = {RING: node.config.ring_interval, SCAN: node.config.scan_interval}
+        self._rounds = context.rng.randrange(RING_EVERY)
+        intervals = {RING: context.config.ring_interval, SCAN: context.config.scan_interval}
         self._intervals = {loop: each for loop, each in intervals.items() if each is not None}
         self._due = dict.fromkeys(self._intervals, 0.0)
 
     def start(self) -> None:
-        phase = self._node.rng.random()
+        phase = self._context.rng.random()
         for loop, interval in self._intervals.items():
-            self._due[loop] = self._node.now + phase * interval
-        self._node.timers.set(("probe_tick", 0), min(self._due.values()))
+            self._due[loop] = self._context.now + phase * interval
+        self._context.timers.set(("probe_tick", 0), min(self._due.values()))
 
     def stop(self) -> None:
-        self._node.timers.cancel(("probe_tick", 0))
+        self._context.timers.cancel(("probe_tick", 0))
         self._lifelines.stop()
-        self.inquiry.stop()
+        self.tracker.stop()
         for attempt in self._busy.values():
             attempt.end()
         self._busy.clear()
@@ -86,45 +86,47 @@ class ProbeScheduler(Detector):
         """Timer: begin the rounds that are due. Loops of one interval fire together, so that a
         member wakes up once for both.
         """
-        node = self._node
+        context = self._context
         self._lifelines.tick()
         # Suspects need witnesses, and answers are what makes a bad score of our own good again.
-        is_calm = not node.awareness.score and not self.inquiry.suspects
+        is_calm = not context.awareness.score and not self.tracker.suspects
         rests = is_calm and self._lifelines.are_watched
         for loop, due in self._due.items():
-            if due <= node.now:
-                self._due[loop] = node.now + self._intervals[loop] * (REST_FACTOR if rests else 1)
-                if loop is SCAN and node.config.ring_interval == node.config.scan_interval:
+            if due <= context.now:
+                self._due[loop] = context.now + self._intervals[loop] * (
+                    REST_FACTOR if rests else 1
+                )
+                if loop is SCAN and context.config.ring_interval == context.config.scan_interval:
                     self._due[SCAN] = self._due[RING]
                 if loop is SCAN or not rests:
                     self._round(loop, rests=rests)
-        node.timers.set(("probe_tick", 0), min(self._due.values()))
+        context.timers.set(("probe_tick", 0), min(self._due.values()))
 
     def _round(self, loop: int, *, rests: bool) -> None:
         """Ask somebody; one that comes while the last attempt of its loop goes on is left out."""
-        node = self._node
+        context = self._context
         if loop in self._loops:
-            node.counters.bump("probe_skipped")
+            context.counters.increment("probe_skipped")
             return
         self._rounds += loop is SCAN
         entry = None
         if loop is RING or (rests and self._rounds % RING_EVERY == 0):
-            entry = next(iter(node.successors(node.now, self._near, 1)), None)
+            entry = next(iter(context.successors(context.now, self._near, 1)), None)
         if entry is None and loop is SCAN:
-            entry = node.table.next_in_walk(self._wanted, node.rng)
+            entry = context.table.next_in_walk(self._wanted, context.rng)
         if entry is not None:
-            if node.awareness.score:
-                node.counters.bump("probe_degraded")
-            if (attempt := self._begin(entry, entry.member.incarnation)) is not None:
+            if context.awareness.score:
+                context.counters.increment("probe_degraded")
+            if (attempt := self._start(entry, entry.member.incarnation)) is not None:
                 self._loops[loop] = attempt
         elif self._busy:  # the ring is asking the only one that there is: take turns
-            self._due[loop] = node.now + self._intervals[loop] / 2
+            self._due[loop] = context.now + self._intervals[loop] / 2
 
     def _wanted(self, entry: Entry) -> bool:
         """Everybody who takes part, but for those that are being asked."""
         name = entry.member.name
         return (
-            entry is not self._node.me
+            entry is not self._context.me
             and entry.member.is_active
             and name not in self._busy
             and not self._claims.is_private(name)
@@ -134,11 +136,11 @@ class ProbeScheduler(Detector):
         """A suspect has its accusers; the ring goes on to the next one behind it."""
         return entry.member.state is MemberState.ALIVE and self._wanted(entry)
 
-    def _begin(
+    def _start(
         self, entry: Entry, accused: int, *, wide: bool = False, accuses: bool = False
     ) -> ProbeRound | None:
-        attempt = ProbeRound(self._askings, self._claims, entry.member, accused, self._ended)
-        if not attempt.begin(wide=wide, accuses=accuses):
+        attempt = ProbeRound(self._probes, self._claims, entry.member, accused, self._ended)
+        if not attempt.start(wide=wide, accuses=accuses):
             return None
         self._busy[attempt.name] = attempt
         return attempt
@@ -150,22 +152,22 @@ class ProbeScheduler(Detector):
 
         A live member hears of what is held against it, and answers with a higher incarnation.
         """
-        node = self._node
+        context = self._context
         member = entry.member
         name = member.name
-        if node.leaving:
+        if context.leaving:
             return
         busy = name in self._busy or self._claims.is_private(name)
         if not busy and len(self._busy) >= LOOKS_MAX:
-            node.counters.bump("looks_full")
+            context.counters.increment("looks_full")
             busy = True
         if busy:
             if not wide:  # it is being asked already, but not told what is held against it
-                question = Suspect(accused, name, node.name)
-                node.outbox.packet(member.address, name, question, piggyback=False)
+                question = Suspect(accused, name, context.name)
+                context.outbox.packet(member.address, name, question, piggyback=False)
             return
-        if self._begin(entry, accused, wide=wide, accuses=not wide) is not None:
-            node.counters.bump("looks")
+        if self._start(entry, accused, wide=wide, accuses=not wide) is not None:
+            context.counters.increment("looks")
 
     def doubt(self, name: str) -> None:
         """A lifeline has broken, and a quick look was not clear: try all ways, with patience."""
@@ -176,17 +178,17 @@ class ProbeScheduler(Detector):
         self._try_all_ways(name, unheard=UNHEARD_SECONDS)
 
     def _try_all_ways(self, name: str, *, broke: bool = False, unheard: float = 0.0) -> None:
-        node = self._node
-        entry = node.table.get(name)
-        if entry is None or not entry.member.is_active or node.leaving:
+        context = self._context
+        entry = context.table.get(name)
+        if entry is None or not entry.member.is_active or context.leaving:
             return
         attempt = self._busy.get(name)
         if attempt is not None:
             attempt.hurry()
         elif entry.member.state is MemberState.SUSPECT:
-            self.inquiry.date_back(name, unheard)
+            self.tracker.date_back(name, unheard)
         else:
-            attempt = self._begin(entry, entry.member.incarnation, wide=True)
+            attempt = self._start(entry, entry.member.incarnation, wide=True)
         if attempt is not None:
             attempt.unheard = unheard
             attempt.broke = broke
@@ -196,30 +198,30 @@ class ProbeScheduler(Detector):
         """An ICMP answer: only a reason to look sooner, since anybody can forge one. Where there
         are lifelines, the neighbours of that member know more, and have a moment to say so.
         """
-        node = self._node
-        name = node.table.name_at(address)
-        entry = None if name is None else node.table.get(name)
-        if name is None or entry is None or entry is node.me or node.leaving:
+        context = self._context
+        name = context.table.name_at(address)
+        entry = None if name is None else context.table.get(name)
+        if name is None or entry is None or entry is context.me or context.leaving:
             return
         if (
             name in self._busy
             or entry.member.state is not MemberState.ALIVE
-            or ("port_closed", name) in node.timers
-            or not self._closed_ports.take(node.now)
+            or ("port_closed", name) in context.timers
+            or not self._closed_ports.try_acquire(context.now)
         ):
             return
         if len(self._lifelines):
-            node.timers.set(("port_closed", name), node.now + CLOSED_SECONDS)
+            context.timers.set(("port_closed", name), context.now + CLOSED_SECONDS)
         else:
-            self.look_at_closed_port(name)
+            self.check_closed_port(name)
 
-    def look_at_closed_port(self, name: str) -> None:
+    def check_closed_port(self, name: str) -> None:
         """Timer: nobody has said meanwhile that the member is gone, nor that it is back."""
-        entry = self._node.table.get(name)
+        entry = self._context.table.get(name)
         if (
             entry is not None
             and entry.member.state is MemberState.ALIVE
-            and entry.changed_at <= self._node.now - CLOSED_SECONDS
+            and entry.changed_at <= self._context.now - CLOSED_SECONDS
         ):
             self.look(entry, entry.member.incarnation, wide=True)
 
@@ -232,6 +234,6 @@ class ProbeScheduler(Detector):
             if running is attempt:
                 del self._loops[loop]
         if outcome is Outcome.FOUND and attempt.broke and attempt.is_clear:
-            self.inquiry.convict(attempt.target, attempt.findings, attempt.began)
+            self.tracker.convict(attempt.target, attempt.findings, attempt.began)
         elif outcome is Outcome.FOUND:
-            self.inquiry.accuse(attempt)
+            self.tracker.accuse(attempt)

@@ -105,7 +105,7 @@ class GradedSuspicion(BaseSuspicion):
         """Independent accusers beside the first."""
         return len(self.found) - 1
 
-    def testify(self, name: str, evidence: Evidence) -> bool:
+    def confirm(self, name: str, evidence: Evidence) -> bool:
         """Note what an accuser found; True when others should hear of it: it counts as a
         confirmation, or what the silence is taken for has changed.
         """

@@ -44,19 +44,19 @@ class SuspicionTracker(SuspicionPolicy):
 
     def __init__(
         self,
-        askings: ProbeTable,
+        probes: ProbeTable,
         claims: Claims,
-        relay: PingResponder,
+        responder: PingResponder,
         look: Callable[[Entry, int], None],
     ) -> None:
-        self._node = askings.node
-        self._askings = askings
+        self._context = probes.context
+        self._probes = probes
         self._claims = claims
-        self._relay = relay
+        self._responder = responder
         self._look = look
         """Begins an attempt to reach a member that others doubt."""
         self._private = 0
-        self._interviews: dict[str, Reprobe] = {}
+        self._reprobes: dict[str, Reprobe] = {}
         """Of each suspect."""
 
     @property
@@ -72,15 +72,15 @@ class SuspicionTracker(SuspicionPolicy):
     def stop(self) -> None:
         """This member leaves: it drops its private suspicions."""
         for name in [name for name in self._claims.suspicions if self._claims.is_private(name)]:
-            self._claims.acquit(name, Reason.UNCONFIRMED)
+            self._claims.clear_suspicion(name, Reason.UNCONFIRMED)
 
     # -- what this node found itself ----------------------------------------------------
 
     def accuse(self, attempt: ProbeRound) -> None:
         """An attempt has ended without an answer of its target."""
-        node = self._node
+        context = self._context
         name = attempt.target.name
-        entry = node.table.get(name)
+        entry = context.table.get(name)
         if (
             entry is None
             or not entry.member.is_active
@@ -88,7 +88,7 @@ class SuspicionTracker(SuspicionPolicy):
             # The name was reaped and forgotten, and began anew far below.
             or attempt.accused - entry.proven > INCARNATION_JUMP_MAX
         ):
-            node.counters.bump("findings_outdated")
+            context.counters.increment("findings_outdated")
             return
         suspicion = self._claims.suspicions.get(name)
         fresh = self._suspicion(entry, attempt.accused, attempt.findings, attempt.unheard)
@@ -97,92 +97,92 @@ class SuspicionTracker(SuspicionPolicy):
         if (
             suspicion is not None
             or fresh.evidence is Evidence.REFUSED
-            or not node.config.quiet
+            or not context.config.quiet
             or attempt.accused > entry.member.incarnation
         ):
-            self._claims.accusation(fresh.accusation(name, node.now), OWN, fresh.tried)
+            self._claims.accusation(fresh.accusation(name, context.now), OWN, fresh.tried)
             public = self._find(name)
             public.probed = min(public.probed, attempt.began)
         elif self._private >= PRIVATE_MAX:
-            node.counters.bump("private_full")
+            context.counters.increment("private_full")
         else:
             fresh.stage = Stage.PRIVATE
             self._private += 1
-            self._claims.hold(fresh, entry)
-            soon = node.now + node.config.quiet / 2
-            node.timers.set(("suspicion", name), max(soon, fresh.started + node.config.quiet))
-            self._interview(entry, fresh).wait(node.now + node.config.reprobe / 2)
+            self._claims.suspect_privately(fresh, entry)
+            soon = context.now + context.config.quiet / 2
+            context.timers.set(("suspicion", name), max(soon, fresh.started + context.config.quiet))
+            self._reprobe(entry, fresh).wait(context.now + context.config.reprobe / 2)
 
     def date_back(self, name: str, seconds: float) -> None:
         """Nothing has been heard of a suspect for so long, as our host knows."""
         suspicion = self._find(name)
-        suspicion.started = min(suspicion.started, self._node.now - seconds)
+        suspicion.started = min(suspicion.started, self._context.now - seconds)
         if not suspicion.private:
-            health = self._node.awareness.score
-            self._arm(name, suspicion, suspicion.deadline(self._node.config, health))
+            health = self._context.awareness.score
+            self._arm(name, suspicion, suspicion.deadline(self._context.config, health))
 
     def convict(self, target: Member, findings: dict[str, Evidence], began: float) -> None:
         """A process has ended, as this node saw for itself and a helper as well. It has no time to
         refute, for nobody is there; the others hear at once, with the reasons.
         """
-        node = self._node
-        entry = node.table.get(target.name)
+        context = self._context
+        entry = context.table.get(target.name)
         if (
             entry is None
             or not entry.member.is_active
             or entry.member.incarnation != target.incarnation
-            or node.leaving
+            or context.leaving
         ):
-            node.counters.bump("findings_outdated")
+            context.counters.increment("findings_outdated")
             return
         member = entry.member
-        suspicion = self._suspicion(entry, member.incarnation, findings, node.now - began)
-        accusation = suspicion.accusation(member.name, node.now)
+        suspicion = self._suspicion(entry, member.incarnation, findings, context.now - began)
+        accusation = suspicion.accusation(member.name, context.now)
         self._claims.accusation(accusation, OWN, ("direct", "relayed", "stream"))
         suspicion = self._find(member.name)
         suspicion.probed = min(suspicion.probed, began)
-        verdict = Dead(member.incarnation, member.name, node.name)
+        verdict = Dead(member.incarnation, member.name, context.name)
         self._claims.fail(verdict, Reason.ENDED)
-        for peer in node.peers(TOLD_AT_ONCE):
+        for peer in context.peers(TOLD_AT_ONCE):
             address, name = peer.member.address, peer.member.name
-            node.outbox.packet(address, name, accusation, verdict, piggyback=False)
-        node.is_told_to_all(member.name)
+            context.outbox.packet(address, name, accusation, verdict, piggyback=False)
+        context.is_told_to_all(member.name)
 
     def _suspicion(
         self, entry: Entry, incarnation: int, found: dict[str, Evidence], age: float = 0.0
     ) -> GradedSuspicion:
-        node = self._node
+        context = self._context
         # A member that took over its address is no witness, and is never asked to be one.
-        others = node.table.active - 2 - node.table.aliases(entry.member)
+        others = context.table.active - 2 - context.table.aliases(entry.member)
         wanted = max(0, min(CONFIRMATIONS, others))
         first = next(iter(found))
         suspicion = GradedSuspicion(
-            incarnation, node.now - age, node.now, wanted, {first: found[first]}
+            incarnation, context.now - age, context.now, wanted, {first: found[first]}
         )
         for name, evidence in found.items():
-            suspicion.testify(name, evidence)
+            suspicion.confirm(name, evidence)
         return suspicion
 
-    def _interview(self, entry: Entry, suspicion: GradedSuspicion) -> Reprobe:
-        interview = Reprobe(self._askings, self._claims, self, entry, suspicion)
-        self._interviews[entry.member.name] = interview
-        return interview
+    def _reprobe(self, entry: Entry, suspicion: GradedSuspicion) -> Reprobe:
+        reprobe = Reprobe(self._probes, self._claims, self, entry, suspicion)
+        self._reprobes[entry.member.name] = reprobe
+        return reprobe
 
     def publish(self, name: str, suspicion: GradedSuspicion) -> None:
         """Tell the cluster, with the age of the suspicion: the quiet time was not lost."""
-        node = self._node
+        context = self._context
         self._private -= 1
         suspicion.stage = Stage.PUBLIC
-        suspicion.received = node.now
+        suspicion.received = context.now
         # Longer than the quiet time and a few rounds it can only have lived by a fault: a member
         # that believed such an age would declare at once.
-        suspicion.started = max(suspicion.started, node.now - self._age_max())
-        node.tell(suspicion.accusation(name, node.now))
-        self._arm(name, suspicion, suspicion.deadline(node.config, node.awareness.score))
-        self._interviews[name].go_public()
+        suspicion.started = max(suspicion.started, context.now - self._age_max())
+        context.enqueue_broadcast(suspicion.accusation(name, context.now))
+        self._arm(name, suspicion, suspicion.deadline(context.config, context.awareness.score))
+        self._reprobes[name].go_public()
 
     def _age_max(self) -> float:
-        config = self._node.config
+        config = self._context.config
         return config.quiet + 4 * config.rto_ceil
 
     def to_be_told(self, claim: Suspect) -> tuple[str, ...]:
@@ -197,51 +197,53 @@ class SuspicionTracker(SuspicionPolicy):
         """
         if origin is OWN:
             return claim
-        node = self._node
+        context = self._context
         known = self._claims.suspicions.get(claim.name)
         begun = known is not None and known.incarnation == claim.incarnation
         found: dict[str, int] = {}
         for name, evidence in ((claim.accuser, claim.evidence), *claim.others):
-            accuser = node.table.get(name)
+            accuser = context.table.get(name)
             if name == claim.name:
-                node.counters.bump("suspect_of_itself")
-            elif accuser is node.me:
+                context.counters.increment("suspect_of_itself")
+            elif accuser is context.me:
                 # As a helper we may have said so. It adds nothing to what we know, unless it is
                 # that the process is gone.
-                if not self._relay.said_of(claim.name):
-                    node.counters.bump("accuser_is_me")
+                if not self._responder.said_of(claim.name):
+                    context.counters.increment("accuser_is_me")
                 elif evidence == Evidence.REFUSED:
                     found[name] = evidence
             elif accuser is None and (begun or name != claim.accuser):
-                node.counters.bump("accuser_unknown")
+                context.counters.increment("accuser_unknown")
             elif accuser is None:
                 found[name] = Evidence.SILENT
             elif not accuser.member.is_active:
-                node.counters.bump("accuser_inactive")
+                context.counters.increment("accuser_inactive")
             else:
-                found[name] = evidence if node.config.kernel_evidence else Evidence.SILENT
+                found[name] = evidence if context.config.kernel_evidence else Evidence.SILENT
         if not found:
             return None
         (first, evidence), *others = found.items()
         return attrs.evolve(claim, accuser=first, evidence=evidence, others=tuple(others))
 
-    def begin(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> GradedSuspicion:
-        node = self._node
+    def start(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> GradedSuspicion:
+        context = self._context
         found = _found(claim)
         suspicion = self._suspicion(entry, claim.incarnation, found, self._age(claim))
         suspicion.tried = tried
-        if node.name not in found:
-            suspicion.patience = node.rng.uniform(0.6, 1.2) * node.config.min_public
-        self._arm(claim.name, suspicion, suspicion.deadline(node.config, node.awareness.score))
-        interview = self._interview(entry, suspicion)
-        if node.name in found:
-            interview.wait(node.now)
+        if context.name not in found:
+            suspicion.patience = context.rng.uniform(0.6, 1.2) * context.config.min_public
+        self._arm(
+            claim.name, suspicion, suspicion.deadline(context.config, context.awareness.score)
+        )
+        reprobe = self._reprobe(entry, suspicion)
+        if context.name in found:
+            reprobe.wait(context.now)
         return suspicion
 
     def _age(self, claim: Suspect) -> float:
         age = claim.age / 1000
         if age > self._age_max():
-            self._node.counters.bump("suspect_age_capped")
+            self._context.counters.increment("suspect_age_capped")
         return min(age, self._age_max())
 
     def confirm(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> None:
@@ -250,24 +252,26 @@ class SuspicionTracker(SuspicionPolicy):
         suspicion.tried = tried or suspicion.tried
         if suspicion.private:
             for accuser, evidence in _found(claim).items():
-                suspicion.testify(accuser, evidence)
+                suspicion.confirm(accuser, evidence)
             self.publish(name, suspicion)
         else:
-            self.testify(name, suspicion, _found(claim))
+            self.add_confirmations(name, suspicion, _found(claim))
 
-    def testify(self, name: str, suspicion: GradedSuspicion, found: dict[str, Evidence]) -> None:
+    def add_confirmations(
+        self, name: str, suspicion: GradedSuspicion, found: dict[str, Evidence]
+    ) -> None:
         """Note what accusers found of a public suspect, and tell others what is new of it."""
-        node = self._node
+        context = self._context
         before = suspicion.evidence
-        accuser = node.name in suspicion.found
-        news = [suspicion.testify(who, evidence) for who, evidence in found.items()]
-        if node.name in suspicion.found and not accuser:
+        accuser = context.name in suspicion.found
+        news = [suspicion.confirm(who, evidence) for who, evidence in found.items()]
+        if context.name in suspicion.found and not accuser:
             suspicion.patience = 0.0
-            self._interviews[name].wait(node.now)
+            self._reprobes[name].wait(context.now)
         if any(news):
-            node.tell(suspicion.accusation(name, node.now))
-            node.counters.bump("suspicion_confirmed")
-        due = suspicion.deadline(node.config, node.awareness.score)
+            context.enqueue_broadcast(suspicion.accusation(name, context.now))
+            context.counters.increment("suspicion_confirmed")
+        due = suspicion.deadline(context.config, context.awareness.score)
         if suspicion.evidence is before:
             due = min(due, suspicion.due)
         self._arm(name, suspicion, due)
@@ -280,7 +284,7 @@ class SuspicionTracker(SuspicionPolicy):
         state = STATE_BY_NUMBER[record.state]
         if (
             entry is None
-            or entry is self._node.me
+            or entry is self._context.me
             or not entry.member.is_active
             or state is MemberState.LEFT
             or record.incarnation < entry.member.incarnation
@@ -295,63 +299,65 @@ class SuspicionTracker(SuspicionPolicy):
 
     def _arm(self, name: str, suspicion: GradedSuspicion, due: float) -> None:
         """Set the time of the final ping, one timeout before the verdict."""
-        node = self._node
+        context = self._context
         suspicion.due = due
-        at = due - node.round_trips.timeout(name, node.awareness.score)
-        if suspicion.stage is Stage.PUBLIC or at > node.now:
+        at = due - context.round_trips.timeout(name, context.awareness.score)
+        if suspicion.stage is Stage.PUBLIC or at > context.now:
             suspicion.stage = Stage.PUBLIC
-            node.timers.set(("suspicion", name), max(node.now, at))
+            context.timers.set(("suspicion", name), max(context.now, at))
 
     def expired(self, name: str) -> None:
         """Timer: the time of a stage is over."""
-        node = self._node
+        context = self._context
         suspicion = self._find(name)
         if suspicion.stage is Stage.PRIVATE:
-            self._interviews[name].ask_others()
-        elif node.now < (not_before := self._trusted_at()):
+            self._reprobes[name].ask_others()
+        elif context.now < (not_before := self._trusted_at()):
             suspicion.stage = Stage.PUBLIC
-            node.timers.set(("suspicion", name), not_before)
+            context.timers.set(("suspicion", name), not_before)
         elif suspicion.stage is Stage.PUBLIC:
             self._ask_finally(name, suspicion)
-        elif self._interviews[name].heard >= suspicion.final:
-            node.counters.bump("suspicion_extended")
-            suspicion.started = node.now
+        elif self._reprobes[name].heard >= suspicion.final:
+            context.counters.increment("suspicion_extended")
+            suspicion.started = context.now
             suspicion.stage = Stage.PUBLIC
-            self._arm(name, suspicion, suspicion.deadline(node.config, node.awareness.score))
+            self._arm(name, suspicion, suspicion.deadline(context.config, context.awareness.score))
         else:
             self._declare(name, suspicion)
 
     def _trusted_at(self) -> float:
         """From when this node may judge others: not just after a stall, nor while it is cut off."""
-        node = self._node
-        if not node.guard.isolated:
-            return node.guard.hold
+        context = self._context
+        if not context.guard.isolated:
+            return context.guard.hold
         # It may be over at any moment, so that this is looked at again and again.
-        return max(node.guard.hold, min(node.guard.trusted_at, node.now + node.config.reprobe))
+        return max(
+            context.guard.hold, min(context.guard.trusted_at, context.now + context.config.reprobe)
+        )
 
     def _ask_finally(self, name: str, suspicion: GradedSuspicion) -> None:
-        node = self._node
-        rto = node.round_trips.timeout(name, node.awareness.score)
+        context = self._context
+        rto = context.round_trips.timeout(name, context.awareness.score)
         # Our health may have become worse since this was computed last.
-        due = suspicion.deadline(node.config, node.awareness.score)
-        if due - rto > node.now + 0.001 and due > suspicion.due:
+        due = suspicion.deadline(context.config, context.awareness.score)
+        if due - rto > context.now + 0.001 and due > suspicion.due:
             self._arm(name, suspicion, due)
             return
-        suspicion.stage, suspicion.final = Stage.LAST_QUESTION, node.now
-        node.timers.set(("suspicion", name), max(suspicion.due, node.now + rto))
-        self._interviews[name].ask()
+        suspicion.stage, suspicion.final = Stage.LAST_QUESTION, context.now
+        context.timers.set(("suspicion", name), max(suspicion.due, context.now + rto))
+        self._reprobes[name].ask()
 
     def _declare(self, name: str, suspicion: GradedSuspicion) -> None:
-        node = self._node
+        context = self._context
         if suspicion.confirmations < suspicion.wanted:
-            node.counters.bump("suspicion_unconfirmed")
-        verdict = Dead(suspicion.incarnation, name, node.name)
+            context.counters.increment("suspicion_unconfirmed")
+        verdict = Dead(suspicion.incarnation, name, context.name)
         self._claims.fail(verdict, Reason.SUSPICION_EXPIRED)
 
     def dropped(self, name: str, suspicion: BaseSuspicion) -> None:
         self._private -= suspicion.private
-        self._node.timers.cancel(("suspicion", name))
-        self._interviews.pop(name).end()
+        self._context.timers.cancel(("suspicion", name))
+        self._reprobes.pop(name).end()
 
     def _find(self, name: str) -> GradedSuspicion:
         suspicion = self._claims.suspicions[name]

@@ -96,12 +96,12 @@ class GapRecovery(Service):
 
     def __init__(
         self,
-        node: Context,
+        context: Context,
         numbers: Numbers,
         given_up: Callable[[str], None],
         is_held: Callable[[Announce], bool],
     ) -> None:
-        self._node = node
+        self._context = context
         self._numbers = numbers
         self._given_up = given_up
         self._is_held = is_held
@@ -112,7 +112,7 @@ class GapRecovery(Service):
         """See :meth:`Seen.knows`."""
         self._gaps: deque[_Gap] = deque()
         """The one to be asked for first is the first."""
-        self._wait = overtaking_time(node.config)
+        self._wait = overtaking_time(context.config)
         """Seconds for which a broadcast may be late before it is asked for, again each time."""
         self._asks = TokenBucket(ASK_RATE, ASK_RATE)
         self._kept: LRUDict[int, Broadcast | Announce] = LRUDict()
@@ -138,10 +138,10 @@ class GapRecovery(Service):
         """Remember a broadcast of our own. A former one of the same ``key`` is not sent again: it
         would come after the one that has replaced it.
         """
-        self._kept.note(message.counter, message, KEPT_MAX)
+        self._kept.put(message.counter, message, KEPT_MAX)
         if key is not None:
             self._kept.pop(self._keyed.pop(key, 0), None)
-            self._keyed.note(key, message.counter, KEPT_MAX)
+            self._keyed.put(key, message.counter, KEPT_MAX)
 
     def news_untrusted(self, payload: bytes, source: str) -> None:
         """A member lacks broadcasts of ours, or has none of those that we lack."""
@@ -155,9 +155,9 @@ class GapRecovery(Service):
         """Each packet that goes back is a reaction of its own to the one that came, of which there
         are few: a forged question brings little, and a member that lacks more asks again.
         """
-        node = self._node
-        entry = node.table.get(source)
-        if entry is None or not node.is_peer(source, entry.member.address) or not mask:
+        context = self._context
+        entry = context.table.get(source)
+        if entry is None or not context.is_peer(source, entry.member.address) or not mask:
             return
         self._numbers.heard(epoch, first + mask.bit_length() - 1)
         if not self._kept:
@@ -171,14 +171,14 @@ class GapRecovery(Service):
                 found.append(message)
             elif first + at < last:
                 gone |= 1 << at
-        if gone and node.spend_answer():
+        if gone and context.spend_answer():
             self._host.send(source, _FORM.pack(_GONE, epoch, first, gone))
-        while found and node.spend_answer():
+        while found and context.spend_answer():
             if not self._may_retell(source):
-                node.counters.bump("broadcast_not_retold", len(found))
+                context.counters.increment("broadcast_not_retold", len(found))
                 return
-            count = node.outbox.first_packet(entry.member.address, source, found)
-            node.counters.bump("broadcast_retold", count)
+            count = context.outbox.first_packet(entry.member.address, source, found)
+            context.counters.increment("broadcast_retold", count)
             del found[:count]
 
     def _may_retell(self, source: str) -> bool:
@@ -186,7 +186,7 @@ class GapRecovery(Service):
         if share is None:
             share = TokenBucket(ASKERS_SHARE * RETOLD_RATE, ASKERS_SHARE * RETOLD_BURST)
             self._shares[source] = share
-        return share.take(self._node.now) and self._retold.take(self._node.now)
+        return share.try_acquire(self._context.now) and self._retold.try_acquire(self._context.now)
 
     def forget(self, name: str) -> None:
         """A member was reaped."""
@@ -203,19 +203,19 @@ class GapRecovery(Service):
 
     def _overtaken(self, origin: str, epoch: int, first: int, last: int) -> None:
         """These have not come, and a later one has."""
-        ask_at = self._node.now + self._wait
+        ask_at = self._context.now + self._wait
         if not self._gaps:
             self._host.set_deadline(ask_at)
         for start in range(max(first, last - ASKED_MAX + 1), last + 1, BITS):
             if len(self._gaps) >= GAPS_MAX:
-                self._node.counters.bump("broadcast_not_asked")
+                self._context.counters.increment("broadcast_not_asked")
                 return
             mask = (1 << min(BITS, last + 1 - start)) - 1
             self._gaps.append(_Gap(origin, epoch, start, mask, ask_at))
 
     def handle_timeout(self) -> None:
         """Ask for what has not come in the meantime."""
-        now = self._node.now
+        now = self._context.now
         gaps = self._gaps
         while gaps and gaps[0].ask_at <= now + MOMENT:
             gap = gaps[0]
@@ -226,7 +226,7 @@ class GapRecovery(Service):
             if gap.mask and gap.tries < TRIES:
                 ready_at = self._asks.ready_at(now)
                 if ready_at > now:  # it stays the first one, with all its tries
-                    self._node.counters.bump("broadcast_asked_late")
+                    self._context.counters.increment("broadcast_asked_late")
                     self._host.set_deadline(ready_at)
                     return
                 self._ask(gap)
@@ -236,24 +236,24 @@ class GapRecovery(Service):
                 continue
             gaps.popleft()
             if gap.mask:
-                self._node.counters.bump("broadcast_missed", gap.mask.bit_count())
+                self._context.counters.increment("broadcast_missed", gap.mask.bit_count())
                 self._given_up(gap.origin)
         self._host.set_deadline(gaps[0].ask_at if gaps else math.inf)
 
     def _ask(self, gap: _Gap) -> None:
-        node = self._node
-        entry = node.table.get(gap.origin)
+        context = self._context
+        entry = context.table.get(gap.origin)
         if entry is None or not entry.member.is_active:
             return  # perhaps next time
-        self._asks.take(node.now)
-        node.counters.bump("broadcast_asked", gap.mask.bit_count())
+        self._asks.try_acquire(context.now)
+        context.counters.increment("broadcast_asked", gap.mask.bit_count())
         self._host.send(gap.origin, _FORM.pack(_QUESTION, gap.epoch, gap.first, gap.mask))
 
     def doubt(self, message: Announce) -> None:
         """Ask for one that was announced, and that nobody gives. An origin that has never sent it
         learns that way that others take what it does send for old.
         """
-        if self._asks.ready_at(self._node.now) <= self._node.now:
+        if self._asks.ready_at(self._context.now) <= self._context.now:
             self._ask(_Gap(message.origin, message.epoch, message.counter, 1, math.inf))
 
     def _gone(self, origin: str, epoch: int, first: int, mask: int) -> None:
@@ -262,7 +262,7 @@ class GapRecovery(Service):
             if (gap.origin, gap.epoch, gap.first) == (origin, epoch, first):
                 # Some may have come meanwhile, from others.
                 gone = self._seen.lacking(origin, epoch, first, gap.mask & mask)
-                self._node.counters.bump("broadcast_gone", gone.bit_count())
+                self._context.counters.increment("broadcast_gone", gone.bit_count())
                 gap.mask &= ~mask
                 self._given_up(origin)
 

@@ -72,11 +72,11 @@ class InOrder:
             the lowest one among them.
     """
 
-    def __init__(self, node: Context, awaited: Callable[[str, int, int], Iterable[int]]) -> None:
-        self._node = node
+    def __init__(self, context: Context, awaited: Callable[[str, int, int], Iterable[int]]) -> None:
+        self._context = context
         self._awaited = awaited
-        self._is_on = node.config.broadcasts_in_order
-        self._moment = min(overtaking_time(node.config), HOLD_BACK_SECONDS)
+        self._is_on = context.config.broadcasts_in_order
+        self._moment = min(overtaking_time(context.config), HOLD_BACK_SECONDS)
         self._senders: OrderedDict[str, _Sender] = OrderedDict()
         self._waiting: dict[str, _Sender] = {}
         """Those of which something is held."""
@@ -96,9 +96,9 @@ class InOrder:
         if is_first and counter < min(sender.held, default=math.inf):
             sender.following = counter  # the first one of that life: nothing was sent before it
         if message.epoch < sender.epoch or counter < sender.following or counter in sender.held:
-            self._node.counters.bump("broadcast_too_late")
+            self._context.counters.increment("broadcast_too_late")
             return
-        sender.held[counter] = (payload, self._node.now)
+        sender.held[counter] = (payload, self._context.now)
         self._waiting[message.origin] = sender
         self.held += 1
         self.bytes += len(payload)
@@ -116,7 +116,7 @@ class InOrder:
 
     def timeout(self) -> None:
         """Timer: something has waited for long enough."""
-        now = self._node.now + MOMENT
+        now = self._context.now + MOMENT
         for origin, sender in list(self._waiting.items()):
             if sender.look_at <= now:
                 self._give_up(origin, now - HOLD_BACK_SECONDS)
@@ -140,7 +140,7 @@ class InOrder:
 
     def _advance(self, origin: str, sender: _Sender) -> None:
         """Deliver what need not wait any more, and say when to look again."""
-        now = self._node.now + MOMENT
+        now = self._context.now + MOMENT
         self._release(origin, sender)
         while sender.held:
             sender.look_at = sender.since + self._moment
@@ -172,12 +172,12 @@ class InOrder:
             if counter > last:
                 break
             if counter > sender.following:
-                self._node.counters.bump("broadcast_not_awaited")
+                self._context.counters.increment("broadcast_not_awaited")
                 sender.following = counter
             self._release(origin, sender)
 
     def _set_timer(self) -> None:
-        timers = self._node.timers
+        timers = self._context.timers
         due = min((sender.look_at for sender in self._waiting.values()), default=math.inf)
         if due == math.inf:
             timers.cancel(_TIMER)
@@ -185,4 +185,4 @@ class InOrder:
             timers.set(_TIMER, due)
 
     def _notify(self, origin: str, payload: bytes) -> None:
-        self._node.outbox.notify(MessageReceived(origin, payload))
+        self._context.outbox.notify(MessageReceived(origin, payload))

@@ -30,8 +30,8 @@ class Relay:
     member that does not repeat it uses up one of those few copies.
     """
 
-    def __init__(self, node: Context) -> None:
-        self._node = node
+    def __init__(self, context: Context) -> None:
+        self._context = context
         self._seen: LRUDict[bytes, float] = LRUDict()
         """The time of the last copy by digest, the oldest first."""
 
@@ -40,42 +40,42 @@ class Relay:
         digest = _digest(payload)
         self._forget_old()
         self._remember(digest)
-        self._node.queue.user.discard(("relay", digest))
+        self._context.queue.user.discard(("relay", digest))
 
     def received(self, payload: bytes) -> None:
         """Queue a payload from the present packet for gossip, if it is new."""
-        node = self._node
-        source = node.told_by()
+        context = self._context
+        source = context.told_by()
         if source is None:  # it may come from another cluster that still knows this address
-            node.counters.bump("relay_of_stranger")
+            context.counters.increment("relay_of_stranger")
             return
-        data = node.codec.encode(Broadcast("", 0, 0, payload))
-        if not node.outbox.fits(data):
-            node.counters.bump("message_too_large")
+        data = context.codec.encode(Broadcast("", 0, 0, payload))
+        if not context.outbox.fits(data):
+            context.counters.increment("message_too_large")
             return
         digest = _digest(payload)
         self._forget_old()
         is_known = digest in self._seen
         if not self._remember(digest):
-            node.counters.bump("relay_full")
+            context.counters.increment("relay_full")
         elif is_known:
-            node.counters.bump("relay_repeated")
-        elif node.table.active > 2:  # otherwise the sender is the only other member
-            node.counters.bump("relay_queued")
-            node.queue.user.put(("relay", digest), data, source=source)
-            node.wake_gossip()
+            context.counters.increment("relay_repeated")
+        elif context.table.active > 2:  # otherwise the sender is the only other member
+            context.counters.increment("relay_queued")
+            context.queue.user.put(("relay", digest), data, source=source)
+            context.wake_gossip()
 
     def _remember(self, digest: bytes) -> bool:
         """Record the time of a copy. Return False if there is no room for it."""
         if digest not in self._seen and len(self._seen) >= SEEN_MAX:
             return False
-        self._seen.note(digest, self._node.now, SEEN_MAX)
+        self._seen.put(digest, self._context.now, SEEN_MAX)
         return True
 
     def _forget_old(self) -> None:
-        if len(self._node.queue.user) > BACKLOG_MAX:
+        if len(self._context.queue.user) > BACKLOG_MAX:
             return
-        cutoff = self._node.now - SEEN_SECONDS
+        cutoff = self._context.now - SEEN_SECONDS
         while self._seen and next(iter(self._seen.values())) <= cutoff:
             self._seen.popitem(last=False)
 

@@ -31,28 +31,28 @@ class Numbers:
         last: the counter of the last broadcast.
     """
 
-    def __init__(self, node: Context, refutation: Refutation) -> None:
-        self._node = node
+    def __init__(self, context: Context, refutation: Refutation) -> None:
+        self._context = context
         self._refutation = refutation
         self._next_bid = -math.inf
         self.last = 0
 
     def heard(self, epoch: int, counter: int) -> None:
         """Others know a broadcast of this number in our name: nearly always an echo."""
-        node = self._node
-        if (epoch, counter) <= (node.epoch, self.last) or epoch > node.me.proven:
+        context = self._context
+        if (epoch, counter) <= (context.epoch, self.last) or epoch > context.me.proven:
             # The second is believed by nobody, or by a member that holds a higher incarnation
             # against us: to refute that changes the epoch as well.
             return
-        is_gone = node.leaving or node.me.member.state is MemberState.LEFT
+        is_gone = context.leaving or context.me.member.state is MemberState.LEFT
         # Not in a hurry: two twins would outbid each other as fast as the network is.
-        if is_gone or node.now < self._next_bid:
+        if is_gone or context.now < self._next_bid:
             return
-        incarnation = node.me.proven + 1
+        incarnation = context.me.proven + 1
         if self._refutation.bid(incarnation):
-            self._next_bid = node.now + node.config.gossip_interval
-            node.epoch = incarnation
-            node.counters.bump("broadcast_outnumbered")
+            self._next_bid = context.now + context.config.gossip_interval
+            context.epoch = incarnation
+            context.counters.increment("broadcast_outnumbered")
 
 
 WINDOW: Final = 1024
@@ -93,7 +93,7 @@ class Seen:
         """Note a broadcast; True exactly once for each (origin, epoch, counter)."""
         found = self._windows.get(origin)
         if found is None or found[0] < epoch:
-            self._windows.note(origin, (epoch, counter, 1), ORIGINS_MAX)
+            self._windows.put(origin, (epoch, counter, 1), ORIGINS_MAX)
             return True
         known_epoch, highest, bits = found
         if epoch < known_epoch:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from trio_gossip.engine._context import Context
     from trio_gossip.services.base import Host
 
-CARRIER_SERVICE: Final = 11
+STREAM_GOSSIP_SERVICE: Final = 11
 """The code under which members take packets by stream. Older ones refuse them, and get datagrams:
 perhaps only their answers are lost."""
 
@@ -28,13 +28,13 @@ UNDER_WAY_MAX: Final = 64
 class StreamGossip(Service):
     """Wraps packets of gossip into requests to those that answer probes by stream only."""
 
-    code = CARRIER_SERVICE
+    code = STREAM_GOSSIP_SERVICE
 
     handlers: Mapping[type, Callable[[Any, Address], None]]
     """The handler of each type of message."""
 
-    def __init__(self, node: Context) -> None:
-        self._node = node
+    def __init__(self, context: Context) -> None:
+        self._context = context
         self._under_way = 0
 
     def attach(self, host: Host) -> None:
@@ -47,33 +47,33 @@ class StreamGossip(Service):
 
     def carry(self, member: Member, packet: bytes) -> bool:
         """Send a packet by stream; False if it is to go by itself as well, as it may arrive."""
-        node = self._node
+        context = self._context
         if self._under_way >= UNDER_WAY_MAX:
             return False
-        is_alone = node.paths.lacks_datagrams(member.name)
+        is_alone = context.paths.lacks_datagrams(member.name)
 
         def ended(answer: bytes | Exception) -> None:
             self._under_way -= 1
             if is_alone and isinstance(answer, RemoteProtocolError):  # an older member
-                node.outbox.send(packet, member.address, member.name)
+                context.outbox.send(packet, member.address, member.name)
 
         try:
             self._host.request(member.name, packet, ended)
         except LocalProtocolError:  # it is gone, or too many requests are under way
             return False
         self._under_way += 1
-        node.counters.bump("packet_carried")
+        context.counters.increment("packet_carried")
         return is_alone
 
     def answer_untrusted(self, payload: bytes, source: str) -> bytes:
         """Take the gossip in a packet as if it had come as a datagram."""
-        node = self._node
+        context = self._context
         try:
-            messages = node.codec.unpack_untrusted(payload)
+            messages = context.codec.unpack_untrusted(payload)
         except DecodeError as error:
             raise RequestRefusedError(f"this packet is {error.reason}") from None
-        assert node.source is not None, "a request has a source"
+        assert context.source is not None, "a request has a source"
         for message in messages:
             if isinstance(message, Alive | Suspect | Dead | Broadcast | Announce | ServiceNews):
-                self.handlers[type(message)](message, node.source)
+                self.handlers[type(message)](message, context.source)
         return b""

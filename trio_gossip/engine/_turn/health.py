@@ -133,7 +133,7 @@ class Losses:
     def __init__(self) -> None:
         self.share = 0.0
 
-    def note(self, *, lost: bool) -> bool:
+    def record(self, *, lost: bool) -> bool:
         """A direct probe was answered or not; True when :attr:`is_lossy` has changed."""
         before = self.is_lossy
         self.share += WEIGHT * (lost - self.share)
@@ -173,7 +173,7 @@ class Paths:
     def answered(self, name: str, *, by_stream: bool) -> None:
         """A member has answered a probe."""
         before = self._by_stream.get(name, 0)
-        self._by_stream.note(name, before + 1 if by_stream else 0, PATHS_MAX)
+        self._by_stream.put(name, before + 1 if by_stream else 0, PATHS_MAX)
         self._row = self._row + 1 if by_stream else 0
 
     def may_lack_datagrams(self, name: str) -> bool:

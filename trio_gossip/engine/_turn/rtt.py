@@ -43,7 +43,7 @@ class RoundTrips:
         """The same times, the shortest first."""
         self._peers: dict[str, tuple[float, float]] = {}
 
-    def note(self, name: str, seconds: float, *, is_late: bool = False) -> None:
+    def record(self, name: str, seconds: float, *, is_late: bool = False) -> None:
         """A member answered a question after ``seconds``, or after the timeout.
 
         Asked more than once, it may have answered a later question: then this is too long, which

@@ -57,6 +57,6 @@ class EngineStatistics:
 class Counters(dict[str, int]):
     """Counts by reason. The names come from this package's code, never from the network."""
 
-    def bump(self, name: str, by: int = 1) -> None:
+    def increment(self, name: str, by: int = 1) -> None:
         """Add to a counter; it exists from its first count."""
         self[name] = self.get(name, 0) + by

@@ -105,7 +105,7 @@ class Tally:
         if before != after and (member := new or old) is not None:
             name = member.name
             self._add(name, after - before)
-            self.log.note(name, before, after)
+            self.log.record(name, before, after)
             self.changed_at = now
             if not before or not after:
                 self.counted(name, not before)

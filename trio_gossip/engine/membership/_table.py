@@ -81,8 +81,8 @@ class Membership:
         "_active",
         "_addresses",
         "_aliases",
+        "_entries",
         "_order",
-        "_rows",
         "_tombstones",
         "_walk",
         "tally",
@@ -90,7 +90,7 @@ class Membership:
     )
 
     def __init__(self) -> None:
-        self._rows: dict[str, Entry] = {}
+        self._entries: dict[str, Entry] = {}
         self._order: list[Entry] = []
         self._walk = 0
         self._active = 0
@@ -103,10 +103,10 @@ class Membership:
         """Sums over the active members, for comparing tables."""
 
     def __len__(self) -> int:
-        return len(self._rows)
+        return len(self._entries)
 
     def __iter__(self) -> Iterator[Entry]:
-        return iter(self._rows.values())
+        return iter(self._entries.values())
 
     @property
     def active(self) -> int:
@@ -115,7 +115,7 @@ class Membership:
 
     def get(self, name: str) -> Entry | None:
         """The row of ``name``, in whatever state."""
-        return self._rows.get(name)
+        return self._entries.get(name)
 
     def knows_address(self, address: Address) -> bool:
         """True when some member in the table has this address."""
@@ -171,7 +171,7 @@ class Membership:
         probe stays low and joins do not bunch up at the end of a round.
         """
         entry = Entry(member, member.incarnation, now)
-        self._rows[member.name] = entry
+        self._entries[member.name] = entry
         self._take_address(member)
         self._active += member.is_active
         self.tally.change(None, member, now=now)
@@ -226,7 +226,7 @@ class Membership:
 
     def _displace(self, entry: Entry) -> None:
         """Take a row out of the table and of the probe order; nobody is skipped for it."""
-        del self._rows[entry.member.name]
+        del self._entries[entry.member.name]
         at = self._order.index(entry)
         del self._order[at]
         self._walk -= at < self._walk

@@ -145,7 +145,7 @@ class Tables:
         del self.peers[peer.member.name]
         peer.leased_until = leased_until
         if peer.rows:
-            self._dropped.note(peer.member.name, None, DROPPED_MAX)
+            self._dropped.put(peer.member.name, None, DROPPED_MAX)
         held = CLAIMS | LEASED
         self._drop(peer, [name for name, row in peer.rows.items() if row.flags & held != held])
         if peer.rows:

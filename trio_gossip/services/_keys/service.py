@@ -87,7 +87,7 @@ class Keys(Service):
         if command.operation is KeyOperation.LIST:
             self._list(token)
         else:
-            self._begin(command, token)
+            self._start(command, token)
 
     def abandon(self, token: int) -> None:
         """Stop what was called with ``token``, unless it is being done already."""
@@ -145,7 +145,7 @@ class Keys(Service):
         listing = self._listings[token] = KeyListing(self._host, self._locally, ended)
         listing.start()
 
-    def _begin(self, command: KeyCommand, token: int) -> None:
+    def _start(self, command: KeyCommand, token: int) -> None:
         key_id, secret = self._named(command)
         if self._change is not None:
             self._reject_second(command, key_id, token)

@@ -67,7 +67,7 @@ class Events:
         self._host.notify(MessageReceived("", event.payload, Delivery.BROADCAST, event.name))
         return True
 
-    def begin_at(self, time: int) -> None:
+    def start_at(self, time: int) -> None:
         """What was told before this member came is not for it."""
         self._heard.oldest = max(self._heard.oldest, time)
 

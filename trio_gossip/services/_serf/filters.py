@@ -19,7 +19,7 @@ def write_names(names: Iterable[str]) -> bytes:
     return bytes((BY_NAME,)) + write(list(names))
 
 
-def fits(filters: Iterable[bytes], name: str, tags: Mapping[str, str]) -> bool:
+def selects(filters: Iterable[bytes], name: str, tags: Mapping[str, str]) -> bool:
     """Whether a question is for the member with this name and these tags.
 
     Raises:
@@ -27,10 +27,10 @@ def fits(filters: Iterable[bytes], name: str, tags: Mapping[str, str]) -> bool:
         PatternError: a pattern is invalid, or would take too long.
     """
     budget = Budget()
-    return all(_fits(each, name, tags, budget) for each in filters)
+    return all(_selects(each, name, tags, budget) for each in filters)
 
 
-def _fits(data: bytes, name: str, tags: Mapping[str, str], budget: Budget) -> bool:
+def _selects(data: bytes, name: str, tags: Mapping[str, str], budget: Budget) -> bool:
     if data[:1] == bytes((BY_NAME,)):
         return name.encode() in _names(data[1:])
     if data[:1] != bytes((BY_TAG,)):

@@ -148,8 +148,8 @@ class _Parser:
         while not (self._skip(")") if depth else self._at == len(self._pattern)):
             if self._skip("|"):
                 branches.append([])
-            elif found := self._take(_REPETITION):
-                if not branches[-1] or self._take(_REPETITION):
+            elif found := self._consume(_REPETITION):
+                if not branches[-1] or self._consume(_REPETITION):
                     raise PatternError("a repetition has nothing to repeat")
                 branches[-1].append(_repeat(branches[-1].pop(), found))
             else:
@@ -159,22 +159,22 @@ class _Parser:
     def _items(self, depth: int) -> list[Node]:
         """Read one element. Flags yield no node, and quoted text yields one for each character."""
         outer = self._flags
-        if found := self._take(_FLAGS):
+        if found := self._consume(_FLAGS):
             self._flags = outer.union(found[1]).difference(found[2] or "")
             if found[3] == ")":
                 return []
-        if found or self._take(_OPENING):
+        if found or self._consume(_OPENING):
             group = self.group(depth + 1)
             self._flags = outer
             return [group]
-        if found := self._take(_QUOTED):
+        if found := self._consume(_QUOTED):
             return [self._set(each * 2) for each in found[1]]
         return [self._atom()]
 
     def _atom(self) -> Node:
         if self._skip("(") or self._skip(")"):
             raise PatternError("a parenthesis is unmatched or begins an unknown kind of group")
-        if found := self._take(_ANCHOR):
+        if found := self._consume(_ANCHOR):
             return (_LINE_ANCHORS if "m" in self._flags else _TEXT_ANCHORS)[found[0]]
         if self._skip("."):
             return Characters("" if "s" in self._flags else "\n\n", is_negated=True)
@@ -187,20 +187,20 @@ class _Parser:
         return self._named_set() or self._set(self._character() * 2)
 
     def _bracket_part(self) -> Characters:
-        if found := self._take(_POSIX_SET):
+        if found := self._consume(_POSIX_SET):
             if found[2] not in _POSIX:
                 raise PatternError("a character class is unknown")
             return self._set(_POSIX[found[2]], is_negated=bool(found[1]))
         if named := self._named_set():
             return named
         first = self._character()
-        last = self._character() if self._take(_RANGE_DASH) else first
+        last = self._character() if self._consume(_RANGE_DASH) else first
         if last < first:
             raise PatternError("a range of characters is reversed")
         return self._set(first + last)
 
     def _named_set(self) -> Characters | None:
-        found = self._take(_NAMED_SET)
+        found = self._consume(_NAMED_SET)
         if found is None:
             return None
         if found[1]:
@@ -213,7 +213,7 @@ class _Parser:
 
     def _character(self) -> str:
         """Read one literal character, which may be escaped."""
-        if found := self._take(_NUMBERED):
+        if found := self._consume(_NUMBERED):
             code = int(found[1], 8) if found[1] else int(found[2] or found[3], 16)
             if code > sys.maxunicode:
                 raise PatternError("a character code is too high")
@@ -237,7 +237,7 @@ class _Parser:
         self._at += is_there
         return is_there
 
-    def _take(self, token: re.Pattern[str]) -> re.Match[str] | None:
+    def _consume(self, token: re.Pattern[str]) -> re.Match[str] | None:
         found = token.match(self._pattern, self._at)
         if found:
             self._at = found.end()

@@ -142,7 +142,7 @@ class Questions:
             self._pending[number] = asked
             asked.numbers.append(number)
             host.tell(("query", *number), write_query(query), is_ours=True)
-            if filters.fits(query.filters, host.name, {}):
+            if filters.selects(query.filters, host.name, {}):
                 self._answer(query)
 
     def _queries(self, command: Ask, names: tuple[str, ...]) -> list[Callable[[int], Query]]:
@@ -225,7 +225,7 @@ class Questions:
             return False
         me = self._host.find(self._host.name)
         try:
-            if me is not None and filters.fits(query.filters, me.name, me.tags):
+            if me is not None and filters.selects(query.filters, me.name, me.tags):
                 self._answer(query)
         except DecodeError as error:
             self._host.bump(f"serf_{error.reason}")

@@ -67,25 +67,27 @@ def read_state_untrusted(data: bytes) -> Iterator[Said]:
     """
     reader = _StateReader(data)
     try:
-        for _ in range(reader.take(reader.unpacker.read_map_header)):
-            name = reader.take(reader.unpacker.unpack)
+        for _ in range(reader.read_value(reader.unpacker.read_map_header)):
+            name = reader.read_value(reader.unpacker.unpack)
             clock = _CLOCKS.get(name) if type(name) is bytes else fields.bad()
             if clock is not None:
-                yield ClockTime(clock, time_of({b"LTime": reader.take(reader.unpacker.unpack)}))
+                yield ClockTime(
+                    clock, time_of({b"LTime": reader.read_value(reader.unpacker.unpack)})
+                )
             elif name == b"StatusLTimes":
                 for _ in range(reader.count(reader.unpacker.read_map_header)):
-                    member = reader.take(reader.unpacker.unpack)
-                    time = reader.take(reader.unpacker.unpack)
+                    member = reader.read_value(reader.unpacker.unpack)
+                    time = reader.read_value(reader.unpacker.unpack)
                     yield intent_of({b"Node": member, b"LTime": time})
             elif name == b"Events":
                 for _ in range(reader.count(reader.unpacker.read_array_header)):
                     yield from _events(reader)
             elif name == b"LeftMembers":  # their records say so
                 for _ in range(reader.count(reader.unpacker.read_array_header)):
-                    reader.take(reader.unpacker.unpack)
+                    reader.read_value(reader.unpacker.unpack)
                     yield None
             else:
-                reader.take(reader.unpacker.skip)
+                reader.read_value(reader.unpacker.skip)
     except (ValueError, UnpackException) as error:
         if isinstance(error, DecodeError):
             raise
@@ -97,16 +99,16 @@ def _events(reader: _StateReader) -> Iterator[UserEvent | None]:
     events: list[object] = []
     found: Found = {}
     for _ in range(reader.count(reader.unpacker.read_map_header)):
-        name = reader.take(reader.unpacker.unpack)
+        name = reader.read_value(reader.unpacker.unpack)
         if name == b"Events":
             count = reader.count(reader.unpacker.read_array_header)
             if count > EVENTS_MAX:
                 fields.bad()
-            events = [reader.take(reader.unpacker.unpack) for _ in range(count)]
+            events = [reader.read_value(reader.unpacker.unpack) for _ in range(count)]
         elif name == b"LTime":
-            found[b"LTime"] = reader.take(reader.unpacker.unpack)
+            found[b"LTime"] = reader.read_value(reader.unpacker.unpack)
         else:
-            reader.take(reader.unpacker.skip)
+            reader.read_value(reader.unpacker.skip)
     if not events:
         yield None
     for event in events:
@@ -123,7 +125,7 @@ class _StateReader:
         self._data = data
         self._at = 1
 
-    def take(self, read: Callable[[], Value]) -> Value:
+    def read_value(self, read: Callable[[], Value]) -> Value:
         """What ``read`` gives."""
         while True:
             try:
@@ -138,8 +140,8 @@ class _StateReader:
     def count(self, read: Callable[[], int]) -> int:
         """How many follow; none for nil."""
         try:
-            return self.take(read)
+            return self.read_value(read)
         except DecodeError:
             raise
         except ValueError:
-            return 0 if self.take(self.unpacker.unpack) is None else fields.bad()
+            return 0 if self.read_value(self.unpacker.unpack) is None else fields.bad()

@@ -72,7 +72,7 @@ class OwnStore(Store):
 
     def _stored(self, record: Record) -> None:
         if not record.is_live:
-            self._note_expiry(record)
+            self._schedule_expiry(record)
         self._tops[record.writer] = max(record.version, self._tops[record.writer])
         while (oldest := self.slots.first_deleted(record.writer)) and self._is_outdated(oldest):
             self._collect(oldest)
@@ -113,11 +113,11 @@ class OwnStore(Store):
         ahead = max(record.stamp >> COUNTER_BITS, record.gen >> CHANCE_BITS) - now_ms
         is_ours = record.writer == self.name
         if ahead > self.limits.clock_skew_ms and not is_ours:
-            self.bump("state_clock_ahead")
+            self.increment("state_clock_ahead")
             self._ahead(record.writer, ahead)
             return Outcome.REJECTED
         if not self.is_member(record.writer):
-            self.bump("state_stranger")
+            self.increment("state_stranger")
             return Outcome.REJECTED
         if not is_ours:
             self.clock.observe(record.stamp)
@@ -131,21 +131,21 @@ class OwnStore(Store):
         if self.is_over(record, now_ms, is_horizon=is_horizon):
             outcome = self._learn_horizon(record)
             if outcome is Outcome.STORED:
-                self.bump("state_collected")
+                self.increment("state_collected")
             return outcome
         held = self.slots.get((record.writer, record.key))
         if held is not None and self.order(record) <= self.order(held):
-            self.bump("state_old")
+            self.increment("state_old")
             return Outcome.KNOWN
         is_shown = held is not None and held.is_live
         if not is_shown and self._is_late(record) and self.term(record) not in self._waiting:
             if record.is_live:
-                self.bump("state_late")
+                self.increment("state_late")
                 self._news.append(self._burial(record))
             return Outcome.KNOWN
         if self._make_room(record, 2):
-            self.bump("state_full")
-            self._waiting.note(self.term(record), None, WAITING_MAX)
+            self.increment("state_full")
+            self._waiting.put(self.term(record), None, WAITING_MAX)
             return Outcome.REJECTED
         if self._waiting:
             self._waiting.pop(self.term(record), None)
@@ -166,16 +166,16 @@ class OwnStore(Store):
         if (record.gen, record.version) > (self.gen, self._tops[self.name]):
             # Of a life before the clock was set back, or forged. Others believe the larger one.
             if abs(now_ms - self._reborn_ms) < REBIRTH_MS:
-                self.bump("state_rebirth_held")
+                self.increment("state_rebirth_held")
                 return Outcome.REJECTED
             self._reborn_ms = now_ms
-            self.begin_anew(record.gen + 1 + self.rng.getrandbits(CHANCE_BITS), now_ms)
+            self.start_new_generation(record.gen + 1 + self.rng.getrandbits(CHANCE_BITS), now_ms)
         held = self.slots.get((self.name, record.key))
         if held is not None and self.order(held) >= self.order(record):
             return Outcome.KNOWN
         shown = self.get((self.name, record.key))
         if record.is_live or shown is not None:
-            self.bump("state_refuted")
+            self.increment("state_refuted")
             value = None if shown is None else shown.value
             self._write(self._next(record.key, value, now_ms), now_ms)
         return Outcome.KNOWN
@@ -187,9 +187,9 @@ class OwnStore(Store):
         self._set_horizon(owner, None)
         del self._tops[owner]
 
-    def begin_anew(self, gen: int, now_ms: int) -> None:
+    def start_new_generation(self, gen: int, now_ms: int) -> None:
         """Continue in another generation, and write all our keys again."""
-        self.bump("state_reborn")
+        self.increment("state_reborn")
         ours = [record for record in self.slots.of(self.name) if record.gen == self.gen]
         for record in ours:
             if not record.is_live:
@@ -214,7 +214,7 @@ class OwnStore(Store):
             now_ms += self.limits.clock_skew_ms
         return not record.is_live and (self._expiry(record) <= now_ms or self._is_outdated(record))
 
-    def _note_expiry(self, deletion: Record) -> None:
+    def _schedule_expiry(self, deletion: Record) -> None:
         """Schedule a deletion's expiry, and rebuild the heap when most of it is stale."""
         heappush(self._expiring, (self._expiry(deletion), (deletion.writer, deletion.key)))
         if len(self._expiring) > 2 * len(self.slots.tombstones) + 64:
@@ -240,7 +240,7 @@ class OwnStore(Store):
 
     def _collect(self, deletion: Record) -> None:
         self.drop((deletion.writer, deletion.key))
-        self.bump("state_collected")
+        self.increment("state_collected")
         self._learn_horizon(deletion)
 
     def _learn_horizon(self, deletion: Record) -> Outcome:
@@ -281,6 +281,6 @@ class OwnStore(Store):
                 if held.record.writer == self.name:
                     ours.append(held.record)
         if self.gen >> CHANCE_BITS > now_ms + self.limits.clock_skew_ms:
-            self.begin_anew(first_generation(now_ms, self.rng), now_ms)
+            self.start_new_generation(first_generation(now_ms, self.rng), now_ms)
         for record in ours:
             self._write(self._next(record.key, record.value, now_ms), now_ms)

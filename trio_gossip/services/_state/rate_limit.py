@@ -45,7 +45,7 @@ class Allowance:
     def charge(self, peer: str, now: float, *, size: int = 0, records: int = 0) -> None:
         """A question of so many bytes came, or so many records were looked at for one."""
         cost = size / BYTES_OF_UNIT + records / RECORDS_OF_UNIT
-        self._left.note(peer, (self._now(peer, now) - cost, now), PEERS_MAX)
+        self._left.put(peer, (self._now(peer, now) - cost, now), PEERS_MAX)
 
     def _now(self, peer: str, now: float) -> float:
         left, before = self._left.get(peer, (ANSWERS_BURST, now))

@@ -64,9 +64,9 @@ class SharedStore(Store):
         if record.writer == self.name:
             self._version = max(self._version, record.version)
         if not record.is_live:
-            self._deleted_keys.note(record.dot, record.key, DOTS_MAX)
+            self._deleted_keys.put(record.dot, record.key, DOTS_MAX)
             if len(self.slots.deleted) > self.limits.records:
-                self.bump("state_deletion_evicted")
+                self.increment("state_deletion_evicted")
                 self._forget_oldest()
 
     def receive(
@@ -74,22 +74,22 @@ class SharedStore(Store):
     ) -> Outcome:
         """See :class:`Store`."""
         if not is_exact and self.is_doubtful(record, now_ms):
-            self.bump("state_doubted")
+            self.increment("state_doubted")
             return Outcome.KNOWN
         slot = ("", record.key)
         held = self.slots.get(slot)
         if not self._check_stamp(record, held, now_ms):
-            self.bump("state_clock_ahead")
+            self.increment("state_clock_ahead")
             return Outcome.REJECTED
         if held is not None and self.order(record) <= self.order(held):
-            self.bump("state_old")
+            self.increment("state_old")
             return Outcome.KNOWN
         # Only the writer checks its own limit: receivers that did would keep different keys.
         if record.is_live and self.slots.lacks_room(record, shares=0, is_bare=True):
-            self.bump("state_full")
+            self.increment("state_full")
             return Outcome.REJECTED
         if self._is_invented(record):
-            self.bump("state_doubted")
+            self.increment("state_doubted")
             if held is not None and held.is_live:  # restore it where the deletion was believed
                 self._write(attrs.evolve(held, stamp=record.stamp + 1), now_ms)
             return Outcome.KNOWN
@@ -151,7 +151,7 @@ class SharedStore(Store):
     def _forget_oldest(self) -> None:
         deletion = self._deletion(0)
         self.drop(("", deletion.key))
-        self.bump("state_collected")
+        self.increment("state_collected")
         self._forgotten_stamp = max(self._forgotten_stamp, deletion.stamp)
 
     def forget(self, owner: str) -> None:

@@ -102,8 +102,8 @@ class Reader(TopicChannel):
             elif missing > after:
                 self.queue(wire.GAP, number, missing)
                 if missing in publisher.log:
-                    publisher.bump("topic_replay_limited", 1)
-        self._budget.take(now, available - budget)
+                    publisher.increment("topic_replay_limited", 1)
+        self._budget.try_acquire(now, available - budget)
         for stamp, topic, kind, body, _ in sorted(entries):
             self.queue(kind, self.numbers[topic], stamp, body)
 
@@ -123,7 +123,7 @@ class Publisher:
     """
 
     def __init__(self, local: Subscriber, life: int) -> None:
-        self.clock, self.bump = local.clock, local.bump
+        self.clock, self.increment = local.clock, local.increment
         self.log = Log()
         self.readers: dict[str, Reader] = {}
         self.newest = self._stamp = NEVER
@@ -161,7 +161,7 @@ class Publisher:
                 reader.wake()
         local.notify()
         self.log.evict(self.clock())
-        self.bump("topic_published", len(messages))
+        self.increment("topic_published", len(messages))
 
     def tick(self) -> None:
         """Evict old messages, and refresh the readers' estimates of this clock."""
@@ -182,10 +182,10 @@ class Publisher:
         """
         self.disconnect(name)
         if len(self.readers) >= READERS_MAX:
-            self.bump("topic_reader_refused", 1)
+            self.increment("topic_reader_refused", 1)
             return None
         budget = self._budgets.get(name) or TokenBucket(REPLAY_RATE, REPLAY_BURST)
-        self._budgets.note(name, budget, BUDGETS_MAX)
+        self._budgets.put(name, budget, BUDGETS_MAX)
         reader = self.readers[name] = Reader(self, life, budget)
         hello = wire.HELLO.pack(*self._process, self.next_stamp())
         if self.is_sealed:
@@ -196,7 +196,7 @@ class Publisher:
         """Close a member's connection, if it has one."""
         if (reader := self.readers.pop(name, None)) is not None:
             if reader.unsent > wire.UNSENT_BYTES_MAX:
-                self.bump("topic_cut", 1)
+                self.increment("topic_cut", 1)
             reader.close()
 
 

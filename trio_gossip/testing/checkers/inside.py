@@ -119,7 +119,7 @@ def names_ever(simulation: Simulation) -> set[str]:
 
 def context_of(process: Process) -> Context:
     """Return the context that an engine's components share. Callers must not modify it."""
-    return process.engine._node
+    return process.engine._context
 
 
 def sees_active(process: Process, name: str) -> bool:
@@ -146,7 +146,7 @@ def uses_evidence_detector(process: Process) -> bool:
 
 def suspicions_of(process: Process) -> dict[str, BaseSuspicion]:
     """Return an engine's suspicions by the suspect's name, whichever detector it uses."""
-    return process.engine._parts.claims.suspicions
+    return process.engine._components.claims.suspicions
 
 
 def lifeguard_suspicions_of(process: Process) -> dict[str, Suspicion]:
@@ -157,8 +157,8 @@ def lifeguard_suspicions_of(process: Process) -> dict[str, Suspicion]:
 
 def is_rechecked(process: Process, name: str) -> bool:
     """Return whether intermediaries are probing ``name`` for a suspicion that is still private."""
-    policy = process.engine._parts.claims.judge
-    return isinstance(policy, SuspicionTracker) and policy._interviews[name].recheck is not None
+    policy = process.engine._components.claims.policy
+    return isinstance(policy, SuspicionTracker) and policy._reprobes[name].recheck is not None
 
 
 def probes_with_timers(process: Process) -> list[Probe]:
@@ -166,10 +166,10 @@ def probes_with_timers(process: Process) -> list[Probe]:
 
     These are the probe rounds, the rechecks, and the reprobes of members that the process accuses.
     """
-    scheduler = process.engine._parts.detector
+    scheduler = process.engine._components.detector
     if not isinstance(scheduler, ProbeScheduler):
         return []
-    reprobes = scheduler.inquiry._interviews.values()
+    reprobes = scheduler.tracker._reprobes.values()
     return [
         *scheduler._busy.values(),
         *(each.recheck for each in reprobes if each.recheck is not None),
@@ -179,7 +179,7 @@ def probes_with_timers(process: Process) -> list[Probe]:
 
 def fast_probes_of(process: Process) -> dict[int, str]:
     """Return the targets of fast probes, which follow a broken lifeline, by sequence number."""
-    numbers = process.engine._parts.askings._numbers
+    numbers = process.engine._components.probes._numbers
     return {number: each.name for number, each in numbers.items() if isinstance(each, Look)}
 
 
@@ -187,7 +187,7 @@ def holds_lifeline(process: Process, name: str) -> bool:
     """Return whether a process holds a lifeline to ``name``, and would notice its exit
     immediately.
     """
-    line = process.engine._parts.lifelines._ours.get(name)
+    line = process.engine._components.lifelines._ours.get(name)
     return line is not None and line.is_held
 
 
@@ -196,7 +196,7 @@ def is_checking_revival(process: Process, address: Address, tries: int) -> bool:
 
     Only the first ``tries`` attempts count.
     """
-    asked = process.engine._parts.returns._asked
+    asked = process.engine._components.revival._asked
     return any(each.address == address and each.tries <= tries for each in asked.values())
 
 
@@ -215,18 +215,18 @@ def evidence_of(process: Process, name: str) -> int:
 
 def is_open_stream(process: Process, exchange: int) -> bool:
     """Return whether an engine has an open stream with the ID ``exchange``."""
-    streams = process.engine._parts.streams
+    streams = process.engine._components.streams
     return streams.find(exchange) is not None
 
 
 def held_records_of(process: Process) -> int:
     """Return the number of push/pull records that an engine has received but not yet merged."""
-    return process.engine._parts.sync.held
+    return process.engine._components.push_pull.held
 
 
 def held_bytes_of(process: Process) -> int:
     """Return the bytes of reliable messages that an engine has received but not yet delivered."""
-    return process.engine._parts.mail.held
+    return process.engine._components.messaging.held
 
 
 def queued_accusations_of(process: Process) -> int:
@@ -236,7 +236,7 @@ def queued_accusations_of(process: Process) -> int:
 
 def large_broadcast_bytes_of(process: Process) -> int:
     """Return the bytes of large broadcasts that an engine stores for other members to fetch."""
-    return process.engine._parts.mail.parcels.bytes
+    return process.engine._components.messaging.lazy_push.bytes
 
 
 def packet_limit_of(process: Process) -> int:

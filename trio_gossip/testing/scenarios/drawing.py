@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 import attrs
 
-from trio_gossip.codec.messages import PARCEL_BYTES_MAX
+from trio_gossip.codec.messages import LAZY_PUSH_BYTES_MAX
 from trio_gossip.testing.scenarios.kinds import GENTLE, KINDS, hostile, keys, replicas, work
 from trio_gossip.testing.scenarios.kinds.refused import MESSAGE_BYTES
 from trio_gossip.testing.scenarios.memberlist import on_memberlist
@@ -69,7 +69,7 @@ _LAN_PROFILES: Final = ("lan", "lan", "fast", "safe")
 
 _SETTINGS: Final[tuple[tuple[str, float, dict[str, Any]], ...]] = (
     ("rounds", 1 / 8, {"eager_copies": 0}),  # gossip in memberlist's rounds alone
-    ("lazy", 1 / 2, {"lazy_bytes": PARCEL_BYTES_MAX}),  # refuse broadcasts that fit no packet
+    ("lazy", 1 / 2, {"lazy_bytes": LAZY_PUSH_BYTES_MAX}),  # refuse broadcasts that fit no packet
     ("in order", 1 / 4, {"broadcasts_in_order": True}),
     ("detector", 1 / 3, {"detector": "memberlist"}),  # only clusters with Go members need it
 )

@@ -115,14 +115,14 @@ class SharedTable(Membership):
         return self._slots - len(self._gone) - len(self._holes)
 
     def __iter__(self) -> Iterator[Entry]:
-        rows: dict[str, Entry] = {**self._base.rows, **self._rows}  # faster than to ask for each
+        rows: dict[str, Entry] = {**self._base.rows, **self._entries}  # faster than to ask for each
         for name in self._gone:
             del rows[name]
         return iter(rows.values())
 
     def get(self, name: str) -> Entry | None:
         """The row of ``name``, perhaps a shared one."""
-        found = self._rows.get(name)
+        found = self._entries.get(name)
         if found is not None or name in self._gone:
             return found
         return self._base.rows.get(name)
@@ -159,14 +159,14 @@ class SharedTable(Membership):
 
     def bury(self, entry: Entry, *, now: float, keep: float) -> None:
         """Remove a row and keep its tombstone for ``keep`` seconds."""
-        super().bury(self._rows.get(entry.member.name, entry), now=now, keep=keep)
+        super().bury(self._entries.get(entry.member.name, entry), now=now, keep=keep)
 
     def _own(self, entry: Entry) -> Entry:
         """The private row of the same member; made of ``entry`` if there is none."""
         name = entry.member.name
-        own = self._rows.get(name)
+        own = self._entries.get(name)
         if own is None:
-            own = self._rows[name] = Entry(entry.member, entry.proven, entry.changed_at)
+            own = self._entries[name] = Entry(entry.member, entry.proven, entry.changed_at)
         return own
 
     def _take_address(self, member: Member) -> None:
@@ -204,7 +204,7 @@ class SharedTable(Membership):
 
     def _displace(self, entry: Entry) -> None:
         name = entry.member.name
-        self._rows.pop(name, None)
+        self._entries.pop(name, None)
         if name in self._base.rows:
             self._gone[name] = None
         else:
@@ -230,10 +230,10 @@ class SharedTable(Membership):
         base = self._base.entries
         if slot >= len(base):
             entry = self._order[slot - len(base)]
-            return entry if self._rows.get(entry.member.name) is entry else None
+            return entry if self._entries.get(entry.member.name) is entry else None
         shared = base[slot]
         name = shared.member.name
-        own = self._rows.get(name)
+        own = self._entries.get(name)
         return shared if own is None and name not in self._gone else own
 
     def next_in_walk(self, wanted: Callable[[Entry], bool], rng: random.Random) -> Entry | None:

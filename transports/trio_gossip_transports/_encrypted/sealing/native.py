@@ -240,7 +240,7 @@ class NativeSealer:
             return self._unsealed(data, source, now)
         if self._is_unwanted(kind, data):
             return _NOTHING
-        if not self._budgets[kind].take(now):
+        if not self._budgets[kind].try_acquire(now):
             self.counts["handshake_over_rate"] += 1
             return _NOTHING
         key = self._ring.find(data[1:5])
@@ -300,7 +300,7 @@ class NativeSealer:
             return self._unknown_key(data[1:5], source, now)
         if len(data) < OVERHEAD + BODY_BYTES:
             return _NOTHING  # the answer would be longer
-        if not self._resets.take(now):
+        if not self._resets.try_acquire(now):
             self.counts["reset_over_rate"] += 1
             return _NOTHING
         return Opened([], [(self._control(RESET, key, data[5:13]), source)])
@@ -343,7 +343,7 @@ class NativeSealer:
         self, reason: int, key_id: bytes, source: Address, now: float, trouble: Trouble
     ) -> Opened:
         """Six bytes in the clear, for one line in the other side's log. Believed for nothing."""
-        if not self._notices.take(now):
+        if not self._notices.try_acquire(now):
             return Opened([], [], trouble)
         return Opened([], [(bytes((NOTICE, reason)) + key_id, source)], trouble)
 
