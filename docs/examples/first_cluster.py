@@ -6,10 +6,10 @@ from trio_gossip import Config, MemberFailed, open_cluster
 from trio_gossip_transports import MemoryNetwork
 
 
-async def live(
+async def run_member(
     network: MemoryNetwork, name: str, seeds: list[str], *, task_status: trio.TaskStatus
 ) -> None:
-    """Be a member until cancelled. A cancelled member says no goodbye: for others, it died."""
+    """Run a member until it is cancelled. It sends no leave message, so it appears to crash."""
     with trio.CancelScope() as scope:
         async with (
             network.transport(name) as transport,
@@ -21,22 +21,22 @@ async def live(
 
 
 async def main() -> list[str]:
-    """Kill one of three, and return what the first one has to say about it."""
+    """Cancel one of three members, and return the first member's history of it."""
     network = MemoryNetwork(seed=1)
     async with trio.open_nursery() as nursery:
-        a, _ = await nursery.start(live, network, "a", [])
-        await nursery.start(live, network, "b", ["a:7946"])
-        _, life_of_c = await nursery.start(live, network, "c", ["a:7946"])
+        a, _ = await nursery.start(run_member, network, "a", [])
+        await nursery.start(run_member, network, "b", ["a:7946"])
+        _, scope_of_c = await nursery.start(run_member, network, "c", ["a:7946"])
         with a.events() as events:
             await a.wait_member("c")
-            await trio.sleep(1)  # by now they know their neighbours
-            life_of_c.cancel()
+            await trio.sleep(1)  # lets the members connect to their neighbours
+            scope_of_c.cancel()
             async for event in events:
                 if isinstance(event, MemberFailed):
                     break
-        story = a.explain("c").splitlines()
+        history = a.explain("c").splitlines()
         nursery.cancel_scope.cancel()
-    return story
+    return history
 
 
 if __name__ == "__main__":

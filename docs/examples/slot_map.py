@@ -1,4 +1,4 @@
-"""Gives each of a fixed number of slots to one member, as Redis Cluster does, without any talk."""
+"""Assign a fixed number of slots to members, as Redis Cluster does, without any negotiation."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ SLOTS = 1024
 
 
 def slot_of(key: str) -> int:
-    """The slot in which a key lies, for ever."""
+    """Return the slot of a key, which never changes."""
     return crc32(key.encode()) % SLOTS
 
 
 class SlotMap:
-    """The owner of each slot, as this member sees it now.
+    """The owner of each slot, according to this member's current member list.
 
     Args:
-        cluster: this member.
-        size: how many members the cluster is meant to have. There must never be more.
+        cluster: This member.
+        size: The intended number of members. The cluster must never have more.
     """
 
     def __init__(self, cluster: Cluster, size: int) -> None:
@@ -31,16 +31,16 @@ class SlotMap:
         self.size = size
 
     def owner(self, slot: int) -> str:
-        """The member to ask for a slot. When a member goes, only its slots get other owners."""
+        """Return the name of a slot's owner. When a member is lost, only its own slots move."""
         return self.cluster.owners(f"slot {slot}")[0].name
 
     def has_majority(self) -> bool:
-        """True while more than half of all members are here; only one side can say so."""
+        """Return whether over half of all members are alive, as on at most one side of a split."""
         alive = [each for each in self.cluster.members() if each.state is MemberState.ALIVE]
         return len(alive) * 2 > self.size and not self.cluster.is_isolated
 
     def serves(self, slot: int) -> bool:
-        """True if this member may answer for a slot. Ask before each answer."""
+        """Return whether this member may serve a slot. Check this before each response."""
         return self.has_majority() and self.owner(slot) == self.cluster.local.name
 
 
@@ -53,7 +53,7 @@ async def main(size: str, name: str, bind: str, *seeds: str) -> None:
             while True:
                 owned = Counter(map(slots.owner, range(SLOTS)))
                 text = ", ".join(f"{owner}: {number}" for owner, number in sorted(owned.items()))
-                text = text if slots.has_majority() else "no majority: I serve nothing"
+                text = text if slots.has_majority() else "no majority: serving no slots"
                 if text != shown:
                     print(shown := text, flush=True)
                 await anext(events)

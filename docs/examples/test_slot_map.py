@@ -17,7 +17,7 @@ def owners(slots):
 
 
 def serving(maps):
-    """For each of the first slots, the members that would answer for it."""
+    """Return the members that would serve each of the first 50 slots."""
     return [[name for name in maps if maps[name].serves(slot)] for slot in range(50)]
 
 

@@ -10,13 +10,13 @@ WAN_PORT = 7947
 
 
 def member_of_lan(name):
-    """``ams-web-1`` is in the data centre ams, and its role is web."""
+    """Return a member's config: ``ams-web-1`` is in the data centre ams and has the role web."""
     datacentre, role, _ = name.split("-")
     return Config.lan(name=name, cluster=datacentre, tags={"role": role})
 
 
 async def serve(network, lan, task_status):
-    """Be in the WAN as well, on the same host."""
+    """Join the WAN pool from the same host as a LAN member."""
     name = lan.local.name
     tags = {"dc": name.partition("-")[0]}
     config = Config.wan(name=name, cluster="wan", tags=tags, seed=network.seed, incarnation=1)
@@ -32,7 +32,7 @@ async def serve(network, lan, task_status):
 
 @pytest.fixture
 async def webs(gossip_network, nursery):
-    """A web server in each data centre; three others are in the WAN, two in ams and one in nyc."""
+    """Yield a web member of each data centre. Two servers in ams and one in nyc form the WAN."""
     ams = ("ams-server-1", "ams-server-2", "ams-web-1")
     nyc = ("nyc-server-1", "nyc-web-1", "nyc-db-1")
     async with (
@@ -44,14 +44,14 @@ async def webs(gossip_network, nursery):
         yield [gossip_network.cluster_of(name) for name in ("ams-web-1", "nyc-web-1")]
 
 
-async def test_a_question_crosses_from_one_data_centre_to_the_other(gossip_network, webs):
+async def test_a_call_crosses_from_one_data_centre_to_the_other(gossip_network, webs):
     await gossip_network.run_for(5)
     in_ams, in_nyc = webs
     assert await roles_of(in_ams, "nyc") == ["db", "server", "web"]
     assert await roles_of(in_nyc, "ams") == ["server", "web"]
 
 
-async def test_in_a_partition_the_asker_hears_that_nobody_is_there(gossip_network, webs):
+async def test_a_call_to_the_other_side_of_a_partition_fails(gossip_network, webs):
     in_ams, _ = webs
     sides = [[name for name in gossip_network.running if name[:3] == dc] for dc in ("ams", "nyc")]
     with gossip_network.partitioned(*sides):

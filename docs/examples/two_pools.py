@@ -1,6 +1,6 @@
-"""A server in two pools: the LAN of its data centre, and the WAN of the servers of all.
+"""A server in two pools: the LAN pool of its data centre, and the WAN pool of all servers.
 
-Usage: python two_pools.py DATACENTRE PORT LAN_SEED WAN_SEED. The WAN has the next port after PORT.
+Usage: python two_pools.py DATACENTRE PORT LAN_SEED WAN_SEED. The WAN pool uses PORT + 1.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from trio_gossip import Cluster, Config, GossipError, Question, open_member
 
 
 def connect(lan: Cluster, wan: Cluster) -> None:
-    """Let the members of each data centre ask about the others."""
+    """Register the handlers that forward requests from the LAN to other data centres."""
 
     @wan.answers("roles")
     async def roles_here(_: Question) -> bytes:
@@ -28,24 +28,24 @@ def connect(lan: Cluster, wan: Cluster) -> None:
 
 
 async def roles_of(lan: Cluster, datacentre: str) -> list[str]:
-    """Every member of a LAN can ask; raises if no server reaches that data centre."""
+    """Return the roles in a data centre. Raise GossipError if no local server can reach it."""
     return json.loads(await lan.ask_any("role=server", "roles of", datacentre.encode()))
 
 
 async def show(lan: Cluster, wan: Cluster) -> None:
-    """Print what the other data centres say, whenever servers come or go."""
+    """Print the roles in each data centre whenever the WAN pool changes."""
     with wan.events() as events:
         while True:
             for datacentre in sorted({member.tags["dc"] for member in wan.members(tag="dc")}):
                 try:
                     print(datacentre, "has", *await roles_of(lan, datacentre), flush=True)
                 except GossipError as error:
-                    print(datacentre, "says nothing:", error, flush=True)
+                    print(datacentre, "did not respond:", error, flush=True)
             await anext(events)
 
 
 async def main(datacentre: str, port: int, lan_seed: int, wan_seed: int) -> None:
-    """Be a server on loopback, in both pools."""
+    """Run a server on loopback, as a member of both pools."""
     name = f"{datacentre}-{port}"
     open_pool = partial(open_member, name)
     lan_config = Config.lan(name=name, tags={"role": "server"})

@@ -1,4 +1,4 @@
-"""Each worker of a FastAPI program is a member: uvicorn web_fastapi:app --workers 2"""
+"""A FastAPI application for several hosts, which join through the seed 10.0.0.2."""
 
 import os
 import socket
@@ -12,7 +12,7 @@ from trio_gossip import open_member
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    name = f"{socket.gethostname()}-{os.getpid()}"  # each worker has one of its own
+    name = f"{socket.gethostname()}-{os.getpid()}"  # unique for each worker process
     async with open_member(name, join=["10.0.0.2"]) as cluster:
         app.state.cluster = cluster
         yield
@@ -28,5 +28,5 @@ async def members() -> list[str]:
 
 @app.get("/shorten/{text}")
 async def shorten(text: str) -> str:
-    answer = await app.state.cluster.ask_any("role=worker", "shorten", text.encode())
-    return answer.decode()
+    response = await app.state.cluster.ask_any("role=worker", "shorten", text.encode())
+    return response.decode()

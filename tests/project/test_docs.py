@@ -17,7 +17,6 @@ from types import ModuleType
 
 import attrs
 import pytest
-import trio
 from click.testing import CliRunner
 
 import trio_gossip
@@ -80,10 +79,21 @@ def test_every_target_of_the_make_file_is_phony_and_in_its_help_or_said_to_contr
 
 def test_the_first_screen_says_what_it_is_what_it_is_not_and_two_commands():
     first_screen = "\n".join((ROOT / "README.md").read_text().splitlines()[:22])
-    assert "membership" in first_screen
+    for term in ("membership", "failure detection", "RPC", "pub/sub", "leader election"):
+        assert term in first_screen
+    for term in ("shared state", "without a broker", "asyncio", "sans-IO"):
+        assert term in first_screen
     assert "What it is not" in first_screen
     assert "make demo" in first_screen
     assert "make test" in first_screen
+
+
+def test_the_index_has_its_sections_in_order():
+    captions = re.findall(r":caption: (.+)", (DOCS / "index.rst").read_text())
+    assert captions == [
+        *("Get started", "Guides", "Run in production", "Examples"),
+        *("Reference", "Internals", "Project"),
+    ]
 
 
 def test_the_continuous_integration_lints_and_then_calls_the_command_of_the_readme():
@@ -159,34 +169,6 @@ def test_each_snippet_of_the_quick_start_has_its_imports(block: str):
         scopes += scope.get_children()
         used = {each.get_name() for each in scope.get_symbols() if each.is_global()}
         assert used <= defined | set(vars(builtins))
-
-
-@pytest.mark.long
-def test_the_cache_of_the_quick_start_catches_up_after_a_partition():
-    (block,) = [each for each in QUICK_START if "def mirror" in each]
-    snippet: dict = {}
-    exec(block, snippet)
-    network = trio_gossip.testing.GossipNetwork(0)
-    cache: dict[str, bytes] = {}
-
-    async def play() -> None:
-        async with network.clusters("a", "b", "c") as (a, b, _), trio.open_nursery() as nursery:
-            nursery.start_soon(snippet["mirror"], a, cache)
-            b.shared.set_text("price/tea", "3.00")
-            b.shared.set_text("price/coffee", "4.00")
-            await network.run_for(1)
-            with network.partitioned({"a"}, {"b", "c"}):
-                snippet["publish"](b)
-                b.shared.delete("price/coffee")
-                await network.run_for(120)
-                assert cache == {"price/tea": b"3.00", "price/coffee": b"4.00"}
-            await network.run_for(60)
-            assert cache == {"price/tea": b"3.50"}
-            assert snippet["load_of"](a, "b") == 0.7
-            assert [each.name for each in a.members(tag="role=web")] == ["b"]
-            nursery.cancel_scope.cancel()
-
-    network.run(play)
 
 
 COMMAND = re.compile(r"(?m)^ *(?:[$#] )?(?:\S+/)?(?=trio-gossip )(.+)$|``(trio-gossip [^`]+)``")

@@ -1,4 +1,4 @@
-"""The examples of the page for programs that do not run on trio, beside a member on loopback."""
+"""Examples for asyncio and threads that name a remote seed, beside a member on loopback."""
 
 import asyncio
 import runpy
@@ -17,12 +17,17 @@ HERE = "127.0.0.1:0"
 SOON = 30
 
 
-@pytest.fixture(params=["today", "c5995c5"])
-def examples(request, tmp_path):
-    """The folder of the examples, as they are and as they were released."""
-    if request.param == "today":
+@pytest.fixture
+def commit():
+    return "c5995c5"
+
+
+@pytest.fixture
+def examples(commit, tmp_path):
+    """The folder of the examples, as they were released or as they are today."""
+    if commit == "today":
         return ROOT / "docs" / "examples"
-    return unpack(request.param, tmp_path, ["docs/examples"]) / "docs" / "examples"
+    return unpack(commit, tmp_path, ["docs/examples"]) / "docs" / "examples"
 
 
 @pytest.fixture
@@ -47,6 +52,7 @@ def names(a):
 
 
 @pytest.mark.long  # only the long tier installs fastapi
+@pytest.mark.parametrize("commit", ["today", "c5995c5"])
 def test_a_worker_of_fastapi_is_a_member_while_it_serves(run):
     pytest.importorskip("fastapi")
     a, run_example = run

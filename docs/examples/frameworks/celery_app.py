@@ -1,0 +1,24 @@
+"""A Celery task that publishes its progress to the cluster."""
+
+import os
+import socket
+
+from celery import Celery
+
+from trio_gossip import start_member
+
+# A directory stands in for Celery's own broker, so that this example needs no server.
+os.makedirs("queue", exist_ok=True)
+folders = dict.fromkeys(["data_folder_in", "data_folder_out", "control_folder"], "queue")
+app = Celery(broker_url="filesystem://", broker_transport_options=folders)
+
+
+def get_cluster():
+    """Return this process's member, which the first call starts."""
+    return start_member(f"{socket.gethostname()}-{os.getpid()}", "127.0.0.1", cluster="shop")
+
+
+@app.task
+def export():
+    for percent in (50, 100):
+        get_cluster().publish_json("progress", f"export: {percent} %")

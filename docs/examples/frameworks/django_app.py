@@ -1,0 +1,29 @@
+"""A Django site in one file: settings, a view and its URL."""
+
+import os
+import socket
+
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.http import JsonResponse
+from django.urls import path
+
+from trio_gossip import GossipError, start_member
+
+
+def get_cluster():
+    """Return this process's member, which the first call starts."""
+    return start_member(f"{socket.gethostname()}-{os.getpid()}", "127.0.0.1", cluster="shop")
+
+
+def shorten(_request, text):
+    try:
+        short = get_cluster().within(5).ask_any_json("role=worker", "shorten", text)
+    except (GossipError, TimeoutError):
+        return JsonResponse({"detail": "no worker is available"}, status=503)
+    return JsonResponse({"short": short})
+
+
+urlpatterns = [path("shorten/<text>", shorten)]
+settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["127.0.0.1"])
+application = get_wsgi_application()

@@ -1,0 +1,30 @@
+"""A FastAPI application whose worker processes are cluster members."""
+
+import asyncio
+import os
+import socket
+from contextlib import asynccontextmanager
+
+from fastapi import FastAPI, HTTPException
+
+from trio_gossip import GossipError, open_member
+
+
+@asynccontextmanager
+async def lifespan(app):
+    name = f"{socket.gethostname()}-{os.getpid()}"  # unique for each worker process
+    async with open_member(name, "127.0.0.1", cluster="shop") as cluster:
+        app.state.cluster = cluster
+        yield
+
+
+app = FastAPI(lifespan=lifespan)
+
+
+@app.get("/shorten/{text}")
+async def shorten(text: str):
+    try:
+        async with asyncio.timeout(5):
+            return {"short": await app.state.cluster.ask_any_json("role=worker", "shorten", text)}
+    except (GossipError, TimeoutError) as error:
+        raise HTTPException(503, "no worker is available") from error

@@ -1,0 +1,123 @@
+"""Run the shell commands that a page prints, as its reader would.
+
+Only the addresses change: each terminal has a loopback host of its own, so that tests can run in
+parallel with the ports that the pages show.
+"""
+
+import os
+import queue
+import random
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import threading
+import time
+from contextlib import ExitStack, suppress
+from urllib.error import HTTPError, URLError
+from urllib.request import ProxyHandler, Request, build_opener
+
+from tests.project.files import ROOT
+
+PATIENCE = 60.0
+"""Seconds after which a wait is given up."""
+
+
+def split_session(block):
+    """Return each command of a console block with the lines that it prints."""
+    parts = re.split(r"(?m)^\$ ", block)[1:]
+    return [(command, output) for command, *output in map(str.splitlines, map(str.strip, parts))]
+
+
+class Program:
+    """A running command, in a process group of its own."""
+
+    def __init__(self, arguments, folder):
+        paths = os.pathsep.join([str(ROOT), str(ROOT / "transports")])
+        self.process = subprocess.Popen(
+            arguments,
+            cwd=folder,
+            env={"PYTHONPATH": paths, "PYTHONUNBUFFERED": "1", "PATH": "", "HOME": str(folder)},
+            stdout=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+        )
+        self._lines = queue.SimpleQueue()
+        self._reader = threading.Thread(target=self._read)
+        self._reader.start()
+
+    def _read(self):
+        with self.process.stdout as lines:
+            for line in lines:
+                self._lines.put(line.rstrip("\n"))
+        self._lines.put(None)
+
+    def read_line(self):
+        line = self._lines.get(timeout=PATIENCE)
+        assert line is not None, "the program has ended"
+        return line
+
+    def expect(self, *lines):
+        assert [self.read_line() for _ in lines] == list(lines)
+
+    def wait(self):
+        return self.process.wait(PATIENCE)
+
+    def press_ctrl_c(self):
+        os.killpg(self.process.pid, signal.SIGINT)
+
+    def kill(self):
+        with suppress(ProcessLookupError):
+            os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.wait()
+        self._reader.join()
+
+
+class Terminal(ExitStack):
+    """A working directory, and the programs that were started in it."""
+
+    def __init__(self, folder):
+        super().__init__()
+        self.folder = folder
+        self.host = ".".join(["127", *map(str, random.SystemRandom().choices(range(2, 255), k=3))])
+
+    def _relocate(self, text):
+        return text.replace("127.0.0.1", self.host)
+
+    def save(self, name, text):
+        (self.folder / name).write_text(self._relocate(text))
+
+    def start(self, command):
+        name, *arguments = shlex.split(self._relocate(command), comments=True)
+        if name == "uvicorn":
+            arguments += ["--host", self.host]
+        module = [] if name == "python" else ["-m", name]
+        program = Program([sys.executable, *module, *arguments], self.folder)
+        self.callback(program.kill)
+        return program
+
+    def curl(self, command):
+        """Return the status and the lines of the response, once the server listens."""
+        name, *options, url = shlex.split(self._relocate(command))
+        assert name == "curl"
+        request = Request(url, method=options[1] if options[:1] == ["-X"] else "GET")
+        deadline = time.monotonic() + PATIENCE
+        while True:
+            try:
+                response = build_opener(ProxyHandler({})).open(request, timeout=PATIENCE)
+            except HTTPError as error:
+                response = error
+            except URLError:
+                assert time.monotonic() < deadline, "the server does not listen"
+                time.sleep(0.05)
+                continue
+            with response:
+                return response.status, response.read().decode().splitlines()
+
+    def curl_until(self, command, status, lines):
+        """Repeat a request until every step before it has reached the worker that serves it."""
+        deadline = time.monotonic() + PATIENCE
+        while (response := self.curl(command)) != (status, lines):
+            assert time.monotonic() < deadline, response
+            time.sleep(0.05)

@@ -1,0 +1,89 @@
+"""The guide to web frameworks, with its own programs, commands and outputs."""
+
+import re
+from textwrap import dedent
+
+import pytest
+
+from tests.project.files import ROOT
+from tests.project.terminal import PATIENCE, Terminal, split_session
+from trio_gossip import MemberFailed, MemberLeft, start_member
+
+pytestmark = [pytest.mark.sockets, pytest.mark.long]
+
+PAGE = (ROOT / "docs" / "frameworks.rst").read_text()
+
+
+def block(heading, language):
+    """Return the first code block in a language after a heading."""
+    section = PAGE.partition(f"\n{heading}\n---")[2]
+    return dedent(re.search(rf"code-block:: {language}\n\n((?:   .*\n)+)", section)[1])
+
+
+@pytest.fixture
+def terminal(tmp_path):
+    with Terminal(tmp_path) as terminal:
+        for path in (ROOT / "docs" / "examples" / "frameworks").glob("*.py"):
+            terminal.save(path.name, path.read_text())
+        yield terminal
+
+
+@pytest.fixture
+def watcher(terminal):
+    with start_member("watcher", terminal.host, cluster="shop") as watcher:
+        yield watcher.within(PATIENCE)
+
+
+def start_worker(terminal):
+    ((command, printed),) = split_session(block("Start a backend worker", "console"))
+    worker = terminal.start(command)
+    worker.expect(*printed)
+    return worker
+
+
+def start_server(terminal, heading):
+    install, serve = block(heading, "sh").splitlines()
+    for package in install.removeprefix("pip install ").split():
+        pytest.importorskip(package)
+    return terminal.start(serve)
+
+
+def assert_members_leave_at_sigterm(server, watcher):
+    with watcher.events() as events:
+        while not (
+            names := {each.name for each in watcher.members() if not each.tags} - {"watcher"}
+        ):
+            next(events)
+        server.process.terminate()
+        while names:
+            event = next(events)
+            if isinstance(event, MemberLeft | MemberFailed) and event.member.name in names:
+                assert isinstance(event, MemberLeft)
+                names.remove(event.member.name)
+    server.wait()
+
+
+@pytest.mark.parametrize("heading", ["FastAPI", "Django", "Flask"])
+def test_a_web_application_calls_the_worker_and_outlives_it(terminal, watcher, heading):
+    worker = start_worker(terminal)
+    server = start_server(terminal, heading)
+    ((request, printed),) = split_session(block(heading, "console"))
+    assert terminal.curl(request) == (200, printed)
+
+    worker.kill()
+    status, (body,) = terminal.curl(request)
+    assert status == 503
+    assert "no worker is available" in body
+
+    start_worker(terminal)
+    terminal.curl_until(request, 200, printed)
+    assert_members_leave_at_sigterm(server, watcher)
+
+
+def test_a_celery_task_publishes_its_progress(terminal, watcher):
+    worker = start_worker(terminal)
+    server = start_server(terminal, "Celery")
+    ((command, _),) = split_session(block("Celery", "console"))
+    assert terminal.start(command).wait() == 0
+    worker.expect(*block("Celery", "text").splitlines())
+    assert_members_leave_at_sigterm(server, watcher)
