@@ -44,7 +44,7 @@ def begin(made, peer="a"):
     made.clear()
     ended = []
     made.engine._components.buckets.start(peer, ended.append)
-    made.take(made.engine._context.outbox.take())
+    made.take(made.engine._context.outbox.drain())
     ((sent, sums),) = [(sent, message) for sent in made.sent for message in sent.messages]
     assert sent.address == address_of(peer)
     assert sums == BucketSums(sums.sequence, "me", sums_of(made))
