@@ -1,4 +1,4 @@
-"""Looks up what the pages name: constants, settings, counters. No sphinx here."""
+"""Lookup of the constants, settings and counters that the manual names. Does not import Sphinx."""
 
 from __future__ import annotations
 
@@ -23,13 +23,16 @@ BOUND = re.compile(
     r"|^(?!trio_gossip\.testing).*\.[A-Z]\w*_(SECONDS|MS)$",
     re.IGNORECASE,
 )
-"""Names of bounds. Times are bounds too, but those of tests and private ones."""
+"""Pattern for the names of limits. Durations count as limits, except private ones and those of the
+test kit.
+"""
 CACHE = "Results that are remembered; the one that was least used is computed again."
 
 
 def bound(name: str) -> tuple[str, str]:
-    """The short name and the value of a constant (its full path) or of a ``Config`` field; of a
-    cached function, the size of its cache.
+    """Return the short name and the formatted value of a constant or a ``Config`` field.
+
+    A constant is named by its full import path. For a cached function, the value is the cache size.
 
     Raises:
         LookupError: there is no such constant or field.
@@ -51,7 +54,7 @@ def bound(name: str) -> tuple[str, str]:
 
 
 def spell(value: object) -> str:
-    """A value as a person writes it: powers of two and multiples of 1024 are kept readable."""
+    """Format a value for readers, abbreviating large powers of two and multiples of 1024."""
     if type(value) is int and value >= 2**32:
         power = value.bit_length() - 1
         if value == 2**power:
@@ -69,14 +72,14 @@ COUNTING = ("increment", "bump")
 
 @cache
 def limits() -> dict[str, str]:
-    """Every bound of both packages with its meaning: constants, settings and caches."""
+    """Return the description of each limit in both packages: constants, settings and caches."""
     found = {name: meaning for name, meaning in documented().items() if BOUND.search(name)}
     return found | {f"{module}.{name}": CACHE for module, name in caches()}
 
 
 @cache
 def documented() -> dict[str, str]:
-    """The docstring of every constant and setting, empty where there is none."""
+    """Return the docstring of each constant and setting, or an empty string if it has none."""
     found: dict[str, str] = {}
     for module, tree in _modules():
         configs = [node for node in tree.body if isinstance(node, ast.ClassDef)]
@@ -94,7 +97,7 @@ def documented() -> dict[str, str]:
 
 @cache
 def meanings() -> dict[str, dict[str, str]]:
-    """What the counters of the engine mean, by theme and name."""
+    """Return the descriptions of the engine's counters, by theme and name."""
     return {
         theme: {name: meaning for names, meaning in each.items() for name in names.split(", ")}
         for theme, each in tomllib.loads(COUNTERS.read_text()).items()
@@ -102,7 +105,7 @@ def meanings() -> dict[str, dict[str, str]]:
 
 
 def counted(name: str) -> list[str]:
-    """The counters that tell that a bound was reached: those whose meaning names it."""
+    """Return the counters that record reaching a limit: those whose description names it."""
     return [
         counter
         for theme in meanings().values()
@@ -112,19 +115,19 @@ def counted(name: str) -> list[str]:
 
 
 def caches() -> Iterator[tuple[str, str]]:
-    """Every function of both packages that remembers its results: (module, name)."""
+    """Yield the module and name of each cached function in both packages."""
     for module, tree in _modules():
         for node in ast.walk(tree):
             if isinstance(node, ast.FunctionDef):
                 decorators = " ".join(map(ast.unparse, node.decorator_list))
-                # A cached property is one value of its object and needs no bound.
+                # A cached property holds one value per object, so it needs no limit.
                 if "cache" in decorators.replace("cached_property", ""):
                     yield module, node.name
 
 
 @cache
 def counters() -> frozenset[str]:
-    """Every counter of the engine. A name that the code builds has ``{}`` in it."""
+    """Return the engine's counter names, with ``{}`` for each part computed at run time."""
     found: set[str] = set()
     calls = [node for _, tree in _modules() for node in ast.walk(tree) if _is_call(node)]
     counting = {*COUNTING, *_functions_that_count_by_an_argument()}
@@ -135,13 +138,13 @@ def counters() -> frozenset[str]:
     for _, tree in _modules():
         for node in ast.walk(tree):
             if isinstance(node, ast.Return) and node.value is not None:
-                # Reasons that are returned first and counted by the caller.
+                # These reasons are returned, and the caller increments the counter.
                 found |= {text for text in _texts(node.value) if text.startswith("refused_")}
     return frozenset(found)
 
 
 def _functions_that_count_by_an_argument() -> set[str]:
-    """Functions that count under a name which their caller gives them."""
+    """Return the functions that increment a counter whose name is one of their arguments."""
     return {
         function.name
         for _, tree in _modules()
@@ -155,7 +158,7 @@ def _functions_that_count_by_an_argument() -> set[str]:
 
 @cache
 def statistics() -> set[str]:
-    """Every field of a class of statistics."""
+    """Return the field names of all statistics classes."""
     return {
         each.target.id
         for _, tree in _modules()
@@ -167,7 +170,7 @@ def statistics() -> set[str]:
 
 
 def decode_reasons() -> set[str]:
-    """Every reason with which the codec refuses bytes."""
+    """Return every reason for which the codec raises ``DecodeError``."""
     return {
         reason
         for module, tree in _modules()
@@ -180,7 +183,7 @@ def decode_reasons() -> set[str]:
 
 @cache
 def _modules() -> tuple[tuple[str, ast.Module], ...]:
-    """Every module of both packages with its tree, read once."""
+    """Return the name and syntax tree of each module in both packages."""
     found: list[tuple[str, ast.Module]] = []
     for package in PACKAGES:
         for path in sorted(package.rglob("[!.]*.py")):
@@ -198,7 +201,7 @@ def _name(called: ast.expr) -> str:
 
 
 def _texts(expression: ast.expr) -> set[str]:
-    """The texts that an expression can be, with ``{}`` for each part that is computed."""
+    """Return the strings that an expression can evaluate to, with ``{}`` for computed parts."""
     if isinstance(expression, ast.Constant):
         return {expression.value} if isinstance(expression.value, str) else set()
     if isinstance(expression, ast.JoinedStr):
@@ -210,7 +213,7 @@ def _texts(expression: ast.expr) -> set[str]:
 
 
 def is_counter(name: str) -> bool:
-    """True when the code counts under this name, or under one that it builds like this."""
+    """Return whether ``name`` is a counter, matches a computed one, or is a statistics field."""
     return any(
         re.fullmatch(re.escape(known).replace(r"\{\}", r"\w+"), name)
         for known in counters() | statistics()

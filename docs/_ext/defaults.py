@@ -1,4 +1,4 @@
-"""The default values of attrs classes, for their signatures. No sphinx here."""
+"""Default values for the signatures of attrs classes. Does not import Sphinx."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ import attrs
 
 
 def show_values(function: Any) -> None:
-    """Give an ``__init__`` that attrs has written a signature with its true defaults.
+    """Put the real default values into the signature of an ``__init__`` that attrs generated.
 
-    The source of such a method says ``attr_dict['size'].default``, or ``NOTHING`` where a factory
-    makes the value. Other functions stay as they are.
+    The source of such a method has ``attr_dict['size'].default``, or ``NOTHING`` for a field with a
+    factory. Other functions are left unchanged.
     """
     fields = getattr(function, "__globals__", {}).get("attr_dict", {}).values()
     if not fields:

@@ -1,19 +1,22 @@
-"""Sphinx side of the generated parts.
+"""Sphinx roles and directives that fill the manual with values from the code.
 
-* ``:bound:`trio_gossip.module.CONSTANT``` and ``:bound:`Config.field``` write a name with its
-  present value; the build fails when it is gone.
-* ``:counter:`name``` writes a counter's name; the build fails when nothing counts under it.
-* ``.. limits-table:: trio_gossip.engine Config.members_max`` shows the bounds of modules, or single
-  ones, with the words of the code; ``.. counters-table:: state`` a part of ``counters.toml``.
+* ``:bound:`trio_gossip.module.CONSTANT``` and ``:bound:`Config.field``` render a name and its
+  current value. With a leading ``~``, they render only the value. The build fails if the name does
+  not exist.
+* ``:counter:`name``` renders a counter's name. The build fails if there is no such counter.
+* ``.. limits-table:: trio_gossip.engine Config.members_max`` lists the limits of modules, or single
+  limits, with their docstrings.
+* ``.. counters-table:: state`` lists one section of ``counters.toml``.
 * ``.. precedence-table::``, ``.. suspicion-table::``, ``.. graded-table::``, ``.. scale-table::``,
-  ``.. preset-table::``, ``.. checker-table::`` and ``.. step-table::`` are tables that the code
-  itself fills.
+  ``.. preset-table::``, ``.. checker-table::`` and ``.. step-table::`` are computed by the code
+  that they describe.
 """
 
 from __future__ import annotations
 
 from abc import abstractmethod
 from inspect import getdoc
+from pkgutil import resolve_name
 from typing import Any
 
 import attrs
@@ -22,7 +25,8 @@ from defaults import show_values
 from docutils import nodes
 from docutils.statemachine import StringList
 from precedence import table
-from sphinx.addnodes import pending_xref
+from signatures import async_prefix
+from sphinx.addnodes import desc_annotation, desc_signature, pending_xref
 from sphinx.application import Sphinx
 from sphinx.environment import BuildEnvironment
 from sphinx.ext.napoleon import GoogleDocstring
@@ -35,32 +39,34 @@ from trio_gossip.testing.scenarios.kinds import KINDS
 
 
 class Bound(SphinxRole):
-    """A constant or setting with its value."""
+    """Role for the current value of a constant or setting."""
 
     def run(self) -> tuple[list[nodes.Node], list[nodes.system_message]]:
         try:
-            name, value = bound(self.text)
+            name, value = bound(self.text.removeprefix("~"))
         except LookupError as error:
             return [], [self.inliner.reporter.error(str(error), line=self.lineno)]
+        if self.text.startswith("~"):
+            return [nodes.Text(value.removesuffix(".0"))], []
         return [nodes.literal(name, name), nodes.Text(f" = {value}")], []
 
 
 class Counter(SphinxRole):
-    """The name of a counter."""
+    """Role for the name of a counter."""
 
     def run(self) -> tuple[list[nodes.Node], list[nodes.system_message]]:
         if not is_counter(self.text):
-            message = f"nothing is counted under {self.text}"
+            message = f"there is no counter {self.text}"
             return [], [self.inliner.reporter.error(message, line=self.lineno)]
         return [nodes.literal(self.text, self.text)], []
 
 
 class _Table(SphinxDirective):
-    """A list table out of rows of text."""
+    """Base class of directives that render rows of reST as a list table."""
 
     @abstractmethod
     def rows(self) -> list[list[str]]:
-        """The head first."""
+        """Return the rows, starting with the header."""
 
     def run(self) -> list[nodes.Node]:
         lines = [".. list-table::", "   :header-rows: 1", "   :stub-columns: 1", ""]
@@ -72,14 +78,14 @@ class _Table(SphinxDirective):
 
 
 class LimitsTable(_Table):
-    """Bounds of the modules that are given, or single ones by their full names."""
+    """Table of the limits in the given modules, or of single limits given by full name."""
 
     required_arguments = 1
     final_argument_whitespace = True
 
     def rows(self) -> list[list[str]]:
-        """The head first."""
-        rows = [["name", "value", "what it is, and what happens then"]]
+        """Return the rows, starting with the header."""
+        rows = [["Name", "Value", "Meaning, and what happens at the limit"]]
         known = limits()
         for wanted in self.arguments[0].split():
             inside = [name for name in known if name.startswith(f"{wanted}.")]
@@ -87,62 +93,62 @@ class LimitsTable(_Table):
                 short = ".".join(name.removeprefix("Config.").split(".")[-2:])
                 counters = ", ".join(f"``{each}``" for each in counted(name))
                 meaning = known.get(name) or documented()[name]
-                told = f"{meaning} Counted: {counters}." if counters else meaning
-                rows.append([f"``{short}``", bound(name)[1], told])
+                text = f"{meaning} Counters: {counters}." if counters else meaning
+                rows.append([f"``{short}``", bound(name)[1], text])
         return rows
 
 
 class CountersTable(_Table):
-    """Counters of one theme."""
+    """Table of the counters of one theme."""
 
     required_arguments = 1
 
     def rows(self) -> list[list[str]]:
-        """The head first."""
+        """Return the rows, starting with the header."""
         counters = meanings()[self.arguments[0]].items()
-        return [["counter", "counts"], *([f"``{name}``", meaning] for name, meaning in counters)]
+        return [["Counter", "Meaning"], *([f"``{name}``", meaning] for name, meaning in counters)]
 
 
 class PrecedenceTable(_Table):
-    """What each claim does to each state."""
+    """Table of the effect of each kind of claim on each member state."""
 
     def rows(self) -> list[list[str]]:
-        """The head first."""
+        """Return the rows, starting with the header."""
         return list(table())
 
 
 class SuspicionTable(_Table):
-    """How long a suspicion lasts."""
+    """Table of Lifeguard's suspicion timeouts by cluster size."""
 
     def rows(self) -> list[list[str]]:
-        """The head first."""
+        """Return the rows, starting with the header."""
         return [["N", "no confirmation", "one", "two"], *suspicion_rows()]
 
 
 class GradedTable(_Table):
-    """How long a suspicion of each class lasts."""
+    """Table of suspicion timeouts by kind of evidence."""
 
     def rows(self) -> list[list[str]]:
-        """The head first."""
+        """Return the rows, starting with the header."""
         return [["class", "no confirmation", "one", "two", "N = 2"], *graded_rows()]
 
 
 class ScaleTable(_Table):
-    """What grows with the cluster."""
+    """Table of the values that grow with the cluster size."""
 
     def rows(self) -> list[list[str]]:
-        """The head first."""
-        return [["N", "each message is sent", "seconds between push/pulls"], *scale_rows()]
+        """Return the rows, starting with the header."""
+        return [["N", "transmissions of each update", "seconds between push/pulls"], *scale_rows()]
 
 
 class PresetTable(_Table):
-    """The settings in which the presets differ."""
+    """Table of the settings in which the profiles differ."""
 
     def rows(self) -> list[list[str]]:
-        """The head first."""
+        """Return the rows, starting with the header."""
         made = (Config.lan, Config.fast, Config.safe, Config.wan, Config.local)
         presets = [preset(name="x") for preset in made]
-        rows = [["setting", "lan", "fast", "safe", "wan", "local"]]
+        rows = [["Setting", "lan", "fast", "safe", "wan", "local"]]
         for field in attrs.fields(Config):
             values = [spell(getattr(preset, field.name)) for preset in presets]
             if len(set(values)) > 1:
@@ -151,21 +157,21 @@ class PresetTable(_Table):
 
 
 class CheckerTable(_Table):
-    """The rules that are checked, in the words of their classes."""
+    """Table of the simulator's checkers, with the summaries from their docstrings."""
 
     def rows(self) -> list[list[str]]:
-        """The head first."""
+        """Return the rows, starting with the header."""
         rules = [
             (each.name, " ".join((getdoc(each) or "").split("\n\n")[0].split())) for each in ALL
         ]
-        return [["checker", "what it demands"], *([f"``{name}``", rule] for name, rule in rules)]
+        return [["Checker", "Invariant"], *([f"``{name}``", rule] for name, rule in rules)]
 
 
 class StepTable(_Table):
-    """What can be done to a cluster in a scenario."""
+    """Table of the kinds of step that a scenario can contain."""
 
     def rows(self) -> list[list[str]]:
-        """The head first."""
+        """Return the rows, starting with the header."""
         kinds = KINDS.values()
         rows = [[f"``{kind.name}``", kind.about, kind.excused.value] for kind in kinds]
         return [["kind", "what happens", "excused"], *rows]
@@ -174,26 +180,50 @@ class StepTable(_Table):
 def _find_public(
     app: Sphinx, env: BuildEnvironment, node: pending_xref, contnode: nodes.Element
 ) -> nodes.Element | None:
-    """Annotations name a class by the module that defines it, or bare; the pages document it under
-    its public name. Follow both, when exactly one documented object ends in that name.
+    """Resolve a reference to an object that is documented under its public name.
+
+    Annotations name a class by its defining module, or without any module. Such a reference is
+    resolved if exactly one documented object ends in that name.
     """
     target = node.get("reftarget", "")
-    of_a_class = target[:1].isupper()  # Cluster.join
-    ours = "." not in target or of_a_class or target.startswith("trio_gossip")
+    is_class_member = target[:1].isupper()  # Cluster.join
+    ours = "." not in target or is_class_member or target.startswith("trio_gossip")
     if node.get("refdomain") != "py" or not ours:
         return None
     domain = env.domains.python_domain
-    last = f".{target if of_a_class else target.rpartition('.')[2]}"
+    last = f".{target if is_class_member else target.rpartition('.')[2]}"
     found = [name for name in domain.objects if name.endswith(last)]
     if len(found) != 1:
         return None
     return domain.resolve_xref(env, node["refdoc"], app.builder, "obj", found[0], node, contnode)
 
 
+def _mark_async(_app: Sphinx, domain: str, objtype: str, content: nodes.Element) -> None:
+    """Start the signature of an async function with ``async`` or ``async with``.
+
+    sphinxcontrib-trio writes ``await`` instead of ``async``. With Sphinx 9, it also misses the
+    async context managers among the members of a class.
+    """
+    if domain != "py" or objtype not in ("function", "method"):
+        return
+    for signature in content.parent.children:
+        if not isinstance(signature, desc_signature):
+            continue
+        try:
+            function = resolve_name(f"{signature['module']}.{signature['fullname']}")
+        except (ImportError, AttributeError):  # documented by hand, under another name
+            continue
+        if prefix := async_prefix(function):
+            if isinstance(signature[0], desc_annotation):
+                old = signature.pop(0).astext()
+                prefix = old.removesuffix("await ").removesuffix("async with ") + prefix
+            signature.insert(0, desc_annotation(prefix, prefix))
+
+
 def setup(app: Sphinx) -> dict[str, Any]:
-    """Register everything."""
-    # "This process's own health: 0 is healthy" is a sentence here and not a type with a
-    # description, as which napoleon reads the first colon of an attribute's docstring.
+    """Register the roles, directives and event handlers."""
+    # Napoleon reads the text before the first colon of an attribute's docstring as a type. Our
+    # docstrings use colons in ordinary sentences, so turn that off.
     GoogleDocstring._consume_inline_attribute = lambda self: ("", self._consume_to_end())
     app.add_role("bound", Bound())
     app.add_role("counter", Counter())
@@ -207,5 +237,6 @@ def setup(app: Sphinx) -> dict[str, Any]:
     app.add_directive("step-table", StepTable)
     app.add_directive("suspicion-table", SuspicionTable)
     app.connect("missing-reference", _find_public)
+    app.connect("object-description-transform", _mark_async)
     app.connect("autodoc-before-process-signature", lambda _app, obj, _bound: show_values(obj))
     return {"parallel_read_safe": True, "parallel_write_safe": True}

@@ -1,6 +1,7 @@
-"""Output that the pages show, made by running it. ``python docs/_ext/outputs.py`` writes it anew.
+"""Generator of the program output that the manual shows. Run ``python docs/_ext/outputs.py``.
 
-The pages include the files in ``docs/testing/output``. A test runs everything again and compares.
+It writes ``docs/api.rst`` and the files in ``docs/testing/output``, which the pages include. A test
+runs everything again and compares the results.
 """
 
 from __future__ import annotations
@@ -21,22 +22,22 @@ OUTPUT = DOCS / "testing" / "output"
 PROGRAMS = ("crash_one", "how_long", "own_checker", "play_scenario")
 """Programs whose standard output is shown."""
 
-WHOLE = ("FIRST", "-k", "every_key")
-IN_TWO = ("FIRST", "-k", "in_a_partition")
+HAPPY = ("FIRST", "-k", "every_key")
+PARTITION = ("FIRST", "-k", "in_a_partition")
 SEEDS = ("MAJORITY", "-k", "short_outage", "--gossip-seeds=20", "--tb=no")
 REPLAY = ("MAJORITY", "-k", "short_outage", "--gossip-seed=3")
 
-TESTS = {"happy": WHOLE, "partition": IN_TWO, "seeds": SEEDS, "replay": REPLAY}
-"""Runs of pytest: the version of the work distributor that is tested, and the arguments."""
+TESTS = {"happy": HAPPY, "partition": PARTITION, "seeds": SEEDS, "replay": REPLAY}
+"""The pytest runs to show: the version of the work distributor under test, then the arguments."""
 
 
 def program(name: str) -> str:
-    """Run a program of the examples."""
+    """Run an example program and return its output."""
     return _run([str(EXAMPLES / f"{name}.py")], EXAMPLES)
 
 
 def tests(version: str, *arguments: str) -> str:
-    """Run the tests of the work distributor in a folder of their own, as a reader would."""
+    """Run the work distributor's tests in a separate folder, as a reader would."""
     with tempfile.TemporaryDirectory() as folder:
         home = Path(folder) / "example"
         home.mkdir()
@@ -64,9 +65,7 @@ def _run(command: list[str], folder: Path) -> str:
 
 
 def plain(text: str) -> str:
-    """Output without what differs from run to run, as seconds of real time and addresses in memory,
-    or whenever the library changes: in which of its lines something was logged.
-    """
+    """Remove the unstable parts of output: durations, memory addresses and log line numbers."""
     text = re.sub(r" in \d+\.\d+s(?: \(\d+:\d+:\d+\))?", "", text)
     text = re.sub(r" at 0x[0-9a-f]+", "", text)
     text = re.sub(r"(trio_gossip\S*:\w+\.py):\d+", r"\1", text)
@@ -74,7 +73,7 @@ def plain(text: str) -> str:
 
 
 def main() -> None:
-    """Write all of it."""
+    """Regenerate all files."""
     PAGE.write_text(overview())
     OUTPUT.mkdir(parents=True, exist_ok=True)
     for name in PROGRAMS:

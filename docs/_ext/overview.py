@@ -1,4 +1,4 @@
-"""The API at a glance, as a page that can be read without building it."""
+"""Generator of ``api.rst``, a summary of the API that is readable without building the manual."""
 
 from __future__ import annotations
 
@@ -10,32 +10,36 @@ from functools import cached_property
 from pathlib import Path
 from typing import get_args
 
+from signatures import short_signature
+
 import trio_gossip as api
 from trio_gossip import open_member, start_member
 
 INTERNAL = ("publish", "end", "has_room")
-"""What only the driver calls."""
+"""Methods that only the driver calls, which the summary omits."""
 
 PAGE = Path(__file__).resolve().parent.parent / "api.rst"
 
 PARTS = {
-    "A member": (open_member, start_member, api.open_cluster, api.Cluster),
-    "What others are": (api.Member,),
+    "Running a member": (open_member, start_member, api.open_cluster, api.Cluster),
+    "Members": (api.Member,),
     "Events": (api.Subscription, *get_args(api.Event)),
     "State": (api.ClusterState, api.ClusterShared, api.StateChanges),
-    "Topics": (api.Messages, api.TopicMessage, api.Gap),
+    "Pub/sub": (api.Messages, api.TopicMessage, api.Gap),
+    "Jobs": (api.current_job, api.JobRun, api.JobStatus),
     "Presence": (api.ClusterPresence, api.Present),
-    "Keys": (api.ClusterKeys,),
+    "Encryption keys": (api.ClusterKeys,),
 }
 
 
 def overview() -> str:
-    """The whole page."""
+    """Return the text of the page."""
     lines = [
         "The API at a glance",
         "===================",
         "",
-        "Made from the code. :doc:`cluster` has the same with arguments and errors.",
+        "Await the functions that are marked ``async``. Arguments after ``*`` are keyword-only.",
+        ":doc:`cluster` has the types, defaults and exceptions.",
     ]
     for title, things in PARTS.items():
         lines += ["", "", title, "-" * len(title), ""]
@@ -57,15 +61,12 @@ def _members(owner: type) -> Iterator[tuple[str, object]]:
 
 
 def _entry(name: str, thing: object) -> list[str]:
-    """Name, arguments without their types, and the first sentence of the docstring."""
+    """Return the lines for one object: its signature and the first sentence of its docstring."""
     text = inspect.getdoc(thing) or ""
     sentence = re.split(r"(?<=\.)\s", " ".join(text.split("\n\n")[0].split()), maxsplit=1)[0]
     sentence = re.sub(r":\w+:`~?(?:\w+\.)*(\w+)(?: <.*?>)?`", r"``\1``", sentence)
-    if inspect.isclass(thing) or not callable(thing):
-        shown = name
-    else:
-        arguments = [each for each in inspect.signature(thing).parameters if each != "self"]
-        shown = f"{name}({', '.join(arguments)})"
+    is_function = callable(thing) and not inspect.isclass(thing)
+    shown = short_signature(name, thing) if is_function else name
     return [f"``{shown}``", *textwrap.wrap(sentence, 96, **_INDENTED)]
 
 

@@ -1,4 +1,4 @@
-"""Prints the engine's table of verdicts for the page about claims."""
+"""The engine's precedence rules for claims, formatted as a table for ``gossip_rules.rst``."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from trio_gossip.engine.membership._transitions import VERDICTS, Verdict
 
 
 def table() -> Iterator[list[str]]:
-    """Rows of text, the head first: the state that is held, then a cell for each kind of claim.
+    """Yield the header, then a row for each current state with a cell for each kind of claim.
 
-    A cell gives the outcome for a lower, an equal and a higher incarnation, or one word when all
-    three are the same.
+    A cell gives the outcomes for a lower, an equal and a higher incarnation, or a single outcome if
+    all three are the same.
     """
     yield ["held", *VERDICTS[None]]
     for held, verdicts in VERDICTS.items():

@@ -1,4 +1,4 @@
-"""The tables of times, computed by the classes that the engine itself uses."""
+"""Timing tables for the manual, computed with the classes that the engine uses."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ SIZES: Final = (2, 3, 4, 10, 30, 100, 1000, 10000)
 
 
 def suspicion_rows() -> Iterator[list[str]]:
-    """N, then the seconds of a suspicion at the LAN preset with 0, 1 and 2 confirmations."""
+    """Yield each cluster size with its LAN suspicion timeouts for 0, 1 and 2 confirmations."""
     config = Config.lan(name="x")
     for n in SIZES:
         minimum = suspicion_minimum(config.suspicion_mult, n, config.probe_interval)
@@ -41,8 +41,9 @@ def suspicion_rows() -> Iterator[list[str]]:
 
 
 def graded_rows() -> Iterator[list[str]]:
-    """A class, then the seconds of a suspicion at the LAN profile with 0, 1 and 2 confirmations,
-    and with two members.
+    """Yield each kind of evidence with its suspicion timeouts in the LAN profile.
+
+    The columns are for 0, 1 and 2 confirmations, and for a cluster of two members.
     """
     config = Config.lan(name="x")
     for evidence in Evidence:
@@ -56,7 +57,7 @@ def graded_rows() -> Iterator[list[str]]:
 
 
 def scale_rows() -> Iterator[list[str]]:
-    """N, how often each message is sent by each member, and seconds between push/pulls."""
+    """Yield each cluster size with its retransmit limit and its push/pull interval in seconds."""
     config = Config.lan(name="x")
     for n in SIZES:
         interval = config.push_pull_interval * push_pull_scale(n)

@@ -1,0 +1,28 @@
+import asyncio
+
+from trio_gossip import current_job, open_member
+
+
+async def write_report(runs):
+    runs.put_nowait(current_job().period)  # The start of this period, in seconds since 1970.
+
+
+async def main():
+    runs = asyncio.Queue()
+    async with (
+        open_member("a", "127.0.0.1:0") as a,
+        open_member("b", "127.0.0.1:0", join=[a.local.address]) as b,
+    ):
+        offers = [
+            asyncio.create_task(cluster.run_every("report", 0.25, write_report, runs))
+            for cluster in (a, b)
+        ]
+        periods = [await runs.get() for _ in range(3)]
+        print(len(periods), "runs in", len(set(periods)), "different periods")
+
+        for offer in offers:
+            offer.cancel()
+        await asyncio.wait(offers)
+
+
+asyncio.run(main())
