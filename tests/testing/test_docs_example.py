@@ -60,7 +60,7 @@ def test_some_seeds_show_the_race_and_the_page_replays_one_of_them():
     assert failing[0] == str(SEED_SHOWN)
     assert "0" not in failing, "the page says that the test passes at first"
     assert shown("replay").count(f"--gossip-seed={SEED_SHOWN}") == 1
-    assert f"seed {SEED_SHOWN}; to see it again" in shown("replay")
+    assert f"seed {SEED_SHOWN}; to reproduce" in shown("replay")
 
 
 @pytest.mark.long

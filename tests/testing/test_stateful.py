@@ -203,5 +203,5 @@ def test_a_kind_that_nobody_knows_is_named() -> None:
     class Odd(ClusterMachine):
         kinds = ("crash", "earthquake")
 
-    with pytest.raises(ScenarioError, match="'earthquake' is no kind of step"):
+    with pytest.raises(ScenarioError, match="unknown step kind 'earthquake'"):
         run_state_machine_as_test(Odd, settings=FEW)

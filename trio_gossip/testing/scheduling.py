@@ -1,8 +1,8 @@
-"""Has trio run ready tasks in an order that repeats itself: it shuffles them otherwise.
+"""Deterministic task scheduling for trio, which normally shuffles its runnable tasks.
 
-Gossip is a matter of chance, so a test can name a time or an order only for a run that is always
-the same. trio has no public name for this. It has a hook, two names in a private module, that it
-made for Hypothesis. Everything that knows of them is in this file.
+Gossip is randomized, so a test can assert an exact time or order only if the whole run is
+reproducible. trio has no public API for this, but it has a hook that was added for Hypothesis: two
+names in a private module. All use of that hook is confined to this file.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ _GENERATOR: Final = "_r"
 
 
 class SchedulingWarning(UserWarning):
-    """This trio lacks the hook: tasks that are ready together run in random order."""
+    """The installed trio has no deterministic scheduling hook, so tasks run in random order."""
 
 
 def make_scheduling_repeatable(seed: int) -> bool:
-    """Let ``seed`` decide from now on in which order ready tasks run; for the whole process.
+    """Seed the order in which trio runs its runnable tasks, for the whole process.
 
-    May be called inside a run, too: what follows repeats itself then.
+    This may also be called inside a run, in which case the rest of the run is reproducible.
 
     Returns:
-        False when this trio lacks the hook; nothing has changed then.
+        True on success. False if the installed trio lacks the hook, in which case nothing changes.
     """
     module = _hook()
     if module is None:
@@ -43,16 +43,16 @@ def make_scheduling_repeatable(seed: int) -> bool:
 
 @contextmanager
 def repeatable_scheduling(seed: int) -> Generator[bool, None, None]:
-    """Do so for the length of a block, and then leave trio as it was found.
+    """Seed trio's scheduler for the duration of a ``with`` block, then restore its state.
 
-    Gives what :func:`make_scheduling_repeatable` returns. When that is False, a
-    :class:`SchedulingWarning` says so in one line.
+    Yields the result of :func:`make_scheduling_repeatable`. If that is False, a
+    :class:`SchedulingWarning` is issued.
     """
     module = _hook()
     if module is None:
         text = (
             "this trio has no hook for repeatable scheduling: networks and members still follow"
-            " their seed, but tasks that are ready together run in random order"
+            " their seed, but runnable tasks are scheduled in random order"
         )
         warnings.warn(text, SchedulingWarning, stacklevel=3)
         yield False
@@ -67,12 +67,12 @@ def repeatable_scheduling(seed: int) -> Generator[bool, None, None]:
 
 
 def _hook() -> Any:
-    """Trio's module with both names as we know them, or None."""
+    """Return trio's private module if it has both names with the expected types, else None."""
     try:
         module = import_module(_MODULE)
     except ImportError:
         return None
-    is_there = isinstance(getattr(module, _FLAG, None), bool) and isinstance(
+    has_hook = isinstance(getattr(module, _FLAG, None), bool) and isinstance(
         getattr(module, _GENERATOR, None), random.Random
     )
-    return module if is_there else None
+    return module if has_hook else None

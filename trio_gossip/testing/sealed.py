@@ -1,6 +1,7 @@
-"""The real sealing of ``trio_gossip_transports`` for simulated clusters: :class:`NativeSealing`.
+"""Encryption for simulated clusters, using the real code of ``trio_gossip_transports``.
 
-Loaded only when it is used: the simulator itself knows no cipher and no transport.
+The entry point is :class:`NativeSealing`. This module is imported only on demand, because the
+simulator itself depends on no cipher and no transport.
 """
 
 from __future__ import annotations
@@ -28,29 +29,31 @@ if TYPE_CHECKING:
 
 
 def key_of(seed: int, number: int = 0) -> Key:
-    """A key for simulated clusters. It follows from the seed alone: guard nothing with it.
+    """Derive a key for simulated clusters from a seed.
+
+    The key is predictable, so never use it to protect real data.
 
     Args:
-        seed: of the simulation.
-        number: which; 0 is the first one.
+        seed: The simulation's seed.
+        number: The index of the key, starting at 0.
     """
     return Key(random.Random(f"{seed} key {number}").randbytes(32))
 
 
 class NativeSealing:
-    """Encrypts a simulated cluster with the native format, as ``EncryptedTransport`` does real
-    ones.
+    """Encryption of a simulated cluster in the native format, as used by ``EncryptedTransport``.
 
-    Every life of a member takes another boot id, and finds the keys that its former life had at
-    its end, as in a file that is saved at each change. Removed keys are not in that file.
+    Each time a member starts, it gets a new boot ID and loads the keys that its previous process
+    had when it ended, as if from a key file that is saved after every change. Removed keys are not
+    saved in that file.
 
     Args:
-        keys: of every member that was never there before, the primary first.
-        label: of the cluster.
-        grace: seconds for which a removed key still lets a member fetch the current keys.
+        keys: The initial keys of a member that starts for the first time, primary key first.
+        label: The cluster's label.
+        grace: Seconds for which a member can still use a removed key to fetch the current keys.
 
     Raises:
-        KeyringError: of the keys.
+        KeyringError: The keys do not form a valid keyring.
     """
 
     def __init__(
@@ -66,7 +69,7 @@ class NativeSealing:
         self._saved: dict[str, tuple[Key, ...]] = {}
 
     def begin(self, name: str, entropy: random.Random, clock: Callable[[], float]) -> NativeSeal:
-        """See :class:`~trio_gossip.testing.simulation.sealing.Sealing`."""
+        """Create the encryption state of a new process, with the member's saved keys."""
         keys = self._saved.get(name, self._keys)
         ring = Keyring(keys, grace=self._grace, clock=clock)
 
@@ -76,28 +79,31 @@ class NativeSealing:
         return NativeSeal(ring, self._label, entropy, save)
 
     def saved(self, name: str) -> tuple[bytes, ...]:
-        """The keys that the next life of a member will find, the primary first."""
+        """Return the keys that a member will load at its next start, primary key first."""
         return tuple(key.secret for key in self._saved.get(name, self._keys))
 
     def give(self, name: str, secrets: Sequence[bytes]) -> None:
-        """Put other keys there: a wrong file, or an old one.
+        """Replace a member's saved keys, to simulate a wrong or outdated key file.
 
         Raises:
-            KeyringError: they are none.
+            KeyringError: The secrets do not form a valid keyring.
         """
         self._saved[name] = Keyring(secrets).list()
 
     def hand_out(self, secrets: Sequence[bytes]) -> None:
-        """Let members that were never there before begin with these keys from now on.
+        """Set the initial keys for members that start for the first time from now on.
 
         Raises:
-            KeyringError: they are none.
+            KeyringError: The secrets do not form a valid keyring.
         """
         self._keys = Keyring(secrets).list()
 
 
 class NativeSeal:
-    """One life of one member: its ring, its boot id, its sessions."""
+    """The encryption state of one process: its keyring, boot ID and sessions.
+
+    Implements :class:`~trio_gossip.testing.simulation.sealing.NodeSeal`.
+    """
 
     def __init__(
         self, ring: Keyring, label: bytes, entropy: random.Random, save: Callable[[], None]
@@ -113,86 +119,86 @@ class NativeSeal:
 
     @property
     def overhead(self) -> int:
-        """See :class:`~trio_gossip.testing.simulation.sealing.NodeSeal`, also for the others."""
+        """Return the number of bytes that encryption adds to a packet."""
         return self._sealer.overhead
 
     @property
     def counts(self) -> Counter[str]:
-        """What happened to datagrams."""
+        """Return the encryption layer's datagram counters."""
         return self._sealer.counts
 
     @property
     def key_ids(self) -> tuple[str, ...]:
-        """The keys, the primary first."""
+        """Return the hexadecimal IDs of the keys, primary key first."""
         return tuple(key.fingerprint for key in self.ring.list())
 
     @property
     def secrets(self) -> tuple[bytes, ...]:
-        """The same keys themselves."""
+        """Return the secret keys, primary key first."""
         return tuple(key.secret for key in self.ring.list())
 
     def brings_up(self, key_id: str) -> bool:
-        """True when a peer that dials with this key is heard."""
+        """Return whether a peer may dial with this key: it is current or in its grace period."""
         found = bytes.fromhex(key_id)
         return key_id in self.key_ids or self.ring.find_retired(found) is not None
 
     def seal(self, data: bytes, address: Address, now: float) -> list[tuple[bytes, Address]]:
-        """Seal a packet."""
+        """Encrypt a packet, and return the datagrams to send."""
         return self._sealer.seal(data, address, now)
 
     def open(
         self, data: bytes, source: Address, now: float
     ) -> tuple[Sequence[bytes], Sequence[tuple[bytes, Address]]]:
-        """Open a datagram."""
+        """Decrypt a datagram, and return its packets and any datagrams to send in response."""
         packets, outgoing, _ = self._sealer.open(data, source, now)
         return packets, outgoing
 
     def is_handshake(self, data: bytes) -> bool:
-        """True for a hello, a welcome, a reset or a notice."""
+        """Return whether a datagram is a hello, welcome, reset or notice rather than data."""
         return data[0] != DATA
 
     def stream(self, *, accepted: bool) -> NativeStreamSeal:
-        """Begin one end of a stream."""
+        """Create the encryption state for one end of a stream."""
         return NativeStreamSeal(self.ring, self._label, self._entropy, accepted=accepted)
 
 
 class NativeStreamSeal:
-    """One end of a stream, with what ``EncryptedTransport`` makes of its errors."""
+    """One end of an encrypted stream, which handles errors as ``EncryptedTransport`` does."""
 
     def __init__(
         self, ring: Keyring, label: bytes, entropy: Callable[[int], bytes], *, accepted: bool
     ) -> None:
         self._ring = ring
-        self._at_first = ring.snapshot
+        self._initial_snapshot = ring.snapshot
         self._sealer = StreamSealer(ring, label, accepted=accepted, entropy=entropy)
 
     @property
     def can_seal(self) -> bool:
-        """See :class:`~trio_gossip.testing.simulation.sealing.StreamSeal`."""
+        """Return whether the handshake has progressed far enough to encrypt data."""
         return self._sealer.can_seal
 
     @property
     def ended(self) -> bool:
-        """True when the peer has said its end."""
+        """Return whether the peer has sent its end-of-stream record."""
         return self._sealer.ended
 
     def take_outgoing(self) -> bytes:
-        """Prefaces, proofs and refusals."""
+        """Return and clear the pending handshake bytes: prefaces, proofs and refusals."""
         outgoing, self._sealer.outgoing = self._sealer.outgoing, b""
         return outgoing
 
     def feed(self, data: bytes) -> Fed:
-        """Open what came; newer keys go onto the ring."""
+        """Decrypt received bytes. If the peer sent newer keys, install them in the keyring."""
         try:
             return Fed(self._sealer.feed_untrusted(bytes(data)))
         except NewKeyringError as error:
-            return self._brought_up(error)
+            return self._install_new_keys(error)
         except SealedStreamError as error:
             return Fed(fault=str(error))
 
-    def _brought_up(self, error: NewKeyringError) -> Fed:
-        if self._ring.snapshot is not self._at_first:
-            return Fed(again=True)  # given to a ring that has changed since: no news any more
+    def _install_new_keys(self, error: NewKeyringError) -> Fed:
+        if self._ring.snapshot is not self._initial_snapshot:
+            return Fed(again=True)  # the keyring has changed since, so these keys are stale
         try:
             self._ring.replace(error.keys)
         except KeyringError as fault:
@@ -200,9 +206,9 @@ class NativeStreamSeal:
         return Fed(again=True)
 
     def seal(self, data: bytes) -> bytes:
-        """Content as records."""
+        """Encrypt data as a sequence of records."""
         return self._sealer.seal(data)
 
     def end(self) -> bytes:
-        """The last record."""
+        """Return the end-of-stream record."""
         return self._sealer.end()

@@ -1,6 +1,7 @@
-"""Hypothesis over the simulator: :class:`ClusterMachine` finds a schedule of faults and shrinks it.
+"""Stateful property-based testing of the simulator with Hypothesis.
 
-Needs Hypothesis (``pip install hypothesis``). See ``docs/testing``.
+:class:`ClusterMachine` searches for a fault schedule that violates an invariant, and shrinks it. It
+requires Hypothesis (``pip install hypothesis``). See ``docs/testing``.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ try:
     from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 except ModuleNotFoundError as error:
     if error.name != "hypothesis":
-        raise  # it is there, and lacks something itself
+        raise  # Hypothesis is installed, but one of its dependencies is missing
     raise ModuleNotFoundError(
         "ClusterMachine needs Hypothesis: pip install hypothesis", name="hypothesis"
     ) from None
@@ -38,18 +39,18 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.simulation import Simulation
 
 PAUSE_LONGEST: Final = 60.0
-"""Most virtual seconds between two steps."""
+"""Maximum number of virtual seconds that one ``pass_time`` rule advances the clock."""
 
-PLAYED: Final = "the scenario, for --replay:"
-"""Stands before the JSON."""
+SCENARIO_HEADING: Final = "the scenario, for --replay:"
+"""Heading printed before the scenario's JSON."""
 
-_SHARES: Final = st.floats(0.0, 1.0, allow_nan=False).map(lambda share: round(share, 3))
+_FRACTIONS: Final = st.floats(0.0, 1.0, allow_nan=False).map(lambda share: round(share, 3))
 
 
 class ClusterMachine(RuleBasedStateMachine):
-    """A cluster to which Hypothesis does things, looking for a schedule that breaks a rule.
+    """A Hypothesis state machine that searches for a fault schedule that violates an invariant.
 
-    Subclass it, say what your code makes of the events of each member, and add invariants::
+    Subclass it, pass each member's events to your code, and add your own invariants::
 
         class Leaders(ClusterMachine):
             nodes = 3
@@ -60,19 +61,20 @@ class ClusterMachine(RuleBasedStateMachine):
             @invariant()
             def one_leader(self): ...
 
+
         TestLeaders = Leaders.TestCase
 
-    What the library itself promises is checked at every step, with ``checkers``. At the end of
-    each example all faults are undone, the cluster has time to settle, and :meth:`settled` is
-    called. Whatever fails, the report names the steps and has the scenario that was played, as
-    JSON for ``trio-gossip simulate --replay``.
+    The ``checkers`` verify the library's own guarantees at every step. At the end of each example,
+    all faults are removed, the cluster gets time to converge, and :meth:`settled` is called. Every
+    failure report lists the steps and includes the scenario as JSON for
+    ``trio-gossip simulate --replay``.
 
     Attributes:
-        nodes: members at the start.
-        kinds: the kinds of steps that may happen; by default all there are.
-        checkers: the rules of the library that are checked; by default all.
-        profile: ``lan``, ``wan`` or ``local``.
-        settings_of_members: changes of the profile: numbers and truth values.
+        nodes: The initial number of members.
+        kinds: The kinds of step that may occur. Defaults to all kinds.
+        checkers: The checkers for the library's invariants. Defaults to all checkers.
+        profile: The configuration profile: ``lan``, ``wan`` or ``local``.
+        settings_of_members: Numeric and boolean settings that override the profile.
     """
 
     nodes: ClassVar[int] = 5
@@ -82,32 +84,32 @@ class ClusterMachine(RuleBasedStateMachine):
     settings_of_members: ClassVar[dict[str, bool | int | float]] = {}
 
     _playing: Playing | None = None
-    _around: BaseException | None = None
+    _outer_exception: BaseException | None = None
 
-    # -- what a subclass may override ---------------------------------------------------
+    # -- hooks for subclasses -----------------------------------------------------------
 
     def member_started(self, process: Process) -> None:
-        """A process began, at first or again; nothing is kept of a former one of its name."""
+        """Handle the start or restart of a process. A restarted process keeps no earlier state."""
 
     def member_event(self, process: Process, event: Event) -> None:
-        """The application of a process is told something, in the middle of a step."""
+        """Handle an event delivered to a process's application, in the middle of a step."""
 
     def member_ended(self, process: Process) -> None:
-        """A process is gone."""
+        """Handle the end of a process."""
 
     def settled(self) -> None:
-        """All faults are undone and the members agree: what must hold now?"""
+        """Check your final assertions, once all faults are removed and the members agree."""
 
-    # -- what a subclass may look at ----------------------------------------------------
+    # -- state that subclasses may read -------------------------------------------------
 
     @property
     def simulation(self) -> Simulation:
-        """The cluster."""
+        """Return the simulated cluster."""
         return self._play.simulation
 
     @property
     def scenario(self) -> Scenario:
-        """What has been done up to now, as data."""
+        """Return the steps taken so far, as a scenario."""
         return attrs.evolve(
             self._play.scenario, steps=tuple(self._steps), seconds=self._play.elapsed
         )
@@ -117,45 +119,47 @@ class ClusterMachine(RuleBasedStateMachine):
         assert self._playing is not None, "the cluster is formed by the first rule"
         return self._playing
 
-    # -- what Hypothesis does -----------------------------------------------------------
+    # -- rules that Hypothesis runs -----------------------------------------------------
 
     @initialize(seed=st.integers(0, 2**32 - 1))
     def form(self, seed: int) -> None:
-        """Start the members and let them find each other."""
+        """Start the members and let them form a cluster."""
         unknown = [name for name in self.kinds if name not in KINDS]
         if unknown or not self.kinds:
-            raise ScenarioError(f"{unknown[0]!r} is no kind of step" if unknown else "no kinds")
+            raise ScenarioError(
+                f"unknown step kind {unknown[0]!r}" if unknown else "kinds is empty"
+            )
         scenario = Scenario(
             seed=seed, nodes=self.nodes, profile=self.profile, config=self.settings_of_members
         )
-        self._around = sys.exception()
+        self._outer_exception = sys.exception()
         self._steps: list[Step] = []
         self._playing = Playing(scenario, self.checkers, hostile=True)
-        self.simulation.observe(_Follower(self))
+        self.simulation.observe(_Forwarder(self))
         self._play.form()
 
-    @rule(seconds=_SHARES)
+    @rule(seconds=_FRACTIONS)
     def pass_time(self, seconds: float) -> None:
-        """Let up to a minute pass; short times more often."""
+        """Advance virtual time by up to a minute, favouring short durations."""
         self._play.advance(round(PAUSE_LONGEST * seconds**3, 3))
 
     @rule(
         which=st.integers(0, 63),
         members=st.lists(st.integers(0, 15), max_size=4),
-        amount=_SHARES,
-        seconds=_SHARES,
+        amount=_FRACTIONS,
+        seconds=_FRACTIONS,
     )
     def do(self, which: int, members: list[int], amount: float, seconds: float) -> None:
-        """Do something to the cluster."""
+        """Apply one step, such as a fault, to the cluster."""
         if len(self._steps) == STEPS_MAX:
             return
         kind = KINDS[self.kinds[which % len(self.kinds)]]
-        much = _within(kind.amounts, amount)
+        scaled = _within(kind.amounts, amount)
         step = Step(
             at=self._play.elapsed,
             kind=kind.name,
             names=_names_of(kind, members, self._play.scenario.names),
-            amount=float(round(much)) if kind.counts else much,
+            amount=float(round(scaled)) if kind.counts else scaled,
             seconds=_within(kind.durations, seconds),
         )
         if kind.fault_of(step) is None:
@@ -165,34 +169,36 @@ class ClusterMachine(RuleBasedStateMachine):
 
     @invariant()
     def nothing_is_violated(self) -> None:
-        """The library keeps its promises."""
+        """Check that no checker has found a violation."""
         if self._playing is not None:
             violations = self._play.report.violations
-            if violations:  # no assert: pytest would add its own words to the scenario
-                raise AssertionError(self._story([str(each) for each in violations[:5]]))
+            if violations:  # not an assert: pytest would append its explanation to the JSON
+                raise AssertionError(self._failure_text([str(each) for each in violations[:5]]))
 
     def teardown(self) -> None:
-        """Undo all faults, let the cluster settle, and look once more."""
+        """Remove all faults, let the cluster converge, and check the invariants once more."""
         if self._playing is None or self._play.report.violations:
-            return  # told already
-        told = f"{PLAYED}\n{self.scenario.to_json()}"
-        if sys.exception() is not self._around:  # a rule or an invariant of a subclass has failed
-            note(told)
+            return  # already reported
+        report = f"{SCENARIO_HEADING}\n{self.scenario.to_json()}"
+        if (
+            sys.exception() is not self._outer_exception
+        ):  # a rule or an invariant of a subclass has failed
+            note(report)
             return
         self._play.settle()
         self.nothing_is_violated()
         try:
             self.settled()
         except Exception:
-            note(told)
+            note(report)
             raise
 
-    def _story(self, violations: list[str]) -> str:
-        return "\n".join([*violations, PLAYED, self.scenario.to_json()])
+    def _failure_text(self, violations: list[str]) -> str:
+        return "\n".join([*violations, SCENARIO_HEADING, self.scenario.to_json()])
 
 
-class _Follower(Observer):
-    """Tells a machine what its members see."""
+class _Forwarder(Observer):
+    """An observer that forwards process starts, ends and events to a :class:`ClusterMachine`."""
 
     def __init__(self, machine: ClusterMachine) -> None:
         self._machine = machine
@@ -208,7 +214,7 @@ class _Follower(Observer):
 
 
 def _names_of(kind: Kind, members: list[int], names: tuple[str, ...]) -> tuple[str, ...]:
-    """As many different members as the kind needs, chosen by numbers that shrink to the first."""
+    """Pick the distinct members that a step needs, by indexes that shrink towards the first."""
     least, most = kind.names
     chosen = dict.fromkeys(names[number % len(names)] for number in members[:most])
     for name in names:

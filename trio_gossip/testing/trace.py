@@ -1,8 +1,8 @@
-"""What happened in a run, in order: a digest to compare runs by, and records to read.
+"""Execution traces: an ordered log of a run, and a digest for comparing runs.
 
-A record is a tuple ``(time, kind, node, other, data)``: virtual seconds, what happened, the node
-that did or saw it, the other node or address or "", and the bytes of a packet or a text. Packets
-are kept as they travelled and decoded only when somebody reads them.
+A record is a tuple ``(time, kind, node, other, data)``: the virtual time in seconds, the kind of
+record, the member that acted or observed, the other member or address (or ""), and either a
+packet's bytes or text. Packets are stored in their wire format and decoded only for display.
 """
 
 from __future__ import annotations
@@ -28,7 +28,9 @@ if TYPE_CHECKING:
     from trio_gossip._model.events import Event
 
 RECORDS_MAX: Final = 1_000_000
-"""Records that a trace keeps; beyond it the oldest are dropped and counted, but digested."""
+"""Default number of records that a trace keeps. Older records are dropped, but are still counted
+and included in the digest.
+"""
 
 _DIGEST_BYTES: Final = 16
 _BATCH: Final = 512
@@ -39,15 +41,21 @@ Record: TypeAlias = tuple[float, str, str, str, bytes | str]
 
 
 class Trace:
-    """Records what happens, digests all of it, and keeps the last of it if told to.
+    """An ordered log of a run, which hashes every record and keeps the most recent records.
 
-    Kinds used by the simulator and the network for tests: ``send``, ``deliver`` and ``lose``
-    (a packet; data is its bytes, for ``lose`` the reason as text), ``event`` (of the application),
-    ``start``, ``end``, ``fault`` (something that the test did; data says what), ``dial``,
-    ``stream`` and ``note``.
+    The simulator and the test network use these kinds of record:
+
+    - ``send``, ``deliver`` and ``lose``: a packet. The data is the packet's bytes or, for ``lose``,
+      the reason as text.
+    - ``event``: an event delivered to the application.
+    - ``start`` and ``end``: the start or end of a process.
+    - ``fault``: an action of the test, which the data describes.
+    - ``dial`` and ``stream``: a connection attempt, and activity on a stream.
+    - ``remark``: a log message from a simulated engine.
+    - ``note``: anything else.
 
     Args:
-        keep: most records to keep for reading; 0 keeps none, and then only the digest remains.
+        keep: The maximum number of records to keep for reading. With 0, only the digest is kept.
     """
 
     __slots__ = ("_batch", "_hash", "_kept", "count")
@@ -57,21 +65,21 @@ class Trace:
         self._kept: deque[Record] = deque(maxlen=keep)
         self._batch: list[Record] = []
         self.count = 0
-        """Records so far, kept or not."""
+        """Number of records hashed so far, whether or not they were kept."""
 
     def add(self, time: float, kind: str, node: str, other: str, data: bytes | str) -> None:
-        """Take one more record."""
+        """Append a record."""
         batch = self._batch
         batch.append((time, kind, node, other, data))
         if len(batch) >= _BATCH:
             self._flush()
 
     def _flush(self) -> None:
-        """Digest and keep a batch: much cheaper than one by one."""
+        """Hash and store the pending records. Batching is much cheaper than hashing each record."""
         batch = self._batch
         if not batch:
             return
-        # Whole nanoseconds: the last bit of a float may depend on the platform's libm.
+        # Round to nanoseconds, because the last bit of a float may depend on the platform's libm.
         lines = [
             f"{round(time * 1e9)} {kind} {node} {other} {len(data)} ".encode()
             + (data if isinstance(data, bytes) else data.encode())
@@ -83,7 +91,7 @@ class Trace:
         batch.clear()
 
     def __len__(self) -> int:
-        """Records that are kept."""
+        """Return the number of records that are kept."""
         self._flush()
         return len(self._kept)
 
@@ -93,24 +101,25 @@ class Trace:
 
     @property
     def dropped(self) -> int:
-        """Records that were not kept for lack of room."""
+        """Return the number of records that were dropped to stay within ``keep``."""
         self._flush()
         return self.count - len(self._kept)
 
     def digest(self) -> str:
-        """Hexadecimal; equal for runs in which the same happened at the same times."""
+        """Return a hexadecimal hash, equal for runs with the same records at the same times."""
         self._flush()
         return self._hash.hexdigest()
 
     def lines(self) -> Iterator[str]:
-        """The kept records as text, one line each."""
+        """Return an iterator over the kept records as text, one line per record."""
         return (line_of(record) for record in self)
 
     def diff(self, other: Trace, *, context: int = 3) -> str:
-        """Say where ``other`` first differs, with some lines before; "" when it does not.
+        """Describe where ``other`` first differs from this trace, or return "" if they are equal.
 
-        Records are counted from the first of the run, which is number 0, kept or not. Of records
-        that one of the two has dropped, only the digests tell that they differ.
+        Up to ``context`` records are shown before the difference. Records are numbered from 0 at
+        the start of the run, including dropped records. If either trace has dropped the record that
+        differs, the digests reveal the difference but not its position.
         """
         if self.digest() == other.digest():
             return ""
@@ -122,30 +131,30 @@ class Trace:
         lines = [f"  {line_of(record)}" for record in ours[max(0, at - context) : at]]
         lines += [f"- {line_of(record)}" for record in ours[at : at + context]] or ["- (ended)"]
         lines += [f"+ {line_of(record)}" for record in theirs[at : at + context]] or ["+ (ended)"]
-        before = f" (or before record {start}: those were dropped)" if start else ""
-        return "\n".join([f"the runs differ from record {start + at} on{before}:", *lines])
+        before = f" (or earlier: records before {start} were dropped)" if start else ""
+        return "\n".join([f"the runs first differ at record {start + at}{before}:", *lines])
 
 
 def _from(trace: Trace, start: int) -> list[Record]:
-    """The records from a number on, counted from the first of the run."""
+    """Return the records from number ``start`` on, counting from the start of the run."""
     return list(trace)[start - trace.dropped :]
 
 
 def first_difference(ours: list[Record], theirs: list[Record]) -> int | None:
-    """The place of the first records that differ; None when there are none."""
+    """Return the index of the first differing record, or None if the lists are equal."""
     shorter = min(len(ours), len(theirs))
     at = next((at for at in range(shorter) if _digested(ours[at]) != _digested(theirs[at])), None)
     return shorter if at is None and len(ours) != len(theirs) else at
 
 
 def _digested(record: Record) -> tuple[int, str, str, str, bytes | str]:
-    """A record with its time as it is digested."""
+    """Return a record with its time rounded as it is for the digest."""
     time, kind, node, other, data = record
     return (round(time * 1e9), kind, node, other, data)
 
 
 def line_of(record: Record) -> str:
-    """One record as a line for a person."""
+    """Format a record as one human-readable line."""
     time, kind, node, other, data = record
     arrow = _ARROWS.get(kind, "")
     about = data if isinstance(data, str) else _packet_text(data)
@@ -162,7 +171,7 @@ def _packet_text(data: bytes) -> str:
 
 
 def event_text(event: Event) -> str:
-    """An event in few words, the same on every platform."""
+    """Return a short description of an event that is identical on every platform."""
     kind = type(event).__name__
     if isinstance(event, Lagged):
         return f"{kind} missed={event.missed}"

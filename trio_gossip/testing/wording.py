@@ -1,4 +1,4 @@
-"""Messages of the protocol in words, for people who read a trace."""
+"""Short descriptions of protocol messages, for displaying the packets in a trace."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from trio_gossip.services._serf.wire import (
 
 
 def _serf_text(payload: bytes) -> str:
-    """The same of Serf's messages, which are within those of the application; empty for others."""
+    """Describe the Serf message in a user message's payload, or return "" if there is none."""
     try:
         message = read_untrusted(payload)
     except DecodeError:
@@ -50,7 +50,7 @@ def _serf_text(payload: bytes) -> str:
 
 
 def message_text(message: object) -> str:
-    """One message in a few words."""
+    """Return a short description of a protocol message."""
     match message:
         case Ping(target=target):
             return f"ping {target}"

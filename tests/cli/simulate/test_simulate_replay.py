@@ -210,4 +210,4 @@ def test_report_and_page_say_what_it_is_about_and_what_was_broken(file, tmp_path
     found = json.loads(re.search(r'id="data">(.*?)</script>', page.read_text(), re.DOTALL)[1])
     assert found["about"] == ("nothing happens" if replayed else "")
     assert found["broken"] == len(found["breaches"]) == 12
-    assert found["breaches"][7][1] == "rule broken: complainer: number 7"
+    assert found["breaches"][7][1] == "violation: complainer: number 7"

@@ -42,7 +42,7 @@ def test_the_same_seed_gives_the_same_run_and_another_one_another() -> None:
     first, again, other = story(1), story(1), story(2)
     assert first.trace.diff(again.trace) == ""
     assert first.digest() == again.digest() != other.digest()
-    assert "the runs differ from record" in first.trace.diff(other.trace)
+    assert "the runs first differ at record" in first.trace.diff(other.trace)
     assert first.digest() != story(1, loss=0.2).digest()
 
 

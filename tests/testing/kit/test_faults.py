@@ -282,13 +282,13 @@ def test_the_network_is_told_nothing_that_it_knows() -> None:
     for name in "abc":
         links.add_host(name)
         links.add_host(name)
-    fault = links.begin(EVERYWHERE, {"loss": 0.5})
+    fault = links.start(EVERYWHERE, {"loss": 0.5})
     links.end(fault)
     links.set_everywhere(loss=0.1)
     assert told == [], "all links follow what is said of all links"
-    links.begin([("a", "b")])
-    links.begin([("a", "b")])
-    links.begin([("a", "c")], {"loss": 0.2})
+    links.start([("a", "b")])
+    links.start([("a", "b")])
+    links.start([("a", "c")], {"loss": 0.2})
     assert told == [("a", "b"), ("a", "c")]
     links.heal()
     assert told == [("a", "b"), ("a", "c"), ("a", "b")]
@@ -298,12 +298,15 @@ def test_the_network_is_told_nothing_that_it_knows() -> None:
 @pytest.mark.parametrize(
     ("act", "message"),
     [
-        (lambda network: network.partition({"a", "b"}), "at least two groups, and none is empty"),
-        (lambda network: network.partition("a", []), "at least two groups, and none is empty"),
+        (
+            lambda network: network.partition({"a", "b"}),
+            "at least two groups, and none may be empty",
+        ),
+        (lambda network: network.partition("a", []), "at least two groups, and none may be empty"),
         (lambda network: network.partition("a", {"b", "a"}), "in two groups: a"),
-        (lambda network: network.cut("a", "bb"), "nobody here is called 'bb'; there are a, b, c"),
-        (lambda network: network.isolate("x"), "nobody here is called 'x'"),
-        (lambda network: network.lossy(0.5, target="x"), "nobody here is called 'x'"),
+        (lambda network: network.cut("a", "bb"), "unknown host 'bb'; known hosts: a, b, c"),
+        (lambda network: network.isolate("x"), "unknown host 'x'"),
+        (lambda network: network.lossy(0.5, target="x"), "unknown host 'x'"),
         (lambda network: network.lossy(1.5), "loss must be from 0 to 1, not 1.5"),
         (lambda network: network.slow(-1), "latency must be seconds"),
         (lambda network: network.set_faults(loss=2), "loss must be from 0 to 1, not 2"),
@@ -322,9 +325,11 @@ async def test_what_makes_no_sense_is_refused_in_one_line_and_changes_nothing(
 
 
 def test_a_setting_or_a_member_of_another_kind_is_a_type_error(network) -> None:
-    with pytest.raises(TypeError, match="'lose' is no setting of a link; those are latency, loss"):
+    with pytest.raises(
+        TypeError, match="unknown link setting 'lose'; valid settings: latency, loss"
+    ):
         network.set_faults(lose=0.5)
-    with pytest.raises(TypeError, match="by its name or Cluster, not int"):
+    with pytest.raises(TypeError, match="expected a member name or Cluster, not int"):
         network.isolate(1)
 
 

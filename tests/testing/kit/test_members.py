@@ -95,9 +95,10 @@ async def test_members_agree_when_they_know_each_other_as_they_are_now(gossip_ne
             assert c.member("b").address.port == 7946
             with pytest.raises(trio.TooSlowError) as caught:
                 await gossip_network.wait_agreed("b", "c", within=0.5)
-            assert "c sees b at b:7946 with incarnation 1000, and it is at b:7950 with 2000" in str(
-                caught.value
-            )
+            assert (
+                "c sees b at b:7946 with incarnation 1000,"
+                " but it is at b:7950 with incarnation 2000"
+            ) in str(caught.value)
         await gossip_network.wait_agreed()
         for observer in (a, c):
             assert observer.member("b").address == again.local.address
@@ -243,15 +244,15 @@ async def test_a_restarted_member_does_not_wait_for_one_that_is_paused(gossip_ne
 async def test_who_does_not_run_cannot_be_harmed(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         gossip_network.transport("host")
-        with pytest.raises(ValueError, match="nobody here is called 'x'; there are a, b, host"):
+        with pytest.raises(ValueError, match="unknown host 'x'; known hosts: a, b, host"):
             await gossip_network.crash("x")
         with pytest.raises(ValueError, match="no member called 'host' was started"):
             await gossip_network.restart("host")
         await gossip_network.crash("b")
         for call in (gossip_network.pause, gossip_network.cluster_of):
-            with pytest.raises(ValueError, match="'b' does not run"):
+            with pytest.raises(ValueError, match="'b' is not running"):
                 call("b")
-        with pytest.raises(ValueError, match="'b' does not run"):
+        with pytest.raises(ValueError, match="'b' is not running"):
             await gossip_network.crash("b")
     with pytest.raises(ValueError, match="the block in which 'a' was started has ended"):
         await gossip_network.restart(a)

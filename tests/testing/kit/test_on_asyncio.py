@@ -171,7 +171,9 @@ def test_an_endless_wait_times_out():
     async def wait():
         await asyncio.Event().wait()
 
-    with pytest.raises(TimeoutError, match=r"may never come, at .*on_asyncio.py:\d+ in wait"):
+    with pytest.raises(
+        TimeoutError, match=r"may be waiting forever, at .*on_asyncio.py:\d+ in wait"
+    ):
         AsyncioNetwork().run(wait)
 
 

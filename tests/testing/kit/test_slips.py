@@ -7,7 +7,7 @@ import pytest
 from trio_gossip.testing import GossipNetwork
 
 SHARE = "must be from 0 to 1, not"
-SECONDS = r"latency must be seconds, or a tuple \(low, high\) of them, not"
+SECONDS = r"latency must be seconds, or a \(low, high\) tuple of seconds, not"
 
 
 @pytest.mark.parametrize(
@@ -25,8 +25,8 @@ SECONDS = r"latency must be seconds, or a tuple \(low, high\) of them, not"
         (lambda network: network.slow([0.1, 0.2]), SECONDS),
         (lambda network: network.set_faults(loss="x"), f"loss {SHARE} 'x'"),
         (lambda network: network.set_link("a", "b", latency=None), f"{SECONDS} None"),
-        (lambda _: GossipNetwork(seed="x"), "seed must be a whole number, not 'x'"),
-        (lambda _: GossipNetwork(seed=1.5), "seed must be a whole number, not 1.5"),
+        (lambda _: GossipNetwork(seed="x"), "seed must be an integer, not 'x'"),
+        (lambda _: GossipNetwork(seed=1.5), "seed must be an integer, not 1.5"),
         (lambda _: GossipNetwork(latency="x"), f"{SECONDS} 'x'"),
     ],
 )
@@ -48,14 +48,14 @@ def test_a_value_of_the_wrong_kind_is_refused_at_once(act, message) -> None:
 )
 def test_a_link_has_two_ends(act) -> None:
     network = GossipNetwork()
-    with pytest.raises(ValueError, match="a link has two ends, and 'a' is both of them"):
+    with pytest.raises(ValueError, match="source and target must differ, but both are 'a'"):
         act(network)
     assert network.injected == {}
 
 
 @pytest.mark.parametrize("names", [["a", "b"], ("a", "b"), {"a": 1}, iter("ab")])
 async def test_names_in_a_list_are_asked_for_one_by_one(gossip_network, names):
-    with pytest.raises(TypeError, match="pass the names one by one") as caught:
+    with pytest.raises(TypeError, match="pass separate names") as caught:
         async with gossip_network.clusters(names):
             raise AssertionError("not reached")
     assert "\n" not in str(caught.value)
@@ -64,10 +64,10 @@ async def test_names_in_a_list_are_asked_for_one_by_one(gossip_network, names):
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"nosuch": 1}, "'nosuch' is no setting of a member; trio_gossip.Config has them all"),
+        ({"nosuch": 1}, "unknown member setting 'nosuch'; see trio_gossip.Config"),
         (
             {"probe_intervall": 1},
-            "'probe_intervall' is no setting of a member; did you mean 'probe_interval'",
+            "unknown member setting 'probe_intervall'; did you mean 'probe_interval'",
         ),
     ],
 )
@@ -79,7 +79,7 @@ async def test_a_setting_that_nobody_knows_is_named(gossip_network, changes, mes
     with pytest.raises(TypeError, match=message):
         async with gossip_network.cluster("a", **changes):
             raise AssertionError("not reached")
-    with pytest.raises(ValueError, match="no blank or colon, not 'a b'"):
+    with pytest.raises(ValueError, match="without spaces or colons, not 'a b'"):
         async with gossip_network.cluster("a b", **changes):
             raise AssertionError("not reached")
     assert gossip_network.running == ()

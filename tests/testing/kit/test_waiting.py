@@ -60,7 +60,7 @@ def test_it_finds_a_test_whose_block_is_in_a_fixture(pytester: pytest.Pytester) 
     pytester.makepyfile(test_it=FIXTURE)
     result = pytester.runpytest_subprocess("-p", "no:cacheprovider")
     result.stdout.fnmatch_lines(
-        ["*TooSlowError: *never come, at test_it.py:14 in test_it, test_it.py:10 in program.*"]
+        ["*TooSlowError: *waiting forever, at test_it.py:14 in test_it, test_it.py:10 in program.*"]
     )
 
 

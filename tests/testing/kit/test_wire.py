@@ -10,7 +10,7 @@ import trio
 
 from trio_gossip import Address
 from trio_gossip.testing import Trace
-from trio_gossip.testing.kit.wire import Gate, Wire, place_text
+from trio_gossip.testing.kit.wire import Gate, Wire, address_text
 from trio_gossip_transports import MemoryNetwork
 
 HERE, THERE = Address("a", 7946), Address("b", 7946)
@@ -183,4 +183,4 @@ async def test_it_is_the_transport_below_in_all_else(autojump_clock, pair):
 
 
 def test_a_place_is_named_by_its_host_while_its_port_is_the_usual_one() -> None:
-    assert (place_text(HERE), place_text(Address("a", 1))) == ("a", "a:1")
+    assert (address_text(HERE), address_text(Address("a", 1))) == ("a", "a:1")

@@ -113,9 +113,9 @@ def test_leaving_and_returning_are_told():
     texts = [each.text for each in milestones(story)]
     for wanted in (
         "n1 is first seen as left",
-        "n1 ends after its goodbye",
+        "n1 exits after leaving",
         "n2 crashes",
-        "n2 starts again",
+        "n2 restarts",
         "calm",
     ):
         assert wanted in texts, texts
@@ -133,7 +133,7 @@ def test_a_false_accusation_is_told_with_its_end():
     assert story.spread.suspicions == 1
     texts = [each.text for each in milestones(story)]
     assert "b is the first to suspect a wrongly" in texts
-    assert "a is cleared: all hold it for alive" in texts
+    assert "a is cleared: all members see it as alive" in texts
 
 
 @pytest.mark.parametrize(
@@ -190,8 +190,8 @@ def test_violations_are_in_the_page_and_among_the_milestones():
     assert found["about"] == "what for"
     assert found["broken"] == 502
     assert found["breaches"] == [
-        [55_000, f"rule broken: rule: {HOSTILE}"],
-        [80_000, "rule broken: late: after the last record"],
+        [55_000, f"violation: rule: {HOSTILE}"],
+        [80_000, "violation: late: after the last record"],
     ]
     assert [tone for _, tone, *_ in found["milestones"]][-4:] == [
         "failed",

@@ -207,7 +207,7 @@ def test_all_events_of_the_chosen_member_are_in_the_list(browser, page):
     browser.open(page, "t=6&node=b&list=all")
     rows = browser.value("[...document.querySelectorAll('.row')].map((row) => row.textContent)")
     assert len(rows) == 1 + 3 + 2
-    assert rows[-1].endswith("b holds c for failed (reported; accused by a)")
+    assert rows[-1].endswith("b declares c failed (reported; accused by a)")
 
 
 def test_detection_and_convergence_times_are_printed(browser, page):

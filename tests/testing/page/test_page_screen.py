@@ -129,7 +129,7 @@ def test_broken_rules_are_listed_and_marked_at_their_times(browser, tmp_path, wi
     show(browser, path, width, 800)
     assert browser.value("document.getElementById('about').innerText") == HOSTILE
     assert browser.value("document.querySelector('#breaches summary').innerText") == (
-        "Rules were broken: 2 violations"
+        "Checks failed: 2 violations"
     )
     listed = browser.value("document.querySelector('#breaches ol').innerText")
     assert "some-rule: too early" in listed

@@ -131,7 +131,7 @@ def step(**changes: object) -> Step:
         ({"steps": (step(kind="join-storm", amount=2.5),)}, "a whole number, not 2.5"),
         ({"seed": -1}, "seed must be from 0 to 2^64 - 1, not -1"),
         ({"seed": SEED_END}, "seed must be from 0 to 2^64 - 1"),
-        ({"seed": 10**5000}, "seed must be from 0 to 2^64 - 1, not a number of very many"),
+        ({"seed": 10**5000}, "seed must be from 0 to 2^64 - 1, not a very large integer"),
         ({"seed": True}, "seed must be a whole number"),
         ({"seconds": "x"}, "seconds must be a number, not 'x'"),
         ({"seconds": 10**400}, "seconds must be a number, not 1000"),
@@ -189,7 +189,7 @@ def test_what_cannot_be_played_is_refused_with_one_line(changes, words: str) -> 
         ('{"scenario": 1, "seed": 1, "links": {"los": 1}}', "links: nobody knows what 'los' means"),
         ('{"scenario": 1, "seed": 1, "links": {"loss": 2}}', "loss must be from 0 to 1"),
         ('{"scenario": 1, "seed": 1, "links": {"burst_packets": 0}}', "links: "),
-        ('{"scenario": 1, "seed": 1, "links": {"mtu": 0.5}}', "mtu must be 0 or more whole bytes"),
+        ('{"scenario": 1, "seed": 1, "links": {"mtu": 0.5}}', "mtu must be a non-negative integer"),
         ('{"scenario": 1, "seed": 1, "links": {"latency": 1}}', "latency must be a list"),
         (
             '{"scenario": 1, "seed": 1, "links": {"latency": [1]}}',

@@ -74,7 +74,7 @@ def test_all_that_is_told_in_a_rough_time_does_agents_no_harm(seed):
 
     def call(name, command):
         process = simulation.processes[name]
-        simulation._ask(process, process.engine.call_service, SERF_SERVICE, command)
+        simulation._submit_command(process, process.engine.call_service, SERF_SERVICE, command)
 
     for number in range(60):
         call(NAMES[number % 3], Announce("deploy", b"%d" % number))

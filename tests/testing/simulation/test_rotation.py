@@ -209,7 +209,7 @@ def test_a_change_is_refused_while_a_member_does_not_answer() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (("n0", "renew", b""), "keys\\(\\) knows list, install, use, remove; not 'renew'"),
+        (("n0", "renew", b""), "keys\\(\\) accepts list, install, use, remove; not 'renew'"),
         (("n0", "install", b"short"), "16, 24 or 32 bytes"),
         (("nobody", "list"), "nobody is not running"),
     ],
@@ -220,7 +220,7 @@ def test_what_is_no_change_of_keys_is_refused_in_one_line(arguments, message: st
         simulation.keys(*arguments)
     plain = Simulation(1)
     plain.start("n0")
-    with pytest.raises(ValueError, match="not sealed"):
+    with pytest.raises(ValueError, match="not encrypted"):
         plain.keys("n0", "list")
 
 

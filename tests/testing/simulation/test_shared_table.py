@@ -180,7 +180,7 @@ def test_a_row_that_went_stale_in_the_hand_still_stands_for_its_member() -> None
 def test_a_shared_row_cannot_be_changed() -> None:
     table, _ = table_of(2)
     for name in ("member", "evidence", "changed_at"):
-        with pytest.raises(AttributeError, match="n1: a shared row never changes"):
+        with pytest.raises(AttributeError, match="n1: a shared entry is read-only"):
             setattr(table.get("n1"), name, 9)
 
 

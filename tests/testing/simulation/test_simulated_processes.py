@@ -103,9 +103,9 @@ def test_a_crash_breaks_streams_and_frees_the_address() -> None:
     simulation.run(1.0)
     assert simulation.processes["a"].results[token].error is not None
     simulation.start("b")
-    with pytest.raises(ValueError, match="running already"):
+    with pytest.raises(ValueError, match="already running"):
         simulation.start("b")
-    with pytest.raises(ValueError, match="listens at"):
+    with pytest.raises(ValueError, match="is already listening at"):
         simulation.start("c", address=Address("h-b", 7946))
     with pytest.raises(ValueError, match="not running"):
         simulation.crash("nobody")

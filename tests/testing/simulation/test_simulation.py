@@ -190,7 +190,7 @@ def test_an_impossible_fault_is_refused(faults: dict[str, object]) -> None:
 def test_what_is_no_direction_of_a_link_is_refused_and_not_cut_in_vain(pairs: Any) -> None:
     links = cluster("a", "b").links
     for call in (links.cut, links.mend, lambda pairs: links.clog(pairs, 9.0)):
-        with pytest.raises(TypeError, match="pass a list of directions"):
+        with pytest.raises(TypeError, match="expected a list of directions"):
             call(pairs)
     assert not links.cut_pairs
 
@@ -296,10 +296,12 @@ def test_time_only_goes_forward(call) -> None:
 def test_only_calls_of_the_table_reach_an_engine() -> None:
     simulation = cluster("a", "b")
     for call in ("members", "__init__", "_table", "ping", "brodcast", 5):
-        with pytest.raises(ValueError, match=r"do\(\) knows broadcast, send, update_meta, "):
+        with pytest.raises(ValueError, match=r"do\(\) accepts broadcast, send, update_meta, "):
             simulation.do("a", call)
     for call in ("broadcast", "new_exchange", "nothing", None):
-        with pytest.raises(ValueError, match=r"command\(\) knows join, leave, ping, send_reliable"):
+        with pytest.raises(
+            ValueError, match=r"command\(\) accepts join, leave, ping, send_reliable"
+        ):
             simulation.command("a", call)
     assert simulation.processes["a"].tokens == 0, "none was used up"
 
@@ -342,5 +344,5 @@ def test_every_call_of_the_tables_is_one_of_engines(table) -> None:
 
 @pytest.mark.parametrize("seed", ["x", 1.0, None, True])
 def test_a_seed_is_a_whole_number(seed: object) -> None:
-    with pytest.raises(TypeError, match="seed must be a whole number, not"):
+    with pytest.raises(TypeError, match="seed must be an integer, not"):
         Simulation(seed)

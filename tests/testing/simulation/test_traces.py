@@ -112,7 +112,7 @@ def test_a_trace_reads_like_a_log_and_says_where_two_runs_part() -> None:
     assert "event    a MemberFailed c" in text
     assert traces[0].diff(traces[0]) == ""
     difference = traces[0].diff(traces[1]).splitlines()
-    assert "differ from record" in difference[0]
+    assert "first differ at record" in difference[0]
     assert difference[4].startswith("- ")
     assert "end" in difference[4]
 
@@ -147,25 +147,27 @@ def test_a_difference_among_dropped_records_is_not_passed_over() -> None:
 
 def test_records_are_numbered_from_the_first_of_the_run() -> None:
     difference = notes(50, 10).diff(notes(50, 10, other=45)).splitlines()
-    assert difference[0].startswith("the runs differ from record 45 on (or before record 40")
+    assert difference[0].startswith(
+        "the runs first differ at record 45 (or earlier: records before 40"
+    )
     assert difference[4].endswith("note     a 45")
     ahead = notes(50, 10).diff(notes(47, 10)).splitlines()
-    assert ahead[0].startswith("the runs differ from record 47 on")
+    assert ahead[0].startswith("the runs first differ at record 47 ")
     assert ahead[-1] == "+ (ended)"
     whole = notes(50).diff(notes(50, other=3)).splitlines()
-    assert whole[0] == "the runs differ from record 3 on:"
+    assert whole[0] == "the runs first differ at record 3:"
     assert (
         notes(50, 10)
         .diff(notes(50, 30, other=45))
         .splitlines()[0]
-        .startswith("the runs differ from record 45 on")
+        .startswith("the runs first differ at record 45 ")
     ), "aligned, though one has kept more"
 
 
 def test_times_differ_only_if_the_digests_tell_them_apart() -> None:
     assert notes(5).diff(notes(5, shift=1e-12)) == ""
     late = notes(5, shift=1e-12, other=3)
-    assert notes(5).diff(late).splitlines()[0] == "the runs differ from record 3 on:"
+    assert notes(5).diff(late).splitlines()[0] == "the runs first differ at record 3:"
 
 
 def test_an_undecodable_packet_is_shown_as_such() -> None:

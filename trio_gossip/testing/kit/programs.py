@@ -23,13 +23,13 @@ class Program:
     """One run of a program.
 
     Args:
-        name: of the process.
-        source: ``main``, or the application if there is a site.
-        site: serves the application.
-        fail: receives an error that ends the program.
+        name: The name of the process.
+        source: The ``main`` function, or the application if ``site`` is given.
+        site: The site that serves the application.
+        fail: Called with an exception that ends the program.
 
     Attributes:
-        member: the last one that it has opened.
+        member: The member that the program opened most recently.
     """
 
     def __init__(
@@ -60,18 +60,18 @@ class Program:
             self._report(error)
         except asyncio.CancelledError:
             raise
-        except BaseException as error:  # as from pytest.fail()
+        except BaseException as error:  # for example, from pytest.fail()
             self._report(error)
         if self.member is None:
             self._report(RuntimeError(f"{name} has ended without calling open_member"))
 
     def _report(self, error: BaseException) -> None:
-        if not self.tasks.is_dead:  # a killed process runs its cleanup only here
+        if not self.tasks.is_dead:  # a really killed process would not have run its cleanup
             error.add_note(f"raised in the simulated process {self.tasks.name!r}")
             self.fail(error)
 
     async def wait_started(self) -> None:
-        """Wait until it has opened its member and, if it is an application, serves requests."""
+        """Wait until the program has opened its member and, if it is an application, is serving."""
         name, step = self.tasks.name, "opened a member with open_member"
         try:
             async with asyncio.timeout(AGREEMENT):
@@ -86,8 +86,8 @@ class Program:
         """Deliver SIGTERM, and wait for the program to exit.
 
         Args:
-            finish_calls: awaited before the main task is cancelled, as by the handler that
-                ``open_member`` installs in a program that has none.
+            finish_calls: Awaited before the main task is cancelled. This mimics the handler that
+                ``open_member`` installs if the program has none.
         """
 
         async def deliver() -> None:

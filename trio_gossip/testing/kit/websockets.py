@@ -24,8 +24,8 @@ class WebSocketClosedError(ConnectionError):
     """A simulated WebSocket was refused or is closed.
 
     Attributes:
-        code: the application's close code; 1006 if its process was killed or its handler ended
-            without closing, and 1012 if its process was terminated.
+        code: The application's close code. It is 1006 if the process was killed or the handler
+            returned without closing, and 1012 if the process was terminated.
     """
 
     def __init__(self, code: int) -> None:
@@ -50,15 +50,15 @@ class Connection:
             self.to_client.put_nowait(None)
 
     def close_for_shutdown(self) -> None:
-        """Close as uvicorn does at SIGTERM."""
+        """Close the connection as uvicorn does on SIGTERM."""
         self.close(_SERVICE_RESTART)
 
     async def send_to_client(self, event: dict[str, Any]) -> None:
-        """Take an event from the application."""
+        """Handle an ASGI event sent by the application."""
         if event["type"] == "websocket.close":
             self.close(event.get("code", _NORMAL))
         elif self.code is not None:
-            raise WebSocketClosedError(self.code)  # ASGI asks for an OSError
+            raise WebSocketClosedError(self.code)  # ASGI requires an OSError
         else:
             self.to_client.put_nowait(event)
 
@@ -75,8 +75,8 @@ class Connection:
 class WebSocketClient:
     """The client's end of a simulated WebSocket.
 
-    Its methods raise :exc:`WebSocketClosedError` once it is closed. Messages that arrived before
-    can still be received.
+    The methods raise :exc:`WebSocketClosedError` once the connection is closed. Messages that
+    arrived before then can still be received.
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -126,7 +126,7 @@ def websocket_scope(url: str, headers: Mapping[str, str]) -> dict[str, Any]:
 async def open_websocket(
     serve: Callable[[Connection], Awaitable[None]],
 ) -> AsyncGenerator[WebSocketClient]:
-    """Run a handler for the length of a block, and raise its error when the block ends."""
+    """Run a handler for the duration of a block, and raise its error when the block ends."""
     connection = Connection()
 
     async def run() -> None:

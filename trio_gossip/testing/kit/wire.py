@@ -1,4 +1,4 @@
-"""What one member sees of the network: a transport that writes down, and stops as by SIGSTOP."""
+"""A transport wrapper that traces a test member's traffic and simulates SIGSTOP and SIGKILL."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ if TYPE_CHECKING:
 
 
 class Gate:
-    """What every wait of a member on its network passes through.
+    """A barrier that all of a member's network waits pass through.
 
-    While it is shut, nothing that the member awaited returns to it: neither what has arrived nor
-    a timer that ran out, which is a cancellation of the wait. When it opens, all goes on at once.
+    While the gate is shut, no wait returns to the member, whether data has arrived or a timer has
+    expired and cancelled the wait. When the gate opens, all such waits return immediately.
     """
 
     __slots__ = ("_opened", "is_dead", "is_shut")
@@ -40,27 +40,27 @@ class Gate:
         self._opened = trio.Event()
 
     def shut(self) -> None:
-        """Stop the process. It keeps its memory and its sockets."""
+        """Pause the process. It keeps its memory and its sockets."""
         self.is_shut = True
 
     def open(self) -> None:
-        """Let the process go on."""
+        """Resume the process."""
         self.is_shut = False
         self._opened.set()
         self._opened = trio.Event()
 
     def kill(self) -> None:
-        """Let nothing out and nothing through any more. The owner cancels the tasks."""
+        """Block all traffic permanently. The owner must cancel the process's tasks."""
         self.is_dead = True
         self.open()
 
     async def wait(self) -> None:
-        """Wait while it is shut, whatever is cancelled meanwhile. No checkpoint when it is open.
+        """Wait while the gate is shut, deferring any cancellation. An open gate is no checkpoint.
 
-        Never returns to the dead: it waits for the cancellation that comes with death.
+        If the process was killed, this never returns, but waits for the cancellation that follows.
         """
         while self.is_shut:
-            # Shielded, because timers of the member are cancellations, and they are to be late.
+            # Shield the wait: the member's timers are cancellations, and they must fire late.
             with trio.CancelScope(shield=True):
                 await self._opened.wait()
         if self.is_dead:
@@ -68,12 +68,12 @@ class Gate:
 
 
 class GatedStream(HalfCloseableStream):
-    """A stream of a process that may be stopped. The other end notices nothing but silence.
+    """A stream of a process that can be paused. The peer only notices that it goes silent.
 
     Args:
-        inner: the stream.
-        gate: the process's gate.
-        received: told of the bytes whenever some were read.
+        inner: The wrapped stream.
+        gate: The process's gate.
+        received: Called with the data after each read.
     """
 
     def __init__(
@@ -84,7 +84,7 @@ class GatedStream(HalfCloseableStream):
         self._received = received
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        """Send all of ``data``, after the gate."""
+        """Send all of ``data`` once the gate is open."""
         await self._gate.wait()
         try:
             await self._inner.send_all(data)
@@ -92,23 +92,23 @@ class GatedStream(HalfCloseableStream):
             await self._gate.wait()
 
     def send_nowait(self, data: bytes) -> bytes | None:
-        """Send what needs no waiting, unless the process is paused or dead."""
+        """Send what can be sent without blocking, unless the process is paused or dead."""
         if self._gate.is_shut or self._gate.is_dead:
             return data
         return send_nowait(self._inner, data)
 
     async def wait_send_all_might_not_block(self) -> None:
-        """Wait for room, after the gate."""
+        """Wait for the gate to open, and then for buffer space."""
         await self._gate.wait()
         await self._inner.wait_send_all_might_not_block()
 
     async def send_eof(self) -> None:
-        """End this direction, after the gate."""
+        """Close the sending direction once the gate is open."""
         await self._gate.wait()
         await self._inner.send_eof()
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
-        """Wait for bytes, and for the gate."""
+        """Wait for data, and return it once the gate is open."""
         await self._gate.wait()
         try:
             data = bytes(await self._inner.receive_some(max_bytes))
@@ -118,41 +118,41 @@ class GatedStream(HalfCloseableStream):
         return data
 
     def watch(self, idle: float) -> bool:
-        """Enable keepalive. The host answers it, so it does not notice a paused process."""
+        """Enable keepalive. The host answers the probes, so they do not detect a paused process."""
         return watch_stream(self._inner, idle)
 
     async def abort(self) -> None:
-        """Close at once; not gated either."""
+        """Abort the stream immediately, bypassing the gate."""
         await abort_stream(self._inner)
 
     async def aclose(self) -> None:
-        """Close; not gated, because only the owner's end closes streams of a stopped process."""
+        """Close the stream, bypassing the gate: a paused process only closes streams as it dies."""
         await self._inner.aclose()
 
 
 HELD_PACKETS_MAX: Final = 4096
-"""Packets that a paused member may have sent, to leave when it goes on; later ones are dropped."""
+"""Maximum number of outgoing packets queued until a paused member resumes. Others are dropped."""
 
-_FATES: Final = {
+_OUTCOMES: Final = {
     "lost": ("lose", "lost"),
     "cut": ("lose", "cut"),
     "refused": ("lose", "refused"),
     "duplicated": ("note", "sent twice"),
     "reordered": ("note", "held back"),
 }
-"""Counters of the transport, and the record that is made when a packet raises one."""
+"""The trace record to add when sending a packet increments each of these transport counters."""
 
 
 class Wire(Transport["MemoryStatistics"]):
-    """A :class:`~trio_gossip_transports.MemoryTransport` of one life of one member.
+    """A traced, pausable :class:`~trio_gossip_transports.MemoryTransport` for one process.
 
     Args:
-        name: the member.
-        inner: carries everything; closed with this.
-        trace: told of every packet and stream.
+        name: The member's name.
+        inner: The wrapped transport, which is closed together with this wrapper.
+        trace: The trace that records every packet and stream.
 
     Attributes:
-        gate: stops and kills the process, as far as the network can tell.
+        gate: The gate that pauses and kills the process, as seen from the network.
     """
 
     def __init__(self, name: str, inner: MemoryTransport, trace: Trace) -> None:
@@ -164,31 +164,31 @@ class Wire(Transport["MemoryStatistics"]):
 
     @property
     def local_address(self) -> Address:
-        """The name of the host and the port."""
+        """Return the host name and port."""
         return self._inner.local_address
 
     @property
     def packet_limit(self) -> int:
-        """Most bytes in one packet."""
+        """Return the maximum packet size in bytes."""
         return self._inner.packet_limit
 
     @property
     def is_protected(self) -> bool:
-        """Nobody else is in this process."""
+        """Return whether the wrapped transport is protected. Its traffic stays in this process."""
         return self._inner.is_protected
 
     def statistics(self) -> MemoryStatistics:
-        """Those of the transport below."""
+        """Return the wrapped transport's statistics."""
         return self._inner.statistics()
 
-    # -- stopping -----------------------------------------------------------------------
+    # -- pausing ------------------------------------------------------------------------
 
     def pause(self) -> None:
-        """Stop the process: what it sends waits, and nothing that it awaits returns."""
+        """Pause the process: queue its outgoing packets, and block all of its network waits."""
         self.gate.shut()
 
     def resume(self) -> None:
-        """Let it go on: first leaves what it sent, then everything that waited returns at once."""
+        """Resume the process: send its queued packets first, then release all of its waits."""
         while self._held:
             self._send(*self._held.popleft())
         self.gate.open()
@@ -196,7 +196,7 @@ class Wire(Transport["MemoryStatistics"]):
     # -- packets ------------------------------------------------------------------------
 
     def send_packet(self, data: bytes, address: Address, peer_name: str | None = None) -> None:
-        """Send one packet, or hold it while the member is paused. The dead send nothing."""
+        """Send a packet. Queue it if the member is paused, and drop it if the member is dead."""
         if self.gate.is_dead:
             return
         if not self.gate.is_shut:
@@ -204,83 +204,87 @@ class Wire(Transport["MemoryStatistics"]):
         elif len(self._held) < HELD_PACKETS_MAX:
             self._held.append((data, address, peer_name))
         else:
-            self._note("lose", address, "too many held")
+            self._record("lose", address, "too many held")
 
     def _send(self, data: bytes, address: Address, peer_name: str | None) -> None:
-        before = self._inner.counted(_FATES)
-        self._note("send", address, data)
+        before = self._inner.counted(_OUTCOMES)
+        self._record("send", address, data)
         self._inner.send_packet(data, address, peer_name)
-        after = self._inner.counted(_FATES)
-        for (kind, text), old, new in zip(_FATES.values(), before, after, strict=True):
+        after = self._inner.counted(_OUTCOMES)
+        for (kind, text), old, new in zip(_OUTCOMES.values(), before, after, strict=True):
             if new != old:
-                self._note(kind, address, text)
+                self._record(kind, address, text)
 
     async def receive_packets(self) -> list[Packet]:
-        """Wait for packets, and for the gate."""
+        """Wait for packets, and return them once the gate is open."""
         await self.gate.wait()
         try:
             packets = await self._inner.receive_packets()
         finally:
-            # Also when the member's timer has ended the wait: a stopped process sees it late.
+            # Wait even if a timer cancelled the receive: a paused process sees its timers late.
             await self.gate.wait()
-        return self._taken(packets)
+        return self._record_deliveries(packets)
 
     def receive_packets_nowait(self) -> list[Packet]:
-        """Packets that are there; none while the member is paused."""
-        return [] if self.gate.is_shut else self._taken(self._inner.receive_packets_nowait())
+        """Return the packets that have already arrived, or none while the member is paused."""
+        return (
+            []
+            if self.gate.is_shut
+            else self._record_deliveries(self._inner.receive_packets_nowait())
+        )
 
-    def _taken(self, packets: list[Packet]) -> list[Packet]:
+    def _record_deliveries(self, packets: list[Packet]) -> list[Packet]:
         for data, source in packets:
-            self._note("deliver", source, data)
+            self._record("deliver", source, data)
         return packets
 
     def refusals_nowait(self) -> list[Refused]:
-        """Addresses where nobody listens; none while the member is paused."""
+        """Return the addresses that refused a packet, or none while the member is paused."""
         return [] if self.gate.is_shut else self._inner.refusals_nowait()
 
     # -- streams ------------------------------------------------------------------------
 
     async def open_stream(self, address: Address, peer_name: str | None = None) -> GatedStream:
-        """Open a stream, when the gate is open."""
+        """Open a stream once the gate is open."""
         await self.gate.wait()
-        self._note("dial", address, "")
+        self._record("dial", address, "")
         try:
             stream = await self._inner.open_stream(address, peer_name)
         except OSError as error:
-            self._note("note", address, f"not dialled: {type(error).__name__}")
+            self._record("note", address, f"not dialled: {type(error).__name__}")
             raise
         finally:
             await self.gate.wait()
         return self._gated(stream, address, "opened")
 
     async def accept_stream(self) -> tuple[GatedStream, Address]:
-        """Wait for a stream, and for the gate. The peer's dial succeeds all the same."""
+        """Accept a stream once the gate is open. The peer's dial succeeds even while it is shut."""
         await self.gate.wait()
         try:
             stream, source = await self._inner.accept_stream()
         finally:
             await self.gate.wait()
-        # Its port means nothing: it is one of many that the dialling host gives out.
+        # The source port is ephemeral, so leave it out of the trace.
         return self._gated(stream, Address(source.host, PORT_DEFAULT), "accepted"), source
 
     def _gated(self, stream: trio.abc.HalfCloseableStream, peer: Address, how: str) -> GatedStream:
-        self._note("stream", peer, how)
+        self._record("stream", peer, how)
         return GatedStream(
-            stream, self.gate, lambda data: self._note("stream", peer, f"{len(data)} bytes read")
+            stream, self.gate, lambda data: self._record("stream", peer, f"{len(data)} bytes read")
         )
 
     async def resolve(self, address: Address) -> list[Address]:
-        """Every name stands for itself."""
+        """Resolve an address. In memory, every name resolves to itself."""
         return await self._inner.resolve(address)
 
     async def aclose(self) -> None:
-        """Close the transport below."""
+        """Close the wrapped transport."""
         await self._inner.aclose()
 
-    def _note(self, kind: str, other: Address, data: bytes | str) -> None:
-        self._trace.add(trio.current_time(), kind, self._name, place_text(other), data)
+    def _record(self, kind: str, other: Address, data: bytes | str) -> None:
+        self._trace.add(trio.current_time(), kind, self._name, address_text(other), data)
 
 
-def place_text(address: Address) -> str:
-    """A host as a trace names it: its name alone while its port is the usual one."""
+def address_text(address: Address) -> str:
+    """Format an address for the trace, omitting the port if it is the default."""
     return address.host if address.port == PORT_DEFAULT else str(address)

@@ -1,4 +1,4 @@
-"""A page to watch a run: every packet, every belief, on a slider. See :func:`make_page`."""
+"""An interactive HTML replay of a run's packets and membership views. See :func:`make_page`."""
 
 from trio_gossip.testing.page.document import make_page
 

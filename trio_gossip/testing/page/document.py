@@ -1,6 +1,6 @@
-"""Puts the page together, as one file that needs no network and runs no script but its own.
+"""Assembly of the replay page: one HTML file that loads nothing and runs only its own script.
 
-What happened is in it as compact JSON: columns of whole numbers, times as differences in ticks.
+The run is embedded as compact JSON: columns of integers, with times delta-encoded in ticks.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from importlib.resources import files
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
-from trio_gossip.testing.page.story import Heard, Life, Story, breaches, milestones
+from trio_gossip.testing.page.story import BeliefChange, ProcessChange, Story, breaches, milestones
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -24,29 +24,32 @@ if TYPE_CHECKING:
     from trio_gossip.testing.trace import Trace
 
 TICK: Final = 0.0001
-"""Seconds: the finest difference that the page knows. A packet on a LAN takes 2 to 10 of them."""
+"""Time resolution of the page, in seconds. A packet on a LAN takes 2 to 10 ticks."""
 
 PACKETS_MAX: Final = 150_000
-"""Packets that a page shows, some 2 MB. Of more, every second, third... is shown, and the page says
-so. Counts and the curve of the load are of all packets."""
+"""Maximum number of packets on a page, about 2 MB. Beyond that, only every n-th packet is shown,
+and the page says so. The counts and the load curve still cover all packets.
+"""
 
 CHANGES_MAX: Final = 400_000
-"""Changes of beliefs that a page holds, some 5 MB. What comes later is not shown, and the page says
-so: a belief that is left out would make everything after it wrong."""
+"""Maximum number of view changes on a page, about 5 MB. Later changes are not shown, and the page
+says so. Changes cannot be sampled, because omitting one would make every later view wrong.
+"""
 
 NODES_MAX: Final = 300
-"""Members that a page shows; more are refused. The picture has no room for them, and beliefs grow
-with the square."""
+"""Maximum number of members on a page. Larger traces are rejected, because the diagram has no room
+for them and the number of beliefs grows quadratically.
+"""
 
 BINS_MAX: Final = 600
-"""Points of the curves that span the whole run: more than a screen can show."""
+"""Number of points in the curves that span the whole run, which is enough for a screen."""
 
 _CURVE_MAX: Final = 240
-"""Points of the curve of one rumour. Of more, those that are nearest to equal steps are kept."""
+"""Maximum number of points in one rumour's curve. Longer curves are downsampled evenly."""
 
 _BEGINS: Final = 5
 _ENDS: Final = 6
-"""Operations beyond the five states of a belief."""
+"""Operation codes for a process's start and end, which follow the five belief states."""
 
 
 def page_data(
@@ -57,37 +60,37 @@ def page_data(
     about: str = "",
     findings: Findings | None = None,
 ) -> Any:
-    """What the page's scripts read, as plain values for JSON.
+    """Return the data for the page's scripts, as JSON-serializable values.
 
     Args:
-        story: what happened.
-        facts: name and value of each parameter of the run, for the heading.
-        notes: what else a reader must know, for instance what is missing.
-        about: what is played, in words.
-        findings: what checkers saw.
+        story: The history of the run.
+        facts: The name and value of each parameter of the run, for the heading.
+        notes: Caveats for the reader, such as missing records.
+        about: A description of the scenario.
+        findings: The checkers' findings.
 
     Raises:
-        ValueError: there are more than :data:`NODES_MAX` members, or none.
+        ValueError: There are no members, or more than :data:`NODES_MAX`.
     """
     if not 0 < len(story.names) <= NODES_MAX:
         raise ValueError(f"a page shows 1 to {NODES_MAX} members, not {len(story.names)}")
     index = {name: at for at, name in enumerate(story.names)}
     journeys = story.journeys
     every = -(-len(journeys) // PACKETS_MAX) or 1
-    told = [*notes]
+    caveats = [*notes]
     broken = breaches(findings, story.end)
     if every > 1:
-        told.append(f"Only one in {every} of {len(journeys)} packets is drawn.")
+        caveats.append(f"Only one in {every} of {len(journeys)} packets is drawn.")
     if len(story.changes) > CHANGES_MAX:
         at = story.changes[CHANGES_MAX].time
-        told.append(f"Beliefs after {at:.2f} s are not shown: there were too many changes.")
+        caveats.append(f"Beliefs after {at:.2f} s are not shown: there were too many changes.")
     return {
         "tick": TICK,
         "end": _ticks(story.end),
         "names": story.names,
         "facts": [list(fact) for fact in facts],
         "about": about,
-        "notes": told,
+        "notes": caveats,
         "broken": sum(findings.counts.values()) if findings else 0,
         "breaches": [[_ticks(each.time), each.text] for each in broken],
         "packets": _packets(journeys[::every], index) | {"every": every, "total": len(journeys)},
@@ -112,7 +115,7 @@ def _optional(seconds: float | None) -> int | None:
 
 
 def _steps(times: Iterable[float]) -> list[int]:
-    """Differences from one to the next, the first from zero."""
+    """Delta-encode times in ticks, starting from zero."""
     last = 0
     steps: list[int] = []
     for time in times:
@@ -132,12 +135,14 @@ def _packets(journeys: Sequence[Journey], index: dict[str, int]) -> dict[str, An
     }
 
 
-def _changes(changes: Sequence[Life | Heard], index: dict[str, int]) -> dict[str, Any]:
-    reasons = _Numbers()
-    accusers = _Numbers()
+def _changes(
+    changes: Sequence[ProcessChange | BeliefChange], index: dict[str, int]
+) -> dict[str, Any]:
+    reasons = _StringTable()
+    accusers = _StringTable()
     rows: list[tuple[int, int, int, int, int]] = []
     for change in changes:
-        if isinstance(change, Life):
+        if isinstance(change, ProcessChange):
             at = index[change.name]
             operation = _BEGINS if change.begins else _ENDS
             rows.append((operation, at, at, reasons.of(change.how), accusers.of("")))
@@ -158,8 +163,8 @@ def _changes(changes: Sequence[Life | Heard], index: dict[str, int]) -> dict[str
     return columns | texts | {"times": _steps(change.time for change in changes)}
 
 
-class _Numbers:
-    """Gives each different text a number, in the order in which they come."""
+class _StringTable:
+    """A string table that numbers distinct strings in order of first appearance."""
 
     def __init__(self) -> None:
         self.texts: dict[str, int] = {}
@@ -186,7 +191,7 @@ def _rumour(rumour: Rumour, index: dict[str, int]) -> dict[str, Any]:
 
 
 def _thinned(points: Sequence[Any], most: int) -> Iterator[Any]:
-    """At most so many of the points, the first and the last among them."""
+    """Yield at most ``most`` evenly spaced points, including the first and the last."""
     count = len(points)
     if count <= most:
         yield from points
@@ -196,12 +201,12 @@ def _thinned(points: Sequence[Any], most: int) -> Iterator[Any]:
 
 
 def _bin(time: float, end: float) -> int:
-    """In which of the equal parts of the run a time is."""
+    """Return the index of the equal-width bin of the run that contains ``time``."""
     return min(BINS_MAX - 1, int(time / end * BINS_MAX)) if end else 0
 
 
 def _load(journeys: Iterable[Journey], end: float) -> list[int]:
-    """Packets that set out in each part of the run."""
+    """Return the number of packets sent in each bin."""
     counts = [0] * BINS_MAX
     for journey in journeys:
         counts[_bin(journey.sent, end)] += 1
@@ -209,7 +214,7 @@ def _load(journeys: Iterable[Journey], end: float) -> list[int]:
 
 
 def _shares(shares: Iterable[tuple[float, float]], end: float) -> list[int]:
-    """The lowest share of right beliefs in each part of the run, in thousandths."""
+    """Return the lowest fraction of correct beliefs in each bin, in thousandths."""
     low = [1000] * BINS_MAX
     for (time, share), (until, _) in pairwise([*shares, (end, 0.0)]):
         for at in range(_bin(time, end), _bin(until, end) + 1):
@@ -231,7 +236,7 @@ SCRIPTS: Final = (
     "view.js",
     "controls.js",
 )
-"""In the order in which they are put into the page: each uses only what stands before it."""
+"""The page's scripts, in order of inclusion. Each depends only on the scripts before it."""
 
 
 def make_page(
@@ -242,27 +247,29 @@ def make_page(
     about: str = "",
     findings: Findings | None = None,
 ) -> str:
-    """Make a page that shows what a trace has recorded: who sent what, who believed what.
+    """Render a trace as an interactive HTML page that replays its packets and membership views.
 
     Args:
-        trace: must have kept its records from the beginning; the page says what is missing.
-        title: of the page.
-        facts: names and values of parameters, for the heading.
-        about: what is played, in words, below the heading.
-        findings: what checkers saw; each violation is shown at its time.
+        trace: The trace, which should have kept all of its records. The page warns if any are
+            missing.
+        title: The page's title.
+        facts: Names and values of parameters, for the heading.
+        about: A description of the scenario, shown below the heading.
+        findings: The checkers' findings. Each violation is shown at the time when it occurred.
 
     Returns:
-        One HTML document. It loads nothing, and its policy forbids every script but its own.
+        A self-contained HTML document. It loads nothing, and its content security policy forbids
+        all scripts but its own.
 
     Raises:
-        ValueError: the trace has no member, or more than
-            ``NODES_MAX`` of ``trio_gossip.testing.page.document``.
+        ValueError: The trace has no members, or more than ``NODES_MAX`` in
+            ``trio_gossip.testing.page.document``.
     """
     notes: list[str] = []
     if trace.dropped:
         notes.append(
-            f"The first {trace.dropped} records were not kept: what is shown may be wrong where"
-            " it rests on them."
+            f"The first {trace.dropped} records were not kept: anything that depends on them"
+            " may be shown incorrectly."
         )
     values = page_data(Story().read(trace), facts, notes, about=about, findings=findings)
     data = json.dumps(values, separators=(",", ":"))
@@ -275,7 +282,7 @@ def make_page(
         "title": html.escape(title),
         "style": style,
         "script": script,
-        # In a script element nothing but "<" can end it or hide its end.
+        # Inside a script element, only "<" can end the element or hide its end tag.
         "data": data.replace("<", "\\u003c"),
     }
     page = _resource("page.html")
@@ -289,5 +296,5 @@ def _resource(name: str) -> str:
 
 
 def _hash(text: str) -> str:
-    """How a content security policy names an inline script or style."""
+    """Return the hash by which a content security policy allows an inline script or style."""
     return f"'sha256-{base64.b64encode(sha256(text.encode()).digest()).decode()}'"

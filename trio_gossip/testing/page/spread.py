@@ -1,6 +1,7 @@
-"""How news of each member spreads: who was suspected when, declared failed when, known to all when.
+"""Dissemination tracking: when each member was suspected, declared failed, and known to be gone.
 
-Fed with the truth (who runs) and with beliefs, which are read back from the text of events.
+The inputs are the ground truth (which processes are running) and beliefs, which are parsed from the
+text of events. A *belief* is the state in which one member sees another.
 """
 
 from __future__ import annotations
@@ -16,10 +17,10 @@ if TYPE_CHECKING:
 
 
 class State(IntEnum):
-    """What a member believes of another. The page counts on these numbers."""
+    """One member's belief about another. The page's scripts depend on these numbers."""
 
     UNKNOWN = 0
-    """Never heard of it, or reaped it."""
+    """The member was never seen, or has been reaped."""
     ALIVE = 1
     SUSPECT = 2
     FAILED = 3
@@ -34,30 +35,30 @@ STATE_OF_EVENT: Final = {
     "MemberLeft": State.LEFT,
     "MemberReaped": State.UNKNOWN,
 }
-"""Events that change a belief, by class name, and the belief after them."""
+"""The belief that results from each event, by the event's class name."""
 
 _INCARNATION: Final = re.compile(r" incarnation=(\d+) ([a-z_]+)(?: accusers=(.*))?", re.DOTALL)
 
 
 class Belief(NamedTuple):
-    """One change of one member's belief of another."""
+    """A change in one member's belief about another."""
 
     subject: str
     state: State
     incarnation: int
     reason: str
     accusers: str
-    """Names joined by commas, as the trace has them; "" when nobody accused."""
+    """Comma-separated names, as in the trace, or "" if there are no accusers."""
 
 
 def read_belief(text: str, known: Container[str]) -> Belief | None:
-    """Read what :func:`trio_gossip.testing.trace.event_text` wrote.
+    """Parse the output of :func:`trio_gossip.testing.trace.event_text`.
 
-    A name may hold blanks and even text that looks like the rest of the line. Then the first
-    reading that gives a name in ``known`` counts.
+    A name may contain spaces, and even text that looks like the rest of the line. The first parse
+    that yields a name in ``known`` is used.
 
     Returns:
-        None for events that change no belief: messages, conflicts, updates.
+        The belief, or None for events that change no belief: messages, conflicts and updates.
     """
     kind, _, rest = text.partition(" ")
     state = STATE_OF_EVENT.get(kind)
@@ -76,34 +77,35 @@ def read_belief(text: str, known: Container[str]) -> Belief | None:
 _ACCUSING: Final = (State.SUSPECT, State.FAILED, State.LEFT)
 _GONE: Final = (State.FAILED, State.LEFT)
 
-# By state, as tables: this is asked for every belief of thousands of members.
+# Lookup tables indexed by state, because they are used for every belief of thousands of members.
 _RIGHT_OF_RUNNING: Final = tuple(state is State.ALIVE for state in State)
 _RIGHT_OF_ENDED: Final = tuple(state not in (State.ALIVE, State.SUSPECT) for state in State)
 _GONE_OF_RUNNING: Final = tuple(state in _GONE for state in State)
-# A member that never heard of it, or has reaped it, has nothing more to learn of its end.
+# A member that never saw the subject, or has reaped it, does not need to learn of its end.
 _GONE_OF_ENDED: Final = tuple(state in _GONE or state is State.UNKNOWN for state in State)
 
 
 @attrs.define
 class Rumour:
-    """The news that one member is gone, true or not, from its beginning until all know the truth.
+    """A true or false report that a member is gone, tracked until all members know the truth.
 
-    Times are virtual seconds, None for what did not happen.
+    Times are in virtual seconds, or None for things that did not happen.
 
     Attributes:
-        subject: the member that it is about.
-        began: the first accusation, or the end of the process if that came first.
-        ended_at: when the process of the subject really ended; None when it did not.
-        suspected_at: the first suspicion, and ``suspected_by``, who had it.
-        failed_at: the first declaration as failed, and ``failed_by``, who made it.
-        left_at: when the first one saw it as left.
-        known_at: every other running member holds it for failed or left.
-        refuted_at: everybody holds it for alive again, and its process ran all the time.
-        restarted_at: its process began again; a member that did not know of its end need not any
-            more.
-        suspecting: most members that suspected it at one time.
-        curve: after each change ``(time, suspecting, knowing, others)``: members that suspect
-            it, that hold it for gone, and all others that run.
+        subject: The member that the rumour is about.
+        began: The time of the first accusation, or of the process's end if that came first.
+        ended_at: The time at which the subject's process actually ended.
+        suspected_at: The time of the first suspicion. ``suspected_by`` is the suspecting member.
+        failed_at: The time of the first failure declaration. ``failed_by`` is the declaring member.
+        left_at: The time at which a member first saw the subject as left.
+        known_at: The time by which every other running member saw the subject as failed or left.
+        refuted_at: The time by which all members saw the subject, which never stopped, as alive
+            again.
+        restarted_at: The time at which the subject restarted. Members that missed its end no longer
+            need to learn of it.
+        suspecting: The peak number of members that suspected the subject at the same time.
+        curve: ``(time, suspecting, knowing, others)`` after each change: the numbers of members
+            that suspect the subject, that see it as gone, and that are running besides it.
     """
 
     subject: str
@@ -122,11 +124,11 @@ class Rumour:
 
     @property
     def is_false(self) -> bool:
-        """True when the subject ran all the time."""
+        """Return whether the subject neither ended nor left."""
         return self.ended_at is None and self.left_at is None
 
-    def note_first(self, time: float, observer: str, state: State) -> None:
-        """Keep who was the first to believe it."""
+    def record_first(self, time: float, observer: str, state: State) -> None:
+        """Record the first member to see the subject in ``state``."""
         if state is State.SUSPECT and self.suspected_at is None:
             self.suspected_at, self.suspected_by = time, observer
         elif state is State.FAILED and self.failed_at is None:
@@ -141,13 +143,13 @@ class Rumour:
 
 
 class Spread:
-    """Follows what everybody believes of everybody.
+    """A tracker of every member's belief about every other member.
 
     Attributes:
-        rumours: all so far, in the order in which they began.
-        right: beliefs of running members about others that fit the truth.
-        suspicions: how often a member began to suspect one that ran.
-        declarations: how often a member declared one failed that ran.
+        rumours: All rumours so far, in the order in which they started.
+        right: The number of running members' beliefs that match the ground truth.
+        suspicions: The number of times that a member started to suspect a running member.
+        declarations: The number of times that a member declared a running member failed.
     """
 
     def __init__(self) -> None:
@@ -158,37 +160,37 @@ class Spread:
         self._index: dict[str, int] = {}
         self._up: list[bool] = []
         self._running = 0
-        # One byte for each belief: thousands of members have millions of them.
+        # Use one byte per belief, because thousands of members have millions of beliefs.
         self._views: list[bytearray] = []
         self._open: dict[int, Rumour] = {}
         self._last: dict[int, Rumour] = {}
 
     @property
     def possible(self) -> int:
-        """Beliefs that can be right: of each running member about each other that runs or ran."""
+        """Return the number of beliefs: one per running member and other member that ever ran."""
         return self._running * (len(self._up) - 1)
 
     @property
     def is_settled(self) -> bool:
-        """True when every running member is right about every other."""
+        """Return whether every running member's beliefs are correct."""
         return self.right == self.possible
 
     @property
     def share(self) -> float:
-        """Part of the possible beliefs that are right, 0 to 1."""
+        """Return the fraction of beliefs that are correct, from 0 to 1."""
         return self.right / self.possible if self.possible else 1.0
 
     def is_running(self, name: str) -> bool:
-        """True between :meth:`up` and :meth:`down`."""
+        """Return whether the member is running, that is, between :meth:`up` and :meth:`down`."""
         at = self._index.get(name)
         return at is not None and self._up[at]
 
     def view(self, observer: str, subject: str) -> State:
-        """What one member believes of another."""
+        """Return the state in which ``observer`` sees ``subject``."""
         return State(self._views[self._index[observer]][self._index[subject]])
 
     def up(self, time: float, name: str) -> None:
-        """A process began, for the first time or again; it knows nobody."""
+        """Record that a process started or restarted, with an empty view."""
         at = self._index.get(name)
         if at is None:
             at = self._add(name)
@@ -203,10 +205,10 @@ class Spread:
         if before is not None and before.ended_at is not None:
             before.restarted_at = time
             self._open.pop(at, None)
-        self._look_again(time)
+        self._refresh_rumours(time)
 
     def down(self, time: float, name: str) -> None:
-        """A process ended, however that was; what it believed counts no more."""
+        """Record that a process ended, for whatever reason. Its beliefs no longer count."""
         if not self.is_running(name):
             return
         at = self._index[name]
@@ -214,12 +216,14 @@ class Spread:
         self._up[at] = False
         self._running -= 1
         self._recount(at, 1)
-        rumour = self._open.get(at) or self._farewell(at) or self._begin(time, at, name)
+        rumour = (
+            self._open.get(at) or self._completed_leave(at) or self._start_rumour(time, at, name)
+        )
         rumour.ended_at = time
-        self._look_again(time)
+        self._refresh_rumours(time)
 
     def believe(self, time: float, observer: str, subject: str, state: State) -> None:
-        """A running member came to believe something of another; of itself it does not count."""
+        """Record a running member's new belief about another. Beliefs about itself are ignored."""
         if observer == subject or not self.is_running(observer) or subject not in self._index:
             return
         row, at = self._views[self._index[observer]], self._index[subject]
@@ -235,7 +239,7 @@ class Spread:
         if rumour is None:
             if state not in _ACCUSING or (not runs and state in _GONE):
                 return
-            rumour = self._begin(time, at, subject)
+            rumour = self._start_rumour(time, at, subject)
             self._count(time, at, rumour)
         else:
             _, suspecting, knowing, others = rumour.curve[-1]
@@ -243,8 +247,8 @@ class Spread:
             gone = _GONE_OF_RUNNING if runs else _GONE_OF_ENDED
             knowing += gone[state] - gone[before]
             rumour.draw(time, suspecting, knowing, others)
-        rumour.note_first(time, observer, state)
-        self._look(at, rumour)
+        rumour.record_first(time, observer, state)
+        self._close_if_resolved(at, rumour)
 
     def _add(self, name: str) -> int:
         self._index[name] = at = len(self._index)
@@ -252,12 +256,12 @@ class Spread:
         for row in self._views:
             row.append(State.UNKNOWN)
         self._views.append(bytearray(len(self._up)))
-        # Nobody can be wrong about a member that has never run.
+        # No belief about a member that has never run can be wrong.
         self.right += self._running
         return at
 
     def _recount(self, at: int, sign: int) -> None:
-        """Add, or take away, all beliefs of a member and about it."""
+        """Add to ``right``, or subtract from it, the correct beliefs held by and about a member."""
         row, runs = self._views[at], self._up[at]
         about = _RIGHT_OF_RUNNING if runs else _RIGHT_OF_ENDED
         right = 0
@@ -270,22 +274,22 @@ class Spread:
                 right += (_RIGHT_OF_RUNNING if other_runs else _RIGHT_OF_ENDED)[row[other]]
         self.right += sign * right
 
-    def _begin(self, time: float, at: int, subject: str) -> Rumour:
+    def _start_rumour(self, time: float, at: int, subject: str) -> Rumour:
         rumour = self._open[at] = self._last[at] = Rumour(subject, time)
         self.rumours.append(rumour)
         return rumour
 
-    def _farewell(self, at: int) -> Rumour | None:
-        """The news that a member leaves, if all had it before its process ended."""
+    def _completed_leave(self, at: int) -> Rumour | None:
+        """Return the rumour of a member's leave, if all members knew before its process ended."""
         last = self._last.get(at)
-        told = last is not None and last.left_at is not None and last.ended_at is None
-        return last if told else None
+        has_left = last is not None and last.left_at is not None and last.ended_at is None
+        return last if has_left else None
 
-    def _look_again(self, time: float) -> None:
-        """The running members have changed, and with them those that a rumour has to reach."""
+    def _refresh_rumours(self, time: float) -> None:
+        """Recount the open rumours, whose audience changes with the set of running members."""
         for at, rumour in list(self._open.items()):
             self._count(time, at, rumour)
-            self._look(at, rumour)
+            self._close_if_resolved(at, rumour)
 
     def _count(self, time: float, at: int, rumour: Rumour) -> None:
         states = [
@@ -295,8 +299,8 @@ class Spread:
         knowing = sum(gone[state] for state in states)
         rumour.draw(time, states.count(State.SUSPECT), knowing, len(states))
 
-    def _look(self, at: int, rumour: Rumour) -> None:
-        """Close a rumour that has come to its end."""
+    def _close_if_resolved(self, at: int, rumour: Rumour) -> None:
+        """Close a rumour if it has been refuted or has reached every member."""
         time, suspecting, knowing, others = rumour.curve[-1]
         if self._up[at] and rumour.left_at is None:
             if not suspecting and not knowing:

@@ -1,4 +1,4 @@
-"""All that the page shows, gathered from a trace in one pass: packets, beliefs, and milestones."""
+"""Extraction of the replay page's data from a trace in one pass: packets, views and milestones."""
 
 from __future__ import annotations
 
@@ -31,36 +31,36 @@ if TYPE_CHECKING:
     from trio_gossip.testing.trace import Record
 
 LOST: Final = -1.0
-"""Seconds of a journey that did not arrive."""
+"""Transit time that marks a packet as lost."""
 
 _CLAIMS: Final = (Alive, Suspect, Dead, Broadcast, Announce)
 
 
 class Kind(IntEnum):
-    """What a packet is for. The page counts on these numbers."""
+    """The purpose of a packet. The page's scripts depend on these numbers."""
 
     PROBE = 0
-    """A ping of its own, or an answer."""
+    """A direct ping, or an ack."""
     INDIRECT = 1
-    """A ping for somebody else, the request for one, or word that it was in vain."""
+    """A ping-req, a ping sent on behalf of another member, or a nack."""
     GOSSIP = 2
-    """Claims and broadcasts alone."""
+    """Only claims and broadcasts."""
     STREAM = 3
-    """A dial or a piece of a stream."""
+    """A connection attempt, or a chunk of a stream."""
     OTHER = 4
-    """Messages of the application, goodbyes, and what cannot be decoded."""
+    """Application messages, leave messages, and packets that cannot be decoded."""
 
 
 @attrs.define
 class Journey:
-    """One packet, or one piece of a stream.
+    """The transit of one packet, or of one chunk of a stream.
 
     Attributes:
-        sent: virtual seconds.
-        source: name of the sender.
-        target: name of the receiver.
-        kind: see :class:`Kind`.
-        took: seconds to its arrival, or :data:`LOST`.
+        sent: The virtual time of sending, in seconds.
+        source: The sender's name.
+        target: The receiver's name.
+        kind: See :class:`Kind`.
+        took: Seconds until arrival, or :data:`LOST`.
     """
 
     sent: float
@@ -71,7 +71,7 @@ class Journey:
 
 
 def kind_of(data: bytes, sender: str, codec: Codec) -> Kind:
-    """Say what a packet of ``sender`` is for. News that rides on a ping makes it no gossip."""
+    """Classify a packet from ``sender``. A ping with piggybacked updates still counts as a ping."""
     try:
         messages = codec.unpack_untrusted(data)
     except DecodeError:
@@ -89,34 +89,34 @@ def kind_of(data: bytes, sender: str, codec: Codec) -> Kind:
 
 
 class Journeys:
-    """Brings what was sent together with what arrived.
+    """A matcher that pairs the trace's ``send`` records with its ``deliver`` records.
 
     Attributes:
-        all: in the order in which they were sent; a copy stands after its packet.
+        all: The journeys in order of sending. A duplicate appears after its original.
     """
 
     def __init__(self) -> None:
         self.all: list[Journey] = []
-        self._under_way: dict[tuple[str, str], list[tuple[bytes, Journey]]] = {}
+        self._in_flight: dict[tuple[str, str], list[tuple[bytes, Journey]]] = {}
         self._arrived: dict[tuple[str, str], tuple[bytes, Journey]] = {}
 
     def send(self, time: float, source: str, target: str, data: bytes) -> None:
-        """A packet sets out."""
+        """Record that a packet was sent."""
         journey = Journey(time, source, target, kind_of(data, source, reader_of(data)))
         self.all.append(journey)
-        self._under_way.setdefault((source, target), []).append((data, journey))
+        self._in_flight.setdefault((source, target), []).append((data, journey))
 
     def lose(self, time: float, source: str, target: str) -> None:
-        """The packet that set out last goes nowhere: a loss is known when it is sent."""
-        under_way = self._under_way.get((source, target))
-        if under_way and under_way[-1][1].sent == time:
-            under_way.pop()
+        """Mark the most recently sent packet as lost. Losses are decided at the time of sending."""
+        in_flight = self._in_flight.get((source, target))
+        if in_flight and in_flight[-1][1].sent == time:
+            in_flight.pop()
 
     def deliver(self, time: float, source: str, target: str, data: bytes) -> None:
-        """A packet arrives. One that was damaged on its way is taken for the oldest."""
+        """Record an arrival. A corrupted packet is matched with the oldest packet in flight."""
         pair = source, target
-        under_way = self._under_way.get(pair, ())
-        for at, (sent, _) in enumerate(under_way):
+        in_flight = self._in_flight.get(pair, ())
+        for at, (sent, _) in enumerate(in_flight):
             if sent == data:
                 self._arrive(time, pair, at)
                 return
@@ -124,28 +124,28 @@ class Journeys:
         if before is not None and before[0] == data:
             journey = before[1]
             self.all.append(attrs.evolve(journey, took=time - journey.sent))
-        elif under_way:
+        elif in_flight:
             self._arrive(time, pair, 0)
 
     def _arrive(self, time: float, pair: tuple[str, str], at: int) -> None:
-        data, journey = self._under_way[pair].pop(at)
+        data, journey = self._in_flight[pair].pop(at)
         journey.took = time - journey.sent
         self._arrived[pair] = data, journey
 
     def stream(self, time: float, source: str, target: str, *, arrives: bool) -> None:
-        """Something of a stream; how long it took is not in the trace and not shown."""
+        """Record stream activity. Its transit time is not in the trace and is not shown."""
         self.all.append(Journey(time, source, target, Kind.STREAM, 0.0 if arrives else LOST))
 
 
 CALM_SECONDS: Final = 1.0
-"""Agreement that lasts shorter than this is no milestone: while members join, it comes and goes."""
+"""Minimum duration of agreement that counts as a milestone. Agreement flaps while members join."""
 
 _ACTS: Final = frozenset(("send", "deliver", "dial", "stream", "event", "end"))
-"""Kinds of records in which a node does something: such a node began before, if nobody said so."""
+"""Kinds of record that prove a member is running, even if the trace lacks its ``start`` record."""
 
 
-class Life(NamedTuple):
-    """A process began, or ended."""
+class ProcessChange(NamedTuple):
+    """The start or end of a process."""
 
     time: float
     name: str
@@ -153,8 +153,8 @@ class Life(NamedTuple):
     how: str
 
 
-class Heard(NamedTuple):
-    """A member came to believe something of another."""
+class BeliefChange(NamedTuple):
+    """A change in one member's view of another."""
 
     time: float
     observer: str
@@ -162,7 +162,7 @@ class Heard(NamedTuple):
 
 
 class Fault(NamedTuple):
-    """The test did something to the cluster, or noted something."""
+    """An action of the test, or a note in the trace."""
 
     time: float
     names: str
@@ -170,21 +170,23 @@ class Fault(NamedTuple):
 
 
 class Story:
-    """What happened, in the words of the page.
+    """The history of a run, in the form that the page needs.
 
     Attributes:
-        names: every member that ever ran, in the order of their first starts.
-        changes: lives and beliefs, in the order in which they came about.
-        faults: what was done to the cluster.
-        spread: how the news of each member's end spread.
-        agreements: moments at which all came to be right about all, for a while at least.
-        shares: ``(time, share of beliefs that are right)`` after every change of it.
-        end: virtual seconds of the last record.
+        names: Every member that ever ran, in order of first start.
+        changes: Process starts and ends and view changes, in chronological order.
+        faults: The faults injected into the cluster.
+        spread: The dissemination of each member's failure or leave.
+        agreements: The times at which all views became correct and stayed so for at least
+            :data:`CALM_SECONDS`.
+        shares: ``(time, fraction of beliefs that are correct)`` after every change of that
+            fraction.
+        end: The virtual time of the last record, in seconds.
     """
 
     def __init__(self) -> None:
         self.names: list[str] = []
-        self.changes: list[Life | Heard] = []
+        self.changes: list[ProcessChange | BeliefChange] = []
         self.faults: list[Fault] = []
         self.spread = Spread()
         self.agreements: list[float] = []
@@ -192,25 +194,25 @@ class Story:
         self.end = 0.0
         self._journeys = Journeys()
         self._known: set[str] = set()
-        self._homes: dict[str, str] = {}
+        self._name_by_address: dict[str, str] = {}
         self._settled_at: float | None = None
 
     @property
     def journeys(self) -> list[Journey]:
-        """Packets and pieces of streams, by the time at which they set out."""
+        """Return the packets and stream chunks, sorted by the time of sending."""
         return sorted(self._journeys.all, key=lambda journey: journey.sent)
 
     @property
     def rumours(self) -> list[Rumour]:
-        """In the order in which they began."""
+        """Return the rumours in the order in which they started."""
         return self.spread.rumours
 
     def read(self, trace: Iterable[Record]) -> Story:
-        """Take records in, in the order of their times; returns itself."""
+        """Consume records in chronological order, and return this object."""
         for time, kind, node, other, data in trace:
             self.end = time
             if kind in _ACTS and node not in self._known:
-                self._begin(time, node, "", "before the trace")
+                self._start(time, node, "", "before the trace")
             if kind == "send":
                 self._packet(time, node, other, data)
             elif kind == "deliver":
@@ -220,15 +222,15 @@ class Story:
                 if target is not None:
                     self._journeys.lose(time, node, target)
             elif kind in ("dial", "stream"):
-                self._piece(time, node, other)
+                self._stream(time, node, other)
             elif isinstance(data, str):
-                self._happening(time, kind, node, other, data)
+                self._other_record(time, kind, node, other, data)
         self._settle(self.end + CALM_SECONDS)
         return self
 
     def _member(self, other: str) -> str | None:
-        """The member behind a name, or behind the address of one that has ended."""
-        return other if other in self._known else self._homes.get(other)
+        """Return the member for a name, or for the address of a process that has ended."""
+        return other if other in self._known else self._name_by_address.get(other)
 
     def _packet(self, time: float, node: str, other: str, data: bytes | str) -> None:
         target = self._member(other)
@@ -240,40 +242,40 @@ class Story:
         if source is not None and isinstance(data, bytes):
             self._journeys.deliver(time, source, node, data)
 
-    def _piece(self, time: float, node: str, other: str) -> None:
+    def _stream(self, time: float, node: str, other: str) -> None:
         target = self._member(other)
         if target is not None:
             arrives = self.spread.is_running(target)
             self._journeys.stream(time, node, target, arrives=arrives)
 
-    def _happening(self, time: float, kind: str, node: str, other: str, text: str) -> None:
+    def _other_record(self, time: float, kind: str, node: str, other: str, text: str) -> None:
         if kind == "start":
-            self._begin(time, node, other, text)
+            self._start(time, node, other, text)
         elif kind == "end":
-            self.changes.append(Life(time, node, begins=False, how=text))
+            self.changes.append(ProcessChange(time, node, begins=False, how=text))
             self.spread.down(time, node)
         elif kind == "event":
             belief = read_belief(text, self._known)
             if belief is None:
                 return
-            self.changes.append(Heard(time, node, belief))
+            self.changes.append(BeliefChange(time, node, belief))
             self.spread.believe(time, node, belief.subject, belief.state)
         else:
             self.faults.append(Fault(time, node, text))
             return
         self._settle(time)
 
-    def _begin(self, time: float, name: str, address: str, how: str) -> None:
+    def _start(self, time: float, name: str, address: str, how: str) -> None:
         if address:
-            self._homes[address] = name
+            self._name_by_address[address] = name
         if name not in self._known:
             self._known.add(name)
             self.names.append(name)
-        self.changes.append(Life(time, name, begins=True, how=how))
+        self.changes.append(ProcessChange(time, name, begins=True, how=how))
         self.spread.up(time, name)
 
     def _settle(self, time: float) -> None:
-        """Draw the share of right beliefs, and see whether agreement has lasted."""
+        """Record the fraction of correct beliefs, and check whether agreement has lasted."""
         share = self.spread.share
         if not self.shares or self.shares[-1][1] != share:
             self.shares.append((time, share))
@@ -287,18 +289,18 @@ class Story:
 
 
 _STEP: Final = re.compile(r"(\S+) amount (\S+) for (\S+) s")
-"""What a played scenario notes of each of its steps, zeros and all."""
+"""Pattern of the record that a scenario adds for each step, which includes zero values."""
 
 
 class Milestone(NamedTuple):
-    """One line of the list beside the picture.
+    """A line in the event list beside the diagram.
 
     Attributes:
-        time: virtual seconds.
-        tone: what it is, for its colour: ``start``, ``end``, ``suspect``, ``failed``, ``left``,
-            ``alive``, ``agreed``, ``fault`` or ``broken``.
-        name: the member it is about; "" when it is about all.
-        text: the line itself.
+        time: The virtual time in seconds.
+        tone: The category, which selects the colour: ``start``, ``end``, ``suspect``, ``failed``,
+            ``left``, ``alive``, ``agreed``, ``fault`` or ``broken``.
+        name: The member concerned, or "" for the whole cluster.
+        text: The text of the line.
     """
 
     time: float
@@ -308,8 +310,8 @@ class Milestone(NamedTuple):
 
 
 def milestones(story: Story) -> list[Milestone]:
-    """All of them, in the order of their times."""
-    found = [*_lives(story)]
+    """Return all milestones in chronological order."""
+    found = [*_process_milestones(story)]
     found += [
         Milestone(time, "fault", "", _fault_text(names, text)) for time, names, text in story.faults
     ]
@@ -321,23 +323,23 @@ def milestones(story: Story) -> list[Milestone]:
     return sorted(found, key=lambda milestone: milestone.time)
 
 
-def _lives(story: Story) -> Iterator[Milestone]:
+def _process_milestones(story: Story) -> Iterator[Milestone]:
     seen: set[str] = set()
     for change in story.changes:
-        if not isinstance(change, Life):
+        if not isinstance(change, ProcessChange):
             continue
         time, name, begins, how = change
         if begins:
-            again = "starts again" if name in seen else "starts"
+            again = "restarts" if name in seen else "starts"
             yield Milestone(time, "start", name, f"{name} {again}")
         else:
-            what = {"crash": "crashes", "left": "ends after its goodbye", "": "ends"}
+            what = {"crash": "crashes", "left": "exits after leaving", "": "ends"}
             yield Milestone(time, "end", name, f"{name} {what.get(how, f'ends: {how}')}")
         seen.add(name)
 
 
 def _fault_text(names: str, text: str) -> str:
-    """A step of a scenario in the words of the scenario; anything else after the member's name."""
+    """Format a scenario step as the scenario does. Prefix other text with the member's name."""
     step = _STEP.fullmatch(text)
     if step is None:
         return f"{names}: {text}" if names else text
@@ -349,9 +351,9 @@ def _fault_text(names: str, text: str) -> str:
 
 
 def breaches(findings: Findings | None, end: float) -> list[Milestone]:
-    """Where rules were broken; what was found after the last record is shown at the ``end``."""
+    """Return a milestone per violation. Those found after the last record are shown at ``end``."""
     return [
-        Milestone(min(each.time, end), "broken", "", f"rule broken: {each.checker}: {each.text}")
+        Milestone(min(each.time, end), "broken", "", f"violation: {each.checker}: {each.text}")
         for each in (findings.violations if findings else ())
     ]
 
@@ -376,5 +378,5 @@ def _steps(rumour: Rumour) -> Iterator[Milestone]:
         text = f"all others know that {name} has {what}{after}"
         yield Milestone(rumour.known_at, what, name, text)
     if rumour.refuted_at is not None:
-        text = f"{name} is cleared: all hold it for alive"
+        text = f"{name} is cleared: all members see it as alive"
         yield Milestone(rumour.refuted_at, "alive", name, text)

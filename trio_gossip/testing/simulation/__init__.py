@@ -1,1 +1,1 @@
-"""A cluster of engines in virtual time: no trio, no sockets, every bit repeatable."""
+"""A deterministic discrete-event simulator for sans-IO engines, with no trio and no sockets."""

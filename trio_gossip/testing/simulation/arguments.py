@@ -1,5 +1,7 @@
-"""What may be handed to a simulation. Whatever else is refused at once, in one clear line: deep in
-a run it would raise something that nobody understands, or nothing at all.
+"""Argument validation for the simulator.
+
+Invalid arguments are rejected immediately with a one-line message. Deep inside a run, they would
+cause an obscure error or be silently ignored.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ CALLS: Final[Mapping[str, tuple[type, ...]]] = {
     "exchange_writable": (int,),
     "exchange_failed": (int, DialFailure),
 }
-"""Calls of an engine that are done at once, with the types of their arguments."""
+"""Engine methods that finish immediately, with their argument types."""
 
 COMMANDS: Final[Mapping[str, tuple[type, ...]]] = {
     "join": (Address,),
@@ -43,7 +45,7 @@ COMMANDS: Final[Mapping[str, tuple[type, ...]]] = {
     "ping": (str,),
     "send_reliable": (str, bytes),
 }
-"""Calls of an engine that complete later."""
+"""Engine commands that complete later, with their argument types."""
 
 _OPERATIONS: Final = {operation.name.lower(): operation for operation in KeyOperation}
 
@@ -51,18 +53,18 @@ _SHOWN_CHARACTERS: Final = 60
 
 
 def shown(value: object) -> str:
-    """A value in a message: its ``repr`` on one line, shortened; never fails."""
+    """Return a shortened, one-line ``repr`` of a value for an error message. This never fails."""
     try:
         text = " ".join(reprlib.repr(value).split())
-    except ValueError:  # Python refuses to write whole numbers of thousands of digits
-        return "a number of very many digits"
+    except ValueError:  # Python refuses to format integers with thousands of digits
+        return "a very large integer"
     return text if len(text) <= _SHOWN_CHARACTERS else f"{text[:_SHOWN_CHARACTERS]}..."
 
 
 def is_number(value: object) -> bool:
-    """True for an int or a float, also one that is not finite; a truth value is no number.
+    """Return whether a value is an int or a float (finite or not), but not a bool.
 
-    An int beyond the range of floats is none either: nothing could be computed with it.
+    An int beyond the range of floats is rejected too, because arithmetic with it would overflow.
     """
     if type(value) is int:
         return abs(value) < 2**1023
@@ -70,71 +72,73 @@ def is_number(value: object) -> bool:
 
 
 def is_finite(value: object) -> bool:
-    """True for a number that is neither infinite nor NaN."""
+    """Return whether a value is a number that is neither infinite nor NaN."""
     return isinstance(value, (int, float)) and is_number(value) and math.isfinite(value)
 
 
 def check_seconds(what: str, value: object) -> None:
-    """Refuse what is no duration.
+    """Check that a value is a valid duration.
 
     Raises:
-        ValueError: it is no finite number, or negative.
+        ValueError: The value is not a finite number, or is negative.
     """
     if not (isinstance(value, (int, float)) and is_finite(value) and value >= 0.0):
         raise ValueError(f"{what} must be 0 or more seconds, not {shown(value)}")
 
 
 def check_rate(rate: object) -> None:
-    """Refuse a rate of a clock that would stand still or run backwards; None leaves it alone.
+    """Check that a clock rate moves the clock forward. None means no change, and is accepted.
 
     Raises:
-        ValueError: it is no finite number above 0.
+        ValueError: The rate is not a finite number above 0.
     """
     if rate is not None and not (isinstance(rate, (int, float)) and is_finite(rate) and rate > 0.0):
         raise ValueError(f"rate must be above 0, not {shown(rate)}")
 
 
 def check_seed(seed: object) -> None:
-    """Refuse a seed that is no whole number: its text would not be the same everywhere.
+    """Check that a seed is an integer. Other types may not format identically on every platform.
 
     Raises:
-        TypeError: it is none.
+        TypeError: The seed is not an integer.
     """
     if type(seed) is not int:
-        raise TypeError(f"seed must be a whole number, not {shown(seed)}")
+        raise TypeError(f"seed must be an integer, not {shown(seed)}")
 
 
 def directions(pairs: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
-    """The directions of links that a call names; what is none would cut nothing, silently.
+    """Validate link directions and return them as a list. A malformed pair would cut nothing.
 
     Raises:
-        TypeError: there is something else than pairs of names.
+        TypeError: An item is not a pair of names.
     """
     found = list(pairs)
     for pair in found:
         if type(pair) is not tuple or [*map(type, pair)] != [str, str]:
-            raise TypeError(f'pass a list of directions, [("a", "b")], and not {shown(pair)}')
+            raise TypeError(
+                f'expected a list of directions such as [("a", "b")], not {shown(pair)}'
+            )
     return found
 
 
 def check_call(
     by: str, known: Mapping[str, tuple[type, ...]], call: object, arguments: tuple[object, ...]
 ) -> None:
-    """Refuse a call of an engine that is not in a table, or has other arguments than there.
+    """Check an engine call's name and argument types against a table.
 
     Args:
-        by: the method that was used, for the message.
+        by: The simulation method that was called, for the error message.
         known: :data:`CALLS` or :data:`COMMANDS`.
-        call: the name of the engine's method.
-        arguments: without the time and the token.
+        call: The name of the engine method.
+        arguments: The arguments, excluding the time and the token.
 
     Raises:
-        ValueError: the table has no such call.
-        TypeError: of the arguments.
+        ValueError: The call is not in the table.
+        TypeError: The arguments have the wrong number or types.
     """
     types = known.get(call) if isinstance(call, str) else None
     if types is None:
-        raise ValueError(f"{by}() knows {', '.join(known)}; not {shown(call)}")
+        raise ValueError(f"{by}() accepts {', '.join(known)}; not {shown(call)}")
     if len(arguments) != len(types):
         wanted = f" ({', '.join(each.__name__ for each in types)})" if types else ""
         count = f"{len(types)} argument{'' if len(types) == 1 else 's'}"
@@ -147,14 +151,15 @@ def check_call(
 def key_command(
     operation: object, secret: bytes, identify: Callable[[bytes], bytes], *, leaked: bool
 ) -> KeyCommand:
-    """The command of a service for an operation on the keys of a cluster.
+    """Build the key service's command for an operation on the cluster's keys.
 
     Raises:
-        ValueError: there is no such operation, or ``secret`` is no key. It is not in the text.
+        ValueError: The operation is unknown, or ``secret`` is not a valid key. The message never
+            includes the secret.
     """
     found = _OPERATIONS.get(operation) if isinstance(operation, str) else None
     if found is None:
-        raise ValueError(f"keys() knows {', '.join(_OPERATIONS)}; not {shown(operation)}")
+        raise ValueError(f"keys() accepts {', '.join(_OPERATIONS)}; not {shown(operation)}")
     if found is KeyOperation.LIST:
         return KeyCommand(found)
     if found is KeyOperation.INSTALL:

@@ -1,4 +1,4 @@
-"""What befell whom in a run, and what it excuses: after some faults rules promise less."""
+"""A log of the faults injected during a run, and the periods in which guarantees are relaxed."""
 
 from __future__ import annotations
 
@@ -15,25 +15,27 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.process import Schedule
 
 LOSS_MILD: Final = 0.05
-"""Share of packets that may be lost without anything being said to have befallen the links."""
+"""Highest packet loss rate that is not logged as a link fault."""
 
 LATENCY_MILD: Final = 0.02
-"""Seconds one way that a packet may take: the question is repeated after twice as long."""
+"""Highest one-way latency, in seconds, that is not logged as a link fault. A ping is retransmitted
+after twice this time.
+"""
 
-BLOWS_KEPT: Final = 4096
-"""Ends of things that are remembered; the oldest are forgotten."""
+FAULTS_KEPT: Final = 4096
+"""Maximum number of ended faults that the log keeps. The oldest are dropped."""
 
 
 @attrs.define
 class FaultRecord:
-    """Something that befell a member.
+    """A fault that affected a member or the links.
 
     Attributes:
-        what: ``"paused"``, ``"killed"``, ``"host gone"``, ``"cut off"`` from all others both ways,
-            ``"cut"`` otherwise, ``"slow"``, ``"skewed"`` for its clock, ``"links"`` for anything
-            else on links.
-        name: of the member; empty for links of everybody.
-        began, ended: virtual seconds; ``inf`` while it goes on.
+        what: ``"paused"``, ``"killed"``, ``"host gone"``, ``"cut off"`` (from all other members, in
+            both directions), ``"cut"`` (any other cut), ``"slow"``, ``"skewed"`` (clock skew), or
+            ``"links"`` (any other link fault).
+        name: The member's name, or "" for a fault of the links in general.
+        began, ended: Virtual times in seconds. ``ended`` is ``inf`` while the fault is active.
     """
 
     what: str
@@ -43,38 +45,38 @@ class FaultRecord:
 
 
 class FaultLog:
-    """Kept by the simulation for whoever looks on.
+    """The log of faults that a simulation keeps for its observers.
 
-    Mild faults of links are not noted: see the constants, and duplicates and reordering. Nor that
-    members start and leave.
+    Mild link faults are not logged: loss and latency up to the limits above, duplication and
+    reordering. Starts and graceful leaves are not logged either.
     """
 
     def __init__(self, schedule: Schedule) -> None:
         self._schedule = schedule
-        self._going: dict[tuple[str, str], FaultRecord] = {}
-        self._over: deque[FaultRecord] = deque(maxlen=BLOWS_KEPT)
+        self._active: dict[tuple[str, str], FaultRecord] = {}
+        self._ended: deque[FaultRecord] = deque(maxlen=FAULTS_KEPT)
         self._severed: dict[str, str] = {}
 
     def begins(self, what: str, name: str) -> None:
-        """Something begins to befall a member; nothing happens when it does already."""
+        """Record the start of a fault, unless the same fault is already active."""
         key = (what, name)
-        if key not in self._going:
-            self._going[key] = FaultRecord(what, name, self._schedule.now)
+        if key not in self._active:
+            self._active[key] = FaultRecord(what, name, self._schedule.now)
 
     def ends(self, what: str, name: str) -> None:
-        """It ends, if it ever began."""
-        blow = self._going.pop((what, name), None)
-        if blow is not None:
-            blow.ended = self._schedule.now
-            self._over.append(blow)
+        """Record the end of a fault, if it is active."""
+        fault = self._active.pop((what, name), None)
+        if fault is not None:
+            fault.ended = self._schedule.now
+            self._ended.append(fault)
 
     def once(self, what: str, name: str) -> None:
-        """Something befalls a member at this moment."""
+        """Record an instantaneous fault."""
         now = self._schedule.now
-        self._over.append(FaultRecord(what, name, now, now))
+        self._ended.append(FaultRecord(what, name, now, now))
 
     def links_changed(self, links: Links, names: list[str]) -> None:
-        """Cuts, clogs or faults of links are other ones than before."""
+        """Update the log after a change to the links' cuts, clogs or faults."""
         severed = _severed(links.cut_pairs, names)
         for name, what in self._severed.items():
             if severed.get(name) != what:
@@ -88,15 +90,15 @@ class FaultLog:
             self.ends("links", "")
 
     def since(self, time: float) -> Iterator[FaultRecord]:
-        """All that went on at ``time`` or later."""
-        yield from self._going.values()
-        for blow in reversed(self._over):
-            if blow.ended >= time:
-                yield blow
+        """Yield every fault that was active at ``time`` or later."""
+        yield from self._active.values()
+        for fault in reversed(self._ended):
+            if fault.ended >= time:
+                yield fault
 
 
 def _severed(pairs: list[tuple[str, str]], names: list[str]) -> dict[str, str]:
-    """The members cut off from all others, and those that lost some links only."""
+    """Classify the members with cut links as ``"cut off"`` from all others or partly ``"cut"``."""
     cut = set(pairs)
     touched = sorted({name for pair in pairs for name in pair})
     for name in touched:
@@ -123,11 +125,12 @@ def _is_mild(faults: LinkFaults) -> bool:
 
 
 class Excuses:
-    """Kept by whoever injects faults, asked by checkers.
+    """The periods in which false failure declarations are tolerated.
 
-    Mild faults excuse nothing: up to a tenth of all packets lost, duplication, reordering, short
-    pauses. Under a partition or a long pause a detector cannot but be wrong, and for a while after:
-    what was suspected before goes on to its end.
+    The code that injects faults sets the periods, and checkers query them. Mild faults excuse
+    nothing: up to 10% packet loss, duplication, reordering and short pauses. During a partition or
+    a long pause, a failure detector is inevitably wrong. It stays wrong for a while afterwards, as
+    the suspicions that have already started run their course.
     """
 
     def __init__(self, schedule: Schedule) -> None:
@@ -136,7 +139,7 @@ class Excuses:
         self._members: dict[str, float] = {}
 
     def excuse(self, names: Iterable[str] | None, until: float) -> None:
-        """Do not blame the protocol for failures of ``names`` (None: of anybody) until a time."""
+        """Tolerate false failures of ``names`` (of all members, if None) up to ``until``."""
         if names is None:
             self._everybody = max(self._everybody, until)
             return
@@ -144,11 +147,11 @@ class Excuses:
             self._members[name] = max(self._members.get(name, -1.0), until)
 
     def covers(self, name: str) -> bool:
-        """True when ``name`` may be declared failed now although it lives."""
+        """Return whether ``name`` may currently be declared failed although it is running."""
         now = self._schedule.now
         return now <= self._everybody or now <= self._members.get(name, -1.0)
 
     @property
     def until(self) -> float:
-        """When the last general excuse ends."""
+        """Return the time at which the last excuse for all members ends."""
         return self._everybody

@@ -1,4 +1,4 @@
-"""What lies between processes: delays, losses, cuts, and what hosts say when a process is gone."""
+"""The simulated network: latency, loss, cuts, and hosts' refusals after a process has died."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.process import Process
 
 TAIL_SECONDS: Final = 3.0
-"""Longest delay that the heavy tail draws; longer ones are as good as a loss."""
+"""Longest delay drawn from the heavy tail, in seconds. A longer delay is equivalent to a loss."""
 
 LATENCY_LONGEST: Final = 3600.0
-"""Seconds that a packet may take; more is refused."""
+"""Largest latency that may be configured, in seconds."""
 
 _TAIL_ALPHA: Final = 1.2
 _TAIL_SCALE: Final = 0.005
@@ -41,11 +41,11 @@ def _at_least(least: float) -> Callable[[object, attrs.Attribute[float], float],
 
 def _mtu(_: object, __: object, value: int) -> None:
     if not (type(value) is int and is_finite(value) and value >= 0):
-        raise ValueError(f"mtu must be 0 or more whole bytes, not {shown(value)}")
+        raise ValueError(f"mtu must be a non-negative integer, not {shown(value)}")
 
 
 def _pair(value: float | tuple[float, float]) -> tuple[float, float]:
-    """One number means that there is no chance in it; what is neither is for the validator."""
+    """Convert a single number to a fixed range. Leave other values for the validator."""
     return (value, value) if isinstance(value, (int, float)) else value
 
 
@@ -65,26 +65,28 @@ def _latency(_: object, __: object, value: object) -> None:
 
 @attrs.frozen(kw_only=True)
 class LinkFaults:
-    """How a link treats packets. Probabilities are for each packet.
+    """The faults of a simulated link. Probabilities apply per packet, unless stated otherwise.
 
     Attributes:
-        latency: seconds one way, ``(low, high)``, uniform, or one number
-            for both. No order is kept.
-        loss: vanishes.
-        burst: a burst of losses begins: nearly all is lost until it ends by chance
-            (Gilbert and Elliott), about ``burst_packets`` later.
-        burst_packets: mean length of a burst.
-        duplicate: arrives twice.
-        reorder: is held back for up to ``hold`` seconds, so that others overtake it.
-        hold: seconds.
-        tail: takes a delay with a heavy tail (Pareto, up to 3 s).
-        corrupt: some bytes are changed. UDP's checksum would drop it; here it arrives if it is
-            not well-formed any more, to try the parser.
-        truncate: the end is missing.
-        mtu: larger packets vanish; 0 for no limit.
-        dial_hang: a stream that is being opened gets no answer.
-        dial_refuse: it is refused.
-        stream_cut: a stream breaks in the middle of what is being sent, for each piece.
+        latency: The one-way delay in seconds: a uniform range ``(low, high)``, or a fixed number.
+            Packet order is not preserved.
+        loss: The probability that a packet is dropped.
+        burst: The probability that a loss burst starts (Gilbert-Elliott model). All packets are
+            dropped until the burst ends at random, about ``burst_packets`` later.
+        burst_packets: The mean length of a burst, in packets.
+        duplicate: The probability that a packet arrives twice.
+        reorder: The probability that a packet is delayed by up to ``hold`` seconds, so that others
+            overtake it.
+        hold: The maximum extra delay of a reordered packet, in seconds.
+        tail: The probability of an extra heavy-tailed delay (Pareto, up to 3 s).
+        corrupt: The probability that some bytes are changed. UDP's checksum would drop the packet.
+            Here it is delivered if it is no longer well-formed, to exercise the parser.
+        truncate: The probability that the end of a packet is cut off.
+        mtu: The size in bytes above which packets are dropped, or 0 for no limit.
+        dial_hang: The probability that a connection attempt gets no response.
+        dial_refuse: The probability that a connection attempt is refused.
+        stream_cut: The probability, per chunk sent, that a stream breaks in the middle of the
+            chunk.
     """
 
     latency: tuple[float, float] = attrs.field(
@@ -106,7 +108,7 @@ class LinkFaults:
 
     @property
     def is_plain(self) -> bool:
-        """True when nothing happens to packets but a delay."""
+        """Return whether latency is the only thing that affects packets."""
         return not (
             self.loss
             or self.burst
@@ -120,11 +122,11 @@ class LinkFaults:
 
 
 class Links:
-    """All links of a simulation. Names are those of members.
+    """The links of a simulation. Their ends are identified by member names.
 
     Attributes:
-        faults: of every link that has none of its own.
-        injected: how often each kind of fault really hit something.
+        faults: The default faults, for links without faults of their own.
+        injected: The number of times that each kind of fault actually affected traffic.
     """
 
     def __init__(self, rng: random.Random, faults: LinkFaults) -> None:
@@ -137,21 +139,21 @@ class Links:
         self._bursts: set[tuple[str, str]] = set()
         self._plain = faults.is_plain
         self.changed: Callable[[], None] = lambda: None
-        """Called after each of these calls."""
+        """Callback invoked after every change to the links."""
 
-    # -- what the test does -------------------------------------------------------------
+    # -- fault injection ----------------------------------------------------------------
 
     def change(self, **changes: Any) -> None:
-        """Change faults of every link that has none of its own."""
+        """Change the default faults, which apply to links without faults of their own."""
         self.faults = attrs.evolve(self.faults, **changes)
         self._settle()
 
     def change_one(self, source: str, target: str, **changes: Any) -> None:
-        """Give one direction of one link its own faults."""
+        """Change the faults of the direction from ``source`` to ``target`` only."""
         self.set_one(source, target, attrs.evolve(self.between(source, target), **changes))
 
     def set_one(self, source: str, target: str, faults: LinkFaults | None) -> None:
-        """Give one direction exactly these faults; None makes it like the other links again."""
+        """Replace the faults of one direction, or restore the defaults if ``faults`` is None."""
         if faults is None:
             self._own.pop((source, target), None)
         else:
@@ -159,37 +161,37 @@ class Links:
         self._settle()
 
     def cut(self, pairs: Iterable[tuple[str, str]]) -> None:
-        """Cut directions, ``[("a", "b")]``: nothing of ``a`` reaches ``b``.
+        """Cut the given directions. With ``[("a", "b")]``, nothing from ``a`` reaches ``b``.
 
-        Each cut needs its own mending, so that cuts can overlap in time.
+        Cuts are counted, so that they can overlap in time: each needs its own :meth:`mend`.
         """
         self._cuts.update(directions(pairs))
         self._settle()
 
     def mend(self, pairs: Iterable[tuple[str, str]]) -> None:
-        """End cuts."""
+        """Undo one cut of each of the given directions."""
         self._cuts.subtract(directions(pairs))
         self._cuts = +self._cuts
         self._settle()
 
     def clog(self, pairs: Iterable[tuple[str, str]], until: float) -> None:
-        """Hold everything on these directions back until a time."""
+        """Delay all traffic in the given directions until the virtual time ``until``."""
         for pair in directions(pairs):
             self._clogs[pair] = max(until, self._clogs.get(pair, 0.0))
         self._settle()
 
     def forget_clogs(self, now: float) -> None:
-        """Drop the clogs that have ended: links without any fault are simulated faster."""
+        """Remove expired clogs, because links without any fault are simulated faster."""
         self._clogs = {pair: until for pair, until in self._clogs.items() if until > now}
         self._settle()
 
     @property
     def cut_pairs(self) -> list[tuple[str, str]]:
-        """The directions that are cut now."""
+        """Return the directions that are currently cut."""
         return list(self._cuts)
 
     def heal(self) -> None:
-        """End all cuts, clogs and own faults of links."""
+        """Remove all cuts, clogs and per-link faults."""
         self._cuts.clear()
         self._clogs.clear()
         self._own.clear()
@@ -202,27 +204,27 @@ class Links:
 
     @property
     def has_own(self) -> bool:
-        """True while some link holds back, or has faults of its own."""
+        """Return whether any link has a clog or faults of its own."""
         return bool(self._own or self._clogs)
 
-    # -- what happens -------------------------------------------------------------------
+    # -- effects on traffic -------------------------------------------------------------
 
     def between(self, source: str, target: str) -> LinkFaults:
-        """The faults of one direction."""
+        """Return the faults of the direction from ``source`` to ``target``."""
         return self._own.get((source, target), self.faults) if self._own else self.faults
 
     def is_cut(self, source: str, target: str) -> bool:
-        """True when nothing of ``source`` reaches ``target``."""
+        """Return whether the direction from ``source`` to ``target`` is cut."""
         return bool(self._cuts) and (source, target) in self._cuts
 
     def is_severed(self, one: str, other: str) -> bool:
-        """True when a stream between the two cannot work."""
+        """Return whether either direction is cut, so that a stream cannot work."""
         return self.is_cut(one, other) or self.is_cut(other, one)
 
     def fate(
         self, source: str, target: str, data: bytes, now: float
     ) -> list[tuple[float, bytes]] | str:
-        """Decide what becomes of a packet: when each copy arrives, or why it is lost."""
+        """Return the arrival time and bytes of each copy of a packet, or why it was lost."""
         rng = self._rng
         if self._plain:
             low, high = self.faults.latency
@@ -274,7 +276,7 @@ class Links:
         return max(arrival, self.clogged_until(source, target, now))
 
     def clogged_until(self, source: str, target: str, now: float) -> float:
-        """When a link carries again; a time in the past when it does."""
+        """Return the time at which a link's clog ends, or a past time if it is not clogged."""
         if not self._clogs:
             return 0.0
         until = self._clogs.get((source, target), 0.0)
@@ -296,44 +298,48 @@ class Links:
         return data
 
     def stream_delay(self, source: str, target: str, now: float) -> float:
-        """Seconds that one piece of a stream takes."""
+        """Return the delay of one chunk of a stream, in seconds."""
         low, high = self.between(source, target).latency
         delay = low + (high - low) * self._rng.random()
         return max(delay, self.clogged_until(source, target, now) - now)
 
     def hits(self, kind: str, probability: float) -> bool:
-        """Draw whether a fault of a stream happens now, and count it."""
+        """Decide at random whether a stream fault occurs now, and count it if so."""
         if not probability or self._rng.random() >= probability:
             return False
         self.injected[kind] += 1
         return True
 
     def piece(self, data: bytes) -> bytes:
-        """The part of ``data`` that still went through when its stream was cut."""
+        """Return the random prefix of ``data`` that got through before its stream was cut."""
         return data[: self._rng.randrange(len(data) + 1)]
 
 
 class Spoiled(bytes):
-    """A packet that was corrupted on its way, so that its receiver's host can tell."""
+    """A packet that was corrupted in transit. The type stands in for a failed UDP checksum."""
 
 
 REFUSALS_BURST: Final = 6
-"""Refusals of packets that a host sends to another at once; one a second after that, as Linux."""
+"""Burst size of the ICMP port-unreachable messages that one host sends to another. After the burst
+the rate is one per second, as on Linux.
+"""
 
 BACKLOG_MAX: Final = 256
-"""Streams that the host of a process takes while that cannot accept them. Beyond it a dial gets no
-answer, and is repeated after 1 s, 3 s, 7 s and so on."""
+"""Size of the listen backlog of a process that cannot accept streams. Further connection attempts
+get no response, and are retried after 1 s, 3 s, 7 s and so on.
+"""
 
 
 class Evidence:
-    """Which host refuses what, and to whom.
+    """A model of the refusals that a host's kernel sends when no process is listening.
 
-    The host of a killed process refuses each dial, and now and then a packet. A host that is gone
-    says nothing, and what it says does not cross a cut.
+    The host of a killed process refuses every connection attempt, and refuses packets at a limited
+    rate. A host that is down sends nothing, and refusals do not cross a cut.
 
     Args:
-        links: between the hosts.
-        rng: decides which refusals are lost; of its own, so that all else keeps its fate.
+        links: The links between the hosts.
+        rng: Decides which refusals are lost. It is separate from the links' generator, so that
+            refusals do not change what happens to other packets.
     """
 
     def __init__(self, links: Links, rng: random.Random) -> None:
@@ -344,18 +350,18 @@ class Evidence:
         self._allowance: dict[tuple[Address, Address], tuple[float, float]] = {}
 
     def appeared(self, process: Process) -> None:
-        """A process listens at an address, whose host is there then."""
+        """Record that a process listens at its address, which implies that its host is up."""
         self._hosts[process.address] = process.name
         self._gone.pop(process.address, None)
 
     def host_gone(self, address: Address) -> None:
-        """From now on nobody answers there."""
+        """Record that the host at ``address`` is down and no longer responds."""
         self._gone[address] = None
 
     def answers(self, process: Process, address: Address) -> bool:
-        """Whether the host of an address where nobody listens can tell ``process`` so.
+        """Return whether a refusal from the host at an unused ``address`` can reach ``process``.
 
-        The host of an address at which nobody ever was is there, and behind no cut.
+        If no process ever used the address, its host is assumed to be up and reachable.
         """
         host = self._hosts.get(address)
         if address in self._gone:
@@ -365,13 +371,13 @@ class Evidence:
     def refuse(
         self, process: Process, address: Address, now: float, *, arrived: bool = False
     ) -> float | None:
-        """When ``process`` hears that its packet to ``address`` found nobody; None for never.
+        """Return the time at which a refusal of its packet reaches ``process``, if ever.
 
         Args:
-            process: sent the packet.
-            address: where nobody listens.
-            now: virtual seconds.
-            arrived: the packet is there now; otherwise it leaves now.
+            process: The sender of the packet.
+            address: The destination, where no process listens.
+            now: The virtual time in seconds.
+            arrived: True if the packet arrives at ``now``, and false if it is sent at ``now``.
         """
         if not process.config.kernel_evidence or not self.answers(process, address):
             return None

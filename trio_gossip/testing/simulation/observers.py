@@ -1,4 +1,4 @@
-"""Observers look at every step of a simulation, from outside of the engines, and at every row."""
+"""Observer hooks, which watch every step and every membership table change in a simulation."""
 
 from __future__ import annotations
 
@@ -20,62 +20,67 @@ if TYPE_CHECKING:
 
 
 class Observer:
-    """Override what you want to see; what is not overridden costs nothing.
+    """The base class for watching a simulation.
 
-    Called in the middle of things: look, and do not touch the simulation.
+    Override the hooks that you need. Hooks that are not overridden cost nothing. Hooks are called
+    in the middle of a step, so they must not modify the simulation.
     """
 
     def started(self, process: Process) -> None:
-        """A process began."""
+        """Observe the start of a process."""
 
     def ended(self, process: Process, how: str) -> None:
-        """A process ended: ``"crash"`` or ``"left"``."""
+        """Observe the end of a process. ``how`` is ``"crash"`` or ``"left"``."""
 
     def event(self, process: Process, event: Event) -> None:
-        """The application of a process was told something."""
+        """Observe an event delivered to a process's application."""
 
     def completed(self, process: Process, complete: Complete) -> None:
-        """A command of a process ended."""
+        """Observe the completion of a command."""
 
     def changed(
         self, process: Process, name: str, before: Member | None, after: Member | None
     ) -> None:
-        """A row of its table was added (no ``before``), changed, or removed (no ``after``)."""
+        """Observe a change to an entry in a process's membership table.
+
+        ``before`` is None if the entry was added, and ``after`` is None if it was removed.
+        """
 
     def sent(self, process: Process, data: bytes, address: Address) -> None:
-        """A process sent a packet."""
+        """Observe a packet sent by a process."""
 
     def arrived(self, process: Process, data: bytes, source: Address) -> None:
-        """A process is about to receive a packet."""
+        """Observe a packet that a process is about to receive."""
 
     def lost(self, process: Process, data: bytes, address: Address, reason: str) -> None:
-        """A packet of ``process`` was lost; in a sealed cluster these are the sealed bytes."""
+        """Observe the loss of a packet. In an encrypted cluster, ``data`` is ciphertext."""
 
     def refused(self, process: Process, address: Address, due: float) -> None:
-        """A host is about to tell ``process`` that its packet to ``address`` found nobody; the
-        word comes at the virtual time ``due``.
+        """Observe a host refusing a packet from ``process`` because nothing listens at ``address``.
+
+        The refusal reaches ``process`` at the virtual time ``due``.
         """
 
     def carried(self, process: Process, data: bytes, address: Address) -> None:
-        """A datagram of a sealed cluster left, as links carry it."""
+        """Observe an outgoing datagram of an encrypted cluster, as it appears on the link."""
 
     def opened(
         self, process: Process, data: bytes, source: Address, packets: Sequence[bytes]
     ) -> None:
-        """A datagram reached a member of a sealed cluster, which found these packets in it."""
+        """Observe an incoming encrypted datagram, and the packets decrypted from it."""
 
     def streamed(self, process: Process, data: bytes, peer: Process) -> None:
-        """Bytes of a stream of a sealed cluster left, as they are on the link."""
+        """Observe outgoing stream bytes of an encrypted cluster, as they appear on the link."""
 
     def turned(self, process: Process, outputs: list[Output]) -> None:
-        """A turn of a process's engine has ended and its outputs were performed."""
+        """Observe the end of an engine turn, after its outputs were performed."""
 
     def injected(self, kind: str, names: tuple[str, ...]) -> None:
-        """The test did something to the cluster."""
+        """Observe an action of the test, such as an injected fault."""
 
 
 class Hooks:
-    """For each method of :class:`Observer` those that override it, in the order of their coming."""
+    """The overriding methods for each :class:`Observer` hook, in order of registration."""
 
     started: list[Callable[..., None]]
     ended: list[Callable[..., None]]
@@ -97,7 +102,7 @@ class Hooks:
             setattr(self, hook, [])
 
     def add(self, observer: Observer) -> None:
-        """Call what ``observer`` has overridden from now on."""
+        """Register the hooks that ``observer`` overrides."""
         for hook in Hooks.__annotations__:
             method: Any = getattr(observer, hook)
             if getattr(type(observer), hook) is not getattr(Observer, hook):
@@ -105,7 +110,7 @@ class Hooks:
 
 
 class WatchedTable(Membership):
-    """Calls the hooks after every change of a row, once it knows whose table it is."""
+    """A membership table that calls hooks after every change, once :meth:`watch` was called."""
 
     __slots__ = ("_hooks", "_process")
 
@@ -115,31 +120,31 @@ class WatchedTable(Membership):
         self._hooks: list[Callable[..., None]] = []
 
     def watch(self, process: Process, hooks: list[Callable[..., None]]) -> None:
-        """Begin to tell ``hooks`` of the changes of ``process``."""
+        """Report the existing entries of ``process``, and all later changes, to ``hooks``."""
         self._process = process
         self._hooks = hooks
         for entry in self:
-            self._tell(entry.member.name, None, entry.member)
+            self._notify(entry.member.name, None, entry.member)
 
     def insert(self, member: Member, *, now: float, rng: random.Random) -> Entry:
         """See :class:`Membership`."""
         entry = super().insert(member, now=now, rng=rng)
-        self._tell(member.name, None, member)
+        self._notify(member.name, None, member)
         return entry
 
     def replace(self, entry: Entry, member: Member, *, now: float) -> Entry:
         """See :class:`Membership`."""
         before = entry.member
         entry = super().replace(entry, member, now=now)
-        self._tell(member.name, before, member)
+        self._notify(member.name, before, member)
         return entry
 
     def bury(self, entry: Entry, *, now: float, keep: float) -> None:
         """See :class:`Membership`."""
         before = entry.member
         super().bury(entry, now=now, keep=keep)
-        self._tell(before.name, before, None)
+        self._notify(before.name, before, None)
 
-    def _tell(self, name: str, before: Member | None, after: Member | None) -> None:
+    def _notify(self, name: str, before: Member | None, after: Member | None) -> None:
         for hook in self._hooks:
             hook(self._process, name, before, after)

@@ -1,4 +1,4 @@
-"""Virtual time, and one life of one member in it: its engine, its clock, what waits for it."""
+"""The simulator's event queue, and simulated processes with their engine, clock and inbox."""
 
 from __future__ import annotations
 
@@ -24,19 +24,20 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.sealing import NodeSeal
 
     Input: TypeAlias = Callable[..., list[Output] | None]
-    """A call that gives an engine something; None when it concerns what lies below the engine."""
+    """A call that gives an engine an input. It returns None if only a lower layer was involved."""
     Waiting: TypeAlias = tuple[Input, tuple[Any, ...]]
 
 INBOX_MAX: Final = 1024
-"""Packets that wait for a process that is paused or slow; the newest beyond it are lost, as with a
-full socket buffer. Scenarios lower it."""
+"""Maximum number of packets queued for a paused or slow process. Further packets are dropped, as
+with a full socket buffer. Scenarios lower this limit.
+"""
 
 EVENTS_KEPT_MAX: Final = 100_000
-"""Events that a process keeps for tests to look at; beyond it the oldest are forgotten."""
+"""Maximum number of events that a process keeps for tests to inspect. The oldest are dropped."""
 
 
 class Schedule:
-    """Runs actions in the order of their times; equal times in the order of their scheduling."""
+    """A discrete-event queue. Actions run in time order, and ties run in scheduling order."""
 
     __slots__ = ("_heap", "_order", "now", "steps")
 
@@ -46,13 +47,13 @@ class Schedule:
         self.now = 0.0
         """Virtual seconds since the simulation began."""
         self.steps = 0
-        """Actions that were run."""
+        """Number of actions that have run."""
 
     def __len__(self) -> int:
         return len(self._heap)
 
     def at(self, time: float, action: Callable[..., None], *arguments: Any) -> None:
-        """Run ``action(*arguments)`` at ``time``, or now if that has passed."""
+        """Run ``action(*arguments)`` at ``time``, or at the current time if that is later."""
         self._order += 1
         due = max(self.now, time)
         heappush(self._heap, (due, self._order, action, arguments))
@@ -62,7 +63,7 @@ class Schedule:
         self.at(self.now + delay, action, *arguments)
 
     def run(self, end: float) -> None:
-        """Run everything that is due until ``end``, which is then the present."""
+        """Run every action that is due by ``end``, and advance the clock to ``end``."""
         heap = self._heap
         steps = 0
         try:
@@ -75,7 +76,7 @@ class Schedule:
         self.now = max(self.now, end)
 
     def run_until(self, done: Callable[[], bool], end: float) -> bool:
-        """The same, but stop as soon as ``done``, which is asked after every action."""
+        """Run until ``end`` or until ``done()``, checked after every action; return ``done()``."""
         heap = self._heap
         while not done():
             if not heap or heap[0][0] > end:
@@ -89,22 +90,22 @@ class Schedule:
 
 @attrs.define(eq=False)
 class Process:
-    """One life of one member. A restart makes another.
+    """A simulated process: one run of a member. A restart creates a new object.
 
     Attributes:
-        name: of the member.
-        address: where it listens.
-        engine: what it runs.
-        config: its settings.
-        first_incarnation: the one with which it began.
-        started_at: virtual seconds.
-        state: its versioned state.
-        running: False after its end.
-        paused: stopped as by SIGSTOP.
-        turn_seconds: what each turn costs it; 0 on a machine that is fast enough.
-        inbox_limit: packets that may wait while it cannot run.
-        events: what its application was told, with the times.
-        results: how its commands ended, by token.
+        name: The member's name.
+        address: The listening address.
+        engine: The sans-IO engine that the process runs.
+        config: The member's settings.
+        first_incarnation: The incarnation with which the process started.
+        started_at: The virtual time of the start, in seconds.
+        state: The member's versioned state.
+        running: False once the process has ended.
+        paused: True while the process is paused, as by SIGSTOP.
+        turn_seconds: The duration of each engine turn, which is 0 unless the process is slowed.
+        inbox_limit: The maximum number of packets queued while the process cannot run.
+        events: The events delivered to the application, with their times.
+        results: The results of completed commands, by token.
     """
 
     name: str
@@ -115,9 +116,9 @@ class Process:
     started_at: float
     state: State
     packet_limit: int
-    """Most bytes of the engine's in a packet on its link; the config may lower it."""
+    """Maximum size of the engine's packets on this link. The configuration may lower it."""
     wrote: dict[str, bytes | None] = attrs.Factory(dict[str, "bytes | None"])
-    """By key what its application wrote into its state last; None where it deleted."""
+    """The last value that the application wrote to each key of its state, or None if deleted."""
     running: bool = True
     ended_at: float = math.inf
     paused: bool = False
@@ -128,13 +129,13 @@ class Process:
     clock_skewed: bool = False
     clock_shown: float = 0.0
     wake_at: float = math.inf
-    """Virtual time of the wake-up that is scheduled for its next deadline."""
+    """Virtual time of the wake-up scheduled for the engine's next deadline."""
     busy_until: float = 0.0
     draining: bool = False
     waiting: Inbox[Waiting] = attrs.Factory(
         lambda self: Inbox["Waiting"](self.engine.is_urgent), takes_self=True
     )
-    """Inputs: pings and answers first, all others in the order in which they came."""
+    """Queued inputs. Pings and their responses go first, and the rest stay in arrival order."""
     packets_waiting: int = 0
     timeout_waiting: bool = False
     events: deque[tuple[float, Event]] = attrs.Factory(
@@ -144,29 +145,30 @@ class Process:
     tokens: int = 0
     leave_token: int = 0
     key_tokens: dict[int, float] = attrs.Factory(dict[int, float])
-    """Of commands that change or list keys, with the virtual time at which each was given: they ask
-    all members, and take their time."""
+    """The virtual start time of each key command, by token. Key commands query all members, so they
+    take longer than other commands.
+    """
     packets_sent: int = 0
     bytes_sent: int = 0
     seal: NodeSeal | None = None
-    """What encrypts all that leaves; None in an unencrypted cluster."""
+    """The encryption state, or None in an unencrypted cluster."""
     handshakes_sent: int = 0
-    """Datagrams of the sealed format that hold no packet of the engine."""
+    """Number of encryption-layer datagrams sent that carried no engine packet."""
 
     def clock(self, now: float) -> float:
-        """What this process's monotonic clock shows at virtual time ``now``."""
+        """Return the reading of this process's monotonic clock at virtual time ``now``."""
         if not self.clock_skewed:
             return now
-        # Never backwards, not even by a rounding of the last bit.
+        # Never go backwards, not even through floating-point rounding.
         self.clock_shown = max(self.clock_shown, now * self.clock_rate + self.clock_offset)
         return self.clock_shown
 
     def virtual(self, local: float) -> float:
-        """The virtual time at which its clock shows ``local``."""
+        """Return the virtual time at which this process's clock reads ``local``."""
         return (local - self.clock_offset) / self.clock_rate if self.clock_skewed else local
 
     def set_clock(self, now: float, *, rate: float | None = None, jump: float = 0.0) -> None:
-        """Let its clock run at another rate from ``now`` on, or jump forward by seconds."""
+        """Change the clock's rate from ``now`` on, or move it forward by ``jump`` seconds."""
         shown = self.clock(now) + jump
         self.clock_skewed = True
         if rate is not None:
@@ -175,13 +177,13 @@ class Process:
 
     @property
     def can_run(self) -> bool:
-        """False while it is paused or slow: what happens to it has to wait."""
+        """Return False while the process is paused, slow or backlogged. Inputs queue then."""
         return not self.paused and not self.turn_seconds and not self.draining
 
     def seen(self, kind: type) -> list[Any]:
-        """Its events of one class, in order."""
+        """Return the process's events of class ``kind``, in order."""
         return [event for _, event in self.events if isinstance(event, kind)]
 
     def active_names(self) -> set[str]:
-        """The members that it counts."""
+        """Return the names of the members that this process considers active."""
         return {member.name for member in self.engine.members()}

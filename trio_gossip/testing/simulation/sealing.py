@@ -1,6 +1,6 @@
-"""What a simulation asks of sealing: bytes and the time in, bytes out. It knows no cipher itself.
+"""The sans-IO encryption interface that the simulator depends on. It contains no cryptography.
 
-:mod:`trio_gossip.testing.sealed` has the real one behind these.
+:mod:`trio_gossip.testing.sealed` implements it with the real encryption layer.
 """
 
 from __future__ import annotations
@@ -19,12 +19,13 @@ if TYPE_CHECKING:
 
 @attrs.frozen
 class Fed:
-    """What came of bytes that arrived on a sealed stream.
+    """The result of feeding received bytes to an encrypted stream.
 
     Attributes:
-        content: for the engine.
-        fault: what is wrong with the peer; "" when nothing is. The stream is of no use then.
-        again: the peer gave this member newer keys: dial once more.
+        content: The plaintext for the engine.
+        fault: The peer's protocol error, or "" if there is none. An error makes the stream
+            unusable.
+        again: True if the peer sent newer keys, so that this member should dial once more.
     """
 
     content: bytes = b""
@@ -33,122 +34,122 @@ class Fed:
 
 
 class StreamSeal(Protocol):
-    """One end of one sealed stream."""
+    """The encryption state of one end of a stream."""
 
     @property
     def can_seal(self) -> bool:
-        """True when there is something to seal with."""
+        """Return whether a key is available for encrypting data."""
         ...
 
     @property
     def ended(self) -> bool:
-        """True when the peer has said that nothing more comes."""
+        """Return whether the peer has sent its end-of-stream record."""
         ...
 
     def take_outgoing(self) -> bytes:
-        """What has to be sent for the format itself, once."""
+        """Return and clear the pending handshake bytes."""
         ...
 
     def feed(self, data: bytes) -> Fed:
-        """Take bytes of the peer. Never raises for what they are."""
+        """Decrypt bytes from the peer. Invalid input is reported in the result, not raised."""
         ...
 
     def seal(self, data: bytes) -> bytes:
-        """Content as it travels."""
+        """Encrypt data for sending."""
         ...
 
     def end(self) -> bytes:
-        """The word that nothing more comes."""
+        """Return the end-of-stream record."""
         ...
 
 
 class NodeSeal(Protocol):
-    """What seals and opens for one life of one member. ``now`` is what its own clock shows."""
+    """The encryption state of one process. ``now`` is always a reading of that process's clock."""
 
     @property
     def overhead(self) -> int:
-        """Bytes that sealing adds to a packet."""
+        """Return the number of bytes that encryption adds to a packet."""
         ...
 
     @property
     def key_ids(self) -> tuple[str, ...]:
-        """The keys of its ring as hexadecimal ids, the primary first."""
+        """Return the hexadecimal IDs of the keys in the keyring, primary key first."""
         ...
 
     @property
     def secrets(self) -> tuple[bytes, ...]:
-        """The same keys themselves."""
+        """Return the secret keys, primary key first."""
         ...
 
     @property
     def services(self) -> Sequence[Service]:
-        """What rides on the engine beside it: the changing of keys by command."""
+        """Return the services to add to the engine, which implement key rotation commands."""
         ...
 
     def brings_up(self, key_id: str) -> bool:
-        """True when a peer that dials with this key is heard: on the ring, or within its grace."""
+        """Return whether a peer may dial with this key: it is current or in its grace period."""
         ...
 
     def identify(self, secret: bytes) -> bytes:
-        """The id of a key.
+        """Return the ID of a key.
 
         Raises:
-            ValueError: it is no key.
+            ValueError: ``secret`` is not a valid key.
         """
         ...
 
     def seal(self, data: bytes, address: Address, now: float) -> list[tuple[bytes, Address]]:
-        """What to send for a packet: it, or first something else."""
+        """Return the datagrams to send for a packet: its ciphertext, or a handshake first."""
         ...
 
     def open(
         self, data: bytes, source: Address, now: float
     ) -> tuple[Sequence[bytes], Sequence[tuple[bytes, Address]]]:
-        """The packets in a datagram, and what to send in turn."""
+        """Decrypt a datagram, and return its packets and any datagrams to send in response."""
         ...
 
     def is_handshake(self, data: bytes) -> bool:
-        """True for a datagram of the format itself, which holds no packet."""
+        """Return whether a datagram belongs to the encryption layer and carries no packet."""
         ...
 
     def stream(self, *, accepted: bool) -> StreamSeal:
-        """Begin one end of a stream."""
+        """Create the encryption state for one end of a stream."""
         ...
 
     def save(self) -> None:
-        """Write the ring where the next life of this member finds it."""
+        """Save the keyring for this member's next process."""
         ...
 
 
 class Sealing(Protocol):
-    """Makes what seals for each member of a simulation, and keeps their key files."""
+    """A factory for the encryption state of simulated members, which also keeps their key files."""
 
     def saved(self, name: str) -> tuple[bytes, ...]:
-        """The keys that the next life of a member will find, the primary first."""
+        """Return the keys that a member will load at its next start, primary key first."""
         ...
 
     def give(self, name: str, secrets: Sequence[bytes]) -> None:
-        """Put other keys there: a wrong file, or an old one.
+        """Replace a member's saved keys, to simulate a wrong or outdated key file.
 
         Raises:
-            ValueError: they are none.
+            ValueError: The secrets are not valid keys.
         """
         ...
 
     def hand_out(self, secrets: Sequence[bytes]) -> None:
-        """Let members that were never there before begin with these keys from now on.
+        """Set the initial keys for members that start for the first time from now on.
 
         Raises:
-            ValueError: they are none.
+            ValueError: The secrets are not valid keys.
         """
         ...
 
     def begin(self, name: str, entropy: random.Random, clock: Callable[[], float]) -> NodeSeal:
-        """Begin a life of a member, with the keys that its former life had at its end.
+        """Create a new process's encryption state, with the keys that its predecessor last had.
 
         Args:
-            name: of the member.
-            entropy: all chance of this life's sealing.
-            clock: monotonic seconds of this member.
+            name: The member's name.
+            entropy: The source of all randomness for this process's encryption.
+            clock: Returns the member's monotonic time in seconds.
         """
         ...

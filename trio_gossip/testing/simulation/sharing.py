@@ -1,8 +1,8 @@
-"""What lets thousands of engines fit into one process: they share rows of members.
+"""Copy-on-write membership tables, which let thousands of engines fit into one process.
 
-With a table of its own for each, N engines that know each other need memory for N * N rows. Here
-one :class:`TableBase` is made for all, and a :class:`SharedTable` keeps only what its node sees
-otherwise: at rest one row, the node's own.
+With separate tables, N engines that know each other need memory for N * N entries. Here, all
+engines share one :class:`TableBase`, and each :class:`SharedTable` stores only the entries that
+differ from it. In a stable cluster, that is only the member's own entry.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class SharedEntry(Entry):
-    """A row of a base. To change it raises, as it would change what all nodes believe."""
+    """A read-only entry of a base table. Changing it would change the view of every member."""
 
     __slots__ = ()
 
@@ -35,19 +35,19 @@ class SharedEntry(Entry):
             object.__setattr__(self, name, value)
 
     def __setattr__(self, name: str, value: object) -> NoReturn:
-        raise AttributeError(f"{self.member.name}: a shared row never changes")
+        raise AttributeError(f"{self.member.name}: a shared entry is read-only")
 
 
 @attrs.frozen(slots=True, weakref_slot=False, eq=False)
 class TableBase:
-    """What all nodes of a converged cluster know. Made once, shared by all, never changed.
+    """The immutable membership table that all members of a converged cluster share.
 
     Attributes:
-        entries: a row for each member, in the order in which they were given.
-        rows: the same by name.
-        names: the member at each address.
-        digest, buckets: the sums over all of them, see
-            :class:`~trio_gossip.engine.membership._digest.Tally`.
+        entries: One entry per member, in the order in which the members were given.
+        rows: The same entries, by name.
+        names: The name of the member at each address.
+        digest, buckets: The digests over all entries. See
+        :class:`~trio_gossip.engine.membership._digest.Tally`.
     """
 
     entries: tuple[SharedEntry, ...]
@@ -58,11 +58,12 @@ class TableBase:
 
     @classmethod
     def of(cls, members: Sequence[Member], *, now: float = 0.0) -> TableBase:
-        """The base of a cluster of these members, all alive since ``now``.
+        """Build the base table for ``members``, which have all been alive since ``now``.
 
         Raises:
-            ValueError: there are none, one is not alive, or two share a name or an address. A
-                suspect or a dead member has timers in every engine, which no base can give.
+            ValueError: There are no members, two share a name or an address, or a member is not
+                alive. A suspect or dead member needs timers in every engine, which a base cannot
+                provide.
         """
         for member in members:
             if member.state is not MemberState.ALIVE:
@@ -77,25 +78,26 @@ class TableBase:
 
 
 class SharedTable(Membership):
-    """A table of one node on a base that it shares. It is used and behaves like its parent.
+    """One member's copy-on-write view of a shared base table. It behaves like its parent class.
 
-    Rows that no change has touched are those of the base, the same objects for all nodes. The
-    first change of a row makes a private copy. What the parent stores means less here: ``_rows``
-    has the private rows alone, ``_order`` the newcomers (members that the base lacks), and
-    ``_addresses`` the addresses in ``_moved`` alone, whose owners are not as in the base.
+    Unchanged entries are the base's objects, shared by all members. The first change to an entry
+    makes a private copy. The parent's fields hold less: ``_entries`` has only the private
+    entries, ``_order`` only the newcomers (members that are not in the base), and ``_addresses``
+    only the addresses whose owners may differ from the base (see ``_moved``).
 
-    The probe order is a permutation that is computed, not stored: in each round, position ``i``
-    has slot ``(start + step * i) mod size``, with ``start`` and ``step`` drawn anew for the round.
-    Slots are the members of the base, then the newcomers. So every member is met once a
-    round. As in the parent, a newcomer changes places with a random slot: it is met in this
-    round, or, if that place was passed already, in the next. A buried member leaves its slot empty
-    until it comes back or, if it was a newcomer, until another newcomer takes it.
+    The probe order is a permutation that is computed rather than stored. In each round, position
+    ``i`` maps to slot ``(start + step * i) mod size``, where ``start`` and ``step`` are drawn for
+    that round. The slots are the base's members followed by the newcomers, so every member is
+    visited once per round. As in the parent, a newcomer swaps positions with a random slot. It is
+    visited in this round or, if that position has already passed, in the next. A reaped member's
+    slot stays empty until the member returns or, for a newcomer's slot, until another newcomer
+    reuses it.
 
-    There are no ``__slots__``, so that another subclass of the parent can be mixed in.
+    The class has no ``__slots__``, so that another subclass of the parent can be mixed in.
 
     Args:
-        base: what this node knows at first.
-        rng: draws the first order; may be the engine's own.
+        base: The member's initial view.
+        rng: Draws the first probe order. It may be the engine's own generator.
     """
 
     def __init__(self, base: TableBase, rng: random.Random) -> None:
@@ -103,10 +105,10 @@ class SharedTable(Membership):
         self._base = base
         self.tally = Tally(base.digest, base.buckets)
         self._active = len(base.entries)
-        self._gone: dict[str, None] = {}  # buried members of the base
-        self._holes: list[int] = []  # places of buried newcomers in _order
+        self._gone: dict[str, None] = {}  # reaped members of the base
+        self._holes: list[int] = []  # indexes of reaped newcomers in _order
         self._moved: dict[Address, None] = {}
-        self._swaps: dict[int, int] = {}  # slots at positions that the formula has otherwise
+        self._swaps: dict[int, int] = {}  # positions whose slot overrides the formula
         self._begin_round(rng)
 
     # -- reading ------------------------------------------------------------------------
@@ -115,54 +117,54 @@ class SharedTable(Membership):
         return self._slots - len(self._gone) - len(self._holes)
 
     def __iter__(self) -> Iterator[Entry]:
-        rows: dict[str, Entry] = {**self._base.rows, **self._entries}  # faster than to ask for each
+        rows: dict[str, Entry] = {**self._base.rows, **self._entries}  # faster than many lookups
         for name in self._gone:
             del rows[name]
         return iter(rows.values())
 
     def get(self, name: str) -> Entry | None:
-        """The row of ``name``, perhaps a shared one."""
+        """Return the entry for ``name``, which may be shared, or None if there is none."""
         found = self._entries.get(name)
         if found is not None or name in self._gone:
             return found
         return self._base.rows.get(name)
 
     def knows_address(self, address: Address) -> bool:
-        """True when some member in the table has this address."""
+        """Return whether a member in the table has this address."""
         if address in self._base.names and address not in self._moved:
             return True
         return super().knows_address(address)
 
     def name_at(self, address: Address) -> str | None:
-        """The member at this address."""
+        """Return the name of the member at this address, if any."""
         shared = self._base.names.get(address)
         return super().name_at(address) if shared is None or address in self._moved else shared
 
     # -- changing: copy on write --------------------------------------------------------
 
     def adopt(self, me: Member, *, now: float, rng: random.Random) -> Entry:
-        """This node's own row, private from the start: the engine keeps the object."""
+        """Return the local member's entry, private from the start because the engine keeps it."""
         return self._own(super().adopt(me, now=now, rng=rng))
 
     def replace(self, entry: Entry, member: Member, *, now: float) -> Entry:
-        """Change what is believed of a member; returns its private row."""
+        """Update a member's entry, and return the private copy."""
         return super().replace(self._own(entry), member, now=now)
 
     def witness(self, entry: Entry, incarnation: int) -> None:
-        """Note admitted evidence; copies the row only if it is news."""
+        """Record accepted evidence of an incarnation. Copy the entry only if it is newer."""
         if incarnation > entry.proven:
             super().witness(self._own(entry), incarnation)
 
     def touch(self, entry: Entry, *, now: float) -> None:
-        """Say that the state of a row is as old as ``now``."""
+        """Reset the time of the entry's last state change to ``now``."""
         super().touch(self._own(entry), now=now)
 
     def bury(self, entry: Entry, *, now: float, keep: float) -> None:
-        """Remove a row and keep its tombstone for ``keep`` seconds."""
+        """Remove an entry, and keep its tombstone for ``keep`` seconds."""
         super().bury(self._entries.get(entry.member.name, entry), now=now, keep=keep)
 
     def _own(self, entry: Entry) -> Entry:
-        """The private row of the same member; made of ``entry`` if there is none."""
+        """Return the member's private entry, copying ``entry`` if there is none yet."""
         name = entry.member.name
         own = self._entries.get(name)
         if own is None:
@@ -178,7 +180,7 @@ class SharedTable(Membership):
         super()._drop_address(member)
 
     def _move(self, address: Address) -> None:
-        """From now on ``_addresses`` speaks for this address, not the base."""
+        """Make ``_addresses``, rather than the base, authoritative for this address."""
         if address not in self._moved and address in self._base.names:
             self._moved[address] = None
             self._addresses[address] = self._base.names[address]
@@ -211,7 +213,7 @@ class SharedTable(Membership):
             self._holes.append(self._order.index(entry))
 
     def _begin_round(self, rng: random.Random) -> None:
-        """Draw another order; ``step`` and ``size`` without a common factor reach every slot."""
+        """Draw a new probe order. ``step`` is coprime to ``size``, so every slot is visited."""
         self._walk = 0
         self._size = size = self._slots
         self._swaps.clear()
@@ -221,12 +223,12 @@ class SharedTable(Membership):
             self._step = 1 + int(rng.random() * size)
 
     def _slot_at(self, position: int) -> int:
-        """The slot at a position of this round."""
+        """Return the slot at a position of the current round."""
         slot = self._swaps.get(position)
         return (self._start + self._step * position) % self._size if slot is None else slot
 
     def _row_in(self, slot: int) -> Entry | None:
-        """The row in a slot, None when it is empty."""
+        """Return the entry in a slot, or None if the slot is empty."""
         base = self._base.entries
         if slot >= len(base):
             entry = self._order[slot - len(base)]
@@ -237,7 +239,7 @@ class SharedTable(Membership):
         return shared if own is None and name not in self._gone else own
 
     def next_in_walk(self, wanted: Callable[[Entry], bool], rng: random.Random) -> Entry | None:
-        """The next wanted row in the probe order, which is drawn anew after each round."""
+        """Return the next matching entry in the probe order, which is redrawn after each round."""
         for _ in range(self._slots + 1):
             if self._walk >= self._slots:
                 self._begin_round(rng)
@@ -248,7 +250,7 @@ class SharedTable(Membership):
         return None
 
     def pick(self, count: int, wanted: Callable[[Entry], bool], rng: random.Random) -> list[Entry]:
-        """Up to ``count`` different random rows that are wanted, found as the parent does."""
+        """Return up to ``count`` distinct random matching entries, sampled as in the parent."""
         size = self._slots
         chosen: list[Entry] = []
         if count <= 0:

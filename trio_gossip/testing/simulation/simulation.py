@@ -1,4 +1,4 @@
-"""A whole cluster in virtual time: :class:`Simulation`."""
+"""The simulator's public interface: :class:`Simulation`, a whole cluster in virtual time."""
 
 from __future__ import annotations
 
@@ -48,35 +48,37 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.sealing import NodeSeal, Sealing
 
 WALL_CLOCK: Final = 1_700_000_000
-"""Seconds since 1970 at virtual time zero: what incarnations start from."""
+"""Unix time at virtual time zero. Initial incarnations are derived from it."""
 
 PACKET_LIMIT: Final = 1400
-"""Most bytes in a packet unless a process is started with another limit."""
+"""Default maximum packet size of a process, in bytes."""
 
 
 _PRIVATE: Final = int(IPv4Address("10.0.0.0"))
 
 
 class Simulation:
-    """Engines only: bytes travel over simulated links, time is virtual, and all randomness comes
-    from the seed. A run is a function of this library's version, the seed and the calls made on it:
-    the same on every platform, under every PYTHONHASHSEED.
+    """A deterministic discrete-event simulation of a cluster of sans-IO engines.
 
-    Names of members stand for their hosts: ``"a"`` listens on ``h-a:7946`` unless it is told
-    otherwise. Members that ended are in :attr:`graves`.
+    Bytes travel over simulated links, time is virtual, and all randomness derives from the seed. A
+    run depends only on the library version, the seed and the calls made on the simulation. It is
+    identical on every platform and for every ``PYTHONHASHSEED``.
+
+    Each member's host is derived from its name: by default, ``"a"`` listens on ``h-a:7946``.
+    Processes that have ended are kept in :attr:`graves`.
 
     Args:
-        seed: of all randomness, of links and engines.
-        trace: what happens is recorded there; by default only digested.
-        codec: the wire between engines; shared by all of them. Those with another ``wire`` in their
-            settings have one of their own.
-        sealing: encrypts all packets and streams, as ``trio_gossip.testing.sealed.NativeSealing``
-            does; nothing is encrypted by default.
-        faults: of all links, as keywords of :class:`LinkFaults`.
+        seed: The seed for all randomness in the links and engines.
+        trace: The trace that records the run. By default only a digest is kept.
+        codec: The codec shared by all engines that use the native wire format. An engine with a
+            different ``wire`` setting has its own codec.
+        sealing: Encryption for all packets and streams, such as
+            ``trio_gossip.testing.sealed.NativeSealing``. By default nothing is encrypted.
+        faults: The faults of all links, as keyword arguments of :class:`LinkFaults`.
 
     Raises:
-        TypeError: the seed is no whole number, or there is no such fault.
-        ValueError: a fault is out of its range.
+        TypeError: The seed is not an integer, or a fault does not exist.
+        ValueError: A fault's value is out of range.
     """
 
     def __init__(
@@ -100,9 +102,9 @@ class Simulation:
         self.hooks = Hooks()
         self._clocks_ahead: dict[str, float] = {}
         self.deleted_shared: set[str] = set()
-        """The shared keys that an application has asked to delete."""
+        """The shared keys that an application has requested to delete."""
         self.wall_offset = 0.0
-        """Seconds by which the wall clock of hosts is wrong: seen by whoever starts then."""
+        """The wall clock error, in seconds, of processes that are started from now on."""
         self._codec = codec or NativeCodec()
         self.sealing = sealing
         kind = Runtime if sealing is None else SealedRuntime
@@ -113,61 +115,61 @@ class Simulation:
         self.links.changed = self._links_changed
         self._links_changed()
         self._rng = random.Random(f"{seed} engines")
-        self._lives: Counter[str] = Counter()
+        self._starts: Counter[str] = Counter()
 
     # -- time ---------------------------------------------------------------------------
 
     @property
     def now(self) -> float:
-        """Virtual seconds since the beginning."""
+        """Return the virtual seconds since the simulation started."""
         return self.schedule.now
 
     @property
     def steps(self) -> int:
-        """How many things happened."""
+        """Return the number of scheduled actions that have run."""
         return self.schedule.steps
 
     @property
     def injected(self) -> Counter[str]:
-        """How often each kind of fault really hit something."""
+        """Return the number of times that each kind of fault actually affected traffic."""
         return self.links.injected
 
     def run(self, seconds: float) -> None:
-        """Let virtual time pass.
+        """Run the simulation for ``seconds`` of virtual time.
 
         Raises:
-            ValueError: it cannot go backwards, nor be infinite.
+            ValueError: ``seconds`` is negative or not finite.
         """
         check_seconds("seconds", seconds)
         self.schedule.run(self.now + seconds)
 
     def run_until(self, done: Callable[[], bool], limit: float) -> bool:
-        """Let virtual time pass until ``done``, at most ``limit`` seconds; True when done.
+        """Run until ``done()`` is true, for at most ``limit`` seconds, and return whether it is.
 
         Raises:
-            ValueError: the limit is negative, or not finite.
+            ValueError: The limit is negative or not finite.
         """
         check_seconds("limit", limit)
         return self.schedule.run_until(done, self.now + limit)
 
     def at(self, delay: float, action: Callable[[], None]) -> None:
-        """Call ``action`` in ``delay`` virtual seconds, in the middle of a run.
+        """Schedule ``action`` to be called after ``delay`` virtual seconds, during a run.
 
         Raises:
-            ValueError: the delay is negative, or not finite.
+            ValueError: The delay is negative or not finite.
         """
         check_seconds("delay", delay)
         self.schedule.after(delay, action)
 
     def observe(self, observer: Observer) -> None:
-        """Have ``observer`` called at every step from now on; best before anything starts."""
+        """Call ``observer`` at every step from now on. Add it before starting any process."""
         self.hooks.add(observer)
 
     def digest(self) -> str:
-        """Hexadecimal; equal for runs in which the same happened."""
+        """Return a hexadecimal hash of the trace, which is equal for identical runs."""
         return self.trace.digest()
 
-    # -- life and death -----------------------------------------------------------------
+    # -- starting and ending processes --------------------------------------------------
 
     def start(
         self,
@@ -179,19 +181,20 @@ class Simulation:
         packet_limit: int = PACKET_LIMIT,
         **changes: Any,
     ) -> Process:
-        """Start a process that knows nobody.
+        """Start a process that knows no other members.
 
         Args:
-            name: of the member; no running process may have it.
-            address: where it listens; no running process may listen there.
-            config: its settings, of which the name does not count; the LAN profile by default.
-            incarnation: the first; by default from the wall clock, as in a real process.
-            packet_limit: most bytes in its packets.
-            changes: of these settings.
+            name: The member's name, which no running process may have.
+            address: The listening address, which no running process may use.
+            config: The member's settings, whose name is ignored. Defaults to the LAN profile.
+            incarnation: The initial incarnation. By default it is derived from the wall clock, as
+                in a real process.
+            packet_limit: The maximum size of the process's packets, in bytes.
+            changes: Settings that override ``config``.
 
         Raises:
-            ValueError: the name or the address is taken.
-            ConfigError: of the settings.
+            ValueError: The name or the address is in use.
+            ConfigError: A setting is invalid.
         """
         config = attrs.evolve(config or Config.lan(name=name), name=name, **changes)
         first = incarnation or self._first_incarnation()
@@ -211,15 +214,15 @@ class Simulation:
         return process
 
     def start_converged(self, names: Sequence[str], **changes: Any) -> list[Process]:
-        """Start processes that all know each other already, as after a long time in peace.
+        """Start processes that already know each other, as in a long-stable cluster.
 
-        What they know is kept once for all, so that thousands fit into memory. Observers are not
-        told of changes of rows (:meth:`Observer.changed`) by these processes.
+        The processes share one copy-on-write membership table, so that thousands fit into memory.
+        They do not report changes of table entries to :meth:`Observer.changed`.
 
         Raises:
-            ValueError: a name is taken or comes twice, or there are none.
+            ValueError: A name is in use or repeated, or there are no names.
         """
-        first, life = self._first_incarnation(), self._life()
+        first, life = self._first_incarnation(), self._lifetime_id()
         members = [
             Member(name, address_of(name), MemberState.ALIVE, first, life=life) for name in names
         ]
@@ -238,10 +241,8 @@ class Simulation:
     def _first_incarnation(self) -> int:
         return WALL_CLOCK + int(self.now + self.wall_offset)
 
-    def _life(self) -> int:
-        """Of a process that starts now: each has another one, also of two that begin in the same
-        moment.
-        """
+    def _lifetime_id(self) -> int:
+        """Return the lifetime ID for a new process. It differs even after an instant restart."""
         return int(1e6 * (WALL_CLOCK + self.now)) + len(self.graves)
 
     def _create(
@@ -256,9 +257,9 @@ class Simulation:
     ) -> Process:
         name = config.name
         if name in self.processes:
-            raise ValueError(f"{name} is running already")
+            raise ValueError(f"{name} is already running")
         if address in self._runtime.at:
-            raise ValueError(f"{self._runtime.at[address].name} listens at {address}")
+            raise ValueError(f"{self._runtime.at[address].name} is already listening at {address}")
         seal = self._seal(name)
         state = self._state(config)
         limit = packet_limit - (0 if seal is None else seal.overhead)
@@ -276,7 +277,7 @@ class Simulation:
                 *((Serf(),) if config.wire == "serf" else ()),
             ),
             watches=True,
-            life=self._life(),
+            life=self._lifetime_id(),
         )
         process = Process(
             name, address, engine, config, incarnation, self.now, state, limit, seal=seal
@@ -284,28 +285,28 @@ class Simulation:
         self.processes[name] = process
         self._runtime.at[address] = process
         self._runtime.evidence.appeared(process)
-        self._runtime.note("start", name, str(address), f"incarnation {incarnation}")
+        self._runtime.record("start", name, str(address), f"incarnation {incarnation}")
         for hook in self.hooks.started:
             hook(process)
         return process
 
     def _state(self, config: Config) -> State:
-        """Versioned state of one life, by the wall clock as it is at its start."""
+        """Create a process's versioned state, using the wall clock offset at its start."""
         ahead, name = self._clocks_ahead, config.name
         ahead[name] = self.wall_offset
         return State.of(config, lambda: int(1000 * (WALL_CLOCK + self.now + ahead[name])))
 
     def set_clock(self, name: str, ahead: float) -> None:
-        """Put the wall clock of a running member's host wrong by so many seconds, or right."""
+        """Set a running member's wall clock ``ahead`` seconds ahead, or correct it with 0."""
         self._clocks_ahead[name] = ahead
         self.do(name, "clock_set")
 
     def _seal(self, name: str) -> NodeSeal | None:
-        """What seals for the next life of a member; its chance is that life's own."""
+        """Create the encryption state for a member's next process, with its own random source."""
         if self.sealing is None:
             return None
-        self._lives[name] += 1
-        entropy = random.Random(f"{self.seed} sealing {name} {self._lives[name]}")
+        self._starts[name] += 1
+        entropy = random.Random(f"{self.seed} sealing {name} {self._starts[name]}")
 
         def clock() -> float:
             process = self.processes.get(name)
@@ -314,33 +315,34 @@ class Simulation:
         return self.sealing.begin(name, entropy, clock)
 
     def crash(self, name: str, *, host: bool = False) -> Process:
-        """End a process without a word, as by SIGKILL: its streams break, and its host goes on to
-        refuse dials and packets.
+        """Kill a process as SIGKILL does, without a leave message.
+
+        Its streams break, and its host refuses further connections and packets.
 
         Args:
-            name: of the member.
-            host: take its host away as well. Then nothing comes back any more, and its streams
-                stand still, until a process starts at its address.
+            name: The member's name.
+            host: If true, take the host down too. The host then sends no refusals and its streams
+                stall, until a process starts at the same address.
 
         Raises:
-            ValueError: nobody has that name.
+            ValueError: No running process has that name.
         """
         process = self._running(name)
         self.befallen.once("host gone" if host else "killed", name)
         if host:
-            self._runtime.note("fault", name, "", "host gone")
+            self._runtime.record("fault", name, "", "host gone")
             self._runtime.evidence.host_gone(process.address)
         return self._end(process, "crash", silent=host)
 
     def break_idle_streams(self, *, in_order: bool = False) -> None:
-        """Break all streams on which nothing is sent at once. Both ends hear of it.
+        """Break all idle streams at the same instant, and notify both ends.
 
         Args:
-            in_order: as a proxy does that has enough of them, which looks like the end of the
-                process there; otherwise they are reset, as by a firewall.
+            in_order: If true, close the streams cleanly, as a proxy with an idle timeout does. This
+                looks as if the peer's process had exited. Otherwise reset them, as a firewall does.
         """
         self.befallen.once("links", "")
-        self._runtime.note("fault", "", "", "idle streams break")
+        self._runtime.record("fault", "", "", "idle streams break")
         failure = DialFailure.ENDED if in_order else DialFailure.RESET
         self.links.injected["idle_cut"] += self._runtime.pipes.break_idle(failure)
 
@@ -362,31 +364,31 @@ class Simulation:
         del self.processes[process.name]
         del self._runtime.at[process.address]
         self.graves.append(process)
-        self._runtime.note("end", process.name, "", how)
+        self._runtime.record("end", process.name, "", how)
         self._runtime.pipes.end_of(process, silent=silent)
         for hook in self.hooks.ended:
             hook(process, how)
         return process
 
-    # -- what befalls processes ------------------------------------------------------------
+    # -- process faults -----------------------------------------------------------------
 
     def pause(self, name: str) -> None:
-        """Stop a process as by SIGSTOP: packets wait, timers will be late."""
+        """Pause a process as SIGSTOP does: its packets queue up, and its timers will fire late."""
         self._running(name).paused = True
         self.befallen.begins("paused", name)
-        self._runtime.note("fault", name, "", "paused")
+        self._runtime.record("fault", name, "", "paused")
 
     def resume(self, name: str) -> None:
-        """Let a paused process go on: first it gets what waited, then its timers run."""
-        self._runtime.note("fault", name, "", "resumed")
+        """Resume a paused process. It handles its queued inputs first, then its overdue timers."""
+        self._runtime.record("fault", name, "", "resumed")
         self.befallen.ends("paused", name)
         self._runtime.resume(self._running(name))
 
     def slow(self, name: str, turn_seconds: float, *, inbox_limit: int | None = None) -> None:
-        """Let each turn of a process take a time; 0.0 makes it fast again.
+        """Make each turn of a process's engine take ``turn_seconds``; 0.0 restores full speed.
 
         Raises:
-            ValueError: the time is negative, or the process is not running.
+            ValueError: The duration is negative, or the process is not running.
         """
         check_seconds("turn_seconds", turn_seconds)
         process = self._running(name)
@@ -397,64 +399,67 @@ class Simulation:
             self.befallen.ends("slow", name)
         if inbox_limit is not None:
             process.inbox_limit = inbox_limit
-        self._runtime.note("fault", name, "", f"a turn takes {turn_seconds} s")
+        self._runtime.record("fault", name, "", f"a turn takes {turn_seconds} s")
 
     def skew(self, name: str, *, rate: float | None = None, jump: float = 0.0) -> None:
-        """Let a process's monotonic clock run at another rate, or jump forward by seconds.
+        """Change the rate of a process's monotonic clock, or move it forward by ``jump`` seconds.
 
         Raises:
-            ValueError: the clock would stand still or run backwards, or nobody has that name.
+            ValueError: The clock would stop or run backwards, or the process is not running.
         """
         check_seconds("jump", jump)
         check_rate(rate)
         process = self._running(name)
         self.befallen.begins("skewed", name)
         process.set_clock(self.now, rate=rate, jump=jump)
-        self._runtime.note("fault", name, "", f"clock rate {rate} jump {jump}")
+        self._runtime.record("fault", name, "", f"clock rate {rate} jump {jump}")
         process.wake_at = float("inf")
         self._runtime.wake(process)
 
     # -- commands -----------------------------------------------------------------------
 
     def join(self, name: str, *seeds: str | Address) -> list[int]:
-        """Have a process join others; returns the tokens, see :attr:`Process.results`."""
+        """Make a process join through ``seeds``, and return tokens for :attr:`Process.results`."""
         return [self.command(name, "join", self._address(seed)) for seed in seeds]
 
     def leave(self, name: str) -> int:
-        """Begin a graceful leave; the process ends when it is done."""
+        """Start a graceful leave and return its token. The process ends once it has left."""
         process = self._running(name)
-        # Before the command: with nobody to tell it is done within the same turn.
+        # Set the token first: with no peers to notify, the leave completes within the same turn.
         process.leave_token = process.tokens + 1
         return self.command(name, "leave")
 
     def command(self, name: str, call: str, *arguments: object) -> int:
-        """Give an engine a command that completes later: ``ping``...; returns its token.
+        """Give an engine a command that completes later, such as ``ping``, and return its token.
 
         Raises:
-            ValueError: no such call in ``COMMANDS``, or the process is not running.
-            TypeError: of the arguments; payloads are bytes.
+            ValueError: The command is not in ``COMMANDS``, or the process is not running.
+            TypeError: The arguments have the wrong number or types. Payloads must be bytes.
         """
         check_call("command", COMMANDS, call, arguments)
         process = self._running(name)
-        return self._ask(process, getattr(process.engine, call), *arguments)
+        return self._submit_command(process, getattr(process.engine, call), *arguments)
 
     def do(self, name: str, call: str, *arguments: object) -> None:
-        """Call a method of an engine: ``broadcast``, ``update_meta``, ``send``...
+        """Call an engine method, such as ``broadcast``, ``update_meta`` or ``send``.
 
         Raises:
-            ValueError: no such call in ``CALLS``, or the process is not running.
-            TypeError: of the arguments; payloads are bytes.
+            ValueError: The method is not in ``CALLS``, or the process is not running.
+            TypeError: The arguments have the wrong number or types. Payloads must be bytes.
         """
         check_call("do", CALLS, call, arguments)
         process = self._running(name)
         self._runtime.give(process, getattr(process.engine, call), *arguments)
 
     def write(self, name: str, key: str, value: bytes | None, *, shared: bool = False) -> int:
-        """Have a process write its state, or shared state; None deletes. Returns the token.
+        """Write a key of a process's own state, or of shared state, and return the token.
+
+        A value of None deletes the key.
 
         Raises:
-            ValueError: the process is not running.
-            LocalProtocolError: the key or value is too long, there is no room, or it has left.
+            ValueError: The process is not running.
+            LocalProtocolError: The key or value is too long, the store is full, or the member has
+                left.
         """
         process = self._running(name)
         write = StateWrite(Scope.SHARED if shared else Scope.STATE, key, value)
@@ -464,59 +469,60 @@ class Simulation:
         elif value is None:
             self.deleted_shared.add(key)
         try:
-            return self._ask(process, process.engine.call_service, STATE_SERVICE, write)
+            return self._submit_command(process, process.engine.call_service, STATE_SERVICE, write)
         except LocalProtocolError:
             process.wrote = before
             raise
 
     def keys(self, name: str, operation: str, secret: bytes = b"", *, leaked: bool = False) -> int:
-        """Have a process change the keys of the whole cluster, or list them; returns the token.
+        """Make a process list or change the whole cluster's encryption keys; return the token.
 
         Args:
-            name: of the process.
+            name: The name of the process.
             operation: ``"list"``, ``"install"``, ``"use"`` or ``"remove"``.
-            secret: the key, or for ``"use"`` and ``"remove"`` its id; for ``"list"`` none.
-            leaked: remove it without grace.
+            secret: The key. ``"use"`` and ``"remove"`` also accept the key's ID, and ``"list"``
+                needs no key.
+            leaked: If true, remove the key without a grace period.
 
         Raises:
-            ValueError: no such operation, that is no key, the process is not running, or the
-                cluster is not sealed.
-            LocalProtocolError: the process has left.
+            ValueError: The operation is unknown, the key is invalid, the process is not running, or
+                the cluster is not encrypted.
+            LocalProtocolError: The member has left.
         """
         process = self._running(name)
         if process.seal is None:
-            raise ValueError("the cluster is not sealed")
+            raise ValueError("the cluster is not encrypted; pass sealing= to Simulation")
         command = key_command(operation, secret, process.seal.identify, leaked=leaked)
         process.key_tokens[process.tokens + 1] = self.now
-        return self._ask(process, process.engine.call_service, KEYS_SERVICE, command)
+        return self._submit_command(process, process.engine.call_service, KEYS_SERVICE, command)
 
-    def _ask(
+    def _submit_command(
         self, process: Process, method: Callable[..., list[Output]], *arguments: object
     ) -> int:
-        """Call what completes later; returns the token by which it will be known."""
+        """Submit a command that completes later, and return the token that identifies it."""
         process.tokens += 1
         token = process.tokens
         self._runtime.give(process, partial(method, token=token), *arguments)
         return token
 
     def inject(self, name: str, data: bytes, source: Address) -> None:
-        """Let a packet of a stranger arrive now."""
+        """Deliver an arbitrary packet from ``source`` to a process now, bypassing the links."""
         self.links.injected["hostile"] += 1
         self._runtime.arrive(self._running(name), data, source)
 
     def note(self, kind: str, names: Iterable[str] = (), text: str = "") -> None:
-        """Record and tell observers that the test did something to the cluster."""
-        told = tuple(names)
-        self._runtime.note("fault", ",".join(told), "", f"{kind} {text}".rstrip())
+        """Record an action of the test in the trace, and report it to the observers."""
+        members = tuple(names)
+        self._runtime.record("fault", ",".join(members), "", f"{kind} {text}".rstrip())
         for hook in self.hooks.injected:
-            hook(kind, told)
+            hook(kind, members)
 
     # -- views --------------------------------------------------------------------------
 
     def agree(self) -> bool:
-        """True when every running process sees exactly the running ones, in one version."""
+        """Return whether all running processes have identical views of exactly those processes."""
         if any(each.engine.active != len(self.processes) for each in self.processes.values()):
-            return False  # mostly so, and this is asked after each step
+            return False  # the common case, so keep it cheap: this is called after every step
         running = set(self.processes)
         views: set[frozenset[object]] = set()
         for process in self.processes.values():
@@ -542,7 +548,7 @@ class Simulation:
 
 
 def address_of(name: str, wire: str = "native") -> Address:
-    """Where a member listens unless it is told otherwise. memberlist's wire has no host names."""
+    """Return a member's default address: an IP address if the wire format has no host names."""
     host = f"h-{name}"
     if wire != "native":
         host = str(IPv4Address(_PRIVATE + zlib.crc32(name.encode()) % 2**24))

@@ -1,4 +1,4 @@
-// Who runs and who believes what, at any time: snapshots now and then, and the changes between.
+// Every member's view at any time, rebuilt from periodic snapshots and the changes between them.
 
 const SNAPSHOTS = 64;
 
@@ -8,7 +8,7 @@ class Beliefs {
     this.changes = changes;
     this.applied = 0;
     this.views = new Uint8Array(count * count);
-    this.lives = new Uint8Array(count); // 0 never ran, 1 runs, 2 has ended
+    this.lives = new Uint8Array(count); // 0 not started, 1 running, 2 ended
     this.tallies = new Int32Array(count * STATES.length);
     this.every = Math.max(500, Math.ceil(changes.times.length / SNAPSHOTS));
     this.snapshots = [];
@@ -16,7 +16,7 @@ class Beliefs {
     this.seek(-1);
   }
 
-  /** Let all be as it was at a time, earlier or later than now. */
+  /** Move the state forwards or backwards to `time`. */
   seek(time) {
     const wanted = countUntil(this.changes.times, time);
     const at = Math.min(Math.floor(wanted / this.every), this.snapshots.length - 1);
@@ -40,13 +40,13 @@ class Beliefs {
     }
     const { operations, observers, subjects } = this.changes;
     const observer = observers[at];
-    if (operations[at] === BEGINS) this.begin(observer);
+    if (operations[at] === BEGINS) this.start(observer);
     else if (operations[at] === ENDS) this.end(observer);
     else this.believe(observer, subjects[at], operations[at]);
     this.applied += 1;
   }
 
-  begin(node) {
+  start(node) {
     if (this.lives[node] === 1) return;
     this.lives[node] = 1;
     this.views.fill(UNKNOWN, node * this.count, (node + 1) * this.count);
@@ -68,7 +68,7 @@ class Beliefs {
     this.views[at] = state;
   }
 
-  /** Count, or no longer count, all that one member believes of others. */
+  /** Add a member's view of the others to the tallies, or subtract it. */
   tallyAll(observer, sign) {
     for (let subject = 0; subject < this.count; subject += 1) {
       if (subject === observer) continue;
@@ -81,18 +81,18 @@ class Beliefs {
     return this.lives[node] === 1;
   }
 
-  /** How many running others believe each state of a member. */
+  /** Return how many other running members see `node` in each state. */
   tally(node) {
     return this.tallies.subarray(node * STATES.length, (node + 1) * STATES.length);
   }
 
-  /** What one member believes of another, in a word; of itself it knows the truth. */
+  /** Return the state in which `observer` sees `subject`. A member knows its own true state. */
   stateSeenBy(observer, subject) {
     if (observer !== subject) return STATES[this.views[observer * this.count + subject]];
     return ["absent", "alive", "down"][this.lives[subject]];
   }
 
-  /** The state of a member in the eyes of all: the worst that anybody believes. */
+  /** Return the worst state in which any running member sees `node`. */
   stateForAll(node) {
     if (this.lives[node] === 0) return "absent";
     const tally = this.tally(node);

@@ -1,4 +1,4 @@
-// Rules that were broken: a banner with all of them, and a mark above the slider for each.
+// Invariant violations: a banner that lists them, and a mark above the slider for each.
 
 const MARKS_SHOWN = 100;
 
@@ -11,8 +11,8 @@ class Breaches {
     const missing = DATA.broken - DATA.breaches.length;
     const count = countText(DATA.broken, "violation");
     box.querySelector("summary").textContent = missing > 0
-      ? `Rules were broken: ${count}, the first ${DATA.breaches.length} are listed`
-      : `Rules were broken: ${count}`;
+      ? `Checks failed: ${count}, the first ${DATA.breaches.length} are listed`
+      : `Checks failed: ${count}`;
     box.querySelector("ol").append(...DATA.breaches.map((each) => this.makeRow(each)));
     marks.append(...DATA.breaches.slice(0, MARKS_SHOWN).map((each) => this.makeMark(each)));
   }
@@ -26,7 +26,7 @@ class Breaches {
     return row;
   }
 
-  /** Above the point that the middle of the slider's thumb has at that time. */
+  /** Create a mark above the centre of the slider's thumb at the time of the violation. */
   makeMark(breach) {
     const mark = element("i");
     const part = breach.time / (DATA.end || 1);

@@ -1,4 +1,4 @@
-// Colours for canvases, from the style sheet, and read again when the scheme changes.
+// Colours for canvases, read from the style sheet and reloaded when the colour scheme changes.
 
 const colours = {};
 
@@ -10,7 +10,7 @@ function readColours() {
   }
 }
 
-/** A canvas in its size on the screen, cleared, with a unit of one CSS pixel. */
+/** Resize a canvas to its size on screen, clear it, and scale it to CSS pixels. */
 function freshCanvas(canvas) {
   const ratio = window.devicePixelRatio || 1;
   const { clientWidth: width, clientHeight: height } = canvas;

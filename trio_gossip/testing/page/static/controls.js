@@ -1,4 +1,4 @@
-// What a person can do: slider, keys, buttons, and the part of the address after the "#".
+// User controls: the slider, keyboard shortcuts, buttons, and the URL fragment.
 
 const SPEEDS = [0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1, 2, 5, 10];
 
@@ -19,11 +19,11 @@ function fillHeading() {
   find("kinds").append(...KINDS.map(makeKind), makeLost());
   find("speed").append(...SPEEDS.map((speed) => new Option(`${speed}×`, speed)));
   const options = DATA.names.map((name, node) => new Option(name, node));
-  find("observer").append(new Option("all together", NOBODY), ...options);
+  find("observer").append(new Option("all members", NOBODY), ...options);
   find("slider").max = DATA.end;
 }
 
-/** A line of the legend of packets, which also switches the kind on and off. */
+/** Create a row of the packet legend, with a checkbox that toggles that kind. */
 function makeKind(kind, at) {
   const row = element("li");
   const label = element("label");
@@ -91,7 +91,7 @@ function toMilestone(direction) {
   if (next !== undefined) view.seek(next);
 }
 
-/** From one member to the next, with "all together" between the last and the first. */
+/** Select the next or previous member, with "all members" between the last and the first. */
 function chooseNext(by) {
   const count = DATA.names.length + 1;
   view.choose(((view.observer + 1 + by + count) % count) - 1);
@@ -122,7 +122,7 @@ function onKey(event) {
   remember();
 }
 
-/** Follow "#t=12.5&node=n003&speed=0.1&list=all&play=1". */
+/** Apply a URL fragment such as "#t=12.5&node=n003&speed=0.1&list=all&play=1". */
 function readAddress() {
   const wanted = new URLSearchParams(location.hash.slice(1));
   const node = wanted.has("node") ? DATA.names.indexOf(wanted.get("node")) : view.observer;
@@ -135,7 +135,7 @@ function readAddress() {
   if (wanted.get("play") === "1") play(true);
 }
 
-/** Keep time and observer in the address, so that it can be handed on. */
+/** Store the time and observer in the URL, so that the link can be shared. */
 function remember() {
   if (player.playing) return;
   const wanted = new URLSearchParams({ t: view.time.toFixed(3) });
@@ -166,8 +166,8 @@ function listen() {
   };
 }
 
-/** Where something is to be seen at once: where a rule was broken, or just after the first
- * suspicion, or when all agreed. */
+/** Return the initial time to show: the first violation, else just after the first suspicion,
+ * else just after the first agreement. */
 function firstTime() {
   if (DATA.breaches.length) return DATA.breaches[0].time;
   const first = DATA.milestones.find((each) => each.tone === "suspect")

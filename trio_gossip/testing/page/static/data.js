@@ -1,4 +1,4 @@
-// What the page shows: read once, with times in seconds and columns as typed arrays.
+// The page's data, parsed once, with times in seconds and columns as typed arrays.
 
 const STATES = ["unknown", "alive", "suspect", "failed", "left"];
 const [UNKNOWN, ALIVE, SUSPECT, FAILED, LEFT] = STATES.keys();
@@ -51,7 +51,7 @@ function readRumour(raw, seconds) {
   };
 }
 
-/** Times in seconds from the differences in ticks. */
+/** Decode delta-encoded ticks into times in seconds. */
 function addUp(steps, tick) {
   const times = new Float64Array(steps.length);
   let ticks = 0;
@@ -62,7 +62,7 @@ function addUp(steps, tick) {
   return times;
 }
 
-/** How many of the sorted times are not after `time`. */
+/** Count the sorted times that are at or before `time`, by binary search. */
 function countUntil(times, time) {
   let low = 0;
   let high = times.length;

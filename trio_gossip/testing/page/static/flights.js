@@ -1,8 +1,8 @@
-// Packets under way: a head that moves along a curve, and a tail. What is lost ends in a cross.
+// Packets in flight, drawn as a head and a tail that move along a curve. Lost ones end in a cross.
 
-const SEEN_SECONDS = 0.4; // a packet of a millisecond is drawn for so long
-const LOST_AT = 0.55; // part of the way on which a lost packet vanishes
-const TAIL = 0.3; // part of the way that the tail takes
+const SEEN_SECONDS = 0.4; // minimum time for which a packet is drawn, in real seconds
+const LOST_AT = 0.55; // fraction of the path at which a lost packet vanishes
+const TAIL = 0.3; // length of the tail, as a fraction of the path
 
 class Flights {
   constructor(canvas, ring) {
@@ -11,7 +11,7 @@ class Flights {
     this.longest = DATA.packets.took.reduce((most, took) => Math.max(most, took), 0);
   }
 
-  /** Draw what is under way at a time; `speed` is virtual seconds for each second of a viewer. */
+  /** Draw the packets in flight at `time`. `speed` is in virtual seconds per real second. */
   show(time, speed, shown, observer) {
     const { context } = freshCanvas(this.canvas);
     const least = SEEN_SECONDS * speed;
@@ -63,7 +63,7 @@ class Flights {
     return flight.lost ? Math.min(flight.progress, LOST_AT) : flight.progress;
   }
 
-  /** The whole way, or with `begin` null only the tail behind the head. */
+  /** Stroke each path from `begin`, or only the tail behind the head if `begin` is null. */
   strokeParts(context, flights, begin, endOf) {
     context.beginPath();
     for (const flight of flights) {
@@ -90,7 +90,7 @@ class Flights {
     context.stroke();
   }
 
-  /** The way of a packet: a curve bent to the centre, and there and back are two ways. */
+  /** Return a packet's path: a curve bent towards the centre, different for each direction. */
   wayOf(at) {
     const from = this.ring.places[DATA.packets.sources[at]];
     const to = this.ring.places[DATA.packets.targets[at]];
@@ -106,14 +106,14 @@ class Flights {
     return blend(this.wayOf(at), part, part);
   }
 
-  /** A part of the way, which is such a curve again. */
+  /** Return a section of the path, which is also a quadratic curve. */
   partOf(at, begin, end) {
     const way = this.wayOf(at);
     return { from: blend(way, begin, begin), bend: blend(way, begin, end), to: blend(way, end, end) };
   }
 }
 
-/** The blossom of a quadratic curve: with equal parts a point on it, else a point of control. */
+/** Evaluate a quadratic curve's blossom: a curve point for equal arguments, else a control point. */
 function blend({ from, bend, to }, one, other) {
   const [first, middle, last] = [
     (1 - one) * (1 - other), one * (1 - other) + other * (1 - one), one * other,

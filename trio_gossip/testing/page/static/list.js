@@ -1,4 +1,4 @@
-// The list of events: of thousands of rows only those in sight exist.
+// The event list. It can have thousands of rows, so only the visible rows are rendered.
 
 const ROW_HEIGHT = 23;
 const ROWS_BEYOND = 12;
@@ -17,7 +17,7 @@ class EventList {
     });
   }
 
-  /** Take other rows: milestones, or all changes, of one member if one is chosen. */
+  /** Load the milestones or all changes, limiting changes to the selected member if there is one. */
   fill(filter, observer) {
     this.rows = filter === "milestones" ? DATA.milestones : this.changesOf(observer);
     this.times = Float64Array.from(this.rows, (row) => row.time);

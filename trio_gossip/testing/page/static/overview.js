@@ -1,6 +1,6 @@
-// The whole run above the slider: load, the share of right beliefs, and what was done when.
+// The timeline above the slider: packet load, the fraction of correct beliefs, and milestones.
 
-const THUMB = 8; // half of a slider's thumb: its middle never reaches the very ends
+const THUMB = 8; // half the width of the slider's thumb, whose centre never reaches the ends
 
 class Overview {
   constructor(canvas, seek) {
@@ -32,7 +32,7 @@ class Overview {
   }
 
   drawShares(context, step, height) {
-    // The root makes small disagreements visible: 3 of 100 members failed is 3 % of all beliefs.
+    // The square root magnifies small disagreements: 3 failures in 100 members are 3% of beliefs.
     context.strokeStyle = colours.alive;
     context.lineWidth = 2;
     context.beginPath();
@@ -44,7 +44,7 @@ class Overview {
     context.stroke();
   }
 
-  /** A tick at the foot, and for an end or a fault a line over the whole height. */
+  /** Draw a tick at the bottom, or a full-height line for a process end, fault or violation. */
   drawMark(context, x, tone, height) {
     const tall = ["end", "fault", "broken"].includes(tone);
     const colour = { end: colours.down, broken: colours.failed, fault: colours.accent, agreed: colours.alive }[tone];

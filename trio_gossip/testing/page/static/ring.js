@@ -1,7 +1,7 @@
-// The members on their circle: colour is the state, the rim says how many believe what.
+// The ring of members. The colour shows a member's state, and the rim shows how others see it.
 
 const LABEL_SPACE = 11; // pixels of the circle that a label needs
-const LEVEL_SPACE = 56; // with so much, labels need not be turned
+const LEVEL_SPACE = 56; // pixels per member from which labels can stay horizontal
 const RIM = ["alive", "suspect", "failed", "left"];
 
 class Ring {
@@ -34,7 +34,7 @@ class Ring {
     return { group, title, shares, ...parts, shown: "" };
   }
 
-  /** Put everything where it belongs in the size that there is now. */
+  /** Lay out the ring for the current size. */
   place() {
     const { clientWidth: width, clientHeight: height } = this.svg;
     if (!width || !height) return;
@@ -71,7 +71,7 @@ class Ring {
     node.label.textContent = name.length > longest ? `${name.slice(0, longest - 1)}…` : name;
   }
 
-  /** Outside of the circle: along the radius, or level where there is room. */
+  /** Place a label outside the circle: radially, or horizontally if there is room. */
   placeLabel(node, angle, dx, dy) {
     const flipped = dx < -1e-9;
     const turn = (angle * 180) / Math.PI + (flipped ? 180 : 0);
@@ -84,7 +84,7 @@ class Ring {
     node.label.setAttribute("text-anchor", upright ? "middle" : anchor);
   }
 
-  /** Colour all members as one observer, or all together, see them. */
+  /** Colour the members as seen by one observer, or by all members combined. */
   show(beliefs, observer) {
     this.nodes.forEach((node, at) => {
       const all = observer === NOBODY;
@@ -108,7 +108,7 @@ class Ring {
     node.title.textContent = `${DATA.names[at]}: ${STATE_WORDS[state]}${ended ? " (has ended)" : ""}`;
   }
 
-  /** The rim, clockwise from the top: the share of running others that believe each state. */
+  /** Draw the rim, clockwise from the top: the fraction of other members that see each state. */
   showShares(node, tally) {
     const all = tally.reduce((sum, count) => sum + count, 0);
     let begin = 0;

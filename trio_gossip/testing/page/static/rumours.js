@@ -1,13 +1,13 @@
-// For each member that ended, or was accused: who knew it when, as a curve with its moments.
+// A dissemination curve for each member that ended or was accused, with its key times marked.
 
 const RUMOURS_SHOWN = 40;
 
-/** When a rumour came to its end; null if it did not. */
+/** Return the time at which a rumour was resolved, or null if it never was. */
 function closedAt(rumour) {
   return rumour.known ?? rumour.refuted ?? rumour.restarted;
 }
 
-/** How it came to its end: a word unless all know, and the time. */
+/** Return a rumour's outcome as a label (empty if all members learned of it) and a time. */
 function outcomeOf(rumour) {
   if (rumour.known !== null) return ["", rumour.known];
   if (rumour.refuted !== null) return ["cleared", rumour.refuted];
@@ -30,7 +30,7 @@ class Rumours {
     verdict.append(...this.verdictParts(shown.length));
   }
 
-  /** Ends first; then accusations of members that ran, by how far they went. */
+  /** Return the rumours to show: real ends first, then false accusations by how far they spread. */
   mostImportant() {
     const rank = (rumour) => (rumour.ended === null && rumour.left === null ? 1 : 0);
     const sorted = [...DATA.rumours].sort(
@@ -40,7 +40,7 @@ class Rumours {
     return sorted.slice(0, RUMOURS_SHOWN);
   }
 
-  /** The part of the run that all curves show: from the first news until the last was known. */
+  /** Return the time span of the curves: from the first rumour's start to the last one's end. */
   spanOf(shown) {
     const begins = shown.map((rumour) => rumour.began);
     const ends = shown.map((rumour) => closedAt(rumour) ?? DATA.end);
@@ -83,13 +83,13 @@ class Rumours {
     return box;
   }
 
-  /** The moments in columns: when it ended, and how long after that the others came to know. */
+  /** Create the row of times: when the member ended, and how long the others took to find out. */
   factsOf(rumour, name) {
     const since = rumour.ended ?? rumour.left ?? rumour.began;
     const subject = element("b", name);
     subject.title = `See the cluster as ${name} sees it`;
     subject.addEventListener("click", () => this.choose(rumour.subject));
-    const begin = element("span", rumour.ended === null ? "runs" : secondsText(rumour.ended));
+    const begin = element("span", rumour.ended === null ? "running" : secondsText(rumour.ended));
     const [word, time] = outcomeOf(rumour);
     const last = element(word ? "i" : "span", `${word} ${afterText(time, since)}`.trim());
     const facts = element("div", "", "facts");
@@ -104,7 +104,7 @@ class Rumours {
     return facts;
   }
 
-  /** What the curve of one count covers, as steps. */
+  /** Create the filled area under the step curve of one count. */
   area(rumour, tone, countOf) {
     let path = `M${this.x(rumour.began).toFixed(1)} 100`;
     let height = 100;
@@ -131,7 +131,7 @@ class Rumours {
   }
 
   verdictParts(shown) {
-    // Who came back before all knew is no case of a detector that was too slow.
+    // A member that restarted before all others noticed does not count as a missed detection.
     const ended = DATA.rumours.filter((rumour) => rumour.ended !== null && rumour.left === null
       && (rumour.known !== null || rumour.restarted === null));
     const known = ended.filter((rumour) => rumour.known !== null);
@@ -145,10 +145,10 @@ class Rumours {
       }
       parts.push(". ");
     } else {
-      parts.push("Nobody ended. ");
+      parts.push("No member ended. ");
     }
     parts.push(
-      "Wrong accusations: ", element("b", countText(suspicions, "suspicion")),
+      "False positives: ", element("b", countText(suspicions, "suspicion")),
       ", ", element("b", countText(declarations, "declaration")), ".",
     );
     if (shown < DATA.rumours.length) {

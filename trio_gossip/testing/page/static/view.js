@@ -1,4 +1,4 @@
-// The page at one moment: all parts show the same time, observer and kinds of packets.
+// The page's state, which keeps all panels on the same time, observer and packet kinds.
 
 class View {
   constructor() {
@@ -86,7 +86,7 @@ class View {
 
   showCounts() {
     const { observer, beliefs } = this;
-    const name = observer === NOBODY ? "All together" : DATA.names[observer];
+    const name = observer === NOBODY ? "All members" : DATA.names[observer];
     this.find("states-title").textContent = observer === NOBODY ? name : `As ${name} sees it`;
     const counts = {};
     DATA.names.forEach((_, node) => {
@@ -102,7 +102,7 @@ class View {
     }
   }
 
-  /** The last milestone that is not a mere start, in words. */
+  /** Return the text of the most recent milestone. */
   phaseText() {
     const { milestones } = DATA;
     const times = (this.milestoneTimes ??= Float64Array.from(milestones, (each) => each.time));
@@ -114,17 +114,17 @@ class View {
     const { observer, beliefs } = this;
     const box = this.find("chosen");
     if (observer === NOBODY) {
-      const hint = element("p", "Rim: what the others believe. Cross: its process has ended. Click a member to see what it believes.");
+      const hint = element("p", "Rim: how others see the member. Cross: its process has ended. Click a member to see its view.");
       box.replaceChildren(hint);
       return;
     }
     const tally = beliefs.tally(observer);
     const held = RIM.filter((state) => tally[STATES.indexOf(state)])
       .map((state) => `${state} for ${tally[STATES.indexOf(state)]}`);
-    const life = ["has not started", "runs", "has ended"][beliefs.lives[observer]];
+    const life = ["not started", "running", "ended"][beliefs.lives[observer]];
     box.replaceChildren(
       element("strong", DATA.names[observer]),
-      element("p", `${life}; to the others it is ${held.join(", ") || "unknown"}`),
+      element("p", `${life}; seen as ${held.join(", ") || "unknown"}`),
     );
   }
 }

@@ -1,4 +1,4 @@
-// What is said in text. Names come from outside: they are only ever set as text, never as markup.
+// Text and element helpers. Names are untrusted, so they are only set as text, never as markup.
 
 const STATE_WORDS = {
   alive: "alive",
@@ -22,17 +22,17 @@ function secondsText(time, digits = 2) {
   return `${time.toFixed(digits)} s`;
 }
 
-/** How long after `since`; a dash for what never happened. */
+/** Format the delay after `since`, or a dash if `time` is null. */
 function afterText(time, since) {
   return time === null ? "–" : `+${secondsText(time - since)}`;
 }
 
-/** A number with its noun, which takes an s unless there is one. */
+/** Format a count with its noun, pluralized unless the count is 1. */
 function countText(count, noun) {
   return `${count} ${noun}${count === 1 ? "" : "s"}`;
 }
 
-/** One change of beliefs as a line. */
+/** Describe the view change at index `at` in one line. */
 function changeText(at) {
   const { operations, observers, subjects, reasons, reasonTexts, accusers, accuserTexts } =
     DATA.changes;
@@ -47,7 +47,7 @@ function changeText(at) {
     case UNKNOWN: return `${observer} forgets ${subject} (${because})`;
     case ALIVE: return `${observer} sees ${subject} alive (${because})`;
     case SUSPECT: return `${observer} suspects ${subject} (${because})`;
-    case FAILED: return `${observer} holds ${subject} for failed (${because})`;
+    case FAILED: return `${observer} declares ${subject} failed (${because})`;
     default: return `${observer} sees that ${subject} left (${because})`;
   }
 }
@@ -58,7 +58,7 @@ function changeTone(at) {
   return operation === ENDS ? "end" : STATES[operation];
 }
 
-/** An element with text and a class, both optional. */
+/** Create an HTML element with optional text and class. */
 function element(tag, text = "", className = "") {
   const made = document.createElement(tag);
   if (text) made.textContent = text;
@@ -66,7 +66,7 @@ function element(tag, text = "", className = "") {
   return made;
 }
 
-/** An element of a drawing. */
+/** Create an SVG element. */
 function drawn(tag, attributes = {}) {
   const made = document.createElementNS("http://www.w3.org/2000/svg", tag);
   for (const [name, value] of Object.entries(attributes)) made.setAttribute(name, value);
