@@ -298,7 +298,7 @@ def memberlist_streams(data):
     how = data[0] if data else 0
     accepted = bool(how & 1)
     sealer = MemberlistStreamSealer(
-        Keyring(KEYS[:2]), LABEL, accepted=accepted, takes_plain=bool(how & 2), entropy=Entropy(1)
+        Keyring(KEYS[:2]), LABEL, accepted=accepted, accepts_plain=bool(how & 2), entropy=Entropy(1)
     )
     us = Reader(sealer)
     if accepted and how & 4:

@@ -100,10 +100,10 @@ def test_the_interface_that_leads_to_the_seeds_is_told(monkeypatch, peers, keep,
     monkeypatch.setattr(advertising, "_source_towards", lambda host, _: ROUTES.get(host))
     told, places = Address("10.1.0.2", 7946), [Address(host, 1) for host in peers]
     families = {advertising.socket.AF_INET}
-    assert advertising.find_again(told, places, families, keep=keep) == Address(found, 7946)
+    assert advertising.refresh_advertised(told, places, families, keep=keep) == Address(found, 7946)
 
 
 def test_a_process_without_files_keeps_its_address():
     told, families = Address("127.0.0.1", 7946), {advertising.socket.AF_INET}
     with no_files_left():
-        assert advertising.find_again(told, [], families, keep=False) == told
+        assert advertising.refresh_advertised(told, [], families, keep=False) == told

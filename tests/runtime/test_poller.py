@@ -176,7 +176,7 @@ def test_sealed_records_are_read_in_bounded_parts_and_a_forged_one_ends_the_stre
             EncryptedStream(
                 stream,
                 StreamSealer(Keyring([bytes(range(32))]), accepted=stream is inner[0]),
-                troubled=troubles.append,
+                on_error=troubles.append,
             )
             for stream in inner
         )

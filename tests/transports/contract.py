@@ -1,7 +1,7 @@
-"""The contract of :class:`trio_gossip.transport.Transport` as tests, for anybody's transport.
+"""A reusable contract test suite for implementations of :class:`trio_gossip.transport.Transport`.
 
-Subclass :class:`TransportContract` in a test module, say how to open two transports that reach
-each other, and pytest with pytest-trio (``trio_mode = true``) runs every rule on them::
+Subclass :class:`TransportContract` in a test module and define how to open two transports that can
+reach each other. pytest with pytest-trio (``trio_mode = true``) then checks every rule on them::
 
     class TestMine(TransportContract):
         @asynccontextmanager
@@ -9,9 +9,9 @@ each other, and pytest with pytest-trio (``trio_mode = true``) runs every rule o
             async with await open_mine() as left, await open_mine() as right:
                 yield left, right
 
-The two must lose nothing while little is sent. This file and the folder ``rules`` beside it need
-only trio, trio-gossip and ``trio.testing``: copy both, or import them where the repository is at
-hand. The imports between them are relative, so that the copy can lie anywhere.
+The pair must not lose packets under light load. This file and the ``rules`` folder beside it depend
+only on trio, trio-gossip and ``trio.testing``. Copy both, or import them from a checkout of the
+repository. They use relative imports, so a copy works in any package.
 """
 
 from __future__ import annotations
@@ -34,15 +34,18 @@ S = TypeVar("S")
 class TransportContract(
     AddressRules, SendingRules, ReceivingRules, DiallingRules, StreamRules, ClosingRules
 ):
-    """Every rule of the contract. Override :meth:`open_pair`, and what else differs for you:
-    the attributes and methods of :class:`.rules.base.Rules`.
+    """The tests for every rule of the transport contract.
+
+    Override :meth:`open_pair`. If your transport needs other defaults, also override the attributes
+    and methods of :class:`.rules.base.Rules`.
     """
 
 
 def on_autojump_clock(suite: type[S]) -> type[S]:
-    """Decorates a subclass for a network without real time: its tests jump over every wait.
+    """Make the tests of a subclass skip all waits. Use as a decorator, for simulated networks.
 
-    pytest-trio takes a clock only from the arguments of a test, so each test gets one more.
+    pytest-trio finds a clock only among a test's arguments, so this adds an ``autojump_clock``
+    argument to each test.
     """
     for name in dir(suite):
         if name.startswith("test_"):
@@ -55,6 +58,6 @@ def _with_clock(test: Callable[[Any], Awaitable[None]]) -> Callable[..., Awaitab
         assert trio.lowlevel.current_clock() is autojump_clock
         await test(self)
 
-    # Not functools.wraps: pytest would follow it to the arguments of the inner function.
+    # Avoid functools.wraps: pytest would follow it and use the inner function's signature.
     clocked.__name__, clocked.__doc__ = test.__name__, test.__doc__
     return clocked

@@ -1,4 +1,4 @@
-"""One task at a time: the guard around calls that two tasks must not make at once."""
+"""A guard against concurrent calls from two tasks."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ if TYPE_CHECKING:
 
 
 class ConflictDetector:
-    """Refuses a second task inside a ``with`` block, as trio's own resources do.
+    """A context manager that only one task may be inside at a time, as in trio's own resources.
 
     Raises:
-        trio.BusyResourceError: from ``with``, with ``message``, while another task is inside.
+        trio.BusyResourceError: On entry, with ``message``, if another task is inside.
     """
 
     __slots__ = ("_busy", "_message")

@@ -165,11 +165,11 @@ def test_answers_to_strangers_use_up_no_nonces():
         raise AssertionError("a random nonce")
 
     cipher = MemberlistCipher(Keyring(KEYS), entropy=entropy)
-    first = cipher.seal_always_alike(b"no", b"label")
-    assert first == cipher.seal_always_alike(b"no", b"label")
+    first = cipher.seal_deterministic(b"no", b"label")
+    assert first == cipher.seal_deterministic(b"no", b"label")
     assert cipher.open_untrusted(first, b"label") == b"no"
     pairs = [(b"no", b"label"), (b"no", b"lab"), (b"yes", b"label"), (b"nol", b"abel")]
-    nonces = {cipher.seal_always_alike(*pair)[1:13] for pair in pairs}
+    nonces = {cipher.seal_deterministic(*pair)[1:13] for pair in pairs}
     assert len(nonces) == 4, "no nonce for two things: the tag's key would be out"
 
 

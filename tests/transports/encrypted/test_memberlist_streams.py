@@ -19,9 +19,9 @@ KEY, OTHER = b"k" * 16, b"o" * 32
 LABELS = st.binary(max_size=255)
 
 
-def end(*keys, label=b"", accepted=True, takes_plain=False):
+def end(*keys, label=b"", accepted=True, accepts_plain=False):
     ring = Keyring(keys or [KEY])
-    return MemberlistStreamSealer(ring, label, accepted=accepted, takes_plain=takes_plain)
+    return MemberlistStreamSealer(ring, label, accepted=accepted, accepts_plain=accepts_plain)
 
 
 def opener(*keys, label=b""):
@@ -134,10 +134,10 @@ PLAIN = b"\x06\x83"
 def test_a_plain_peer_is_taken_from_who_dials_and_where_that_is_allowed(label):
     header = label_header(label)
     broken(end(label=label), header + PLAIN, "does not seal")
-    dialled = end(label=label, accepted=False, takes_plain=True)
+    dialled = end(label=label, accepted=False, accepts_plain=True)
     assert dialled.can_seal
     assert not isinstance(broken(dialled, PLAIN, "does not seal"), PlainStreamError)
-    one = end(label=label, takes_plain=True)
+    one = end(label=label, accepts_plain=True)
     for at in range(len(header)):
         assert one.feed_untrusted(header[at : at + 1]) == b""
         assert not one.can_seal, "not before it is clear whether the peer seals"
@@ -148,7 +148,7 @@ def test_a_plain_peer_is_taken_from_who_dials_and_where_that_is_allowed(label):
 
 
 def test_a_peer_that_seals_is_served_sealed_where_plain_is_allowed():
-    one = end(takes_plain=True)
+    one = end(accepts_plain=True)
     assert not one.can_seal
     data = opener().seal(b"data")
     one.feed_untrusted(data[:1])
@@ -188,14 +188,14 @@ def test_after_a_good_frame_damage_is_called_damage():
 
 @pytest.mark.long
 @given(LABELS, st.booleans(), st.booleans(), st.lists(st.binary(max_size=99), max_size=5))
-def test_garbage_raises_nothing_else_and_yields_nothing(label, accepted, takes_plain, pieces):
+def test_garbage_raises_nothing_else_and_yields_nothing(label, accepted, accepts_plain, pieces):
     for head in (b"", label_header(label), label_header(label) + b"\x0a\0\0"):
-        one = end(label=label, accepted=accepted, takes_plain=takes_plain)
+        one = end(label=label, accepted=accepted, accepts_plain=accepts_plain)
         try:
             for piece in (head, *pieces):
                 assert one.feed_untrusted(piece) == b""
         except PlainStreamError:
-            assert (takes_plain, accepted) == (True, True)
+            assert (accepts_plain, accepted) == (True, True)
         except SealedStreamError:
             assert not one.may_end_here
 

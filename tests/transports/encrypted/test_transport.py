@@ -9,7 +9,7 @@ import trio.testing
 from tests.runtime.wrapping import WrappedTransport
 from tests.transports.encrypted_helpers import K1, K2, acquaint, sealing
 from trio_gossip_transports import EncryptedTransport, Key, Keyring, MemoryNetwork
-from trio_gossip_transports._encrypted.transport import DRAIN_BATCHES_MAX, TROUBLE_SECONDS
+from trio_gossip_transports._encrypted.transport import DRAIN_BATCHES_MAX, LOG_INTERVAL_SECONDS
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
@@ -109,7 +109,7 @@ async def test_one_line_a_minute_says_that_a_peer_has_another_key_or_label(
     told = sorted([f"a:7946 {there}", *([f"b:7946 {here}"] if here else [])])
     assert sorted(caplog.messages) == told
     assert {record.levelno for record in caplog.records} == {logging.WARNING}
-    await trio.sleep(TROUBLE_SECONDS)
+    await trio.sleep(LOG_INTERVAL_SECONDS)
     await talk(one, other, b"x")
     assert len(caplog.records) == 2 * len(told)
 

@@ -51,7 +51,7 @@ async def read_all(stream):
 
 def sealed(inner, *, accepted, **options):
     sealer = StreamSealer(Keyring([K1]), accepted=accepted)
-    return EncryptedStream(inner, sealer, troubled=lambda error: None, **options)
+    return EncryptedStream(inner, sealer, on_error=lambda error: None, **options)
 
 
 def raw_pair():
@@ -358,7 +358,7 @@ async def test_a_plain_stream_bears_the_label_in_the_format_of_memberlist(networ
 
 async def test_a_plain_stream_gives_no_more_than_was_asked_for():
     inner, other = trio.testing.memory_stream_pair()
-    ours = sealed(inner, accepted=True, takes_plain=lambda: True)
+    ours = sealed(inner, accepted=True, accepts_plain=lambda: True)
     for _ in range(2):
         await other.send_all(b"plain words")
         assert [await ours.receive_some(n) for n in (5, 1, 100)] == [b"plain", b" ", b"words"]

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from tests.transports.encrypted_helpers import K1, K2, K3, sealing
 from tests.transports.tls_helpers import named
 from trio_gossip_transports import Key, Keyring, KeyringError, MemoryNetwork, TLSTransport
-from trio_gossip_transports._keyring.keyring import FELLOWS_SECONDS, KEYS_MAX, RETIRED_MAX
+from trio_gossip_transports._keyring.keyring import HANDOVER_SECONDS, KEYS_MAX, RETIRED_MAX
 from trio_gossip_transports._keyring.store import KeyringStore
 
 ID1, ID2, ID3 = (Key(each).id for each in (K1, K2, K3))
@@ -154,7 +154,7 @@ def test_a_ring_that_was_replaced_brings_up_those_with_its_former_primary_for_a_
     assert ring.list() == (Key(K2),)
     assert ring.find_retired(ID1) == Key(K1)
     assert ring.find_retired(ID3) is None, "nobody was let in with that one"
-    now[0] += FELLOWS_SECONDS
+    now[0] += HANDOVER_SECONDS
     assert ring.find_retired(ID1) is None
 
 

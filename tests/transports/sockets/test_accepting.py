@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from trio_gossip_transports import open_socket_transport
-from trio_gossip_transports._sockets.accept import IN_A_ROW
+from trio_gossip_transports._sockets.accept import ACCEPT_BATCH
 
 
 @pytest.mark.sockets
@@ -20,7 +20,7 @@ async def test_many_are_taken_in_one_turn_and_then_other_tasks_have_theirs():
 
     async with await open_socket_transport("127.0.0.1", 0) as transport:
         place = ("127.0.0.1", transport.local_address.port)
-        waiting = [socket.create_connection(place) for _ in range(3 * IN_A_ROW)]
+        waiting = [socket.create_connection(place) for _ in range(3 * ACCEPT_BATCH)]
         async with trio.open_nursery() as nursery:
             nursery.start_soon(look)
             for _ in waiting:
@@ -31,4 +31,4 @@ async def test_many_are_taken_in_one_turn_and_then_other_tasks_have_theirs():
             connection.close()
     between = set(seen) - {0, len(waiting)}
     assert between
-    assert between <= {IN_A_ROW, 2 * IN_A_ROW}
+    assert between <= {ACCEPT_BATCH, 2 * ACCEPT_BATCH}

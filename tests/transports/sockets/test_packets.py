@@ -60,13 +60,13 @@ async def test_packets_that_wait_are_not_returned_after_closing(here):
 
 # -- errors of the system ---------------------------------------------------------------
 
-BELATED = ["ECONNREFUSED", "EMSGSIZE", "ENETUNREACH", "EHOSTUNREACH", "EACCES"]
+DEFERRED_ICMP = ["ECONNREFUSED", "EMSGSIZE", "ENETUNREACH", "EHOSTUNREACH", "EACCES"]
 """Perhaps the answer to an earlier packet: that must not cost the next one."""
 
 
 @pytest.mark.parametrize(
     ("name", "times"),
-    [(name, 1) for name in ("EAGAIN", "ENOBUFS", "EPERM")] + [(name, 2) for name in BELATED],
+    [(name, 1) for name in ("EAGAIN", "ENOBUFS", "EPERM")] + [(name, 2) for name in DEFERRED_ICMP],
 )
 async def test_an_error_of_sending_is_a_counted_drop_as_soon_as_it_is_about_that_packet(
     here, name, times

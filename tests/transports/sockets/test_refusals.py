@@ -107,10 +107,10 @@ def test_what_is_no_refusal_or_finds_no_room_is_counted_and_refuses_nobody(monke
 
     with closing(socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as udp:
         queue = icmp.ErrorQueue(udp)
-    assert queue.is_open
+    assert queue.is_enabled
     queue._udp = Made()
     assert queue.read() == 9
-    assert queue.pop() == [Refused(Address(*target)) for target in targets[:2]]
+    assert queue.drain() == [Refused(Address(*target)) for target in targets[:2]]
     assert (queue.refused, queue.dropped) == (5, 2)
     assert queue.others == {"EHOSTUNREACH": 1, "ECONNREFUSED": 1}
 
@@ -135,7 +135,7 @@ async def test_a_kernel_that_refuses_the_option_is_no_fault(monkeypatch):
 
     monkeypatch.setattr(socket, "socket", Old)
     async with await open_socket_transport(LOOPBACK, 0) as transport:
-        assert not transport._errors.is_open
+        assert not transport._errors.is_enabled
         make_flaky(transport, "_udp", recvfrom=[errno.ECONNREFUSED])
         transport.send_packet(b"x", transport.local_address)
         assert await receive(transport) == [b"x"]

@@ -12,7 +12,7 @@ from tests.transports.tls_helpers import OTHER_CA, Pair, contexts, expired, name
 from trio_gossip.transport import DialError
 from trio_gossip_transports import MemoryNetwork, TLSTransport, open_socket_transport
 from trio_gossip_transports._tls import accept as tls_accepting
-from trio_gossip_transports._tls.stream import FAREWELL_SECONDS
+from trio_gossip_transports._tls.stream import CLOSE_SECONDS
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
@@ -200,7 +200,7 @@ async def test_closing_waits_a_second_at_most_for_a_peer_that_does_not_read(pair
     async with trio.open_nursery() as nursery:
         nursery.start_soon(send_for_ever)
         await trio.sleep(1)
-        with trio.fail_after(FAREWELL_SECONDS + 0.1):
+        with trio.fail_after(CLOSE_SECONDS + 0.1):
             await ours.aclose()
 
 

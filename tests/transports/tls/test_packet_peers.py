@@ -214,7 +214,7 @@ async def test_a_bug_in_one_connection_ends_only_that_one(street, caplog, step):
 
     setattr(a._pool, step, broken)
     a.send_packet(b"x", at("b"), "b")
-    await trio.sleep(packets.REST_SECONDS + 0.1)
+    await trio.sleep(packets.BACKOFF_SECONDS + 0.1)
     assert "ZeroDivisionError" in caplog.text
     assert pool(a).links == (step == "_dial")  # which is not tried again at once
     a.send_packet(b"y", at("b"), "b")

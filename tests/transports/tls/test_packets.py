@@ -102,11 +102,11 @@ def test_the_youngest_open_connection_is_taken():
 
 def test_what_is_placed_at_an_address_ends_the_rest_there_only():
     resting, open_one = link_to_b("b", is_open=False), link_to_b("c", "c")
-    resting.rest(5.0)
+    resting.back_off(5.0)
     found = table_of(resting, open_one)
     came = link_to_b(None, "b", is_accepted=True)
     found.add_accepted(came)
-    found.place(came, at("b"))
+    found.set_address(came, at("b"))
     assert set(found.all) == {open_one, came}
     for _ in range(2):
         found.forget(came)
@@ -156,7 +156,7 @@ async def test_a_dial_that_hangs_is_given_up(street):
     await trio.sleep(packets.DIAL_SECONDS + 0.1)
     assert pool(a).dropped == {"unreachable": 1}
     street.network.heal()
-    await trio.sleep(packets.REST_SECONDS)
+    await trio.sleep(packets.BACKOFF_SECONDS)
     a.send_packet(b"found", at("b"), "b")
     assert await heard(b) == [b"found"]
 
@@ -168,7 +168,7 @@ async def test_a_connection_that_breaks_is_made_anew(street):
         assert await received(b)
         await b.aclose()
         b = street.member("b")
-        await trio.sleep(packets.REST_SECONDS + 0.1)
+        await trio.sleep(packets.BACKOFF_SECONDS + 0.1)
     assert pool(a).opened == 3
     assert sum(pool(a).closed.values()) == 3
 
@@ -229,7 +229,7 @@ async def test_a_connection_that_is_never_idle_grows_no_older_than_others():
 
     busy.put(b"first")
     with trio.fail_after(10):
-        await busy.write(Stream(), idle=60.0, life=5.0)
+        await busy.write(Stream(), idle=60.0, lifetime=5.0)
     assert not busy.serves("b")
 
 
@@ -239,7 +239,7 @@ async def test_new_certificates_hold_for_packets_at_once(street):
     async with b:
         a.send_packet(b"1", at("b"), "b")
         assert await received(b)
-        await trio.sleep(packets.REST_SECONDS_MAX)  # younger ones count as broken
+        await trio.sleep(packets.BACKOFF_SECONDS_MAX)  # younger ones count as broken
         b.reload(*contexts("c"))
         await trio.sleep(2)
         assert pool(a).links == pool(b).links == 0

@@ -1,1 +1,1 @@
-"""AES-GCM over any other transport."""
+"""Shared-key encryption (AES-GCM) over any other transport."""

@@ -1,4 +1,8 @@
-"""Sealed datagrams and streams over any other transport: :class:`EncryptedTransport`."""
+""":class:`EncryptedTransport`: authenticated encryption over any other transport.
+
+The wire formats are implemented without I/O in ``sealing/``. This module connects them to the inner
+transport, and handles the rollout modes, fetching keys after a missed rotation, and logging.
+"""
 
 from __future__ import annotations
 
@@ -36,23 +40,26 @@ if TYPE_CHECKING:
     from trio_gossip_transports._encrypted.sealing.base import PacketSealer
 
 LABEL_BYTES_MAX: Final = 255
-"""Longest label, as in memberlist. A longer one raises :exc:`ValueError`."""
+"""Maximum label length, as in memberlist. A longer label raises :exc:`ValueError`."""
 
 DRAIN_BATCHES_MAX: Final = 8
-"""Batches without a valid packet after which one read gives up, so that a flood cannot stall it."""
+"""Maximum number of batches without a valid packet that one read processes, so that a flood cannot
+stall the caller.
+"""
 
 PACKET_LIMIT_MIN: Final = 64
-"""What the transport below must take in a packet at least: the handshake needs 51 bytes. Less
-raises :exc:`ValueError`."""
+"""Minimum packet limit of the inner transport; the handshake needs 51 bytes. A lower limit raises
+:exc:`ValueError`.
+"""
 
-TROUBLE_SECONDS: Final = 60.0
-"""A kind of trouble with peers is logged once in so many seconds; the rest is counted."""
+LOG_INTERVAL_SECONDS: Final = 60.0
+"""Minimum interval between log lines for the same kind of peer error. The rest are only counted."""
 
 _NO_DROPS: Final = frozenset(
     {"hello_sent", "reset", "notice", "handshake_given_up", "senders_admitted"}
     | {"senders_forgotten", "newcomers_forgotten", "receivers_forgotten"}
 )
-"""Counters of a sealer that tell of handshakes and peers, and of no datagram that was lost."""
+"""Sealer counters that record handshakes and sessions rather than dropped datagrams."""
 
 _log = logging.getLogger("trio_gossip_transports.encrypted")
 
@@ -60,13 +67,14 @@ _log = logging.getLogger("trio_gossip_transports.encrypted")
 @exported_from("trio_gossip_transports")
 @attrs.frozen
 class EncryptedStatistics:
-    """What an :class:`EncryptedTransport` did.
+    """Counters of an :class:`EncryptedTransport`.
 
     Attributes:
-        packets: what became of datagrams, by reason: ``replayed``, ``forged``, ``unsealed``,
-            ``unknown_key``, ``unknown_token`` and more; good ones are not counted here.
-        streams: streams that failed, by what was wrong with the peer.
-        inner: statistics of the transport below.
+        packets: Dropped datagrams and handshake events, by reason: ``replayed``, ``forged``,
+            ``unsealed``, ``unknown_key``, ``unknown_token`` and others. Valid data packets are not
+            counted here.
+        streams: Failed streams, by a short description of the peer's error.
+        inner: The statistics of the inner transport.
     """
 
     packets: Mapping[str, int]
@@ -75,34 +83,37 @@ class EncryptedStatistics:
 
     @property
     def packets_dropped(self) -> Mapping[str, int]:
-        """Those of ``packets`` that were not sent or not taken."""
+        """Return the entries of ``packets`` that count dropped datagrams, in either direction."""
         return {kind: count for kind, count in self.packets.items() if kind not in _NO_DROPS}
 
 
 @exported_from("trio_gossip_transports")
 class EncryptedTransport(Transport[EncryptedStatistics]):
-    """Encrypts and authenticates all packets and streams with the keys of a keyring.
+    """A wrapper that encrypts and authenticates all packets and streams with shared keys.
 
-    Both the name of the format and the label must be the same in the whole cluster. It owns the
-    transport below: closing this one closes that one.
+    All members of a cluster must use the same ``sealing`` format and the same ``label``. The
+    wrapper owns the inner transport, and closes it when it is closed itself.
 
     Args:
-        inner: any transport.
-        keyring: may be changed at any time; what follows uses the new keys. None encrypts nothing
-            and only prefixes the label, which needs ``sealing="memberlist"``.
-        label: separates clusters that share a key. At most 255 bytes; bound into every packet and
-            stream. Never sent by ``"native"``; in the clear before each packet in the other format.
-        sealing: ``"native"``: sessions, keys of each sender, replay windows. ``"memberlist"``: its
-            encryption version 1, for clusters that speak its wire. That has no protection against
-            replays, no end marks on streams, and a limit of 2**32 messages of the whole cluster for
-            each key. A peer with another key or label is answered on streams only. Unencrypted
-            traffic bears the label too.
-        accept_plain: also accept unencrypted traffic; use it while you roll out encryption.
-        send_plain: send unencrypted; the first step of such a rollout.
+        inner: The transport to wrap.
+        keyring: The keys. Changes to the keyring apply to subsequent traffic. None disables
+            encryption and only prefixes the label, which requires a label and
+            ``sealing="memberlist"``.
+        label: Up to 255 bytes that separate clusters sharing a key. Every packet and stream
+            authenticates the label. The native format never sends it; the memberlist format sends
+            it unencrypted before each packet.
+        sealing: The encryption format. ``"native"`` has sessions, per-sender keys and replay
+            protection. ``"memberlist"`` is memberlist's encryption version 1, for clusters that use
+            its protocol. That format has no replay protection, does not detect a stream truncated
+            between frames, and allows 2**32 messages per key across the whole cluster. It notifies
+            a peer of a wrong key or label only on streams, and also puts the label on unencrypted
+            traffic.
+        accept_plain: Also accept unencrypted traffic. Use this while rolling out encryption.
+        send_plain: Send unencrypted traffic. This is the first step of such a rollout.
 
     Raises:
-        ValueError: the label is too long, there is no such format, or the transport below has no
-            room for the overhead in a packet.
+        ValueError: The label is too long, the format is unknown, or the inner transport's packet
+            limit is too small for the encryption overhead.
     """
 
     def __init__(
@@ -117,7 +128,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
     ) -> None:
         self._has_keys = keyring is not None
         if keyring is None and label and sealing == "memberlist":
-            keyring = Keyring([Key.generate()])  # which nobody else has
+            keyring = Keyring([Key.generate()])  # a placeholder that no peer has
             accept_plain = send_plain = True
         if not isinstance(keyring, Keyring):
             raise TypeError(f"keys come in a Keyring, not in {type(keyring).__name__}")
@@ -135,56 +146,59 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         self._sealer: PacketSealer = (
             NativeSealer(keyring, label) if self._is_native else MemberlistSealer(keyring, label)
         )
-        # Before what is plain, too: memberlist looks at the label whether it seals or not.
+        # Unencrypted traffic needs the label too: memberlist checks it with or without encryption.
         self._plain_header = b"" if self._is_native else label_header(label)
         if inner.packet_limit < max(PACKET_LIMIT_MIN, self._sealer.overhead + 1):
             raise ValueError(f"packets of {inner.packet_limit} bytes have no room for encryption")
         self._stream_counts: dict[str, int] = {}
-        self._throttle = LogThrottle(TROUBLE_SECONDS)
+        self._throttle = LogThrottle(LOG_INTERVAL_SECONDS)
         self._is_closed = False
 
     @property
     def local_address(self) -> Address:
-        """That of the transport below."""
+        """Return the local address of the inner transport."""
         return self._inner.local_address
 
     @property
     def advertise_address(self) -> Address:
-        """That of the transport below."""
+        """Return the advertised address of the inner transport."""
         return self._inner.advertise_address
 
     def address_for(self, peers: Sequence[Address], *, keep: bool) -> Address:
-        """That of the transport below."""
+        """Return the address that the inner transport advertises to ``peers``."""
         return self._inner.address_for(peers, keep=keep)
 
     @property
     def packet_limit(self) -> int:
-        """35 bytes less than the transport below takes; 29 and the label with ``memberlist``."""
+        """Return the inner limit minus 35 bytes, or minus 29 and the label header (memberlist)."""
         return self._inner.packet_limit - self._sealer.overhead
 
     @property
     def keyring(self) -> KeyringStore | None:
-        """The keys that :attr:`.Cluster.keys` changes; None without keys."""
+        """Return the key store that :attr:`.Cluster.keys` manages, or None without a keyring."""
         return self._store if self._has_keys else None
 
     def _key_fault(self) -> str:
-        """Keys must not travel in the clear, nor may just anybody send some."""
+        """Return why remote key changes are refused, or an empty string if they are allowed.
+
+        Keys must never be sent unencrypted, or accepted from an unauthenticated peer.
+        """
         if self.send_plain or self.accept_plain:
             return "it still sends or accepts unencrypted data"
         return ""
 
     @property
     def is_protected(self) -> bool:
-        """Whether all traffic must be encrypted now, or the transport below protects it."""
+        """Return whether encryption is currently enforced, or the inner transport is protected."""
         return not (self.accept_plain or self.send_plain) or self._inner.is_protected
 
     # -- datagrams ----------------------------------------------------------------------
 
     def send_packet(self, data: bytes, address: Address, peer_name: str | None = None) -> None:
-        """Encrypt and send one datagram; at first contact it waits for a round trip."""
+        """Encrypt and send one datagram. A first packet to a peer is queued for a handshake."""
         if len(data) > self.packet_limit:
             raise ValueError(f"a packet of {len(data)} bytes; the limit is {self.packet_limit}")
-        if self._is_closed:  # the transport below would not hear of a packet that has to wait
+        if self._is_closed:  # a queued packet never reaches the inner transport's own check
             raise trio.ClosedResourceError
         if self.send_plain:
             self._inner.send_packet(self._plain_header + data, address, peer_name)
@@ -193,28 +207,30 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             self._inner.send_packet(sealed, to, peer_name)
 
     async def receive_packets(self) -> list[Packet]:
-        """Wait for a datagram that is correctly encrypted."""
+        """Wait for at least one authentic datagram, and return a batch of decrypted packets."""
         while True:
             received = await self._inner.receive_packets()
             if not received:
-                return received  # there are refusals
-            packets = self._opened(received)
-            # Nothing but junk: look on without a turn of the event loop. Each of those has other
-            # work in it, and what a flood does not let us read in time the kernel drops.
+                return received  # an empty batch signals new refusals
+            packets = self._decrypt_batch(received)
+            # If the whole batch was invalid, keep reading without yielding. Each pass of the event
+            # loop runs other work, and during a flood the kernel drops what we do not read in time.
             packets = packets or self.receive_packets_nowait()
             if packets:
                 return packets
 
     def receive_packets_nowait(self) -> list[Packet]:
-        """What is there now; see :meth:`Transport.receive_packets_nowait`."""
+        """Return decrypted packets without waiting. See
+        :meth:`Transport.receive_packets_nowait`.
+        """
         for _ in range(DRAIN_BATCHES_MAX):
             batch = self._inner.receive_packets_nowait()
-            packets = self._opened(batch)
+            packets = self._decrypt_batch(batch)
             if packets or not batch:
                 return packets
         return []
 
-    def _opened(self, packets: list[Packet]) -> list[Packet]:
+    def _decrypt_batch(self, packets: list[Packet]) -> list[Packet]:
         now = trio.current_time()
         opened: list[Packet] = []
         sealer = self._sealer
@@ -222,51 +238,51 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             good, outgoing, trouble = sealer.open(data, source, now)
             if trouble is not None:
                 if trouble is Trouble.UNSEALED and self.accept_plain:
-                    sealer.counts["unsealed"] -= 1  # it was none that is no good
+                    sealer.counts["unsealed"] -= 1  # accepted, so not a drop
                     opened.append(Packet(data.removeprefix(self._plain_header), source))
                     continue
-                self._tell(str(source), trouble, now)
+                self._log_throttled(str(source), trouble, now)
             opened += [Packet(each, source) for each in good]
             for answer, to in outgoing:
                 self._inner.send_packet(answer, to)
         return opened
 
     def refusals_nowait(self) -> list[Refused]:
-        """Those of the transport below."""
+        """Return the refusals of the inner transport."""
         return self._inner.refusals_nowait()
 
     # -- streams ------------------------------------------------------------------------
 
     async def open_stream(self, address: Address, peer_name: str | None = None) -> Stream:
-        """Open a stream and shake hands; see :meth:`Transport.open_stream`.
+        """Open a stream and complete the handshake. See :meth:`Transport.open_stream`.
 
         Raises:
-            DialError: the peer has other keys or another label, or does not encrypt.
-            OSError: the transport below could not open it.
+            DialError: The peer has different keys or a different label, or does not encrypt.
+            OSError: The inner transport could not open the stream.
         """
         return await self.dial(address, peer_name, nothing)
 
     async def dial(
         self, address: Address, peer_name: str | None, connected: Callable[[], None]
     ) -> Stream:
-        """As :meth:`open_stream`; tells when the transport below has its stream."""
+        """Open a stream like :meth:`open_stream`, calling ``connected`` before the handshake."""
         if self.send_plain:
             return await self._open_plain(address, peer_name, connected)
         ring = self._keyring.snapshot
         try:
             return await self._open_sealed(address, peer_name, connected)
         except NewKeyringError as error:
-            # What was given to a ring that has changed since is no news: it may come from before a
-            # rotation, or from a peer that has the key that was just removed, and held the answer
-            # back.
+            # Ignore the keys if our keyring changed during the dial. They may predate a rotation,
+            # or come from a peer that holds the key just removed and delayed its response.
             if self._keyring.snapshot is ring:
-                self._take_over(error, address)
+                self._adopt_keys(error, address)
         try:
-            return await self._open_sealed(address, peer_name, nothing)  # it was told before
+            # `connected` was already called
+            return await self._open_sealed(address, peer_name, nothing)
         except NewKeyringError as error:
             raise DialError(DialFailure.HANDSHAKE, f"{address} {error}, again") from error
 
-    def _take_over(self, error: NewKeyringError, address: Address) -> None:
+    def _adopt_keys(self, error: NewKeyringError, address: Address) -> None:
         try:
             self._keyring.replace(error.keys)
         except KeyringError as fault:
@@ -284,7 +300,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             await trio.aclose_forcefully(stream)
             raise DialError(DialFailure.RESET, f"{address} closed the stream at once") from error
         except BaseException:
-            await abort_stream(stream)  # given up: a probe that waited in vain, more often than not
+            await abort_stream(stream)  # usually cancellation, of a probe that timed out
             raise
         return stream
 
@@ -292,7 +308,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         self, address: Address, peer_name: str | None, connected: Callable[[], None]
     ) -> EncryptedStream:
         inner = await self._inner.dial(address, peer_name, connected)
-        stream = self._sealed(inner, str(address), accepted=False)
+        stream = self._wrap_stream(inner, str(address), accepted=False)
         try:
             await stream.do_handshake()
         except NewKeyringError:
@@ -305,21 +321,21 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             await trio.aclose_forcefully(stream)
             raise DialError(DialFailure.RESET, f"{address}: {error}") from error
         except BaseException:
-            await abort_stream(stream)  # given up: a probe that waited in vain, more often than not
+            await abort_stream(stream)  # usually cancellation, of a probe that timed out
             raise
         return stream
 
     async def accept_stream(self) -> tuple[Stream, Address]:
-        """Accept a stream; it shakes hands when it is first read or written."""
+        """Accept a stream. Its handshake runs on the first read or write."""
         inner, source = await self._inner.accept_stream()
-        return self._sealed(inner, str(source), accepted=True), source
+        return self._wrap_stream(inner, str(source), accepted=True), source
 
-    def _sealed(self, inner: Stream, peer: str, *, accepted: bool) -> EncryptedStream:
-        def troubled(error: SealedStreamError) -> None:
+    def _wrap_stream(self, inner: Stream, peer: str, *, accepted: bool) -> EncryptedStream:
+        def on_error(error: SealedStreamError) -> None:
             self._stream_counts[str(error)] = self._stream_counts.get(str(error), 0) + 1
-            self._tell(peer, str(error), trio.current_time())
+            self._log_throttled(peer, str(error), trio.current_time())
 
-        def takes_plain() -> bool:
+        def accepts_plain() -> bool:
             return accepted and self.accept_plain
 
         sealer: StreamSealer | MemberlistStreamSealer
@@ -327,28 +343,28 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             sealer = StreamSealer(self._keyring, self._label, accepted=accepted)
         else:
             sealer = MemberlistStreamSealer(
-                self._keyring, self._label, accepted=accepted, takes_plain=takes_plain()
+                self._keyring, self._label, accepted=accepted, accepts_plain=accepts_plain()
             )
-        return EncryptedStream(inner, sealer, takes_plain=takes_plain, troubled=troubled)
+        return EncryptedStream(inner, sealer, accepts_plain=accepts_plain, on_error=on_error)
 
-    # -- the rest -----------------------------------------------------------------------
+    # -- logging, statistics and closing ------------------------------------------------
 
-    def _tell(self, peer: str, trouble: str, now: float) -> None:
-        """One line for a person, now and then."""
+    def _log_throttled(self, peer: str, trouble: str, now: float) -> None:
+        """Log a peer's error, at most once per ``LOG_INTERVAL_SECONDS`` for each kind."""
         if self._throttle.admits(trouble, now):
             _log.warning("%s %s", peer, trouble)
 
     async def resolve(self, address: Address) -> list[Address]:
-        """As the transport below does."""
+        """Resolve ``address`` with the inner transport."""
         return await self._inner.resolve(address)
 
     def statistics(self) -> EncryptedStatistics:
-        """What was dropped, and why."""
+        """Return the counts of dropped packets and failed streams, by reason."""
         return EncryptedStatistics(
             dict(self._sealer.counts), dict(self._stream_counts), self._inner.statistics()
         )
 
     async def aclose(self) -> None:
-        """Close the transport below."""
+        """Close the inner transport."""
         self._is_closed = True
         await self._inner.aclose()

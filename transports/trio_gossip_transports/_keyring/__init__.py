@@ -1,1 +1,1 @@
-"""Cluster keys: one key, a ring of keys, and the key file."""
+"""Shared cluster keys: the key, the keyring and the key file."""

@@ -1,7 +1,7 @@
-"""HKDF with SHA-256 (RFC 5869), as far as it is needed: outputs of at most one block.
+"""HKDF with SHA-256 (RFC 5869), limited to outputs of at most one block.
 
-``hmac.digest`` runs in C, in a tenth of the time of an HKDF object. A cluster key is uniformly
-random, so that one extraction when the key is loaded is enough for all.
+``hmac.digest`` runs in C and takes a tenth of the time of an HKDF object. A cluster key is
+uniformly random, so a single extract step when the key is loaded serves all derivations.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ _BLOCK: Final = 32
 
 
 def extract(secret: bytes) -> bytes:
-    """HKDF-Extract with this protocol's salt: 32 bytes."""
+    """Return the 32-byte result of HKDF-Extract with this protocol's salt."""
     return hmac.digest(_SALT, secret, "sha256")
 
 
 def expand(prk: bytes, info: bytes, size: int) -> bytes:
-    """HKDF-Expand: at most 32 bytes for one purpose.
+    """Derive up to 32 bytes for the purpose ``info`` with HKDF-Expand.
 
     Raises:
-        ValueError: more bytes than one block has.
+        ValueError: ``size`` is not between 1 and 32.
     """
     if not 0 < size <= _BLOCK:
         raise ValueError(f"from 1 to {_BLOCK} bytes can be derived, not {size}")

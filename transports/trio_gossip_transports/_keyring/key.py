@@ -1,4 +1,4 @@
-"""One key of a cluster: :class:`Key`. It never shows its secret unless it is asked for."""
+""":class:`Key`: a shared cluster key that reveals its secret only on explicit request."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ from trio_gossip._util.exports import exported_from
 from trio_gossip_transports._keyring.hkdf import expand, extract
 
 KEY_SIZES: Final = (16, 24, 32)
-"""Bytes of AES-128, AES-192 and AES-256."""
+"""Key sizes in bytes for AES-128, AES-192 and AES-256."""
 
 
 @exported_from("trio_gossip_transports")
 class Key:
     """A secret of 16, 24 or 32 bytes that all members of a cluster share.
 
-    Keys compare by their secret. ``repr`` and ``str`` show the id alone.
+    Keys are equal if their secrets are equal. ``repr`` and ``str`` show only the ID and the size.
 
     Args:
-        secret: the bytes.
+        secret: The raw key.
 
     Raises:
-        ValueError: another length.
-        TypeError: no bytes.
+        ValueError: ``secret`` has another length.
+        TypeError: ``secret`` is not bytes.
     """
 
     __slots__ = ("_prk", "_secret", "id")
@@ -33,7 +33,7 @@ class Key:
     _prk: bytes
     _secret: bytes
     id: bytes
-    """Four bytes that name the key in the clear, a one-way hash of it."""
+    """A four-byte identifier, derived from the key by a one-way hash and sent unencrypted."""
 
     def __init__(self, secret: bytes) -> None:
         _check(secret)
@@ -43,7 +43,7 @@ class Key:
 
     @classmethod
     def generate(cls, size: int = 32) -> Self:
-        """A new key from the operating system's generator.
+        """Generate a key of ``size`` bytes with the operating system's random generator.
 
         Raises:
             ValueError: ``size`` is not 16, 24 or 32.
@@ -54,10 +54,11 @@ class Key:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Read base64, with or without padding at its end.
+        """Parse a key from base64, with or without padding.
 
         Raises:
-            ValueError: it is no base64 of 16, 24 or 32 bytes. The text is not in the message.
+            ValueError: ``text`` is not the base64 of 16, 24 or 32 bytes. The message does not
+                include the text.
         """
         plain = text.strip().rstrip("=")
         try:
@@ -68,21 +69,23 @@ class Key:
 
     @property
     def secret(self) -> bytes:
-        """The bytes. Do not print them."""
+        """Return the raw secret. Do not print or log it."""
         return self._secret
 
     @property
     def text(self) -> str:
-        """The secret as base64. Do not print it."""
+        """Return the secret as base64. Do not print or log it."""
         return base64.b64encode(self._secret).decode()
 
     @property
     def fingerprint(self) -> str:
-        """The id as hexadecimal, for people: safe to print."""
+        """Return the ID in hexadecimal, which is safe to print."""
         return self.id.hex()
 
     def derive(self, purpose: bytes, size: int | None = None) -> bytes:
-        """A key for one purpose (HKDF-Expand, RFC 5869); as long as this one by default."""
+        """Derive a subkey for ``purpose`` (HKDF-Expand, RFC 5869), by default of this key's
+        size.
+        """
         return expand(self._prk, purpose, len(self._secret) if size is None else size)
 
     def __eq__(self, other: object) -> bool:

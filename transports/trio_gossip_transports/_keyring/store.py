@@ -1,4 +1,4 @@
-"""A keyring as ``cluster.keys`` sees it: keys by their ids, and when they may be changed."""
+"""The adapter through which ``cluster.keys`` manages a keyring by key ID."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ if TYPE_CHECKING:
 
 
 class KeyringStore:
-    """A :class:`~trio_gossip.KeyStore` over a :class:`Keyring`.
+    """A :class:`~trio_gossip.KeyStore` backed by a :class:`Keyring`.
 
     Args:
-        keyring: the keys.
-        fault: says why they may not be changed from afar at present; an empty text if they may.
+        keyring: The keyring to manage.
+        fault: Returns the reason why remote key changes are currently refused, or an empty string
+            if they are allowed.
     """
 
     def __init__(self, keyring: Keyring, fault: Callable[[], str]) -> None:
@@ -25,39 +26,39 @@ class KeyringStore:
         self._fault = fault
 
     def ids(self) -> tuple[bytes, ...]:
-        """The ids of all keys, the primary first."""
+        """Return the IDs of all keys, primary first."""
         return tuple(key.id for key in self._ring.keys)
 
     def secrets(self) -> tuple[bytes, ...]:
-        """All keys themselves, the primary first: members of Serf tell them to each other."""
+        """Return the secrets of all keys, primary first. Serf's key protocol exchanges them."""
         return tuple(key.secret for key in self._ring.keys)
 
     def identify(self, secret: bytes) -> bytes:
-        """The id of a key; ValueError if it is none."""
+        """Return the ID of a key. Raise ValueError if ``secret`` is not a valid key."""
         return Key(secret).id
 
     def fault(self) -> str:
-        """Why keys may not be changed from afar at present; empty when they may."""
+        """Return why remote key changes are refused, or an empty string if they are allowed."""
         return self._fault()
 
     def check_install(self, key_id: bytes) -> None:
-        """Raise KeyringError if there is no room for another key."""
+        """Raise KeyringError if the keyring is full and does not already contain this key."""
         if len(self._ring.keys) >= KEYS_MAX and self._ring.find(key_id) is None:
             raise KeyringError(f"its keyring is full: {KEYS_MAX} keys")
 
     def install(self, secret: bytes) -> None:
-        """Add a key."""
+        """Add a key to the keyring."""
         self._keyring.install(secret)
 
     def use(self, key_id: bytes) -> None:
-        """Make a key the primary; KeyringError if it is not there."""
+        """Make a key the primary. Raise KeyringError if it is not installed."""
         key = self._ring.find(key_id)
         if key is None:
             raise KeyringError(f"key {key_id.hex()} is not installed")
         self._keyring.use(key)
 
     def remove(self, key_id: bytes, *, leaked: bool) -> None:
-        """Take a key away; KeyringError if it is the primary."""
+        """Remove a key, with no grace period if ``leaked``. Raise KeyringError for the primary."""
         key = self._ring.find(key_id)
         if key is not None:
             self._keyring.remove(key, grace=0.0 if leaked else None)
@@ -65,11 +66,11 @@ class KeyringStore:
             self._keyring.forget(key_id)
 
     def unsaved(self) -> str:
-        """Why the last change is not written down; empty when it is, or is not to be."""
+        """Return why the last change could not be saved, or an empty string if nothing failed."""
         return self._keyring.unsaved
 
     def save_again(self) -> None:
-        """Write down what could not be written."""
+        """Retry saving the key file if the last attempt failed."""
         self._keyring.save_again()
 
     @property

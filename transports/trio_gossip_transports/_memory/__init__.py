@@ -1,1 +1,1 @@
-"""A network inside one process, with seeded faults."""
+"""An in-memory network with reproducible fault injection."""

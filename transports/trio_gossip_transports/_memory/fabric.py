@@ -1,4 +1,4 @@
-"""What all transports of one in-memory network share: who listens where, and what is under way."""
+"""The shared state of an in-memory network: its endpoints, routes and datagrams in flight."""
 
 from __future__ import annotations
 
@@ -16,33 +16,34 @@ from trio_gossip_transports._memory.links import Faults, Path, Signal
 from trio_gossip_transports._memory.streams import MemoryStream
 
 _REFUSALS_MAX = 1024
-"""Refusals that wait to be read; further ones are dropped."""
+"""Maximum number of unread refusals per endpoint. Further refusals are dropped."""
 
 
 @exported_from("trio_gossip_transports")
 @attrs.frozen
 class MemoryStatistics:
-    """What happened to datagrams, and the dials that failed.
+    """Datagram and stream counters of an in-memory network, or of one of its transports.
 
-    Of the network: ``sent + duplicated`` equals the sum of ``delivered``, ``lost``, ``cut``,
-    ``refused``, ``overflowed`` and ``queued``. Of one transport: ``delivered``, ``overflowed``,
-    ``queued`` and ``streams_accepted`` are about what came to it, the others about what it sent.
+    For a network, ``sent + duplicated`` equals the sum of ``delivered``, ``lost``, ``cut``,
+    ``refused``, ``overflowed`` and ``queued``. For a transport, ``delivered``, ``overflowed``,
+    ``queued`` and ``streams_accepted`` count incoming traffic, and the other fields count outgoing
+    traffic.
 
     Attributes:
-        sent: calls of ``send_packet``.
-        delivered: datagrams handed to a receiver.
-        lost: datagrams lost by chance.
-        duplicated: extra copies made by chance.
-        reordered: datagrams held back by chance.
-        cut: datagrams sent into a cut, a partition or a firewall.
-        refused: datagrams to an address where nobody listened when they were sent, or whose
-            transport closed before they arrived or were received. One that opens there meanwhile
-            gets none of them.
-        overflowed: datagrams that found the inbox full.
-        queued: datagrams on their way, or waiting for a receiver.
-        streams_opened: streams that were opened.
-        streams_accepted: streams handed to an accepter.
-        dials_refused: streams that were not opened, because nobody listened.
+        sent: Calls of ``send_packet``.
+        delivered: Datagrams returned to a receiver.
+        lost: Datagrams dropped at random.
+        duplicated: Extra copies made at random.
+        reordered: Datagrams delayed at random, so that later ones can overtake them.
+        cut: Datagrams dropped by a cut link, a partition or a firewall.
+        refused: Datagrams sent to an address with no open transport, or whose destination closed
+            before receiving them. A transport that opens at the address in the meantime does not
+            receive them.
+        overflowed: Datagrams dropped because the destination's inbox was full.
+        queued: Datagrams in flight or waiting to be received.
+        streams_opened: Successful dials.
+        streams_accepted: Streams returned by ``accept_stream``.
+        dials_refused: Dials that failed because no transport was open at the address.
     """
 
     sent: int = 0
@@ -61,43 +62,44 @@ class MemoryStatistics:
 
 @attrs.define(eq=False)
 class Endpoint:
-    """What the network and a transport share about one open address."""
+    """The state of one open address, shared between the network and its transport."""
 
     address: Address
     inbox: list[tuple[float, int, Packet, Endpoint, Address]] = attrs.Factory(
         list[tuple[float, int, Packet, "Endpoint", Address]]
     )
-    """A heap by arrival; the sequence number keeps the order of equal ones. With each datagram its
-    sender, and not only the address of it: another transport may have that by now. Last comes the
-    address to which it was sent."""
+    """A heap of (arrival time, sequence number, packet, sender, destination address). The sequence
+    number breaks ties. The sender is stored as an endpoint, because another transport may have
+    reopened its address by the time of arrival.
+    """
     refusals: list[tuple[float, int, Address]] = attrs.Factory(list[tuple[float, int, Address]])
-    """A heap by arrival."""
+    """A heap of refusals in flight, ordered by arrival time."""
     refused: list[Address] = attrs.Factory(list[Address])
-    """Those that have arrived, of which the receiver was told with an empty batch."""
+    """Refusals that have arrived, and were signalled to the receiver with an empty batch."""
     backlog: deque[tuple[MemoryStream, Address]] = attrs.Factory(
         deque[tuple[MemoryStream, Address]]
     )
     streams: dict[MemoryStream, None] = attrs.Factory(dict[MemoryStream, None])
-    """A dict for its order; sets have none."""
+    """The open streams. A dict serves as an ordered set."""
     counts: Counter[str] = attrs.Factory(Counter[str])
     changed: Signal = attrs.Factory(Signal)
 
     def put(
         self, arrival: float, sequence: int, packet: Packet, sender: Endpoint, address: Address
     ) -> None:
-        """Queue a datagram; wakes the receiver if it is now the first to arrive."""
+        """Queue a datagram, and wake the receiver if this datagram is now the next to arrive."""
         heappush(self.inbox, (arrival, sequence, packet, sender, address))
         if self.inbox[0][1] == sequence:
             self.changed.notify()
 
     def forget_stream(self, stream: MemoryStream) -> None:
-        """A stream of this endpoint was closed."""
+        """Remove a closed stream from this endpoint."""
         self.streams.pop(stream, None)
 
 
 @attrs.define(eq=False)
 class Fabric:
-    """What moves datagrams between endpoints. The state of a network."""
+    """The state of one network, and the routing of datagrams between its endpoints."""
 
     seed: int
     packet_limit: int
@@ -106,15 +108,15 @@ class Fabric:
     own_faults: set[tuple[str, str]] = attrs.Factory(set[tuple[str, str]])
     paths: dict[tuple[str, str], Path] = attrs.Factory(dict[tuple[str, str], Path])
     hosts: set[str] = attrs.Factory(set[str])
-    """All that ever had an open address."""
+    """All hosts that have ever opened a transport."""
     endpoints: dict[Address, Endpoint] = attrs.Factory(dict[Address, Endpoint])
     added: dict[str, list[str]] = attrs.Factory(dict[str, list[str]])
-    """Further addresses of hosts, and the owner of each."""
+    """Additional addresses, each with the hosts that own it."""
     sequence: count[int] = attrs.Factory(count)
     counts: Counter[str] = attrs.Factory(Counter[str])
 
-    def found(self, host: str, address: Address) -> Address:
-        """Where something that ``host`` sends to an address arrives."""
+    def route(self, host: str, address: Address) -> Address:
+        """Return the endpoint address that traffic from ``host`` to ``address`` reaches."""
         owners = self.added.get(address.host)
         if not owners:
             return address
@@ -122,17 +124,20 @@ class Fabric:
         return Address(host if host in owners else first, address.port)
 
     def source(self, host: str, port: int) -> Address:
-        """From where a packet of ``host`` seems to come."""
+        """Return the source address that receivers see on traffic from ``host``."""
         for address, owners in reversed(self.added.items()):
             if set(owners) == {host} and address not in self.hosts:
                 return Address(address, port)
         return Address(host, port)
 
     def path(self, source: str, target: str, *, create: bool = False) -> Path:
-        """One direction between two hosts; with ``create`` also between hosts that never were."""
+        """Return the path from ``source`` to ``target``.
+
+        A host that has never opened a transport gets a path of its own only with ``create``.
+        """
         key = source, target
         if key not in self.paths and not create:
-            # All hosts that never were share one path, or they would pile up here.
+            # Unknown hosts share one path, or paths would accumulate without limit.
             known = self.hosts
             key = source if source in known else "", target if target in known else ""
         path = self.paths.get(key)
@@ -140,17 +145,17 @@ class Fabric:
             path = self.paths[key] = Path(self.faults, self.seed, *key)
         return path
 
-    def count(self, what: str, endpoint: Endpoint) -> None:
-        """Count for the network and for the endpoint, even if that is closed by now."""
-        self.counts[what] += 1
-        endpoint.counts[what] += 1
+    def count(self, name: str, endpoint: Endpoint) -> None:
+        """Increment a counter of both the network and the endpoint, even if that has closed."""
+        self.counts[name] += 1
+        endpoint.counts[name] += 1
 
     def send(self, sender: Endpoint, data: bytes, address: Address) -> None:
-        """Decide the fate of one datagram."""
+        """Apply the path's faults to one datagram, and queue any surviving copies."""
         self.count("sent", sender)
         host, port = sender.address
-        found = self.found(host, address)
-        path = self.path(host, found.host)
+        destination = self.route(host, address)
+        path = self.path(host, destination.host)
         if path.cut_since is not None or not path.faults.datagrams:
             self.count("cut", sender)
             return
@@ -161,7 +166,7 @@ class Fabric:
             self.count("duplicated", sender)
         if is_held:
             self.count("reordered", sender)
-        target = self.endpoints.get(found)
+        target = self.endpoints.get(destination)
         packet = Packet(data, self.source(host, port))
         for arrival in arrivals:
             if target is None:
@@ -172,20 +177,21 @@ class Fabric:
                 target.put(arrival, next(self.sequence), packet, sender, address)
 
     def refuse(self, sender: Endpoint, target: Address, arrival: float) -> None:
-        """Tell ``sender`` after the way back, which may fail too, that nobody was at ``target``."""
+        """Send ``sender`` a "port unreachable" for ``target``, subject to return path faults."""
         self.count("refused", sender)
-        back = self.path(self.found(sender.address.host, target).host, sender.address.host)
+        back = self.path(self.route(sender.address.host, target).host, sender.address.host)
         kept = len(sender.refusals) + len(sender.refused)
         if back.cut_since is not None or kept >= _REFUSALS_MAX:
             return
-        told = back.plan_refusal(arrival)
-        # What reopened the sender's address has asked nothing, so that nothing is answered to it.
-        if told is not None and self.endpoints.get(sender.address) is sender:
-            heappush(sender.refusals, (told, next(self.sequence), target))
-            sender.changed.notify()  # wakes a receiver that sleeps until the next datagram
+        refusal_arrival = back.plan_refusal(arrival)
+        # A transport that has reopened the sender's address did not send the datagram, so it must
+        # not get the refusal.
+        if refusal_arrival is not None and self.endpoints.get(sender.address) is sender:
+            heappush(sender.refusals, (refusal_arrival, next(self.sequence), target))
+            sender.changed.notify()  # wake a receiver that is waiting for the next datagram
 
     def remove(self, endpoint: Endpoint) -> None:
-        """Free an address. What is under way to it finds nobody; what waited there is lost."""
+        """Release an address. Datagrams in flight to it are refused, and unread ones are lost."""
         del self.endpoints[endpoint.address]
         now = trio.current_time()
         for arrival, _, _, sender, address in sorted(endpoint.inbox):

@@ -1,4 +1,4 @@
-"""What lies between two hosts of the in-memory network: delays, faults and cuts."""
+"""The link model of the in-memory network: latency, random faults and cuts between two hosts."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ import attrs
 import trio
 
 STREAM_BUFFER_BYTES: Final = 65_536
-"""Bytes that one direction of a stream holds before its writer has to wait."""
+"""Bytes buffered in each direction of a stream before the writer blocks."""
 
 
 REFUSALS_BURST: Final = 6
-"""Refusals that a host sends to another at once; one a second after that. As Linux does."""
+"""Burst of refusals allowed from one host to another, followed by one per second, as on Linux."""
 
 
 class Signal:
-    """Wakes whoever waits. A task can wait for several at once, which events cannot do."""
+    """A reusable wake-up signal. Unlike with events, a task can wait for several at once."""
 
     __slots__ = ("_waiting",)
 
@@ -27,23 +27,23 @@ class Signal:
         self._waiting: dict[trio.Event, None] = {}
 
     def notify(self) -> None:
-        """Wake all that wait now. Nothing is kept for those that come later."""
+        """Wake all tasks that are waiting now. Tasks that wait later are not affected."""
         for event in self._waiting:
             event.set()
 
     @staticmethod
     async def wait_any(*signals: Signal, until: float = math.inf) -> None:
-        """Wait for the first of ``signals``, or for the time ``until`` on trio's clock."""
+        """Wait until any of ``signals`` is notified, or until trio's clock reaches ``until``."""
         event = trio.Event()
         for signal in signals:
             signal._waiting[event] = None
         try:
-            # Most waits have no time limit, and a cancel scope costs more than the wait.
+            # Most waits have no deadline, and a cancel scope costs more than the wait itself.
             with nullcontext() if until == math.inf else trio.move_on_at(until):
                 await event.wait()
         finally:
             for signal in signals:
-                signal._waiting.pop(event, None)  # the same one may be named twice
+                signal._waiting.pop(event, None)  # the same signal may be passed twice
 
 
 def _check_probability(_: object, attribute: attrs.Attribute[float], value: float) -> None:
@@ -60,16 +60,17 @@ def _as_range(latency: float | tuple[float, float]) -> tuple[float, float]:
 
 @attrs.frozen
 class Faults:
-    """How one direction between two hosts misbehaves. The probabilities are per datagram.
+    """The fault settings for one direction between two hosts. Probabilities are per datagram.
 
     Attributes:
-        latency: seconds, ``(low, high)``, uniform. Datagrams keep their order all the same.
-        loss: probability that a datagram vanishes.
-        duplicate: probability that a datagram arrives twice.
-        reorder: probability that a datagram is held back, so that later ones overtake it.
-        hold: seconds for which such a datagram is held back, on top of the latency.
-        datagrams: False: a firewall drops datagrams.
-        streams: False: a firewall drops the dials of streams. Those that are open stay.
+        latency: One-way delay in seconds, uniform in ``(low, high)``. Varying latency does not
+            reorder datagrams.
+        loss: Probability that a datagram is dropped.
+        duplicate: Probability that a datagram arrives twice.
+        reorder: Probability that a datagram is delayed, so that later ones overtake it.
+        hold: Extra delay in seconds for a reordered datagram.
+        datagrams: If False, a firewall drops all datagrams.
+        streams: If False, a firewall drops new dials. Open streams are not affected.
     """
 
     latency: tuple[float, float] = attrs.field(default=(0.0005, 0.0005), converter=_as_range)
@@ -82,7 +83,7 @@ class Faults:
 
 
 class FaultChanges(TypedDict, total=False):
-    """What can be changed of :class:`Faults`; None leaves it as it is, like what is not named."""
+    """Changes to :class:`Faults`. A setting that is omitted or None keeps its value."""
 
     latency: float | tuple[float, float] | None
     loss: float | None
@@ -94,10 +95,10 @@ class FaultChanges(TypedDict, total=False):
 
 
 class Path:
-    """One direction between two hosts.
+    """One direction of the link between two hosts.
 
-    It has its own random numbers, made from the seed and the two names: trio runs ready tasks in
-    any order, so that a sequence shared by all would give each run another trace.
+    Each path has its own random generators, seeded from the network's seed and the two host names.
+    trio runs ready tasks in random order, so a shared generator would make runs irreproducible.
     """
 
     __slots__ = (
@@ -114,9 +115,9 @@ class Path:
     def __init__(self, faults: Faults, seed: object, source: str, target: str) -> None:
         self.faults = faults
         self.cut_since: float | None = None
-        """When it was cut, in seconds of trio's clock; None while it carries."""
+        """Time of the cut on trio's clock, or None if the path is not cut."""
         self.changed = Signal()
-        """Notified when it is cut, and when it carries again."""
+        """Notified when the path is cut or restored."""
         self._order = -math.inf
         self._refusals = float(REFUSALS_BURST)
         self._refusals_at = 0.0
@@ -124,17 +125,17 @@ class Path:
         self._stream_rng = random.Random(f"{seed} streams {source}:{target}")
 
     def change(self, faults: Faults) -> None:
-        """Misbehave differently from now on. Dials that a firewall dropped are tried again."""
+        """Replace the fault settings. If this lifts a firewall, blocked dials are retried."""
         is_opened = faults.streams and not self.faults.streams
         self.faults = faults
         if is_opened:
             self.changed.notify()
 
     def plan(self, now: float) -> tuple[list[float], bool]:
-        """Decide a datagram's fate: when each copy arrives (none: lost), and if it is held back.
+        """Return the arrival times of a datagram's copies, and whether it is reordered.
 
-        All five numbers are drawn every time, so that to turn one fault up leaves the fate of
-        the other datagrams as it was.
+        A lost datagram has no arrival times. All five random numbers are always drawn, so that
+        changing one fault's probability does not affect the outcome for other datagrams.
         """
         draws = [self._rng.random() for _ in range(5)]
         faults = self.faults
@@ -154,11 +155,10 @@ class Path:
         return arrival
 
     def plan_refusal(self, now: float) -> float | None:
-        """Decide when the word that nobody listens gets back, or None if it is lost or if the
-        host has said so too often lately.
+        """Return the arrival time of a refusal, or None if it is lost or rate-limited.
 
-        It is no datagram of its sender, so that it keeps none of those waiting: it is planned
-        ahead, when the datagram that it answers is sent.
+        A refusal is scheduled in advance, when the datagram that causes it is sent. It is therefore
+        exempt from the path's ordering, and does not delay ordinary datagrams.
         """
         draws = [self._rng.random() for _ in range(5)]
         since, self._refusals_at = self._refusals_at, max(self._refusals_at, now)
@@ -173,22 +173,20 @@ class Path:
         return low + draw * (high - low)
 
     def stream_latency(self) -> float:
-        """Seconds for one piece of a stream."""
+        """Draw the latency in seconds for one chunk of a stream."""
         return self._stream_rng.uniform(*self.faults.latency)
 
     def has_arrived(self, arrival: float) -> bool:
-        """Whether something due at ``arrival`` is there now; what a cut caught waits for heal."""
+        """Return whether data due at ``arrival`` has arrived. A cut holds data until it heals."""
         if arrival > trio.current_time():
             return False
         return self.cut_since is None or arrival < self.cut_since
 
     async def wait_arrival(self, arrival: float, *signals: Signal, until: float = math.inf) -> None:
-        """Sleep until it is worth to ask :meth:`has_arrived` again, or one of ``signals``, at most
-        ``until`` a time.
-        """
-        # What a cut has caught comes with heal(), not with time. Whether it is caught is asked of
-        # the cut and never of the clock: the clock may have moved on since the caller looked.
-        is_caught = self.cut_since is not None and arrival >= self.cut_since
+        """Wait until :meth:`has_arrived` may have changed, a signal fires, or ``until`` passes."""
+        # Data held by a cut arrives on heal(), not at a set time. Decide that from the time of the
+        # cut and never from the clock, which may have advanced since the caller checked.
+        is_held_by_cut = self.cut_since is not None and arrival >= self.cut_since
         await Signal.wait_any(
-            self.changed, *signals, until=until if is_caught else min(arrival, until)
+            self.changed, *signals, until=until if is_held_by_cut else min(arrival, until)
         )

@@ -1,6 +1,6 @@
-"""A network inside one process that misbehaves by a seed: :class:`MemoryNetwork`, for tests.
+""":class:`MemoryNetwork`: an in-process network for tests, with reproducible fault injection.
 
-What is here: opening endpoints, and the calls that injure links and heal them.
+This module has the public calls that open endpoints, inject faults and heal links.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 Host: TypeAlias = str | Address | Transport
-"""How the fault calls name a host: by its name, an address on it or a transport on it."""
+"""A host in a fault injection call: its name, one of its addresses, or one of its transports."""
 
 
 @exported_from("trio_gossip_transports")
 class MemoryNetwork:
-    """Connects transports of one process. By default no faults, and 0.5 ms of latency.
+    """An in-memory network for transports in one process, by default with 0.5 ms latency only.
 
-    All time is trio's clock, so that with :class:`trio.testing.MockClock` a slow network costs no
-    time. All randomness comes from ``seed``, separately for each direction between two hosts. What
-    was sent before a fault call, and is under way, keeps the fate that it had.
+    All delays use trio's clock, so with :class:`trio.testing.MockClock` a slow network takes no
+    real time. All randomness derives from ``seed``, separately for each direction between two
+    hosts. Changing the faults does not affect datagrams that are already in flight.
     """
 
     def __init__(
@@ -49,21 +49,23 @@ class MemoryNetwork:
         hold: float = 0.02,
         inbox_limit: int = 1024,
     ) -> None:
-        """Make a network without any host.
+        """Create a network with no hosts.
 
         Args:
-            seed: the same seed and the same sends give the same faults; None picks one.
-            packet_limit: most bytes in a datagram.
-            latency: seconds one way, fixed or a uniform range ``(low, high)``. Datagrams keep
-                their order all the same.
-            loss: probability that a datagram vanishes.
-            duplicate: probability that a datagram arrives twice.
-            reorder: probability that a datagram is held back, so that later ones overtake it.
-            hold: seconds for which such a datagram is held back, on top of the latency.
-            inbox_limit: datagrams that wait for one transport; the newest beyond it are dropped.
+            seed: Random seed. The same seed and the same sends produce the same faults. None picks
+                a random seed.
+            packet_limit: Maximum datagram size in bytes.
+            latency: One-way delay in seconds, either fixed or a uniform range ``(low, high)``.
+                Varying latency does not reorder datagrams.
+            loss: Probability that a datagram is dropped.
+            duplicate: Probability that a datagram arrives twice.
+            reorder: Probability that a datagram is delayed, so that later ones overtake it.
+            hold: Extra delay in seconds for a reordered datagram.
+            inbox_limit: Maximum number of datagrams queued for one transport. Further datagrams are
+                dropped.
 
         Raises:
-            ValueError: an argument is out of range.
+            ValueError: An argument is out of range.
         """
         if packet_limit < 1 or inbox_limit < 1:
             raise ValueError("packet_limit and inbox_limit must be at least 1")
@@ -76,15 +78,17 @@ class MemoryNetwork:
 
     @property
     def seed(self) -> int:
-        """Pass it to a new network to see the same faults again."""
+        """Return the seed. Pass it to a new network to reproduce the same faults."""
         return self._fabric.seed
 
     def transport(self, host: str, port: int = PORT_DEFAULT) -> MemoryTransport:
-        """Open an endpoint; with port 0 one that is free. A closed address can be opened again.
+        """Open a transport at an address. Port 0 picks a free port.
+
+        An address can be reused once its transport is closed.
 
         Raises:
-            OSError: ``EADDRINUSE``, another open transport has the address.
-            ValueError: ``host`` is empty or has a colon, or ``port`` is out of range.
+            OSError: Another open transport has the address (``EADDRINUSE``).
+            ValueError: ``host`` is empty or contains a colon, or ``port`` is out of range.
         """
         _check_host(host)
         if not 0 <= port <= 65535:
@@ -100,12 +104,12 @@ class MemoryNetwork:
         return MemoryTransport(self._fabric, endpoint)
 
     def set_faults(self, **changes: Unpack[FaultChanges]) -> None:
-        """Change faults everywhere but on links that have their own.
+        """Change the faults of all links, except those configured with :meth:`set_link`.
 
         Args:
-            changes: ``latency``, ``loss``, ``duplicate``, ``reorder`` and ``hold`` as for the
-                network; ``datagrams=False`` and ``streams=False`` for a firewall that drops
-                datagrams, or dials. What is not named, or None, stays as it is.
+            changes: ``latency``, ``loss``, ``duplicate``, ``reorder`` and ``hold``, as in the
+                constructor. ``datagrams=False`` and ``streams=False`` simulate a firewall that
+                drops datagrams or dials. A setting that is omitted or None keeps its value.
         """
         fabric = self._fabric
         fabric.faults = _changed(fabric.faults, changes)
@@ -121,9 +125,9 @@ class MemoryNetwork:
         one_way: bool = False,
         **changes: Unpack[FaultChanges],
     ) -> None:
-        """Give one link its own faults, in both directions unless ``one_way``.
+        """Set the faults of one link, in both directions unless ``one_way`` is true.
 
-        The changes are those of :meth:`set_faults`.
+        ``changes`` accepts the same settings as :meth:`set_faults`.
         """
         one, other = _host_of(source), _host_of(target)
         for key in [(one, other)] if one_way else [(one, other), (other, one)]:
@@ -132,29 +136,31 @@ class MemoryNetwork:
             self._fabric.own_faults.add(key)
 
     def add_address(self, host: Host, address: str) -> None:
-        """Give a host another address. Its packets leave from the one added last.
+        """Give a host an additional address, which becomes the source address of its packets.
 
-        What others send there reaches it. If several hosts have the same one, each finds itself
-        there, all others find the first, and packets leave from an address of their own.
+        Traffic to the new address reaches the host. If several hosts share an address, each of them
+        reaches itself there, all other hosts reach the first owner, and the owners send from an
+        address that they do not share.
         """
         _check_host(address)
         owners = self._fabric.added.pop(address, [])
         self._fabric.added[address] = [*owners, _host_of(host)]
 
     def remove_address(self, host: Host, address: str) -> None:
-        """Take back one :meth:`add_address`."""
+        """Undo one call of :meth:`add_address`."""
         owners = self._fabric.added[address]
         owners.remove(_host_of(host))
         if not owners:
             del self._fabric.added[address]
 
     def partition(self, *groups: Host | Iterable[Host]) -> None:
-        """Cut every link between hosts of different groups, on top of what is cut already.
+        """Cut every link between hosts in different groups, in addition to any existing cuts.
 
-        A host in no group still reaches all. Datagrams vanish, dials hang, streams stall.
+        Across the partition, datagrams are dropped, dials hang and streams stall. A host that is in
+        no group can still reach all hosts.
 
         Raises:
-            ValueError: less than two groups, or a host in two of them.
+            ValueError: There are fewer than two groups, or a host is in two groups.
         """
         sides = [
             {_host_of(group)}
@@ -174,29 +180,29 @@ class MemoryNetwork:
                     self.cut(other, one)
 
     def cut(self, source: Host, target: Host) -> None:
-        """Cut one direction: nothing of ``source`` reaches ``target`` any more."""
+        """Cut one direction of a link, so that nothing from ``source`` reaches ``target``."""
         path = self._fabric.path(_host_of(source), _host_of(target), create=True)
         if path.cut_since is None:
             try:
                 path.cut_since = trio.current_time()
-            except RuntimeError:  # before trio runs, so that nothing is under way
+            except RuntimeError:  # trio is not running yet, so nothing is in flight
                 path.cut_since = -math.inf
             path.changed.notify()
 
     def mend(self, source: Host, target: Host) -> None:
-        """End the cut of one direction, whoever made it; nothing when it is not cut."""
+        """Restore one direction after a cut or a partition. Does nothing if it is not cut."""
         path = self._fabric.path(_host_of(source), _host_of(target), create=True)
         path.cut_since = None
         path.changed.notify()
 
     def heal(self) -> None:
-        """End every cut and partition. Stalled streams and hanging dials go on."""
+        """Remove all cuts and partitions. Stalled streams and hanging dials resume."""
         for path in self._fabric.paths.values():
             path.cut_since = None
             path.changed.notify()
 
     def statistics(self) -> MemoryStatistics:
-        """Counters of the whole network, also of transports that are closed."""
+        """Return the counters of the whole network, including its closed transports."""
         queued = sum(len(endpoint.inbox) for endpoint in self._fabric.endpoints.values())
         return MemoryStatistics(**self._fabric.counts, queued=queued)
 
@@ -206,10 +212,10 @@ def _check_host(host: str) -> None:
         raise ValueError(f"a host of the in-memory network is text without colon, not {host!r}")
 
 
-def _host_of(place: Host) -> str:
-    if isinstance(place, Transport):
-        return place.local_address.host
-    return place.host if isinstance(place, Address) else place
+def _host_of(host: Host) -> str:
+    if isinstance(host, Transport):
+        return host.local_address.host
+    return host.host if isinstance(host, Address) else host
 
 
 def _changed(faults: Faults, changes: FaultChanges) -> Faults:

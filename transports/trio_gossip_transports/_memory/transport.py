@@ -1,4 +1,4 @@
-"""One endpoint of the in-memory network: :class:`MemoryTransport`, a transport without sockets."""
+""":class:`MemoryTransport`: the transport for one endpoint of an in-memory network."""
 
 from __future__ import annotations
 
@@ -25,21 +25,21 @@ if TYPE_CHECKING:
     from trio_gossip_transports._memory.links import Path
 
 BATCH_PACKETS_MAX: Final = 32
-"""Datagrams that one receive returns; the same as on real sockets."""
+"""Maximum number of datagrams per receive call, as on real sockets."""
 
 EPHEMERAL_PORTS: Final = range(49_152, 65_536)
-"""Ports that nobody asks for by number: of dialled streams, and in place of port 0."""
+"""Ports assigned automatically: as the source port of a stream, or in place of port 0."""
 
 _BACKLOG: Final = 256
-"""Streams that nobody has accepted yet; more dials wait for room, as with a kernel's queue."""
+"""Length of the accept queue. Further dials wait for space, as with a kernel's backlog."""
 
 
 @exported_from("trio_gossip_transports")
 class MemoryTransport(Transport[MemoryStatistics]):
-    """One endpoint of a :class:`MemoryNetwork`; made by :meth:`MemoryNetwork.transport`.
+    """One endpoint of a :class:`MemoryNetwork`, created by :meth:`MemoryNetwork.transport`.
 
-    It has no task of its own. Datagrams lie in a heap by the time of their arrival, and the
-    receiver sleeps until the first one is due.
+    The transport has no background task. Datagrams wait in a heap ordered by arrival time, and the
+    receiver sleeps until the first is due.
     """
 
     def __init__(self, fabric: Fabric, endpoint: Endpoint) -> None:
@@ -52,24 +52,24 @@ class MemoryTransport(Transport[MemoryStatistics]):
 
     @property
     def local_address(self) -> Address:
-        """The name and port that this endpoint was opened with."""
+        """Return the host name and port of this endpoint."""
         return self._endpoint.address
 
     @property
     def packet_limit(self) -> int:
-        """Most bytes in one datagram, the same in the whole network."""
+        """Return the maximum datagram size in bytes, which is the same across the network."""
         return self._fabric.packet_limit
 
     @property
     def is_protected(self) -> bool:
-        """Always: nothing leaves this process, whatever its addresses look like."""
+        """Return True, because no traffic leaves this process, whatever the addresses look like."""
         return True
 
     def send_packet(self, data: bytes, address: Address, peer_name: str | None = None) -> None:
         """Send one datagram. See :meth:`Transport.send_packet`.
 
         Raises:
-            TypeError: ``data`` is not bytes: this network does not carry objects.
+            TypeError: ``data`` is not bytes. Like a real network, this one cannot carry objects.
         """
         self._check_open()
         data = _as_bytes(data)
@@ -78,7 +78,7 @@ class MemoryTransport(Transport[MemoryStatistics]):
         self._fabric.send(self._endpoint, data, address)
 
     async def receive_packets(self) -> list[Packet]:
-        """Sleep until a datagram is due, then return up to 32 that are; none if a refusal is."""
+        """Wait for datagrams and return up to 32, or an empty batch if a refusal arrives first."""
         self._check_open()
         with self._receiving:
             await trio.lowlevel.checkpoint()
@@ -92,7 +92,7 @@ class MemoryTransport(Transport[MemoryStatistics]):
             return packets
 
     def receive_packets_nowait(self) -> list[Packet]:
-        """Return up to 32 datagrams that are due."""
+        """Return up to 32 datagrams that have arrived, without waiting."""
         self._check_open()
         inbox = self._endpoint.inbox
         packets: list[Packet] = []
@@ -102,14 +102,17 @@ class MemoryTransport(Transport[MemoryStatistics]):
         return packets
 
     def refusals_nowait(self) -> list[Refused]:
-        """Return the addresses, at most 1,024, that answered "port unreachable"."""
+        """Return and clear up to 1,024 "port unreachable" reports."""
         self._check_open()
         self._has_new_refusals()
         refused, self._endpoint.refused = self._endpoint.refused, []
         return [Refused(address) for address in refused]
 
     def _has_new_refusals(self) -> bool:
-        """Take those that have arrived out of the heap, so that each wakes the receiver once."""
+        """Move due refusals out of the heap, and return whether there were any.
+
+        Moving them ensures that each refusal wakes the receiver only once.
+        """
         refusals, refused = self._endpoint.refusals, self._endpoint.refused
         before = len(refused)
         while refusals and refusals[0][0] <= trio.current_time():
@@ -117,27 +120,28 @@ class MemoryTransport(Transport[MemoryStatistics]):
         return len(refused) > before
 
     async def open_stream(self, address: Address, peer_name: str | None = None) -> MemoryStream:
-        """Open a stream after one round trip; hangs while either direction is cut, or a firewall
-        drops it.
+        """Open a stream, which takes one round trip.
+
+        The call hangs while either direction is cut or a firewall drops the dial.
 
         Raises:
-            ConnectionRefusedError: nobody listens at ``address``.
-            trio.ClosedResourceError: the transport is closed, or was while this waited.
+            ConnectionRefusedError: No transport is open at ``address``.
+            trio.ClosedResourceError: The transport was closed before or during the call.
         """
         self._check_open()
         await trio.lowlevel.checkpoint()
         host = self._endpoint.address.host
-        found = self._fabric.found(host, address)
-        there = self._fabric.path(host, found.host)
-        back = self._fabric.path(found.host, host)
+        destination = self._fabric.route(host, address)
+        there = self._fabric.path(host, destination.host)
+        back = self._fabric.path(destination.host, host)
         due = math.nan
         while True:
             self._check_open()
             now = trio.current_time()
-            peer = self._fabric.endpoints.get(found)
+            peer = self._fabric.endpoints.get(destination)
             is_cut = there.cut_since is not None or back.cut_since is not None
             if is_cut or not there.faults.streams:
-                due = math.nan  # after the cut the first packet is sent again
+                due = math.nan  # restart the round trip once the path is restored
                 await Signal.wait_any(self._endpoint.changed, there.changed, back.changed)
             elif math.isnan(due):
                 due = now + there.stream_latency() + back.stream_latency()
@@ -152,7 +156,7 @@ class MemoryTransport(Transport[MemoryStatistics]):
                 return self._connect(peer, there, back)
 
     async def accept_stream(self) -> tuple[MemoryStream, Address]:
-        """Wait for a stream. Its source port is not the port that the peer listens on."""
+        """Wait for an incoming stream. Its source port is not the peer's listening port."""
         self._check_open()
         with self._accepting:
             await trio.lowlevel.checkpoint()
@@ -163,26 +167,26 @@ class MemoryTransport(Transport[MemoryStatistics]):
                 await Signal.wait_any(self._endpoint.changed)
             accepted = self._endpoint.backlog.popleft()
             self._fabric.count("streams_accepted", self._endpoint)
-            self._endpoint.changed.notify()  # a dial may wait for the room
+            self._endpoint.changed.notify()  # a dial may be waiting for space in the backlog
             return accepted
 
     async def resolve(self, address: Address) -> list[Address]:
-        """Return ``[address]``: the names of this network are its addresses, known or not."""
+        """Return ``[address]``: in this network every name is an address, even an unknown one."""
         self._check_open()
         await trio.lowlevel.checkpoint()
         return [address]
 
     def statistics(self) -> MemoryStatistics:
-        """Counters of this endpoint since it was opened; also after it was closed."""
+        """Return the counters since this endpoint was opened. This also works after closing."""
         return MemoryStatistics(**self._endpoint.counts, queued=len(self._endpoint.inbox))
 
     def counted(self, names: Iterable[str]) -> list[int]:
-        """Some counters of :meth:`statistics`, but for ``queued``, at less cost than all."""
+        """Return the named counters, more cheaply than :meth:`statistics`. Excludes ``queued``."""
         counts = self._endpoint.counts
         return [counts.get(name, 0) for name in names]
 
     async def aclose(self) -> None:
-        """Free the address, break the open streams, wake whoever waits. Idempotent."""
+        """Release the address, reset the open streams and wake all waiting tasks. Idempotent."""
         if not self._is_closed:
             self._is_closed = True
             self._fabric.remove(self._endpoint)
@@ -215,6 +219,6 @@ def _as_bytes(data: object) -> bytes:
     if isinstance(data, bytes):
         return data
     if isinstance(data, bytearray | memoryview):
-        # Copied: the sender may change its buffer before this arrives.
+        # Copy the data, because the sender may modify its buffer before the datagram arrives.
         return bytes(cast("bytearray", data))
     raise TypeError(f"a packet is bytes, not {type(data).__name__}")

@@ -1,1 +1,1 @@
-"""UDP and TCP on one port."""
+"""The socket transport: UDP and TCP on one port."""

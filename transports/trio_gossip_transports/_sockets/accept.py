@@ -1,4 +1,4 @@
-"""Takes TCP connections from the kernel's queue, and loses none of them."""
+"""The TCP accept loop. Neither cancellation nor a transient error loses a connection."""
 
 from __future__ import annotations
 
@@ -23,24 +23,27 @@ _logger = logging.getLogger("trio_gossip_transports.accepting")
 
 _ACCEPT_DELAY_MIN: Final = 0.005
 _ACCEPT_DELAY_MAX: Final = 1.0
-"""Longest wait after "too many open files"; accepting is tried again for ever."""
+"""Maximum backoff after "too many open files". Accepting is retried indefinitely."""
 
-IN_A_ROW: Final = 12
-"""Connections that are taken from the queue before other tasks have a turn. With one in each turn,
-a busy process would keep a fleet that joins it waiting until the joins time out."""
+ACCEPT_BATCH: Final = 12
+"""Maximum number of connections accepted before yielding to other tasks. With only one per pass of
+the event loop, a busy process would keep a joining fleet waiting until the joins time out.
+"""
 
-_QUIET_SECONDS: Final = 60.0
-"""Between two log lines about that."""
+_LOG_INTERVAL_SECONDS: Final = 60.0
+"""Minimum interval between warnings about exhausted files or memory."""
 
 
 class Accepter:
-    """Accepts the streams of one listening socket, which it borrows.
+    """The accept loop of one listening socket, which the caller continues to own.
 
     Args:
-        tcp: non-blocking and listening.
-        closed: set by the owner before it closes ``tcp``.
+        tcp: A non-blocking, listening socket.
+        closed: An event that the owner sets before it closes ``tcp``.
 
-    State: ``accepted`` counts streams, ``errors`` the transient errors by name.
+    Attributes:
+        accepted: Number of accepted streams.
+        errors: Transient errors, by error name.
     """
 
     def __init__(self, tcp: socket.socket, closed: trio.Event) -> None:
@@ -48,24 +51,24 @@ class Accepter:
         self.errors: Counter[str] = Counter()
         self._tcp = tcp
         self._closed = closed
-        self._throttle = LogThrottle(_QUIET_SECONDS)
-        self._in_a_row = 0
+        self._throttle = LogThrottle(_LOG_INTERVAL_SECONDS)
+        self._consecutive = 0
         self._busy = ConflictDetector("another task is already accepting streams")
 
     async def accept(self) -> tuple[trio.SocketStream, Address]:
-        """Wait for a connection. Out of files or memory: waits 5 ms, doubling to 1 s.
+        """Wait for a connection. If out of files or memory, back off from 5 ms, doubling to 1 s.
 
         Raises:
-            trio.BusyResourceError: another task is in this call.
-            trio.ClosedResourceError: the owner closed the socket.
-            OSError: the socket itself is broken.
+            trio.BusyResourceError: Another task is already in this call.
+            trio.ClosedResourceError: The owner closed the socket.
+            OSError: The listening socket is broken.
         """
         delay = _ACCEPT_DELAY_MIN
         with self._busy:
             while True:
-                # No await after accept(): a connection that the kernel gave away must reach
+                # No await after accept(): a connection that has left the kernel's queue must reach
                 # the caller even if the caller is being cancelled.
-                if self._in_a_row % IN_A_ROW:
+                if self._consecutive % ACCEPT_BATCH:
                     await trio.lowlevel.checkpoint_if_cancelled()
                 else:
                     await trio.lowlevel.wait_readable(self._tcp)
@@ -73,13 +76,13 @@ class Accepter:
                 try:
                     connection, raw = self._tcp.accept()
                 except OSError as error:
-                    self._in_a_row = 0
+                    self._consecutive = 0
                     if error.errno not in TRANSIENT:
                         raise
                     if not isinstance(error, BlockingIOError):
                         self.errors[name_of(error)] += 1
                     if error.errno in OUT_OF_RESOURCES:
-                        # The connection stays in the queue, so the socket stays readable.
+                        # The connection stays queued and the socket readable, so back off.
                         if self._throttle.admits("out of resources", trio.current_time()):
                             _logger.warning("cannot accept a stream (%s); trying again", error)
                         with trio.move_on_after(delay):
@@ -87,8 +90,8 @@ class Accepter:
                             self._check_open()
                         delay = min(2 * delay, _ACCEPT_DELAY_MAX)
                 else:
-                    self._in_a_row += 1
-                    if not raw:  # macOS, when the peer was gone before its turn
+                    self._consecutive += 1
+                    if not raw:  # on macOS, if the peer disconnected before accept()
                         connection.close()
                         self.errors["ECONNABORTED"] += 1
                         continue

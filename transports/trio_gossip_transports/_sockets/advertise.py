@@ -1,4 +1,7 @@
-"""Finds the address to tell others when a transport listens on all interfaces."""
+"""Selection of the advertised address for a transport that is bound to all interfaces.
+
+The routing table is queried by connecting UDP sockets, which sends no packets.
+"""
 
 from __future__ import annotations
 
@@ -16,31 +19,32 @@ if TYPE_CHECKING:
 
 _logger = logging.getLogger("trio_gossip_transports.advertising")
 
-# Addresses kept for documentation: a route to them is a route to "somewhere else".
-_ELSEWHERE = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
+# Addresses reserved for documentation. They stand in for an arbitrary remote host.
+_REMOTE_HOSTS = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 
-# Groups beyond the own link (RFC 5771, RFC 4291): the source has to be an address for others.
-_GROUPS = {socket.AF_INET: "239.255.255.250", socket.AF_INET6: "ff0e::1"}
+# Multicast groups beyond link scope (RFC 5771, RFC 4291), for which the system must choose a
+# routable source address.
+_MULTICAST_GROUPS = {socket.AF_INET: "239.255.255.250", socket.AF_INET6: "ff0e::1"}
 
-_PEERS_ASKED = 8
-"""Peers whose routes are looked at: one is enough, unless it is on this host."""
+_PEERS_CHECKED = 8
+"""Maximum number of peers whose routes are checked. One is enough, unless it is on this host."""
 
 
 def find_advertised(bound: Address, *, is_dual: bool) -> Address:
-    """The address to tell others when bound to all interfaces and nobody is known yet.
+    """Return the address to advertise for a wildcard bind, before any peer is known.
 
-    In this order, IPv4 before IPv6: the source of the default route, the address of an interface,
-    loopback with a logged warning.
+    The order of preference is the source address of the default route, the address of any
+    interface, and finally loopback, with a warning. At each step IPv4 is preferred to IPv6.
 
     Args:
-        bound: ``0.0.0.0`` or ``::``, and the port.
-        is_dual: ``::`` takes IPv4 too.
+        bound: ``0.0.0.0`` or ``::``, with the port.
+        is_dual: Whether ``::`` also accepts IPv4.
     """
     is_ipv6 = ":" in bound.host
     families = [socket.AF_INET] if is_dual or not is_ipv6 else []
     families += [socket.AF_INET6] if is_ipv6 else []
     for family in families:
-        host = _source_towards(_ELSEWHERE[family], family)
+        host = _source_towards(_REMOTE_HOSTS[family], family)
         if host is not None:
             return Address(host, bound.port)
     for family in families:
@@ -55,57 +59,59 @@ def find_advertised(bound: Address, *, is_dual: bool) -> Address:
     return Address(loopback, bound.port)
 
 
-def find_again(
-    told: Address,
+def refresh_advertised(
+    current: Address,
     peers: Sequence[Address],
     families: Collection[socket.AddressFamily],
     *,
     keep: bool,
 ) -> Address:
-    """The address to tell ``peers`` now, by the system's routes; see ``Transport.address_for``."""
-    if keep and _source_towards(told.host, _family_of(told.host)) == told.host:
-        return told  # a route to oneself begins where it ends
-    itself = None
-    for place in [peer.host for peer in peers[:_PEERS_ASKED]]:
-        family = _family_of(place)
-        host = _source_towards(place, family) if family in families else None
-        if host not in (None, place):
-            return Address(host, told.port)
-        # Members on one host, or another host that has this address as well: a member on a
-        # different host knows better.
-        itself = itself or host
-    if itself is not None:
-        is_ours = _source_towards(told.host, _family_of(told.host)) == told.host
-        return told if is_ours else Address(itself, told.port)
-    for family, place in _ELSEWHERE.items():
-        host = _source_towards(place, family) if family in families else None
+    """Return the address that currently routes to ``peers``; see ``Transport.address_for``."""
+    if keep and _source_towards(current.host, _family_of(current.host)) == current.host:
+        return current  # still local: the route to a local address has that address as its source
+    local_host = None
+    for target in [peer.host for peer in peers[:_PEERS_CHECKED]]:
+        family = _family_of(target)
+        host = _source_towards(target, family) if family in families else None
+        if host not in (None, target):
+            return Address(host, current.port)
+        # The peer is on this host, or on another host that has the same address. The route to a
+        # peer on a different host is a better guide, so keep looking.
+        local_host = local_host or host
+    if local_host is not None:
+        is_local = _source_towards(current.host, _family_of(current.host)) == current.host
+        return current if is_local else Address(local_host, current.port)
+    for family, target in _REMOTE_HOSTS.items():
+        host = _source_towards(target, family) if family in families else None
         if host is not None:
-            return Address(host, told.port)
-    if not _is_tellable(told.host):
+            return Address(host, current.port)
+    if not _is_advertisable(current.host):
         for family in families:
             for host in _on_interfaces(family):
-                return Address(host, told.port)
-    return told
+                return Address(host, current.port)
+    return current
 
 
 def _on_interfaces(family: socket.AddressFamily) -> Iterator[str]:
-    """Addresses of interfaces, also where no route leads any further: the system says from which
-    one a packet to a group would leave. Connecting a UDP socket sends nothing.
+    """Yield the advertisable addresses of the interfaces, including those without a route.
+
+    Each address is found as the source that the system would use for a multicast packet on that
+    interface. Connecting a UDP socket sends nothing.
     """
     try:
         interfaces = socket.if_nameindex()
-    except OSError:  # this process has no more files
+    except OSError:  # out of file descriptors
         return
     for index, _ in interfaces:
         with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
             if family is socket.AF_INET6:
                 probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_IF, index)
-            else:  # struct ip_mreqn of ip(7): a group, an address, an interface
+            else:  # struct ip_mreqn of ip(7): group, address, interface index
                 wanted = struct.pack("=4s4si", bytes(4), bytes(4), index)
                 probe.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, wanted)
-            probe.connect((_GROUPS[family], 9))
+            probe.connect((_MULTICAST_GROUPS[family], 9))
             host = address_of(probe.getsockname()).host
-            if _is_tellable(host):
+            if _is_advertisable(host):
                 yield host
 
 
@@ -114,17 +120,18 @@ def _family_of(host: str) -> socket.AddressFamily:
 
 
 def _source_towards(host: str, family: socket.AddressFamily) -> str | None:
-    """From which address packets to a host would leave; None for one that is of no use to others.
+    """Return the source address for packets to ``host``, or None if it cannot be advertised.
+
     Connecting a UDP socket sends nothing.
     """
     with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
         probe.connect((host, 9))
         source = address_of(probe.getsockname()).host
-        return source if _is_tellable(source) else None
+        return source if _is_advertisable(source) else None
     return None
 
 
-def _is_tellable(host: str) -> bool:
+def _is_advertisable(host: str) -> bool:
     parsed = parse_literal(host)
     return parsed is not None and not (
         parsed.is_unspecified or parsed.is_loopback or parsed.is_link_local

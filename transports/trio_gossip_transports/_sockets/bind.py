@@ -1,4 +1,4 @@
-"""Binds UDP and TCP to one port, and sets the options that have to be set before or right after."""
+"""Binding of a UDP and a TCP socket to the same port, and the socket options that go with it."""
 
 from __future__ import annotations
 
@@ -15,29 +15,30 @@ if TYPE_CHECKING:
     from trio_gossip_transports._sockets.addresses import SocketAddress
 
 _BACKLOG: Final = 1024
-"""Connections that wait to be accepted; the kernel refuses or delays further ones."""
+"""Length of the TCP accept queue. The kernel refuses or delays further connections."""
 _PORT_ATTEMPTS_MAX: Final = 10
-"""Ports that are tried for port 0; then :exc:`OSError` is raised."""
+"""Maximum number of ports tried when port 0 is requested, before :exc:`OSError` is raised."""
 
 
 async def bind_both(wanted: Address) -> tuple[socket.socket, socket.socket]:
-    """Bind a UDP socket and a listening TCP socket to one address; both are non-blocking.
+    """Bind a UDP socket and a listening TCP socket to one address. Both are non-blocking.
 
     Args:
-        wanted: an IP literal, or a name that resolves to an address of this host. With port 0
-            the kernel chooses one that is free for both.
+        wanted: An IP literal, or a name that resolves to an address of this host. With port 0, the
+            kernel chooses a port that is free for both protocols.
 
     Raises:
-        OSError: the address cannot be had. Nothing is left open.
-        ValueError: the host cannot be a host name.
+        OSError: The address cannot be bound. No socket is left open.
+        ValueError: The host is not a valid host name.
     """
     found = await look_up(wanted.host, wanted.port, flags=socket.AI_PASSIVE)
     for index, (family, raw) in enumerate(found):
         try:
             return _bind(family, raw)
         except OSError as error:
-            # A name may have an address of a family that this host lacks. Any other error is
-            # about the address that was meant: the next one would be a surprise.
+            # A name may resolve to an address family that this host lacks; try the next address
+            # then. Any other error concerns the intended address, and binding another would be
+            # surprising.
             lacking = error.errno in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
             if not lacking or index == len(found) - 1:
                 raise
@@ -45,10 +46,10 @@ async def bind_both(wanted: Address) -> tuple[socket.socket, socket.socket]:
 
 
 def is_taken(address: Address) -> bool:
-    """Whether a process of this host listens there for streams. Asks the system, and nobody else.
+    """Return whether a local process listens on a TCP address, by trying to bind it.
 
     Args:
-        address: an IP literal and a port.
+        address: An IP literal and a port.
     """
     family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
     with ExitStack() as undo:
@@ -60,18 +61,18 @@ def is_taken(address: Address) -> bool:
 
 
 def is_dual(sock: socket.socket) -> bool:
-    """Whether a socket is an IPv6 one that takes IPv4 too."""
+    """Return whether a socket is dual-stack: an IPv6 socket that also accepts IPv4."""
     if sock.family != socket.AF_INET6:
         return False
     return not sock.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY)
 
 
 def raise_receive_buffer(sock: socket.socket, wanted: int) -> None:
-    """Ask for ``wanted`` bytes of ``SO_RCVBUF``, and for half as long as that is refused."""
+    """Set ``SO_RCVBUF`` to ``wanted`` bytes, halving the size until the system accepts it."""
     while wanted > 0:
         try:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, wanted)
-        except OSError:  # BSD and macOS refuse more than their limit; Linux takes less silently
+        except OSError:  # BSD and macOS reject sizes over their limit; Linux caps silently
             wanted //= 2
         else:
             return
@@ -88,7 +89,7 @@ def _bind(family: int, raw: SocketAddress) -> tuple[socket.socket, socket.socket
 
 
 def _bind_once(family: int, raw: SocketAddress) -> tuple[socket.socket, socket.socket]:
-    """Bind TCP and then UDP to the port that TCP got: free TCP ports are the scarcer ones."""
+    """Bind TCP first, because free TCP ports are scarcer, and then UDP to the same port."""
     with ExitStack() as undo:
         tcp = _bind_tcp(undo, family, raw)
         udp = _unbound(undo, family, socket.SOCK_DGRAM, raw)
@@ -99,10 +100,11 @@ def _bind_once(family: int, raw: SocketAddress) -> tuple[socket.socket, socket.s
 
 
 def _bind_tcp(undo: ExitStack, family: int, raw: SocketAddress) -> socket.socket:
-    """Bind a TCP socket. Until it listens, another process may do the same."""
+    """Bind a TCP socket. Until it listens, another process can bind the same address."""
     tcp = _unbound(undo, family, socket.SOCK_STREAM, raw)
-    # Only TCP: a restart must not wait for old connections to time out. For UDP it would let a
-    # second process steal the datagrams; Windows does that for TCP too.
+    # SO_REUSEADDR lets a restarted process bind without waiting for old connections to time out.
+    # Set it only for TCP: for UDP, and for TCP on Windows, it would let a second process steal
+    # traffic.
     if sys.platform != "win32":
         tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     tcp.bind(raw)
@@ -118,7 +120,7 @@ def _unbound(undo: ExitStack, family: int, kind: int, raw: SocketAddress) -> soc
 
 
 def _set_dual(sock: socket.socket, *, wanted: bool) -> None:
-    """Take IPv4 too on an IPv6 socket, or refuse it where that is not wanted or not possible."""
+    """Enable dual-stack mode on an IPv6 socket if wanted and possible; otherwise disable it."""
     try:
         sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0 if wanted else 1)
     except OSError:

@@ -1,4 +1,4 @@
-"""Opens a TCP connection to a peer: one attempt for each address that its host has."""
+"""Outgoing TCP connections, with one attempt for each address of the peer's host."""
 
 from __future__ import annotations
 
@@ -19,26 +19,28 @@ if TYPE_CHECKING:
     from trio_gossip_transports._sockets.addresses import SocketAddress
 
 _IP_BIND_ADDRESS_NO_PORT: Final = 24
-"""Of Linux, which chooses the port with the connection then, so that connections to different peers
-may share one. Python knows the name since 3.12."""
+"""Linux option that defers choosing the source port until ``connect``, so that connections to
+different peers can share a port. Python defines the constant only from 3.12.
+"""
 
 
 async def dial(address: Address, source: SocketAddress | None = None) -> trio.SocketStream:
-    """Connect to the first address of a host that answers. No timeout of its own.
+    """Connect to the first address of a host that accepts. There is no built-in timeout.
 
     Args:
-        address: of the peer.
-        source: from where, as the system spells it; the port does not count. None leaves it to the
-            system, which takes the first address of an interface.
+        address: The peer's address.
+        source: The socket address to connect from; its port is ignored. With None the system
+            chooses, and uses the first address of an interface.
 
     Raises:
-        OSError: no connection; of several attempts the last one's error. Nothing is left open.
+        OSError: The connection failed. After several attempts, this is the last error. No socket is
+            left open.
     """
     if not 0 < address.port < 65536:
         raise OSError(errno.EADDRNOTAVAIL, f"cannot connect to {address}: no such port")
     try:
         found = await look_up(canonical_host(address.host), address.port)
-    except ValueError as error:  # from the codec of host names: a NUL, a label that is too long
+    except ValueError as error:  # from the IDNA codec: a NUL, or a label that is too long
         text = f"cannot connect to {address}: not a host name"
         raise OSError(errno.EADDRNOTAVAIL, text) from error
     failure: OSError | None = None
@@ -53,28 +55,29 @@ async def dial(address: Address, source: SocketAddress | None = None) -> trio.So
 async def _connect(
     family: int, raw: SocketAddress, address: Address, source: SocketAddress | None
 ) -> trio.SocketStream:
-    # Making the socket can fail as well: a host without IPv6 has no sockets for it.
+    # Creating the socket can fail too, for example for IPv6 on a host without it.
     sock = trio.socket.socket(family, socket.SOCK_STREAM)
     close_in_children(sock)
     try:
         if source is not None:
-            await _leave_from(sock, source, raw)
+            await _bind_source(sock, source, raw)
         await sock.connect(raw)
         is_itself = sock.getsockname() == sock.getpeername()
     except BaseException:
         sock.close()
         raise
     if is_itself:
-        # TCP connects a socket to itself if the kernel picks the dialled port for it.
+        # A TCP socket connects to itself if the kernel picks the destination port as its source
+        # port.
         sock.close()
         raise ConnectionRefusedError(errno.ECONNREFUSED, f"nobody listens at {address}")
     return trio.SocketStream(sock)
 
 
-async def _leave_from(
+async def _bind_source(
     sock: trio.socket.SocketType, source: SocketAddress, target: SocketAddress
 ) -> None:
-    """Bind a socket that is going to connect, where the target can answer that address."""
+    """Bind a socket to ``source`` before connecting, if ``target`` can reach that address."""
     if len(source) != len(target) or _is_loopback(source) != _is_loopback(target):
         return
     if sys.platform == "linux":
@@ -82,7 +85,7 @@ async def _leave_from(
             sock.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
     with suppress(
         OSError
-    ):  # the address is gone: then the system finds another one, or says why not
+    ):  # If the address is gone, connect() chooses another one or reports the error.
         await sock.bind((source[0], 0, *source[2:]))
 
 

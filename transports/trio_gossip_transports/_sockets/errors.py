@@ -1,13 +1,13 @@
-"""Which errors of a socket a peer or the moment can cause, and which mean that it is gone."""
+"""Classification of socket errors as transient or fatal."""
 
 from __future__ import annotations
 
 import errno
 
 OUT_OF_RESOURCES = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
-"""This process or this host has no more files or memory: worth a pause before the next try."""
+"""Errors for exhausted file descriptors or memory, which call for a backoff before retrying."""
 
-BELATED = frozenset(
+DEFERRED_ICMP = frozenset(
     {
         getattr(errno, name)
         for name in (
@@ -17,11 +17,11 @@ BELATED = frozenset(
         if hasattr(errno, name)
     }
 )
-"""What an ICMP answer to an earlier datagram becomes: a call that fails with it did nothing yet."""
+"""Errors that can report an ICMP message for an earlier datagram. The failed call sent nothing."""
 
-# Linux hands errors of a new connection, and ICMP answers to earlier datagrams, to whoever calls
-# next. Not in the list: EBADF, ENOTSOCK, EINVAL, EFAULT. They mean that the socket itself is gone,
-# and to retry them would spin.
+# Linux reports errors of a new connection, and ICMP errors for earlier datagrams, to the next call
+# on the socket. EBADF, ENOTSOCK, EINVAL and EFAULT are omitted on purpose: they mean that the
+# socket itself is unusable, so retrying would be a busy loop.
 TRANSIENT = OUT_OF_RESOURCES | {
     getattr(errno, name)
     for name in (
@@ -32,9 +32,9 @@ TRANSIENT = OUT_OF_RESOURCES | {
     )
     if hasattr(errno, name)
 }
-"""What a peer, a router or the moment can cause: absorbed, counted and tried again."""
+"""Errors caused by a peer, a router or a temporary condition. They are counted and retried."""
 
 
 def name_of(error: OSError) -> str:
-    """The name under which an error is counted, such as ``"EAGAIN"``."""
+    """Return the counter name for an error, such as ``"EAGAIN"``."""
     return errno.errorcode.get(error.errno or 0, "OTHER")

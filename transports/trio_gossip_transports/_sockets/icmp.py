@@ -1,10 +1,11 @@
-"""What other hosts say of our datagrams: the error queue of a UDP socket, on Linux.
+"""ICMP errors for outgoing datagrams, read from a UDP socket's error queue on Linux.
 
-An unconnected UDP socket hears nothing of ICMP answers, unless it asks for its error queue
-(``IP_RECVERR``). Then each answer comes with the address to which the datagram went. Elsewhere
-there is nothing of this, and only TCP tells that nobody listens.
+An unconnected UDP socket receives no ICMP errors unless it enables its error queue
+(``IP_RECVERR``). Each queued error includes the destination of the datagram that caused it. Other
+systems have no error queue, so there only TCP reveals a closed port.
 
-Anybody who can forge a packet can forge such an answer: it is a reason to look, and no proof.
+Anyone who can forge a packet can forge an ICMP error, so a refusal is a reason to probe a member,
+but never proof that it has failed.
 """
 
 from __future__ import annotations
@@ -25,42 +26,45 @@ if TYPE_CHECKING:
     from trio_gossip_transports._sockets.addresses import SocketAddress
 
 REFUSALS_MAX: Final = 1024
-"""Addresses kept until somebody asks for them; each once. Further ones are dropped
-(``refusals_dropped``)."""
+"""Maximum number of distinct refusing addresses kept until they are collected. Further addresses
+are dropped (``refusals_dropped``).
+"""
 
 ERRORS_PER_READ: Final = 64
-"""Errors read at once, so that a flood of them cannot keep a caller. The kernel keeps no more of
-them than the receive buffer has room for."""
+"""Maximum number of errors read per call, so that a flood of errors cannot stall the caller. The
+kernel queues only as many errors as fit the receive buffer.
+"""
 
-# Of <linux/in.h> and <linux/in6.h>; Python has no names for them.
+# From <linux/in.h> and <linux/in6.h>; Python does not define these constants.
 _IP_RECVERR: Final = 11
 _IPV6_RECVERR: Final = 25
 
 _EXTENDED_ERROR: Final = struct.Struct("=IBBBBII")
-"""``struct sock_extended_err``: error number, origin, type, code, padding, two numbers."""
+"""``struct sock_extended_err``: errno, origin, type, code, padding, info and data."""
 
 _BY_ICMP: Final = (2, 3)
-"""Origins: a router or a host said so (IPv4, IPv6), and not this kernel."""
+"""Origins of errors that came by ICMP or ICMPv6, rather than from the local kernel."""
 
 _ANCILLARY_BYTES: Final = 256
-"""The error, its sender's address, and room for what else a system may add."""
+"""Buffer size for the error, its sender's address, and any other ancillary data."""
 
 
 class ErrorQueue:
-    """The errors of one UDP socket, which it borrows; read when the owner has reason to look.
+    """A reader for the error queue of one UDP socket, which the caller continues to own.
 
     Args:
-        udp: bound and non-blocking.
+        udp: A bound, non-blocking socket.
 
     Attributes:
-        is_open: whether this system tells of refusals at all.
-        refused: answers "port unreachable" that were read.
-        dropped: those that found no room, or did not say whom they are about.
-        others: further errors that were read, by name.
+        is_enabled: Whether this system reports ICMP errors at all.
+        refused: Number of "port unreachable" errors read.
+        dropped: Number of those errors discarded because too many were pending, or because they
+            named no destination.
+        others: All other errors read, by error name.
     """
 
     def __init__(self, udp: socket.socket) -> None:
-        self.is_open = _ask_for_errors(udp)
+        self.is_enabled = _enable_error_queue(udp)
         self.refused = 0
         self.dropped = 0
         self.others: Counter[str] = Counter()
@@ -71,29 +75,29 @@ class ErrorQueue:
         return len(self._pending)
 
     def read(self) -> int:
-        """Read what is in the queue, at most :data:`ERRORS_PER_READ`; returns how many.
+        """Read up to :data:`ERRORS_PER_READ` queued errors, and return how many were read.
 
-        While something is left the socket stays readable, so that nobody forgets to come back.
+        The socket stays readable while errors remain, so the caller is woken again for the rest.
         """
-        if sys.platform != "linux" or not self.is_open:
+        if sys.platform != "linux" or not self.is_enabled:
             return 0
         for number in range(ERRORS_PER_READ):
             try:
-                # The datagram itself comes too, and is of no use here: no room for it.
+                # The original datagram is returned too. It is not needed, so pass a size of 0.
                 found = self._udp.recvmsg(0, _ANCILLARY_BYTES, socket.MSG_ERRQUEUE)
-            except OSError:  # empty; or the socket is gone, which the next receive will tell
+            except OSError:  # queue empty, or socket broken, which the next receive reports
                 return number
-            self._note(found[1], cast("SocketAddress | None", found[3]))
+            self._record(found[1], cast("SocketAddress | None", found[3]))
         return ERRORS_PER_READ
 
-    def take(self) -> list[Refused]:
-        """Return and forget the addresses that refused since the last call, in the order of their
-        answers.
-        """
+    def drain(self) -> list[Refused]:
+        """Return and clear the addresses that refused since the last call, in order of arrival."""
         pending, self._pending = self._pending, {}
         return [Refused(address) for address in pending]
 
-    def _note(self, ancillary: list[tuple[int, int, bytes]], target: SocketAddress | None) -> None:
+    def _record(
+        self, ancillary: list[tuple[int, int, bytes]], target: SocketAddress | None
+    ) -> None:
         for level, kind, data in ancillary:
             is_error = (level, kind) in (
                 (socket.IPPROTO_IP, _IP_RECVERR),
@@ -115,14 +119,14 @@ class ErrorQueue:
                 self._pending[address] = None
 
 
-def _ask_for_errors(udp: socket.socket) -> bool:
-    """Ask the kernel to keep errors with the addresses that they are about; False if it cannot."""
+def _enable_error_queue(udp: socket.socket) -> bool:
+    """Enable the socket's error queue, and return whether that succeeded."""
     if sys.platform != "linux":
         return False
     try:
         if udp.family == socket.AF_INET6:
             udp.setsockopt(socket.IPPROTO_IPV6, _IPV6_RECVERR, 1)
-        # A socket of both families needs both: what it sends to IPv4 is answered by ICMP.
+        # A dual-stack socket needs both options, because its IPv4 datagrams get ICMPv4 errors.
         udp.setsockopt(socket.IPPROTO_IP, _IP_RECVERR, 1)
     except OSError:
         return False

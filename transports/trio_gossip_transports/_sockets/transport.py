@@ -1,7 +1,7 @@
-"""UDP datagrams and TCP streams on one port of this host.
+"""The socket transport: UDP datagrams and TCP streams on one port.
 
-What is here: the transport itself, how it is opened, and what it counts. Binding, dialling,
-accepting and the spelling of addresses have rooms of their own.
+This module has the transport, the function that opens it, and its statistics. Binding, dialling,
+accepting and address conversion are in sibling modules.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from trio_gossip._util.fork import close_in_children
 from trio_gossip.transport import Packet, Refused, Transport
 from trio_gossip_transports._sockets.accept import Accepter
 from trio_gossip_transports._sockets.addresses import AddressBook, address_of, parse_literal
-from trio_gossip_transports._sockets.advertise import find_advertised, find_again
+from trio_gossip_transports._sockets.advertise import find_advertised, refresh_advertised
 from trio_gossip_transports._sockets.bind import bind_both, is_dual, raise_receive_buffer
 from trio_gossip_transports._sockets.dial import dial
-from trio_gossip_transports._sockets.errors import BELATED, TRANSIENT, name_of
+from trio_gossip_transports._sockets.errors import DEFERRED_ICMP, TRANSIENT, name_of
 from trio_gossip_transports._sockets.icmp import ErrorQueue
 from trio_gossip_transports._util import ConflictDetector
 
@@ -31,35 +31,39 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 BATCH_PACKETS_MAX: Final = 32
-"""Datagrams read per wake-up. Measured: 8 cost twice as much each, 128 gain nothing and keep
-other tasks waiting."""
+"""Maximum number of datagrams read per wake-up. In measurements, batches of 8 doubled the cost per
+datagram, while batches of 128 gained nothing and delayed other tasks.
+"""
 
 DATAGRAM_BYTES_MAX: Final = 65_536
-"""More than UDP can carry, so that nothing is cut off silently. Costs no more than an exact
-buffer: the kernel's copy is what takes the time, and CPython gives the rest back."""
+"""Receive buffer size, larger than any UDP datagram so that none is silently truncated. It costs no
+more than an exact buffer: the kernel's copy dominates, and CPython frees the unused part.
+"""
 
 _LARGEST_INT: Final = 2**31 - 1
 
 PACKET_LIMIT_MAX: Final = 65_507
-"""Most that UDP over IPv4 can carry. A ``packet_limit`` above it raises :exc:`ValueError`."""
+"""Maximum UDP payload over IPv4. A larger ``packet_limit`` raises :exc:`ValueError`."""
 
 
 @exported_from("trio_gossip_transports")
 @attrs.frozen
 class SocketStatistics:
-    """What a :class:`SocketTransport` did since it was opened.
+    """Counters of a :class:`SocketTransport` since it was opened.
 
     Attributes:
-        packets_dropped: datagrams that were not sent, by the name of the error (``"EAGAIN"``: the
-            send buffer was full; ``"EAFNOSUPPORT"``: an IPv6 address and an IPv4 socket;
-            ``"EADDRNOTAVAIL"``: the address was no IP literal or had no valid port).
-        receive_errors: transient errors absorbed while reading datagrams, by name.
-        refusals: ICMP port unreachable answers to our datagrams; always 0 where the system does not
-            tell.
-        refusals_dropped: those of them that found no room, or did not say whom they are about.
-        accept_errors: transient errors absorbed while accepting streams, by name.
-        receive_buffer: bytes that the kernel reports for ``SO_RCVBUF``. Linux doubles what was
-            asked, for its own bookkeeping, and caps it at ``net.core.rmem_max``.
+        packets_dropped: Datagrams that were not sent, by error name. ``"EAGAIN"`` means that the
+            send buffer was full, ``"EAFNOSUPPORT"`` that the socket cannot reach the address
+            family, and ``"EADDRNOTAVAIL"`` that the address was not an IP literal or had an invalid
+            port.
+        receive_errors: Transient errors absorbed while reading datagrams, by error name.
+        refusals: ICMP port unreachable errors for our datagrams. Always 0 on systems that do not
+            report them.
+        refusals_dropped: Refusals discarded because too many were pending, or because they named no
+            destination.
+        accept_errors: Transient errors absorbed while accepting streams, by error name.
+        receive_buffer: The ``SO_RCVBUF`` size in bytes, as reported by the kernel. Linux caps the
+            requested size at ``net.core.rmem_max``, and doubles it for its own bookkeeping.
     """
 
     packets_sent: int
@@ -77,10 +81,10 @@ class SocketStatistics:
 
 
 def need_trio() -> None:
-    """Refuse other event loops.
+    """Check that the caller runs under trio.
 
     Raises:
-        RuntimeError: it was called outside of ``trio.run``.
+        RuntimeError: The call is outside ``trio.run``.
     """
     if not trio.lowlevel.in_trio_run():
         raise RuntimeError("a transport needs trio.run; open_member makes one under asyncio too")
@@ -93,23 +97,24 @@ async def open_socket_transport(
     packet_limit: int = 1400,
     receive_buffer: int = 2 * 1024 * 1024,
 ) -> SocketTransport:
-    """Listen for datagrams and streams on one port.
+    """Open a transport that listens for UDP datagrams and TCP streams on one port.
 
     Args:
-        host: an IP literal, or a name that resolves to an address of this host. ``"0.0.0.0"`` is
-            all IPv4 interfaces; ``"::"`` is all interfaces, IPv4 too where the system can.
-        port: with 0 the kernel chooses one that is free for UDP and for TCP.
-        packet_limit: most bytes in a datagram. The default crosses Ethernet, and VXLAN over it.
-            WireGuard carries 1,392, with IPv6 inside 1,372.
-        receive_buffer: bytes to ask of the kernel for datagrams that wait. The usual 208 KiB hold
-            some 250 small ones, less than a pause of the process lets pile up. When it is full, the
-            kernel drops what comes, and tells nobody.
+        host: An IP literal, or a name that resolves to an address of this host. ``"0.0.0.0"`` means
+            all IPv4 interfaces. ``"::"`` means all interfaces, including IPv4 if the system
+            supports dual-stack sockets.
+        port: The port. With 0, the kernel chooses a port that is free for both UDP and TCP.
+        packet_limit: Maximum datagram size in bytes. The default fits Ethernet, with or without
+            VXLAN. WireGuard carries 1,392 bytes, or 1,372 with IPv6 inside the tunnel.
+        receive_buffer: Size in bytes to request for the kernel's UDP receive buffer. The usual 208
+            KiB hold about 250 small datagrams, fewer than can arrive while the process is paused.
+            When the buffer is full, the kernel silently drops new datagrams.
 
     Raises:
-        OSError: the address cannot be had; the message names it. Nothing is left open.
-        ValueError: an argument is out of range.
-        TypeError: the port is text, as from a command line, or something else than a number.
-        RuntimeError: it is not trio that runs this.
+        OSError: The address cannot be bound; the message names it. No socket is left open.
+        ValueError: An argument is out of range.
+        TypeError: ``port`` is not an integer, for example a string from a command line.
+        RuntimeError: The call is outside ``trio.run``.
     """
     if not isinstance(port, int):  # pyright: ignore[reportUnnecessaryIsInstance] - untyped code
         raise TypeError(f"port must be a whole number, not {port!r}")
@@ -145,25 +150,28 @@ async def open_socket_transport(
 
 @exported_from("trio_gossip_transports")
 class SocketTransport(Transport[SocketStatistics]):
-    """UDP and TCP on one port; made by :func:`open_socket_transport`.
+    """A transport that uses UDP and TCP on one port. Create it with :func:`open_socket_transport`.
 
-    It has no task of its own: datagrams are read by whoever calls :meth:`receive_packets`.
-    The sockets are plain non-blocking ones, since trio's cost 8 to 23 us a datagram. Streams
-    that it gave out belong to the caller and outlive it. A child that the program forks keeps
-    neither the sockets nor the streams: with them a dead parent would seem to live.
+    The transport has no background task: the caller of :meth:`receive_packets` reads the datagrams.
+    It uses plain non-blocking sockets, because trio's sockets cost 8 to 23 microseconds per
+    datagram.
+
+    Streams belong to the caller and stay open when the transport closes. A forked child process
+    keeps neither the sockets nor the streams, because they would make a dead parent appear alive.
     """
 
     def __init__(
         self, udp: socket.socket, tcp: socket.socket, *, packet_limit: int, advertised: Address
     ) -> None:
-        """Take over two bound, non-blocking sockets; ``tcp`` listens."""
+        """Take ownership of two bound, non-blocking sockets. ``tcp`` must be listening."""
         close_in_children(udp, tcp)
         self._udp = udp
         self._tcp = tcp
         self._packet_limit = packet_limit
         self._advertised = advertised
         self._local = address_of(udp.getsockname())
-        # Datagrams leave from the bound address; peers take a stream for ours by the same one.
+        # Dial from the bound address, which datagrams also use: peers attribute a stream to this
+        # member by its source address.
         self._source = None if self._local.is_wildcard else udp.getsockname()
         self._receive_buffer = udp.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
         self._closed = trio.Event()
@@ -178,37 +186,43 @@ class SocketTransport(Transport[SocketStatistics]):
         self._receive_errors: Counter[str] = Counter()
         self._families = {udp.family, socket.AF_INET} if is_dual(udp) else {udp.family}
         self._addresses = AddressBook(
-            takes_ipv4=socket.AF_INET in self._families,
-            takes_ipv6=socket.AF_INET6 in self._families,
+            supports_ipv4=socket.AF_INET in self._families,
+            supports_ipv6=socket.AF_INET6 in self._families,
             drops=self._packets_dropped,
         )
 
     @property
     def local_address(self) -> Address:
-        """The bound address; the port is the real one, also when 0 was asked."""
+        """Return the bound address, with the actual port even if port 0 was requested."""
         return self._local
 
     @property
     def advertise_address(self) -> Address:
-        """The bound address. Bound to all interfaces: the one that the system would use to reach
-        other hosts (IPv4 before IPv6), else a private one of this host's name, else loopback.
-        Found once, when the transport was opened.
+        """Return the bound address or, when bound to all interfaces, the best address of this host.
+
+        The order of preference is the source address of the default route (IPv4 before IPv6), the
+        address of any interface, and finally loopback. The address is chosen when the transport
+        opens, and :meth:`address_for` updates it.
         """
         return self._advertised
 
     def address_for(self, peers: Sequence[Address], *, keep: bool) -> Address:
-        """The bound address. Bound to all interfaces: that of the one which leads to ``peers``."""
+        """Return the bound address or, for a wildcard bind, the address that routes to
+        ``peers``.
+        """
         if self._local.is_wildcard:
-            self._advertised = find_again(self._advertised, peers, self._families, keep=keep)
+            self._advertised = refresh_advertised(
+                self._advertised, peers, self._families, keep=keep
+            )
         return self._advertised
 
     @property
     def packet_limit(self) -> int:
-        """Most bytes in one datagram."""
+        """Return the maximum datagram size in bytes."""
         return self._packet_limit
 
     def send_packet(self, data: bytes, address: Address, peer_name: str | None = None) -> None:
-        """Send one datagram now or drop and count it. See :meth:`Transport.send_packet`."""
+        """Send one datagram, or drop and count it. See :meth:`Transport.send_packet`."""
         self._check_open()
         if len(data) > self._packet_limit:
             raise ValueError(f"a packet of {len(data)} bytes; the limit is {self._packet_limit}")
@@ -220,10 +234,10 @@ class SocketTransport(Transport[SocketStatistics]):
             try:
                 self._udp.sendto(data, target)
             except OSError as error:
-                if error.errno not in BELATED:
+                if error.errno not in DEFERRED_ICMP:
                     raise
-                # Perhaps the answer to an earlier datagram, handed to this call, which sent
-                # nothing. It is no word about `address`: whom it is about is in the queue.
+                # This may be the ICMP error for an earlier datagram, in which case nothing was
+                # sent. It is no evidence about `address`: the error queue has the real destination.
                 self._errors.read()
                 self._udp.sendto(data, target)
         except OSError as error:
@@ -237,17 +251,18 @@ class SocketTransport(Transport[SocketStatistics]):
         self._check_open()
         with self._receiving:
             while True:
-                # The one await, and always a checkpoint. What is read after it is returned
-                # without another, so that a cancellation has nothing to lose.
+                # This is the only await, and always a checkpoint. Datagrams read after it are
+                # returned without another await, so cancellation cannot lose them.
                 await trio.lowlevel.wait_readable(self._udp)
-                packets = self.receive_packets_nowait()  # or it was closed meanwhile
+                packets = self.receive_packets_nowait()  # raises if closed during the wait
                 if not packets:
-                    self._errors.read()  # an error wakes as well; left in the queue, for ever
+                    # A queued error also makes the socket readable, until the error is read.
+                    self._errors.read()
                 if packets or self._errors:
                     return packets
 
     def receive_packets_nowait(self) -> list[Packet]:
-        """Return up to 32 datagrams that wait in the kernel, perhaps none."""
+        """Return up to 32 datagrams from the kernel's buffer, without waiting."""
         self._check_open()
         packets: list[Packet] = []
         bytes_received = 0
@@ -260,7 +275,7 @@ class SocketTransport(Transport[SocketStatistics]):
             except OSError as error:
                 if error.errno not in TRANSIENT:
                     raise
-                # What the queue has is told by it. Else the same error would be counted twice.
+                # The error queue counts its own entries; do not count the same error twice.
                 if not self._errors.read():
                     self._receive_errors[name_of(error)] += 1
                 continue
@@ -272,20 +287,21 @@ class SocketTransport(Transport[SocketStatistics]):
         return packets
 
     def refusals_nowait(self) -> list[Refused]:
-        """Addresses, at most 1,024 and each once, that answered with ICMP port unreachable. Only
-        Linux reports it; elsewhere it is always empty.
+        """Return up to 1,024 distinct addresses that answered with ICMP port unreachable.
+
+        Only Linux reports these errors. On other systems the list is always empty.
         """
         self._check_open()
-        return self._errors.take()
+        return self._errors.drain()
 
     async def open_stream(
         self, address: Address, peer_name: str | None = None
     ) -> trio.SocketStream:
-        """Connect over TCP. A host name is looked up, and each of its addresses tried in turn.
+        """Connect over TCP. A host name is resolved, and its addresses are tried in order.
 
         Raises:
-            OSError: no connection; of several attempts the last one's error.
-            trio.ClosedResourceError: the transport is closed, or was while this waited.
+            OSError: The connection failed. After several attempts, this is the last error.
+            trio.ClosedResourceError: The transport was closed before or during the call.
         """
         self._check_open()
         stream: trio.SocketStream | None = None
@@ -303,12 +319,12 @@ class SocketTransport(Transport[SocketStatistics]):
         return stream
 
     async def accept_stream(self) -> tuple[trio.SocketStream, Address]:
-        """Wait for a TCP connection. Out of files or memory, it backs off from 5 ms to 1 s."""
+        """Wait for a TCP connection, backing off from 5 ms to 1 s if out of files or memory."""
         self._check_open()
         return await self._accepter.accept()
 
     def statistics(self) -> SocketStatistics:
-        """Counters since the transport was opened; also after it was closed."""
+        """Return the counters since the transport was opened. This also works after closing."""
         return SocketStatistics(
             packets_sent=self._packets_sent,
             bytes_sent=self._bytes_sent,
@@ -325,7 +341,7 @@ class SocketTransport(Transport[SocketStatistics]):
         )
 
     async def aclose(self) -> None:
-        """Close both sockets and wake whoever waits. Idempotent; closes also when cancelled."""
+        """Close both sockets and wake all waiting tasks, even if cancelled. Idempotent."""
         if not self._closed.is_set():
             self._closed.set()
             for waiting in (self._udp, self._tcp):

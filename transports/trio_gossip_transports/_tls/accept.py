@@ -1,4 +1,4 @@
-"""Accepts streams under TLS: many handshakes at once, so that nobody waits for a slow peer."""
+"""The TLS accept loop. Handshakes run concurrently, so a slow peer does not delay the others."""
 
 from __future__ import annotations
 
@@ -20,24 +20,27 @@ if TYPE_CHECKING:
     from trio_gossip_transports._tls.stream import TLSStream
 
 HANDSHAKE_SECONDS: Final = 5.0
-"""How long a peer may take for its part of a handshake; then it is ended."""
+"""Timeout for an incoming handshake."""
 
 HANDSHAKES_MAX: Final = 256
-"""Handshakes at once. One more ends the oldest (``crowded_out``): an honest one takes milliseconds,
-and so the oldest is that of a peer which stalls."""
+"""Maximum number of concurrent incoming handshakes. Beyond this, the oldest is aborted
+(``crowded_out``): a normal handshake takes milliseconds, so the oldest belongs to a stalling peer.
+"""
 
 HANDSHAKES_PER_HOST_MAX: Final = 128
-"""The same for one host, so that no host ends the handshakes of all the others."""
+"""Maximum number of concurrent handshakes per host, so that one host cannot evict all others."""
 
 READY_MAX: Final = 128
-"""Streams that nobody has accepted yet; beyond them, new ones wait in the queue below."""
+"""Maximum number of established streams waiting to be accepted. Further connections wait in the
+inner transport's queue.
+"""
 
 _log = logging.getLogger("trio_gossip_transports.tls_accepting")
 
 
 @attrs.define(eq=False)
 class _Handshake:
-    """One under way. The scope has no deadline before its task begins."""
+    """A handshake in progress. Its scope gets a deadline when its task starts."""
 
     host: str
     scope: trio.CancelScope
@@ -45,33 +48,35 @@ class _Handshake:
 
 
 class TLSAccepter:
-    """Takes streams from a transport in the background, and hands out those that are secure.
+    """A background task that accepts streams and queues them once their handshake succeeds.
 
-    Handshakes outlive the call of :meth:`accept` in which they began, so they run in a system
-    task of trio. It ends with :meth:`aclose`.
+    Handshakes outlive individual calls of :meth:`accept`, so they run under a trio system task,
+    which ends with :meth:`aclose`.
 
     Args:
-        inner: the transport below; nobody else accepts from it.
-        shake: makes a stream secure or raises :class:`HandshakeError`; it owns the stream.
-        failed: told where each failed handshake came from, and why.
-        takes: asked of each secure stream; True if it has taken the stream over for itself.
+        inner: The inner transport. Nothing else may accept streams from it.
+        secure: Takes ownership of a stream and performs its handshake, or raises
+            :class:`HandshakeError`.
+        failed: Called with the source address and the error of each failed handshake.
+        divert: Called with each established stream. If it returns True, it has taken ownership, and
+            the stream is not queued.
 
     Raises:
-        RuntimeError: trio does not run.
+        RuntimeError: trio is not running.
     """
 
     def __init__(
         self,
         inner: Transport,
-        shake: Callable[[trio.abc.Stream], Awaitable[TLSStream]],
+        secure: Callable[[trio.abc.Stream], Awaitable[TLSStream]],
         failed: Callable[[Address, HandshakeError], None],
-        takes: Callable[[TLSStream, Address], bool] = lambda _stream, _source: False,
+        divert: Callable[[TLSStream, Address], bool] = lambda _stream, _source: False,
     ) -> None:
         self.accepted = 0
         self._inner = inner
-        self._shake = shake
+        self._secure = secure
         self._failed = failed
-        self._takes = takes
+        self._divert = divert
         self._busy = ConflictDetector("another task is already accepting streams")
         self._handshakes: dict[_Handshake, None] = {}
         self._per_host: dict[str, int] = {}
@@ -86,21 +91,21 @@ class TLSAccepter:
 
     @property
     def handshakes(self) -> int:
-        """How many are under way."""
+        """Return the number of handshakes in progress."""
         return len(self._handshakes)
 
     @property
     def ready(self) -> int:
-        """How many secure streams nobody has accepted yet."""
+        """Return the number of established streams waiting to be accepted."""
         return len(self._ready)
 
     async def accept(self) -> tuple[TLSStream, Address]:
-        """Wait for a stream whose handshake is done.
+        """Wait for a stream that has completed its handshake.
 
         Raises:
-            trio.BusyResourceError: another task is in this call.
-            trio.ClosedResourceError: the transport is closed.
-            OSError: the transport below is broken.
+            trio.BusyResourceError: Another task is already in this call.
+            trio.ClosedResourceError: The transport is closed.
+            OSError: The inner transport is broken.
         """
         with self._busy:
             await trio.lowlevel.checkpoint()
@@ -113,30 +118,30 @@ class TLSAccepter:
                 await self._has_ready.wait()
             self.accepted += 1
             self._has_room.set()
-            return self._ready.popleft()  # no await before it: a cancelled call loses nothing
+            return self._ready.popleft()  # no await follows, so cancellation cannot lose it
 
     async def aclose(self) -> None:
-        """Give up what is under way and close what nobody took; wakes those that wait."""
+        """Abort pending handshakes, close unaccepted streams and wake any waiting task."""
         self._is_closed = True
         self._scope.cancel()
         self._has_ready.set()
-        with trio.CancelScope(shield=True):  # all is cancelled or forced, so this takes no time
+        with trio.CancelScope(shield=True):  # quick: everything is cancelled or force-closed
             await self._ended.wait()
             while self._ready:
                 stream, _ = self._ready.popleft()
                 await trio.aclose_forcefully(stream)
 
-    # -- the background -----------------------------------------------------------------
+    # -- background task ----------------------------------------------------------------
 
     async def _run(self) -> None:
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
-                    await self._take(nursery)
+                    await self._accept_loop(nursery)
         finally:
             self._ended.set()
 
-    async def _take(self, nursery: trio.Nursery) -> None:
+    async def _accept_loop(self, nursery: trio.Nursery) -> None:
         while True:
             while len(self._ready) >= READY_MAX:
                 self._has_room = trio.Event()
@@ -144,12 +149,12 @@ class TLSAccepter:
             try:
                 inner, source = await self._inner.accept_stream()
             except Exception as error:
-                # Out of a system task it would end the whole program; this is for the task that
-                # accepts.
+                # An exception in a system task would crash the program. Pass it to the caller of
+                # accept() instead.
                 self._fault = error
                 self._has_ready.set()
                 return
-            # No await before the task has the stream: none is lost.
+            # No await until a task owns the stream, so that cancellation cannot leak it.
             self._make_room(source.host)
             handshake = _Handshake(source.host, trio.CancelScope())
             self._handshakes[handshake] = None
@@ -179,9 +184,9 @@ class TLSAccepter:
         scope.deadline = trio.current_time() + HANDSHAKE_SECONDS
         try:
             with scope:
-                stream = await self._shake(inner)
-                # No await before it: the peer was told that it is welcome.
-                if not self._takes(stream, source):
+                stream = await self._secure(inner)
+                # No await before the stream is handed over: the peer has already received WELCOME.
+                if not self._divert(stream, source):
                     self._ready.append((stream, source))
                     self._has_ready.set()
             if scope.cancelled_caught:

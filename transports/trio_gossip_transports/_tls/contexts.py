@@ -1,4 +1,4 @@
-"""The two TLS contexts of a member: made from files, and checked for what they must demand."""
+"""Creation and validation of a member's server and client TLS contexts."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class DatedContext(ssl.SSLContext):
-    """A context that knows when its certificates end."""
+    """An SSL context that records when its certificates expire."""
 
     ends: tuple[CertificateEnd, ...] = ()
 
@@ -24,55 +24,55 @@ def tls_contexts(
     key: str | PathLike[str],
     ca: str | PathLike[str],
 ) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """Make the contexts of a member from its files: mutual TLS 1.3.
+    """Create a member's contexts for mutual TLS 1.3 from PEM files.
 
-    Only the given CA is trusted, none of the operating system.
+    Only the given CA is trusted. The operating system's trust store is not used.
 
     Args:
-        certificate: PEM file with the certificate of this member and its intermediates.
-        key: PEM file with its private key, without a password.
-        ca: PEM file with the certificate of the CA, or of several during a change of CA.
+        certificate: PEM file with this member's certificate and any intermediate certificates.
+        key: PEM file with the private key, which must not be password-protected.
+        ca: PEM file with the CA certificate, or with several during a CA rotation.
 
     Returns:
-        The context for accepting and the one for dialling.
+        The server context (for accepting) and the client context (for dialling).
 
     Raises:
-        OSError: a file cannot be read.
-        ssl.SSLError: a file is not what it should be, or the key is not that of the certificate.
+        OSError: A file cannot be read.
+        ssl.SSLError: A file is invalid, or the key does not match the certificate.
     """
     server = DatedContext(ssl.PROTOCOL_TLS_SERVER)
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    client.check_hostname = False  # names are those of members, and the transport checks them
+    client.check_hostname = False  # the transport checks member names instead of host names
     server.num_tickets = 0
     for context in (server, client):
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.verify_mode = ssl.CERT_REQUIRED
-        # A CA that another one has signed is an anchor of its own only with this.
+        # Without this flag, an intermediate CA cannot be a trust anchor.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         context.load_cert_chain(certificate, key, _no_password)
         context.load_verify_locations(ca)
     with loading:
-        from trio_gossip_transports._tls.expiry import read_ends  # it loads cryptography
+        from trio_gossip_transports._tls.expiry import read_ends  # loads cryptography
 
     server.ends = read_ends(certificate, ca)
     return server, client
 
 
 def ends_of(server: ssl.SSLContext) -> tuple[CertificateEnd, ...]:
-    """When the certificates behind a context end; only :func:`tls_contexts` notes that."""
+    """Return a context's certificate expiries; empty unless :func:`tls_contexts` created it."""
     return server.ends if isinstance(server, DatedContext) else ()
 
 
 def _no_password() -> str:
-    """Without this, OpenSSL would ask at the terminal and stop the whole process."""
+    """Reject an encrypted key. OpenSSL would otherwise block the process on a terminal prompt."""
     raise ssl.SSLError("the private key has a password")
 
 
 def check_contexts(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
-    """Refuse contexts that would let in more than they should.
+    """Check that both contexts enforce mutual TLS 1.3 with the settings that the transport needs.
 
     Raises:
-        ValueError: the text says which context lacks what.
+        ValueError: A setting is wrong. The message names the context and the setting.
     """
     for context, which in ((server, "server"), (client, "client")):
         if context.verify_mode != ssl.CERT_REQUIRED:
@@ -84,7 +84,7 @@ def check_contexts(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
     if client.protocol != ssl.PROTOCOL_TLS_CLIENT:
         raise ValueError("the client context must be of PROTOCOL_TLS_CLIENT")
     if server.num_tickets:
-        # A session taken up again would not look at the certificate any more.
+        # A resumed session would skip certificate verification.
         raise ValueError("the server context must have num_tickets 0")
     if client.check_hostname:
         raise ValueError(

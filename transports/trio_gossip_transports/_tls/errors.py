@@ -1,4 +1,4 @@
-"""What can be wrong with a peer in a TLS handshake, in words: :class:`TLSFault`."""
+"""Classification of TLS handshake failures (:class:`TLSFault`), and their messages."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from trio_gossip._util.exports import exported_from
 
 @exported_from("trio_gossip_transports")
 class TLSFault(StrEnum):
-    """Why a handshake failed. The value names the counter."""
+    """The reason why a TLS handshake failed. The value is the name of its counter."""
 
     PLAIN = "plain"
     VERSION = "version"
@@ -37,7 +37,7 @@ class TLSFault(StrEnum):
 
     @property
     def text(self) -> str:
-        """A few words that follow the name of the peer."""
+        """Return a short description, worded to follow the peer's name or address."""
         return _TEXTS[self]
 
 
@@ -67,12 +67,12 @@ _TEXTS: Final = {
 _BY_VERIFY_CODE: Final = {
     9: TLSFault.NOT_YET_VALID,
     10: TLSFault.EXPIRED,
-    18: TLSFault.UNTRUSTED,  # signed by itself
-    19: TLSFault.UNTRUSTED,  # signed by itself, further up
-    20: TLSFault.UNTRUSTED,  # no such issuer here
-    21: TLSFault.UNTRUSTED,  # the same, with a chain of one
+    18: TLSFault.UNTRUSTED,  # self-signed certificate
+    19: TLSFault.UNTRUSTED,  # self-signed certificate in the chain
+    20: TLSFault.UNTRUSTED,  # issuer not found locally
+    21: TLSFault.UNTRUSTED,  # issuer not found, and the chain has one certificate
 }
-"""By the codes of X509_verify_cert; every other one is ``INVALID``."""
+"""Faults by ``X509_verify_cert`` error code. Any other code is ``INVALID``."""
 
 _BY_REASON: Final = {
     "HTTP_REQUEST": TLSFault.PLAIN,
@@ -95,13 +95,13 @@ _BY_REASON: Final = {
     "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": TLSFault.REFUSED,
     "TLSV1_ALERT_ACCESS_DENIED": TLSFault.REFUSED,
 }
-"""By the reasons of OpenSSL. Those with ALERT in them are the word of the peer."""
+"""Faults by OpenSSL reason string. Most reasons that contain ALERT are reported by the peer."""
 
 
 class HandshakeError(Exception):
-    """A handshake came to nothing; ``fault`` says why, ``str`` in words that follow the peer.
+    """A failed handshake, with the reason in ``fault``. The inner stream has been closed.
 
-    State: the stream below is closed.
+    The message is worded to follow the peer's name or address.
     """
 
     def __init__(self, fault: TLSFault, detail: str = "") -> None:
@@ -110,15 +110,16 @@ class HandshakeError(Exception):
 
     @property
     def failure(self) -> DialFailure:
-        """What it means for a dial. A broken connection may just be a host that went down."""
+        """Return the matching dial failure. A broken connection may only mean a host went down."""
         return DialFailure.RESET if self.fault is TLSFault.BROKEN else DialFailure.HANDSHAKE
 
 
 def handshake_error(error: BaseException) -> HandshakeError:
-    """Find out what a broken stream tells of the peer.
+    """Classify an exception from a TLS handshake.
 
     Args:
-        error: what the stream raised; its cause is OpenSSL's error, if there is one.
+        error: The exception that the stream raised: OpenSSL's error, or an exception that may have
+            that error as its cause.
     """
     cause = error if isinstance(error, ssl.SSLError) else error.__cause__
     if isinstance(cause, ssl.SSLCertVerificationError):

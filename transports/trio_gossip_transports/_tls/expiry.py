@@ -1,4 +1,4 @@
-"""Certificates that end soon, told before others refuse this member: :class:`Expiry`."""
+"""Certificate expiry warnings, logged before peers start to reject this member."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
     from cryptography.x509 import Certificate
 
-TOLD_SECONDS: Final = (14 * 86_400.0, 86_400.0, 0.0)
-"""How long before a certificate expires a warning is logged: once at each of these."""
+WARNING_SECONDS: Final = (14 * 86_400.0, 86_400.0, 0.0)
+"""Times before a certificate's expiry at which a warning is logged, once each."""
 
-_CURES: Final = {
+_REMEDIES: Final = {
     "member": "renew it, then run trio-gossip reload or call TLSTransport.reload",
     "authority": "all members need certificates of a new CA",
 }
@@ -30,12 +30,13 @@ _log = logging.getLogger("trio_gossip_transports.tls_expiry")
 
 @attrs.frozen
 class CertificateEnd:
-    """The end of a certificate without which others refuse this member.
+    """The expiry of a certificate that this member needs in order to be accepted by peers.
 
     Attributes:
-        whose: ``"member"``, or ``"authority"`` for the one of those above it that ends first.
-        name: whom it names.
-        at: in Unix seconds.
+        whose: ``"member"`` for the member's own certificate, or ``"authority"`` for the issuer in
+            its chain that expires first.
+        name: The certificate's DNS names or subject.
+        at: The expiry time in Unix seconds.
     """
 
     whose: str
@@ -43,72 +44,77 @@ class CertificateEnd:
     at: float
 
     def stage(self, now: float) -> int:
-        """How many of :data:`TOLD_SECONDS` have come."""
-        return sum(now >= self.at - seconds for seconds in TOLD_SECONDS)
+        """Return how many of the :data:`WARNING_SECONDS` thresholds have been reached."""
+        return sum(now >= self.at - seconds for seconds in WARNING_SECONDS)
 
     def warning(self, now: float) -> str:
-        """One sentence with the date and the cure."""
+        """Return a one-line warning with the expiry date and the remedy."""
         is_over = now >= self.at
         verb = "ended" if is_over else "ends"
         then = ", and others refuse this member" if is_over else ""
-        # A clock that is wrong is seen by the second date.
+        # Include the current time, which reveals a wrong local clock.
         dates = f"on {_date(self.at)}, here it is {_date(now)}"
-        return f"the certificate of {self.name!r} {verb} {dates}{then}: {_CURES[self.whose]}"
+        return f"the certificate of {self.name!r} {verb} {dates}{then}: {_REMEDIES[self.whose]}"
 
 
 class Expiry:
-    """The ends of a member's certificates, and what was said of them.
+    """The expiry times of a member's certificates, and the warnings already logged for them.
 
-    Nothing runs in the background: each handshake calls :meth:`tell`.
+    There is no background task: each handshake calls :meth:`log_due_warnings`.
     """
 
     def __init__(self, ends: Sequence[CertificateEnd]) -> None:
-        self._told: dict[str, int] = {}
+        self._logged_stage: dict[str, int] = {}
         self.replace(ends)
 
     @property
     def ends(self) -> Mapping[str, float]:
-        """In Unix seconds, by whose certificate it is; empty where that is not known."""
+        """Return the expiry times in Unix seconds, keyed by ``whose``; empty if they are
+        unknown.
+        """
         return {end.whose: end.at for end in self._ends}
 
     def warnings(self) -> list[str]:
-        """A sentence for each certificate that has ended or will soon."""
+        """Return a warning for each certificate that has expired or will expire soon."""
         now = time.time()
         return [end.warning(now) for end in self._ends if end.stage(now)]
 
     def replace(self, ends: Sequence[CertificateEnd]) -> None:
-        """There are other certificates. What was said of the old ones is not said again: some
-        certificates are good for a day, and renewed each night.
+        """Switch to new certificates, without repeating warnings logged for the old ones.
+
+        Some certificates are valid for only a day and renewed every night, and would otherwise
+        cause a warning each time.
         """
         self._ends = ends
-        self.tell()
+        self.log_due_warnings()
 
-    def tell(self) -> None:
-        """Write to the log what has to be said by now, and was not."""
+    def log_due_warnings(self) -> None:
+        """Log a warning for each certificate that has reached a new threshold."""
         now = time.time()
         for end in self._ends:
             stage = end.stage(now)
-            if stage > self._told.get(end.whose, 0):
+            if stage > self._logged_stage.get(end.whose, 0):
                 _log.warning("%s", end.warning(now))
-            self._told[end.whose] = stage
+            self._logged_stage[end.whose] = stage
 
 
 def read_ends(
     certificate: str | PathLike[str], ca: str | PathLike[str]
 ) -> tuple[CertificateEnd, ...]:
-    """Look when the certificates of a member end.
+    """Read the expiry times of a member's certificate and of its chain.
 
     Args:
-        certificate: PEM file with its own and those between it and the CA.
-        ca: PEM file with those that are trusted.
+        certificate: PEM file with the member's certificate and any intermediate certificates.
+        ca: PEM file with the trusted certificates.
 
     Returns:
-        None for certificates that only OpenSSL can read.
+        The expiries, or an empty tuple if only OpenSSL can parse the certificates.
 
     Raises:
-        OSError: a file cannot be read.
+        OSError: A file cannot be read.
     """
-    from cryptography import x509  # lazily: a tenth of a member's start, also without TLS
+    # Import lazily: this takes a tenth of a member's start-up time, even without TLS.
+    from cryptography import x509
 
     try:
         own, *between = x509.load_pem_x509_certificates(Path(certificate).read_bytes())
@@ -127,8 +133,9 @@ def read_ends(
 def _signers(
     certificate: Certificate, between: list[Certificate], trusted: list[Certificate]
 ) -> list[Certificate]:
-    """The certificates above one, up to the first that is trusted. Of two for the same signer,
-    as during a change of the CA, the one that is good for longer.
+    """Return the issuers of ``certificate``, up to and including the first trusted one.
+
+    If an issuer has two certificates, as during a CA rotation, the one that expires later is used.
     """
     known = sorted((*trusted, *between), key=lambda each: each.not_valid_after_utc, reverse=True)
     signers: list[Certificate] = []
@@ -151,7 +158,7 @@ def _has_signed(signer: Certificate, certificate: Certificate) -> bool:
 
 
 def _name_of(certificate: Certificate) -> str:
-    """The DNS names; without any, the whole subject."""
+    """Return the certificate's DNS names or, if it has none, its full subject."""
     from cryptography import x509
 
     names: list[str] = []

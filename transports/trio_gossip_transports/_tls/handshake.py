@@ -1,4 +1,4 @@
-"""The handshake of a stream: mutual TLS, then one byte in which the acceptor says yes or no."""
+"""The stream handshake: mutual TLS, followed by one status byte from the acceptor."""
 
 from __future__ import annotations
 
@@ -8,45 +8,47 @@ import trio
 
 from trio_gossip.transport import abort_stream
 from trio_gossip_transports._tls.errors import HandshakeError, TLSFault, handshake_error
-from trio_gossip_transports._tls.stream import FAREWELL_SECONDS, TLSStream, names_shown
+from trio_gossip_transports._tls.stream import CLOSE_SECONDS, TLSStream, names_shown
 
 if TYPE_CHECKING:
     import ssl
 
 WELCOME: Final = b"\x01"
-"""First byte of an acceptor: the certificate of the opener is good, and what follows is read.
+"""Status byte: the acceptor has accepted the opener's certificate and will read what follows.
 
-In TLS 1.3 the opener is done before the acceptor has looked at its certificate. Without this byte
-a dial would succeed and the stream break later, with nothing that tells why.
+In TLS 1.3 the client finishes its handshake before the server has verified the client's
+certificate. Without this byte, a rejected dial would appear to succeed, and the stream would break
+later with no explanation.
 """
 
 NO_NAME: Final = b"\x02"
-"""First and last byte of an acceptor: the certificate of the opener names nobody."""
+"""Status byte, sent before closing: the opener's certificate contains no name."""
 
 
 PACKETS_DIFFER: Final = b"\x03"
-"""First and last byte of an acceptor: one of us carries packets in streams, the other does not."""
+"""Status byte, sent before closing: only one of the two ends carries packets over streams."""
 
 ALPN_PACKETS: Final = "trio-gossip/packets"
-"""What the opener of a connection for packets asks for by ALPN (RFC 7301)."""
+"""ALPN protocol (RFC 7301) requested for a connection that carries packets."""
 
 ALPN_STREAMS: Final = "trio-gossip/streams"
-"""The same for every other stream, where packets travel in streams. Where they are datagrams
-nobody asks for anything."""
+"""ALPN protocol requested for all other streams when packets travel over streams. When packets are
+datagrams, ALPN is not used.
+"""
 
 
-class _KeepsOutgoing:
-    """A context that remembers where its stream puts what it wants to send.
+class _ContextProxy:
+    """A proxy for an SSL context that keeps a reference to the connection's outgoing BIO.
 
-    trio throws away the alert that OpenSSL writes when a handshake fails. The alert tells the
-    peer what is wrong with it, so it is worth sending.
+    trio discards the alert that OpenSSL writes when a handshake fails. The alert tells the peer why
+    it was rejected, so we read it from the BIO and send it ourselves.
     """
 
     outgoing: ssl.MemoryBIO | None = None
 
-    def __init__(self, context: ssl.SSLContext, asks_for: str | None) -> None:
+    def __init__(self, context: ssl.SSLContext, alpn_protocol: str | None) -> None:
         self._context = context
-        self._asks_for = asks_for
+        self._alpn_protocol = alpn_protocol
 
     def wrap_bio(
         self,
@@ -55,17 +57,18 @@ class _KeepsOutgoing:
         server_side: bool = False,
         server_hostname: str | bytes | None = None,
     ) -> ssl.SSLObject:
-        """As :meth:`ssl.SSLContext.wrap_bio`."""
+        """Call :meth:`ssl.SSLContext.wrap_bio`, after recording ``outgoing`` and setting ALPN."""
         self.outgoing = outgoing
-        if self._asks_for is not None:
-            # OpenSSL copies it from the context into the connection, here and now.
-            self._context.set_alpn_protocols([self._asks_for])
+        if self._alpn_protocol is not None:
+            # The context is shared, but wrap_bio() copies this setting into the connection right
+            # away.
+            self._context.set_alpn_protocols([self._alpn_protocol])
         return self._context.wrap_bio(
             incoming, outgoing, server_side=server_side, server_hostname=server_hostname
         )
 
 
-async def shake_hands(
+async def perform_handshake(
     inner: trio.abc.Stream,
     context: ssl.SSLContext,
     *,
@@ -74,24 +77,25 @@ async def shake_hands(
     require_name: bool = True,
     protocols: tuple[str, ...] = (),
 ) -> TLSStream:
-    """Make a stream secure. Owns ``inner``: it is closed when anything goes wrong.
+    """Perform the handshake on ``inner``, and close ``inner`` if anything fails.
 
     Args:
-        inner: a fresh stream.
-        context: of this end.
-        accepted: whether the peer opened the stream.
-        wanted: the name that the certificate of the peer must have; None for any.
-        require_name: whether that is demanded, and that there is a name at all.
-        protocols: the one to ask for by ALPN or, on an accepted stream, those that are known: the
-            context has them. One of them must be agreed on. Empty: none is asked for.
+        inner: A newly opened stream.
+        context: The TLS context for this end.
+        accepted: Whether the peer opened the stream.
+        wanted: A name that the peer's certificate must contain, or None to allow any name.
+        require_name: Whether to enforce ``wanted``, and to require at least one name.
+        protocols: When dialling, the ALPN protocol to request. When accepting, the supported
+            protocols, which must already be set on the context. Unless this is empty, one of them
+            must be negotiated.
 
     Raises:
-        HandshakeError: the peer is not somebody to talk to.
+        HandshakeError: The handshake failed, or one end rejected the other.
     """
-    keeper = _KeepsOutgoing(context, None if accepted or not protocols else protocols[0])
+    proxy = _ContextProxy(context, None if accepted or not protocols else protocols[0])
     try:
         try:
-            secured = trio.SSLStream(inner, cast("ssl.SSLContext", keeper), server_side=accepted)
+            secured = trio.SSLStream(inner, cast("ssl.SSLContext", proxy), server_side=accepted)
             await secured.do_handshake()
             names = names_shown(secured)
             agreed = secured.selected_alpn_protocol()
@@ -102,11 +106,11 @@ async def shake_hands(
             else:
                 _check_answer(bytes(await secured.receive_some(1)))
         except trio.BrokenResourceError as error:
-            await _send_alert(inner, keeper)
+            await _send_alert(inner, proxy)
             raise handshake_error(error) from error
         _check_peer(names, wanted, require_name=require_name, differs=differs)
     except BaseException as error:
-        # A dial that is given up is, more often than not, a probe that waited in vain.
+        # A cancelled dial is usually a probe that timed out. Reset it, to avoid TIME_WAIT.
         if isinstance(error, trio.Cancelled) and not accepted:
             await abort_stream(inner)
         else:
@@ -137,11 +141,11 @@ def _check_answer(answer: bytes) -> None:
         raise HandshakeError(TLSFault.OTHER if answer else TLSFault.CLOSED)
 
 
-async def _send_alert(inner: trio.abc.Stream, keeper: _KeepsOutgoing) -> None:
-    alert = keeper.outgoing.read() if keeper.outgoing is not None else b""
+async def _send_alert(inner: trio.abc.Stream, proxy: _ContextProxy) -> None:
+    alert = proxy.outgoing.read() if proxy.outgoing is not None else b""
     if alert:
         try:
-            with trio.move_on_after(FAREWELL_SECONDS):
+            with trio.move_on_after(CLOSE_SECONDS):
                 await inner.send_all(alert)
         except (trio.BrokenResourceError, trio.ClosedResourceError):
-            pass  # nobody is there to be told
+            pass  # the peer is already gone

@@ -1,4 +1,6 @@
-"""One stream under mutual TLS, and whose certificate is at the other end: :class:`TLSStream`."""
+""":class:`TLSStream`: a mutually authenticated TLS stream, and the names in its peer's
+certificate.
+"""
 
 from __future__ import annotations
 
@@ -16,24 +18,24 @@ if TYPE_CHECKING:
     import ssl
     from collections.abc import Mapping
 
-FAREWELL_SECONDS: Final = 1.0
-"""How long closing, and refusing, may take to tell the peer."""
+CLOSE_SECONDS: Final = 1.0
+"""Timeout for sending ``close_notify``, or the alert of a failed handshake."""
 
 
 @exported_from("trio_gossip_transports")
 class TLSStream(trio.abc.Stream):
-    """A stream after a successful TLS handshake, with the names of the peer.
+    """A stream that has completed its TLS handshake, with the peer's authenticated names.
 
-    An end without ``close_notify`` breaks the stream, so truncation is noticed.
+    Truncation is detected: an EOF without ``close_notify`` breaks the stream.
 
     Args:
-        secured: after its handshake.
-        peer_names: those in the certificate of the peer.
-        carries_packets: whether the side that opened it means packets to travel on it.
+        secured: The TLS stream, after its handshake.
+        peer_names: The names in the peer's certificate.
+        carries_packets: Whether the dialling side opened the stream to carry packets.
 
     Attributes:
-        peer_names: every name that the certificate of the peer gives it, which the CA vouches
-            for. Empty without ``require_name``: then names mean nothing.
+        peer_names: All names in the peer's CA-signed certificate. Empty if ``require_name`` is
+            false, because names are then not checked.
     """
 
     def __init__(
@@ -48,48 +50,52 @@ class TLSStream(trio.abc.Stream):
         self._secured = secured
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        """Send all of ``data``; see :class:`trio.abc.SendStream`."""
+        """Send all of ``data``. See :class:`trio.abc.SendStream`."""
         await self._secured.send_all(data)
 
     async def wait_send_all_might_not_block(self) -> None:
-        """See :class:`trio.abc.SendStream`."""
+        """Wait until sending might not block. See :class:`trio.abc.SendStream`."""
         await self._secured.wait_send_all_might_not_block()
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
-        """Receive; ``b""`` when the peer said that it has ended.
+        """Receive data. Return ``b""`` once the peer has closed the stream cleanly.
 
         Raises:
-            trio.BrokenResourceError: it was cut off, or somebody interfered.
+            trio.BrokenResourceError: The stream was truncated or tampered with.
         """
         return bytes(await self._secured.receive_some(max_bytes))
 
     def limit_silence(self, seconds: float) -> None:
-        """Have the stream break when the host of the peer acknowledges nothing for so long
-        (``TCP_USER_TIMEOUT``). Only on Linux; elsewhere TCP retransmits for a quarter of an hour.
+        """Make the stream break when sent data stays unacknowledged for ``seconds``.
+
+        This sets ``TCP_USER_TIMEOUT``, which only Linux has. Other systems retransmit for about 15
+        minutes.
         """
         inner = self._secured.transport_stream
         if sys.platform == "linux" and isinstance(inner, trio.SocketStream):
-            with contextlib.suppress(OSError):  # gone by now, which the next call will tell
+            with contextlib.suppress(OSError):  # already broken, which the next call will report
                 inner.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(1000 * seconds))
 
     async def aclose(self) -> None:
-        """Close, and send ``close_notify`` if that goes quickly."""
-        with trio.move_on_after(FAREWELL_SECONDS):
+        """Close the stream, waiting up to a second to send ``close_notify``."""
+        with trio.move_on_after(CLOSE_SECONDS):
             await self._secured.aclose()
 
     def watch(self, idle: float) -> bool:
-        """See :func:`trio_gossip.transport.watch_stream`."""
+        """Enable TCP keepalive. See :func:`trio_gossip.transport.watch_stream`."""
         return watch_stream(self._secured.transport_stream, idle)
 
     async def abort(self) -> None:
-        """Close at once, and tell nobody. See :func:`trio_gossip.transport.abort_stream`."""
+        """Close without ``close_notify``. See :func:`trio_gossip.transport.abort_stream`."""
         await abort_stream(self._secured.transport_stream)
         await trio.aclose_forcefully(self._secured)
 
 
 def names_shown(peer: ssl.SSLObject | trio.SSLStream[trio.abc.Stream]) -> tuple[str, ...]:
-    """The names in the certificate of a peer, after the handshake. One with a name that is no text
-    names nobody: OpenSSL takes it, and Python cannot read it.
+    """Return the names in the peer's certificate, after the handshake.
+
+    A certificate with an undecodable name, which OpenSSL accepts but Python cannot read, is treated
+    as having no names.
     """
     try:
         return names_of(peer.getpeercert())
@@ -98,14 +104,14 @@ def names_shown(peer: ssl.SSLObject | trio.SSLStream[trio.abc.Stream]) -> tuple[
 
 
 def names_of(certificate: Mapping[str, object] | None) -> tuple[str, ...]:
-    """The names that a certificate gives to its holder, each once.
+    """Return the distinct names of a certificate's holder.
 
-    They are its DNS names, as they are written; only where it has none, the common name of its
-    subject (RFC 2818, 3.1): names of members are no host names, and not all of them can be DNS
-    names. An asterisk stands for itself.
+    These are the DNS names, exactly as written. Only if there are none is the subject's common name
+    used (RFC 2818, section 3.1); that fallback is needed because not every member name is a valid
+    DNS name. An asterisk is not a wildcard.
 
     Args:
-        certificate: as :meth:`ssl.SSLObject.getpeercert` returns it.
+        certificate: A certificate as returned by :meth:`ssl.SSLObject.getpeercert`.
     """
     fields = cast("Mapping[str, Any]", certificate or {})
     names = [value for kind, value in fields.get("subjectAltName", ()) if kind == "DNS"]

@@ -1,4 +1,4 @@
-"""Streams under mutual TLS 1.3 over any other transport: :class:`TLSTransport`."""
+""":class:`TLSTransport`: mutual TLS 1.3 over the streams of any other transport."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from trio_gossip_transports._tls.accept import TLSAccepter
 from trio_gossip_transports._tls.contexts import check_contexts, ends_of
 from trio_gossip_transports._tls.errors import HandshakeError, TLSFault
 from trio_gossip_transports._tls.expiry import Expiry
-from trio_gossip_transports._tls.handshake import ALPN_PACKETS, ALPN_STREAMS, shake_hands
+from trio_gossip_transports._tls.handshake import ALPN_PACKETS, ALPN_STREAMS, perform_handshake
 from trio_gossip_transports._tls.packets.link import FRAME_BYTES_MAX
 from trio_gossip_transports._tls.packets.pool import PacketPool, TLSPacketStatistics
 
@@ -28,10 +28,10 @@ if TYPE_CHECKING:
     from trio_gossip_transports._tls.stream import TLSStream
 
 PACKET_LIMIT: Final = 1400
-"""Most bytes in a packet where the transport below has no datagrams and says 0."""
+"""Maximum packet size if the inner transport has no datagrams and reports a limit of 0."""
 
-FAULT_SECONDS: Final = 60.0
-"""A kind of fault of peers is logged once in so many seconds; the rest is counted."""
+LOG_INTERVAL_SECONDS: Final = 60.0
+"""Minimum interval between log lines for the same handshake fault. The rest are only counted."""
 
 _log = logging.getLogger("trio_gossip_transports.tls")
 
@@ -39,20 +39,21 @@ _log = logging.getLogger("trio_gossip_transports.tls")
 @exported_from("trio_gossip_transports")
 @attrs.frozen
 class TLSStatistics:
-    """What a :class:`TLSTransport` did.
+    """Counters of a :class:`TLSTransport`.
 
     Attributes:
-        streams_opened: dials whose handshake went well.
-        streams_accepted: streams of peers that were handed out.
-        dial_faults: handshakes of ours that failed, by :class:`TLSFault`.
-        accept_faults: the same for those of peers.
-        handshakes: handshakes of peers that are under way now.
-        ready: streams that nobody has accepted yet.
-        reloads: how often the certificates were replaced.
-        packets: what became of packets that travel in streams; None where they are datagrams.
-        inner: statistics of the transport below.
-        certificate_ends: in Unix seconds; ``member`` is our own certificate, ``authority`` the
-            first to expire in its chain. Only :func:`.tls_contexts` notes them.
+        streams_opened: Dials that completed their handshake.
+        streams_accepted: Streams returned by ``accept_stream``.
+        dial_faults: Failed outgoing handshakes, by :class:`TLSFault`.
+        accept_faults: Failed incoming handshakes, by :class:`TLSFault`.
+        handshakes: Incoming handshakes currently in progress.
+        ready: Established streams waiting to be accepted.
+        reloads: Number of times that the certificates were replaced.
+        packets: Counters for packets sent over streams, or None if packets are datagrams.
+        inner: The statistics of the inner transport.
+        certificate_ends: Expiry times in Unix seconds: ``member`` for this member's certificate,
+            and ``authority`` for the issuer in its chain that expires first. Empty unless the
+            contexts come from :func:`.tls_contexts`.
     """
 
     streams_opened: int
@@ -69,27 +70,28 @@ class TLSStatistics:
 
 @exported_from("trio_gossip_transports")
 class TLSTransport(Transport[TLSStatistics]):
-    """Streams under mutual TLS 1.3; datagrams stay unencrypted.
+    """A wrapper that protects streams with mutual TLS 1.3. By default, datagrams stay unencrypted.
 
-    To protect packets as well, set ``packets="streams"``, or wrap it in an
-    :class:`~trio_gossip_transports.EncryptedTransport`, or wrap one in it. It owns the transport
-    below: closing this one closes that one. A dial has no timeout of its own; a peer that dials has
-    5 seconds for its handshake.
+    To protect packets too, set ``packets="streams"``, or combine this wrapper with an
+    :class:`~trio_gossip_transports.EncryptedTransport`, in either order. The wrapper owns the inner
+    transport, and closes it when it is closed itself. An incoming handshake times out after 5
+    seconds; a dial has no built-in timeout.
 
     Args:
-        inner: any transport.
-        server_context: for accepting; see :func:`.tls_contexts`.
-        client_context: for dialling.
-        require_name: every certificate must name its member, and a dial to a member whose name
-            is known ends unless the certificate has that name.
-        packets: ``"datagrams"``: those of the transport below, as they are. ``"streams"``: packets
-            travel over TLS connections too, one for each peer, and no datagram is sent or
-            received. The same in the whole cluster. The ALPN protocols of the contexts are set.
+        inner: The transport to wrap.
+        server_context: The context for accepting streams; see :func:`.tls_contexts`.
+        client_context: The context for dialling.
+        require_name: Require every certificate to contain a member name, and fail a dial to a known
+            member unless its certificate contains that member's name.
+        packets: With ``"datagrams"``, packets pass through the inner transport unchanged. With
+            ``"streams"``, packets travel over one TLS connection per peer, no datagrams are sent or
+            received, and the transport sets the contexts' ALPN protocols. All members must use the
+            same value.
 
     Raises:
-        ValueError: a context would let in more than it should, or ``packets`` has an unknown value;
-            the text says how.
-        RuntimeError: it was made outside of ``trio.run``, which it needs to accept streams.
+        ValueError: A context has an unsafe or unsupported setting, or ``packets`` has an unknown
+            value. The message gives the details.
+        RuntimeError: The call is outside ``trio.run``, which the background accept task needs.
     """
 
     def __init__(
@@ -107,11 +109,11 @@ class TLSTransport(Transport[TLSStatistics]):
         self._inner = inner
         self._is_closed = False
         self._pool: PacketPool | None = None
-        self._known: tuple[str, ...] = ()
+        self._alpn_protocols: tuple[str, ...] = ()
         if packets == "streams":
-            self._known = (ALPN_PACKETS, ALPN_STREAMS)
+            self._alpn_protocols = (ALPN_PACKETS, ALPN_STREAMS)
             self._pool = PacketPool(self._dial_for_packets, inner.local_address.port)
-            server_context.set_alpn_protocols(self._known)
+            server_context.set_alpn_protocols(self._alpn_protocols)
         self._server_context = server_context
         self._client_context = client_context
         self._require_name = require_name
@@ -119,16 +121,20 @@ class TLSTransport(Transport[TLSStatistics]):
         self._reloads = 0
         self._dial_faults: dict[str, int] = {}
         self._accept_faults: dict[str, int] = {}
-        self._throttle = LogThrottle(FAULT_SECONDS)
+        self._throttle = LogThrottle(LOG_INTERVAL_SECONDS)
         self._expiry = Expiry(ends_of(server_context))
-        self._accepter = TLSAccepter(inner, self._welcome, self._accept_failed, self._takes)
+        self._accepter = TLSAccepter(
+            inner, self._secure_accepted, self._accept_failed, self._divert_packet_stream
+        )
 
     def reload(self, server_context: ssl.SSLContext, client_context: ssl.SSLContext) -> None:
-        """Replace the certificates. Handshakes from now on use the new ones. Open streams stay;
-        connections for packets are made anew.
+        """Replace the certificates for all subsequent handshakes.
+
+        Open streams are not affected. Connections that carry packets are re-established.
 
         Raises:
-            ValueError: a context would let in more than it should; the old ones stay.
+            ValueError: A context has an unsafe or unsupported setting. The old contexts stay in
+                use.
         """
         check_contexts(server_context, client_context)
         self._server_context = server_context
@@ -136,51 +142,54 @@ class TLSTransport(Transport[TLSStatistics]):
         self._expiry.replace(ends_of(server_context))
         self._reloads += 1
         if self._pool is not None:
-            server_context.set_alpn_protocols(self._known)
+            server_context.set_alpn_protocols(self._alpn_protocols)
             self._pool.renew()
 
     def certificate_warnings(self) -> list[str]:
-        """A sentence for each certificate of ours that has expired or expires within two weeks, as
-        it is in the log too.
+        """Return a warning for each of our certificates that is expired or has under 14 days left.
+
+        The same warnings are written to the log.
         """
         return self._expiry.warnings()
 
     @property
     def keyring(self) -> KeyStore | None:
-        """That of the transport below."""
+        """Return the key store of the inner transport."""
         return self._inner.keyring
 
     # -- packets ------------------------------------------------------------------------
 
     @property
     def local_address(self) -> Address:
-        """That of the transport below."""
+        """Return the local address of the inner transport."""
         return self._inner.local_address
 
     @property
     def advertise_address(self) -> Address:
-        """That of the transport below."""
+        """Return the advertised address of the inner transport."""
         return self._inner.advertise_address
 
     def address_for(self, peers: Sequence[Address], *, keep: bool) -> Address:
-        """That of the transport below."""
+        """Return the address that the inner transport advertises to ``peers``."""
         return self._inner.address_for(peers, keep=keep)
 
     @property
     def packet_limit(self) -> int:
-        """That of the transport below. Packets in streams: at most 65,535, and 1,400 where the
-        transport below has no datagrams.
+        """Return the packet limit of the inner transport.
+
+        With ``packets="streams"``, the limit is capped at 65,535, and is 1,400 if the inner
+        transport has no datagrams.
         """
         limit = self._inner.packet_limit
         return limit if self._pool is None else min(limit or PACKET_LIMIT, FRAME_BYTES_MAX)
 
     @property
     def is_protected(self) -> bool:
-        """Whether packets travel in streams, or the transport below protects them."""
+        """Return whether packets travel over TLS, or the inner transport protects them."""
         return self._pool is not None or self._inner.is_protected
 
     def send_packet(self, data: bytes, address: Address, peer_name: str | None = None) -> None:
-        """Send one datagram as it is, or queue a packet for the connection to its peer."""
+        """Send a datagram unchanged or, with ``packets="streams"``, queue it for the peer."""
         if self._pool is None:
             self._inner.send_packet(data, address, peer_name)
             return
@@ -191,45 +200,45 @@ class TLSTransport(Transport[TLSStatistics]):
         self._pool.send(bytes(data), address, peer_name)
 
     async def receive_packets(self) -> list[Packet]:
-        """Receive datagrams as they are, or what came over connections for packets."""
+        """Wait for packets from the inner transport, or from the TLS packet connections."""
         if self._pool is None:
             return await self._inner.receive_packets()
         return await self._pool.inbox.receive()
 
     def receive_packets_nowait(self) -> list[Packet]:
-        """What is there now; see :meth:`Transport.receive_packets_nowait`."""
+        """Return received packets without waiting. See :meth:`Transport.receive_packets_nowait`."""
         if self._pool is None:
             return self._inner.receive_packets_nowait()
         return self._pool.inbox.receive_nowait()
 
     def refusals_nowait(self) -> list[Refused]:
-        """Those of the transport below, or of connections for packets."""
+        """Return the refusals of the inner transport, or of the TLS packet connections."""
         return (self._inner if self._pool is None else self._pool).refusals_nowait()
 
     async def resolve(self, address: Address) -> list[Address]:
-        """As the transport below does."""
+        """Resolve ``address`` with the inner transport."""
         return await self._inner.resolve(address)
 
     # -- streams ------------------------------------------------------------------------
 
     async def open_stream(self, address: Address, peer_name: str | None = None) -> TLSStream:
-        """Open a stream and shake hands; see :meth:`Transport.open_stream`.
+        """Open a stream and complete the TLS handshake. See :meth:`Transport.open_stream`.
 
         Args:
-            address: where the peer listens.
-            peer_name: what its certificate must name; None where that is not known.
+            address: The address on which the peer listens.
+            peer_name: The name that the peer's certificate must contain, or None if it is unknown.
 
         Raises:
-            DialError: the TLS handshake failed; the text says who and why.
-            OSError: the transport below could not open it.
+            DialError: The TLS handshake failed. The message names the peer and the reason.
+            OSError: The inner transport could not open the stream.
         """
         return await self.dial(address, peer_name, nothing)
 
     async def dial(
         self, address: Address, peer_name: str | None, connected: Callable[[], None]
     ) -> TLSStream:
-        """As :meth:`open_stream`; tells when the transport below has its stream."""
-        stream = await self._dial(address, peer_name, self._known[1:], connected)
+        """Open a stream like :meth:`open_stream`, calling ``connected`` before the handshake."""
+        stream = await self._dial(address, peer_name, self._alpn_protocols[1:], connected)
         self._opened += 1
         return stream
 
@@ -241,10 +250,10 @@ class TLSTransport(Transport[TLSStatistics]):
         connected: Callable[[], None] = nothing,
     ) -> TLSStream:
         inner = await self._inner.dial(address, peer_name, connected)
-        self._expiry.tell()
+        self._expiry.log_due_warnings()
         context = self._client_context
         try:
-            stream = await shake_hands(
+            stream = await perform_handshake(
                 inner,
                 context,
                 accepted=False,
@@ -256,32 +265,32 @@ class TLSTransport(Transport[TLSStatistics]):
         except HandshakeError as error:
             _count(self._dial_faults, error)
             peer = str(address) if peer_name is None else f"{address} ({peer_name})"
-            self._tell(peer, error)
+            self._log_throttled(peer, error)
             raise DialError(error.failure, f"{peer} {error}") from error
         return stream
 
     async def _dial_for_packets(self, address: Address, peer_name: str | None) -> TLSStream:
-        return await self._dial(address, peer_name, self._known[:1])
+        return await self._dial(address, peer_name, self._alpn_protocols[:1])
 
     async def accept_stream(self) -> tuple[TLSStream, Address]:
-        """Accept a stream whose handshake is done; ``peer_names`` of it tells who it is."""
+        """Accept a stream that has completed its handshake. ``peer_names`` identifies the peer."""
         return await self._accepter.accept()
 
-    async def _welcome(self, inner: trio.abc.Stream) -> TLSStream:
-        self._expiry.tell()
+    async def _secure_accepted(self, inner: trio.abc.Stream) -> TLSStream:
+        self._expiry.log_due_warnings()
         context = self._server_context
-        stream = await shake_hands(
+        stream = await perform_handshake(
             inner,
             context,
             accepted=True,
             require_name=self._require_name,
-            protocols=self._known,
+            protocols=self._alpn_protocols,
         )
         await _end_if(stream, replaced=context is not self._server_context)
         return stream
 
-    def _takes(self, stream: TLSStream, source: Address) -> bool:
-        """Whether an accepted stream is one for packets: then nobody else gets it."""
+    def _divert_packet_stream(self, stream: TLSStream, source: Address) -> bool:
+        """Pass an accepted stream to the pool if it carries packets, and return whether it does."""
         if self._pool is None or not stream.carries_packets:
             return False
         self._pool.adopt(stream, source)
@@ -289,18 +298,18 @@ class TLSTransport(Transport[TLSStatistics]):
 
     def _accept_failed(self, source: Address, error: HandshakeError) -> None:
         _count(self._accept_faults, error)
-        if error.fault is not TLSFault.BROKEN:  # the peer gave up, as probes do: no fault here
-            self._tell(str(source), error)
+        if error.fault is not TLSFault.BROKEN:  # probes normally reset their connection
+            self._log_throttled(str(source), error)
 
-    def _tell(self, peer: str, error: HandshakeError) -> None:
-        """One line for a person, now and then."""
+    def _log_throttled(self, peer: str, error: HandshakeError) -> None:
+        """Log a failed handshake, at most once per ``LOG_INTERVAL_SECONDS`` for each fault."""
         if self._throttle.admits(error.fault, trio.current_time()):
             _log.warning("%s %s", peer, error)
 
-    # -- the rest -----------------------------------------------------------------------
+    # -- statistics and closing ---------------------------------------------------------
 
     def statistics(self) -> TLSStatistics:
-        """What became of streams."""
+        """Return a snapshot of the stream, handshake and packet counters."""
         return TLSStatistics(
             streams_opened=self._opened,
             streams_accepted=self._accepter.accepted,
@@ -315,7 +324,7 @@ class TLSTransport(Transport[TLSStatistics]):
         )
 
     async def aclose(self) -> None:
-        """Close the transport below, connections for packets, and streams that nobody took."""
+        """Close the inner transport, the packet connections and any unaccepted streams."""
         self._is_closed = True
         try:
             await self._accepter.aclose()
@@ -331,7 +340,7 @@ def _count(faults: dict[str, int], error: HandshakeError) -> None:
 
 
 async def _end_if(stream: TLSStream, *, replaced: bool) -> None:
-    """The certificates were replaced during the handshake, which looked at the old ones' CA."""
+    """Fail a handshake during which the certificates were replaced: it trusted the old CA."""
     if replaced:
         await trio.aclose_forcefully(stream)
         raise HandshakeError(TLSFault.CLOSED)

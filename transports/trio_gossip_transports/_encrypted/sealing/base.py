@@ -1,4 +1,4 @@
-"""What the encrypted transport asks of a sealed format: bytes and the time in, bytes out."""
+"""The sans-IO interface between the encrypted transport and a datagram encryption format."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 class Trouble(StrEnum):
-    """Why a peer and this node cannot talk; told to people, with a limit on the rate."""
+    """A configuration mismatch with a peer. The value is logged after the peer's address."""
 
     UNSEALED = "sends without sealing"
     UNKNOWN_KEY = "seals with a key that is not on our keyring"
@@ -23,12 +23,12 @@ class Trouble(StrEnum):
 
 
 class Opened(NamedTuple):
-    """What came of one datagram: nothing in both for one that was dropped.
+    """The result of decrypting one datagram. ``packets`` is empty if it carried no valid payload.
 
     Attributes:
-        packets: what the peer's cluster sent.
-        outgoing: datagrams of the sealed format itself, to be sent now.
-        trouble: what a person should hear of, if anything.
+        packets: The decrypted payloads.
+        outgoing: Datagrams to send immediately, such as handshake replies.
+        trouble: A mismatch that should be logged, if any.
     """
 
     packets: list[bytes]
@@ -37,18 +37,18 @@ class Opened(NamedTuple):
 
 
 class PacketSealer(Protocol):
-    """One sealed format for datagrams. ``now`` is monotonic seconds."""
+    """An encryption format for datagrams. ``now`` is always in monotonic seconds."""
 
     overhead: int
-    """Bytes that sealing adds to a packet."""
+    """Number of bytes that encryption adds to a packet."""
 
     counts: Counter[str]
-    """What happened, by reason."""
+    """Counters of drops and handshake events, by reason."""
 
     def seal(self, data: bytes, address: Address, now: float) -> list[tuple[bytes, Address]]:
-        """Seal a packet for an address: what to send now, perhaps something else first."""
+        """Encrypt a packet, and return the datagrams to send now, which may be a handshake."""
         ...
 
     def open(self, data: bytes, source: Address, now: float) -> Opened:
-        """Open a datagram. Never raises for what came from the network."""
+        """Verify and decrypt a datagram. Never raises for untrusted input."""
         ...

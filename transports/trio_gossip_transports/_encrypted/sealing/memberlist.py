@@ -1,10 +1,11 @@
-"""The sealed format of memberlist for datagrams: for clusters that speak its wire.
+"""memberlist's datagram encryption, for clusters that use its protocol.
 
-A datagram is ``label header | version | nonce 12 | ciphertext and tag 16``. The label header,
-``F4 | length 1 | label``, is in the clear and left out when there is no label; the label is bound
-into the tag as well. There are no sessions and no answers. There is no protection against replays
-either, and a limit on the number of messages; see :mod:`.memberlist_cipher`. Prefer the native
-format wherever all members are of this library.
+A datagram is ``label header | version | nonce 12 | ciphertext and tag 16``. The label header, ``F4
+| length 1 | label``, is unencrypted, and omitted if there is no label. The label is also
+authenticated as associated data.
+
+The format has no sessions, handshakes or replay protection, and limits the number of messages per
+key; see :mod:`.memberlist_cipher`. Prefer the native format when all members run this library.
 """
 
 from __future__ import annotations
@@ -29,35 +30,35 @@ if TYPE_CHECKING:
     from trio_gossip_transports._keyring.keyring import Keyring
 
 _MAPS: Final = range(0x80, 0x90)
-"""Second byte of memberlist's plain messages: a small map in MessagePack."""
+"""Second byte of an unencrypted memberlist message: a MessagePack fixmap."""
 
 _SHORT_TEXTS: Final = range(0xA0, 0xC0)
-"""Third byte of those: the name of a field, which begins with a capital."""
+"""Third byte of such a message: a MessagePack fixstr, holding a capitalized field name."""
 
 _ARRAYS: Final = range(0x80, 0xA0)
-"""First byte of this library's own plain packets: an array in CBOR."""
+"""First byte of an unencrypted native packet: a CBOR array."""
 
 _SEALED: Final = range(2)
-"""First byte of a sealed packet, its version; also of memberlist's plain ping and indirect ping."""
+"""First byte of an encrypted packet (the version), but also of a plain ping or indirect ping."""
 
 _TYPES: Final = range(14)
-"""First byte of memberlist's plain messages."""
+"""First byte of an unencrypted memberlist message: its type."""
 
 _LABELLED: Final = bytes((LABEL,))
 _NOTHING: Final = Opened([], [])
 
 
 class MemberlistSealer:
-    """Seals and opens the datagrams of one node as memberlist does (encryption version 1).
+    """The encryption of one member's datagrams in memberlist's format, version 1.
 
-    Packets of version 0 are opened as well, never made. Counted are ``other_label``,
-    ``unsealed``, ``unknown_key`` (a forgery counts there too: nothing tells it from one),
-    ``padding`` (of version 0), ``garbage`` and ``short``.
+    Version 0 is accepted but never produced. The counters are ``other_label``, ``unsealed``,
+    ``unknown_key`` (which includes forgeries, as the two are indistinguishable), ``padding``
+    (version 0 only), ``garbage`` and ``short``.
 
     Args:
-        keyring: the keys; read anew whenever it changes.
-        label: at most 255 bytes; both sides must have the same. It can be read by anybody.
-        entropy: random bytes; the operating system's, but for tests.
+        keyring: The keys, which are reloaded whenever they change.
+        label: Up to 255 bytes, which must match the peer's label. It is sent unencrypted.
+        entropy: The source of random bytes. Only tests override it.
     """
 
     def __init__(
@@ -70,13 +71,13 @@ class MemberlistSealer:
         self.overhead = len(self._header) + SEALED_BYTES
 
     def seal(self, data: bytes, address: Address, now: float) -> list[tuple[bytes, Address]]:
-        """Seal a packet under the primary key: always one datagram, at once."""
+        """Encrypt a packet with the primary key. Always returns exactly one datagram."""
         return [(self._header + self._cipher.seal(data, self._label), address)]
 
     def open(self, data: bytes, source: Address, now: float) -> Opened:
-        """Open a datagram with the first key of the ring that fits; nothing is ever answered.
+        """Decrypt a datagram with the first key that authenticates it. Never produces a reply.
 
-        ``Trouble.UNSEALED`` means that all after the label header is plain.
+        ``Trouble.UNSEALED`` means that everything after the label header is unencrypted.
         """
         header = self._header
         if not data.startswith(header) or (not header and data[:1] == _LABELLED):
@@ -85,10 +86,10 @@ class MemberlistSealer:
         opened = self._cipher.open_untrusted(body, self._label)
         if isinstance(opened, bytes):
             return Opened([opened], [])
-        return self._flawed(body, opened)
+        return self._reject(body, opened)
 
-    def _flawed(self, body: bytes, flaw: Flaw) -> Opened:
-        """What is not sealed with a key of ours under our label."""
+    def _reject(self, body: bytes, flaw: Flaw) -> Opened:
+        """Classify and count a datagram that has our label but could not be decrypted."""
         if _is_plain(body):
             self.counts["unsealed"] += 1
             return Opened([], [], Trouble.UNSEALED)
@@ -99,7 +100,7 @@ class MemberlistSealer:
         return Opened([], [], Trouble.UNKNOWN_KEY if flaw is Flaw.UNKNOWN_KEY else None)
 
     def _other_label(self, data: bytes) -> Opened:
-        """What does not begin with our label: perhaps with another one, perhaps with none."""
+        """Classify and count a datagram whose label is different or missing."""
         is_labelled = len(data) > 2 and data[0] == LABEL and 0 < data[1] < len(data) - 1
         if is_labelled or _is_plain(data) or (len(data) >= SEALED_BYTES and data[0] in _SEALED):
             self.counts["other_label"] += 1
@@ -109,10 +110,11 @@ class MemberlistSealer:
 
 
 def _is_plain(body: bytes) -> bool:
-    """Whether it looks like a packet that nobody sealed.
+    """Return whether ``body`` looks like an unencrypted packet.
 
-    A plain ping begins like a sealed packet. So this is asked only of what did not open, and
-    then one in a thousand packets under an unknown key looks plain too.
+    An unencrypted ping starts like an encrypted packet, so call this only after decryption has
+    failed. Even then, about one in a thousand packets encrypted with an unknown key looks
+    unencrypted.
     """
     if len(body) < 2:
         return False

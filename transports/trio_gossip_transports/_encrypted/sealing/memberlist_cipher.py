@@ -1,18 +1,19 @@
-"""What packets and streams of the memberlist format share: version, nonce, AES-GCM, trial of keys.
+"""The AES-GCM envelope that memberlist uses for both packets and streams.
 
-The bytes are ``version | nonce 12 | ciphertext and tag 16``. Version 1, the only one that is made
-here, seals the content as it is; version 0 pads it to blocks of 16 bytes. Nothing names the key, so
-that a receiver tries all keys of its ring in their order, eight at most.
+The layout is ``version | nonce 12 | ciphertext and tag 16``. Version 1, the only version produced
+here, encrypts the plaintext as it is; version 0 pads it to 16-byte blocks. There is no key ID, so a
+receiver tries each key of its keyring in order, at most eight.
 
-What the format does not do, whoever implements it:
+The format has these weaknesses in any implementation:
 
-* No replay protection. Whatever was recorded opens again, at every member, while its key is on the
-  ring.
-* Nonces are random, and the key is the same at all members. So 2**32 messages of the *whole*
-  cluster is the limit for a key (NIST SP 800-38D): 25 days at 2,000 packets a second.
-* The version is not authenticated. Somebody without a key can turn a recorded version 1 into a
-  version 0, or the reverse. Padding is checked strictly here, so that this passes only where the
-  content happens to end like padding, and then it cuts off at most 16 bytes, or adds as many.
+* There is no replay protection. Any member accepts a recorded message for as long as its key is
+  installed.
+* Nonces are random and all members share the key, so a key is limited to 2**32 messages across the
+  *whole* cluster (NIST SP 800-38D). That is 25 days at 2,000 packets per second.
+* The version is not authenticated, so an attacker without a key can change a recorded version 1 to
+  version 0, or the reverse. Padding is checked strictly here, so the change to version 0 succeeds
+  only if the plaintext happens to end in valid padding. Either change removes or adds at most 16
+  bytes.
 """
 
 from __future__ import annotations
@@ -30,13 +31,13 @@ if TYPE_CHECKING:
     from trio_gossip_transports._keyring.keyring import Keyring, KeyringSnapshot
 
 LABEL: Final = 0xF4
-"""First byte of the label header: ``F4 | length 1 | label``, in the clear, before all else."""
+"""First byte of the unencrypted label header, ``F4 | length 1 | label``, which comes first."""
 
 SEALED_BYTES: Final = 29
-"""Version, nonce and tag: what sealing adds in version 1."""
+"""Overhead of version 1 in bytes: version, nonce and tag."""
 
 BLOCK_BYTES: Final = 16
-"""Version 0 pads to these, with 1 to 16 bytes."""
+"""Block size to which version 0 pads, by adding 1 to 16 bytes."""
 
 _NONCE_BYTES: Final = 12
 _PADDED: Final = 0
@@ -45,7 +46,7 @@ _VERSION: Final = bytes((_PLAIN,))
 
 
 class Flaw(StrEnum):
-    """Why sealed bytes were not opened."""
+    """The reason why a message could not be decrypted."""
 
     SHORT = "short"
     VERSION = "version"
@@ -54,11 +55,11 @@ class Flaw(StrEnum):
 
 
 class MemberlistCipher:
-    """Seals with the primary key, opens with the first key that fits.
+    """A cipher that encrypts with the primary key and tries every key to decrypt.
 
     Args:
-        keyring: the keys; read anew whenever it changes.
-        entropy: random bytes; the operating system's, but for tests.
+        keyring: The keys, which are reloaded whenever they change.
+        entropy: The source of random bytes. Only tests override it.
     """
 
     def __init__(self, keyring: Keyring, *, entropy: Callable[[int], bytes] = os.urandom) -> None:
@@ -71,32 +72,33 @@ class MemberlistCipher:
         self._ciphers = [AESGCM(key.secret) for key in ring.keys]
         return ring
 
-    def seal(self, data: bytes, bound: bytes) -> bytes:
-        """Seal under a fresh random nonce.
+    def seal(self, data: bytes, associated: bytes) -> bytes:
+        """Encrypt with a fresh random nonce.
 
         Args:
-            data: the content.
-            bound: what the receiver must present too, the associated data.
+            data: The plaintext.
+            associated: The associated data, which the receiver must also supply.
         """
-        return self._seal(self._entropy(_NONCE_BYTES), data, bound)
+        return self._seal(self._entropy(_NONCE_BYTES), data, associated)
 
-    def seal_always_alike(self, data: bytes, bound: bytes) -> bytes:
-        """Seal something that is the same each time, to the same bytes.
+    def seal_deterministic(self, data: bytes, associated: bytes) -> bytes:
+        """Encrypt deterministically: the same input always gives the same ciphertext.
 
-        For answers to strangers: they could use up random nonces otherwise. The nonce is
-        derived from the key and all that is sealed, so that another content has another one.
+        This is for replies to unauthenticated peers, who could otherwise exhaust the key's budget
+        of random nonces. The nonce is derived from the key, the plaintext and the associated data,
+        so different inputs get different nonces.
         """
         key = self._keyring.snapshot.primary
-        purpose = b"memberlist always alike" + len(data).to_bytes(8, "big") + data + bound
-        return self._seal(key.derive(purpose, _NONCE_BYTES), data, bound)
+        purpose = b"memberlist always alike" + len(data).to_bytes(8, "big") + data + associated
+        return self._seal(key.derive(purpose, _NONCE_BYTES), data, associated)
 
-    def _seal(self, nonce: bytes, data: bytes, bound: bytes) -> bytes:
+    def _seal(self, nonce: bytes, data: bytes, associated: bytes) -> bytes:
         if self._keyring.snapshot is not self._ring:
             self._read_keyring()
-        return _VERSION + nonce + self._ciphers[0].encrypt(nonce, data, bound)
+        return _VERSION + nonce + self._ciphers[0].encrypt(nonce, data, associated)
 
-    def open_untrusted(self, sealed: bytes, bound: bytes) -> bytes | Flaw:
-        """The content, or why there is none. Never raises for what is in ``sealed``."""
+    def open_untrusted(self, sealed: bytes, associated: bytes) -> bytes | Flaw:
+        """Return the plaintext, or why decryption failed. Never raises for untrusted input."""
         if self._keyring.snapshot is not self._ring:
             self._read_keyring()
         if len(sealed) < SEALED_BYTES:
@@ -109,7 +111,7 @@ class MemberlistCipher:
         nonce, secret = sealed[1 : 1 + _NONCE_BYTES], sealed[1 + _NONCE_BYTES :]
         for cipher in self._ciphers:
             try:
-                data = cipher.decrypt(nonce, secret, bound)
+                data = cipher.decrypt(nonce, secret, associated)
             except InvalidTag:
                 continue
             return data if version == _PLAIN else _unpadded(data)
@@ -117,14 +119,12 @@ class MemberlistCipher:
 
 
 def label_header(label: bytes) -> bytes:
-    """What stands before every packet and at the beginning of a dialled stream; nothing for
-    no label.
-    """
+    """Return the header that starts each packet and dialled stream; empty without a label."""
     return bytes((LABEL, len(label))) + label if label else b""
 
 
 def _unpadded(data: bytes) -> bytes | Flaw:
-    """Without the padding of version 0 (PKCS #7)."""
+    """Validate and strip the PKCS #7 padding of version 0."""
     size = data[-1]
     if not 1 <= size <= BLOCK_BYTES or len(data) % BLOCK_BYTES:
         return Flaw.PADDING

@@ -1,18 +1,19 @@
-"""The sealed format of memberlist for streams, without input or output.
+"""memberlist's stream encryption, sans-IO.
 
-The end that dialled sends its label header in the clear. Then each end sends frames:
-``0A | length 4 | version | nonce 12 | ciphertext and tag 16``. The five bytes before the version
-and the label are bound into the tag. memberlist itself reads one frame from each end.
+The dialling end first sends its label header, unencrypted. Then each end sends frames: ``0A |
+length 4 | version | nonce 12 | ciphertext and tag 16``. The first five bytes and the label are
+authenticated as associated data. memberlist itself reads only one frame from each end.
 
-A frame is whole or it is nothing, but nothing holds the frames of a stream together:
+Each frame is authenticated on its own, but the stream as a whole is not:
 
-* There is no end mark. A stream that is closed between two frames has ended, also when it was not
-  the peer who closed it. What is sent must itself tell where it ends, as the frames of this library
-  and the messages of memberlist do.
-* Frames have no numbers and no direction. An attacker on the path can leave some out, swap them,
-  replay them, or send an end its own ones back.
-* A frame cannot be judged before all of it is there. So a stranger can have this end keep
-  ``FRAME_BYTES_MAX`` bytes for each stream: kept as they come, not when they are announced.
+* There is no end record. A stream closed between two frames appears to have ended normally, even if
+  an attacker closed it. The payload must delimit itself, as this library's frames and memberlist's
+  messages do.
+* Frames have no sequence number or direction. An on-path attacker can drop, reorder or replay
+  frames, or reflect them back to their sender.
+* A frame cannot be verified until it is complete, so an unauthenticated peer can make this end
+  buffer ``FRAME_BYTES_MAX`` bytes per stream. Memory is allocated as the bytes arrive, not when
+  their length is announced.
 """
 
 from __future__ import annotations
@@ -36,17 +37,18 @@ if TYPE_CHECKING:
     from trio_gossip_transports._keyring.keyring import Keyring
 
 FRAME: Final = 0x0A
-"""First byte of every frame: memberlist's type for sealed messages."""
+"""First byte of every frame: memberlist's message type for encrypted data."""
 
 FRAME_BYTES_MAX: Final = 4 * 1024 * 1024
-"""Most content in a frame; more is sent as several. A frame that announces more breaks the stream
-before it is read. memberlist stops at 20 MiB; this is enough for a table of about 30,000 of its
-members."""
+"""Maximum plaintext size of a frame; longer data is split. A frame that announces a larger size
+breaks the stream before its body is read. memberlist's own limit is 20 MiB; ours fits a table of
+about 30,000 memberlist members.
+"""
 
 _HEAD_BYTES: Final = 5
 
 _REFUSAL: Final = b"\x0d\x81\xa5Error\xb7cannot open this stream"
-"""memberlist's error message (type 13, a map in MessagePack)."""
+"""A memberlist error message: type 13, followed by a MessagePack map."""
 
 _FLAWS: Final = {
     Flaw.SHORT: "sent a frame that is too short",
@@ -56,7 +58,10 @@ _FLAWS: Final = {
 
 
 class PlainStreamError(SealedStreamError):
-    """The peer does not seal, which is allowed; ``content`` is what it has sent so far."""
+    """A signal that the peer does not encrypt, where that is allowed.
+
+    ``content`` holds the bytes received so far.
+    """
 
     def __init__(self, content: bytes) -> None:
         super().__init__("does not seal its streams")
@@ -64,24 +69,25 @@ class PlainStreamError(SealedStreamError):
 
 
 class MemberlistStreamSealer:
-    """One end of a stream: bytes from the network in, content out, and the reverse.
+    """The protocol state of one end of a stream in memberlist's format.
 
-    Send :attr:`outgoing` first and whenever it is not empty. There is no handshake: a wrong key or
-    label shows with the first frame.
+    Send :attr:`outgoing` at the start and whenever it is not empty. There is no handshake, so a
+    wrong key or label is detected only with the first frame.
 
     Args:
-        keyring: the keys at each moment; one of them opens, the primary seals.
-        label: both ends must have the same.
-        accepted: True at the end that did not open the stream.
-        takes_plain: at that end, raise :class:`PlainStreamError` for a peer that does not seal.
-        entropy: random bytes; the operating system's, but for tests.
+        keyring: The keys, which are reloaded whenever they change.
+        label: The cluster label, which must match the peer's.
+        accepted: True for the accepting end, False for the dialling end.
+        accepts_plain: At the accepting end, raise :class:`PlainStreamError` if the peer does not
+            encrypt.
+        entropy: The source of random bytes. Only tests override it.
     """
 
     is_fresh: Final = False
-    """Never true: this class itself tells plain peers from others, as a label may come first."""
+    """Always False: this class detects unencrypted peers itself, because a label may come first."""
 
-    piece_bytes: Final = FRAME_BYTES_MAX
-    """What is best sealed at once: memberlist reads no second frame."""
+    chunk_bytes: Final = FRAME_BYTES_MAX
+    """Preferred size for one :meth:`seal` call. memberlist does not read a second frame."""
 
     def __init__(
         self,
@@ -89,38 +95,38 @@ class MemberlistStreamSealer:
         label: bytes = b"",
         *,
         accepted: bool,
-        takes_plain: bool = False,
+        accepts_plain: bool = False,
         entropy: Callable[[int], bytes] = os.urandom,
     ) -> None:
         self._cipher = MemberlistCipher(keyring, entropy=entropy)
         self._label = label
         self._accepted = accepted
-        self._takes_plain = takes_plain and accepted
+        self._accepts_plain = accepts_plain and accepted
         self._buffer = bytearray()
         self._awaits_label = accepted
         self._awaits_first_byte = True
         self._flaw = ""
         self.outgoing = b"" if accepted else label_header(label)
-        """To be sent at once; the caller empties it."""
+        """Bytes to send immediately. The caller resets this attribute."""
         self.ready = False
-        """True when the peer has proved that it has a key and the label."""
+        """Set once the peer has proved that it has a key and the label."""
         self.ended = False
-        """Always False: there is no end mark. See :attr:`may_end_here`."""
+        """Always False, because the format has no end record. See :attr:`may_end_here`."""
 
     @property
     def can_seal(self) -> bool:
-        """True at once; where plain peers are taken, when it is clear that it is none."""
-        return not (self._takes_plain and self._awaits_first_byte)
+        """Return True, unless unencrypted peers are accepted and this peer may still be one."""
+        return not (self._accepts_plain and self._awaits_first_byte)
 
     @property
     def may_end_here(self) -> bool:
-        """Whether the end of the connection is the end of the stream: between two frames."""
+        """Return whether EOF would be a valid end of the stream, which it is between frames."""
         return not self._buffer and not self._flaw
 
     def seal(self, data: bytes) -> bytes:
-        """Content as one frame, or as more where ``FRAME_BYTES_MAX`` is not enough.
+        """Encrypt ``data`` as one frame, or as several if it exceeds ``FRAME_BYTES_MAX``.
 
-        No content is no frame: memberlist cannot read an empty one.
+        Empty data produces no frame, because memberlist cannot read an empty frame.
         """
         return b"".join(
             self._frame(data[at : at + FRAME_BYTES_MAX], self._cipher.seal)
@@ -128,7 +134,7 @@ class MemberlistStreamSealer:
         )
 
     def end(self) -> bytes:
-        """Nothing: memberlist has no end mark."""
+        """Return no bytes, because memberlist has no end record."""
         return b""
 
     def _frame(self, data: bytes, seal: Callable[[bytes, bytes], bytes]) -> bytes:
@@ -136,13 +142,13 @@ class MemberlistStreamSealer:
         return head + seal(data, head + self._label)
 
     def feed_untrusted(self, data: bytes) -> bytes:
-        """Take bytes of the peer; return the content that is complete.
+        """Process bytes from the peer, and return the plaintext of all complete frames.
 
         Raises:
-            SealedStreamError: the peer has other keys or another label, does not seal, or somebody
-                has interfered. Send :attr:`outgoing`, it tells the peer, and close. Raised again
-                whatever comes later.
-            PlainStreamError: it does not seal, and plain peers are taken.
+            SealedStreamError: The peer has different keys or a different label, does not encrypt,
+                or the stream was tampered with. Send :attr:`outgoing` to notify the peer, and close
+                the stream. Every further call raises the error again.
+            PlainStreamError: The peer does not encrypt, and unencrypted peers are accepted.
         """
         if self._flaw:
             raise SealedStreamError(self._flaw)
@@ -150,20 +156,20 @@ class MemberlistStreamSealer:
         if self._awaits_label and not self._read_label():
             return b""
         content = bytearray()
-        while (piece := self._next_frame()) is not None:
-            content += piece
+        while (chunk := self._next_frame()) is not None:
+            content += chunk
         return bytes(content)
 
     def _failed(self, flaw: str) -> SealedStreamError:
-        """Give up for good; the end that accepted tells the other one, as memberlist does."""
+        """Fail the stream permanently. As in memberlist, the accepting end notifies the peer."""
         self._flaw = flaw
         self._buffer.clear()
         if self._accepted and not self.ready:
-            self.outgoing = self._frame(_REFUSAL, self._cipher.seal_always_alike)
+            self.outgoing = self._frame(_REFUSAL, self._cipher.seal_deterministic)
         return SealedStreamError(flaw)
 
     def _read_label(self) -> bool:
-        """True when the label header of the other end is complete and ours."""
+        """Consume the peer's label header, and return whether it is complete. It must match."""
         header = label_header(self._label)
         begun = bytes(self._buffer[: len(header) or 1])
         if not begun:
@@ -178,12 +184,12 @@ class MemberlistStreamSealer:
         return True
 
     def _next_frame(self) -> bytes | None:
-        """The content of the next frame; None while it is not complete."""
+        """Return the plaintext of the next frame, or None if the frame is incomplete."""
         buffer = self._buffer
         if not buffer:
             return None
         if buffer[0] != FRAME:
-            if self._takes_plain and self._awaits_first_byte:
+            if self._accepts_plain and self._awaits_first_byte:
                 raise PlainStreamError(bytes(buffer))
             raise self._failed("sent no frame" if self.ready else "does not seal its streams")
         self._awaits_first_byte = False

@@ -1,9 +1,12 @@
-"""The native sealed format: a session for each sender, a counter as nonce, a replay window.
+"""The native datagram encryption: AES-GCM with per-sender keys, counter nonces and replay windows.
 
-``docs/wire_sealed`` has every byte. In short: a sender derives its own key from the cluster key and
-from a random id of its boot, and numbers all that it seals, so that no pair of key and nonce comes
-twice. A receiver admits a sender by handing it a random token, and admits each number once. What
-was recorded before the receiver started, or for another receiver, bears no token of it.
+Each sender derives its own key from the cluster key and a random boot ID, and numbers every
+datagram that it encrypts, so no pair of key and nonce is ever reused. In a HELLO/WELCOME handshake,
+a receiver issues a random session token to the sender, and then accepts each counter value once. A
+datagram recorded before the receiver started, or addressed to another receiver, lacks a valid token
+and cannot be replayed.
+
+``docs/wire_sealed.rst`` specifies the bytes.
 """
 
 from __future__ import annotations
@@ -35,36 +38,40 @@ RESET: Final = 0xE4
 NOTICE: Final = 0xE5
 
 HEADER_BYTES: Final = 19
-"""Type, key id 4, token or boot id 8, counter 6."""
+"""Header size: type (1), key ID (4), token or boot ID (8) and counter (6)."""
 
 TAG_BYTES: Final = 16
 
 OVERHEAD: Final = HEADER_BYTES + TAG_BYTES
-"""Bytes that a sealed packet is longer than its content."""
+"""Number of bytes that encryption adds to a packet."""
 
 TOKEN_BYTES: Final = 8
 
 BODY_BYTES: Final = NONCE_BYTES + TOKEN_BYTES
-"""Content of each message of a handshake: all are as long as one another, so that no answer is
-longer than what it answers."""
+"""Plaintext size of every handshake message. All have the same size, so that a reply is never
+larger than its request (no amplification).
+"""
 
 COUNTER_MAX: Final = 1 << 40
-"""Packets under one boot id. Then a new one is taken, with new handshakes; the field has room for
-256 times more."""
+"""Maximum number of packets per boot ID. The sender then picks a new boot ID and repeats its
+handshakes. The counter field could hold 256 times as many.
+"""
 
 NOTICE_BYTES: Final = 6
-"""Type, reason, key id 4."""
+"""Size of a NOTICE: type (1), reason (1) and key ID (4)."""
 
 _HELLOS_PER_SECOND: Final = 4000.0
-"""Hellos that are looked at; more are dropped before anything is computed
-(``handshake_over_rate``)."""
-_ANSWERS_PER_SECOND: Final = 4000.0
-"""The same for answers to hellos."""
+"""Rate limit for incoming HELLOs. The excess is dropped before any cryptography is done
+(``handshake_over_rate``).
+"""
+_WELCOMES_PER_SECOND: Final = 4000.0
+"""Rate limit for incoming WELCOMEs, enforced like the limit for HELLOs."""
 _RESETS_PER_SECOND: Final = 200.0
-"""Resets that are sent, and as many that are looked at (``reset_over_rate``,
-``handshake_over_rate``)."""
+"""Rate limit for outgoing RESETs (``reset_over_rate``) and, separately, for incoming RESETs
+(``handshake_over_rate``).
+"""
 _NOTICES_PER_SECOND: Final = 5.0
-"""Notices to peers with another key; further ones are not sent."""
+"""Rate limit for NOTICEs to misconfigured peers. The excess is not sent."""
 
 _NO_NONCE: Final = bytes(6)
 
@@ -82,12 +89,12 @@ _sealers: WeakSet[NativeSealer] = WeakSet()
 
 
 class NativeSealer:
-    """Seals and opens the datagrams of one node.
+    """The encryption of one member's datagrams in the native format.
 
     Args:
-        keyring: the keys; read anew whenever it changes.
-        label: both sides must have the same.
-        entropy: random bytes; the operating system's, but for tests.
+        keyring: The keys, which are reloaded whenever they change.
+        label: The cluster label, which must match the peer's.
+        entropy: The source of random bytes. Only tests override it.
     """
 
     overhead = OVERHEAD
@@ -103,10 +110,10 @@ class NativeSealer:
         self._proven = self._senders.proven
         self._receivers = Receivers(self.counts, entropy)
         self._tokens = self._receivers.tokens
-        # A bucket for each kind, so that a flood of one does not hold up the others.
+        # One token bucket per message type, so that a flood of one type cannot block the others.
         self._budgets = {
             HELLO: TokenBucket(_HELLOS_PER_SECOND, _HELLOS_PER_SECOND),
-            WELCOME: TokenBucket(_ANSWERS_PER_SECOND, _ANSWERS_PER_SECOND),
+            WELCOME: TokenBucket(_WELCOMES_PER_SECOND, _WELCOMES_PER_SECOND),
             RESET: TokenBucket(_RESETS_PER_SECOND, _RESETS_PER_SECOND),
         }
         self._resets = TokenBucket(_RESETS_PER_SECOND, _RESETS_PER_SECOND)
@@ -115,21 +122,23 @@ class NativeSealer:
         _sealers.add(self)
 
     def _new_boot(self) -> None:
-        """Take another boot id: peers get to know us anew."""
+        """Pick a new boot ID, which requires a new handshake with every receiver."""
         self._boot = self._entropy(BOOT_BYTES)
         self._counter = 0
         self._receivers.clear()
         self._read_keyring()
 
     def after_fork(self) -> None:
-        """Begin anew in a child: with the boot id of its parent it would seal under the same pairs
-        of key and nonce, and with its tokens it would open what the parent has opened.
+        """Reset all sessions in a forked child.
+
+        With its parent's boot ID, the child would reuse pairs of key and nonce. With its parent's
+        tokens, it would accept replays of packets that the parent has received.
         """
         self._senders.clear()
         self._new_boot()
 
     def _read_keyring(self) -> None:
-        """Make what follows from the keys; removed keys open nothing any more."""
+        """Derive ciphers from the current keyring, so that removed keys stop working."""
         ring = self._ring = self._keyring.snapshot
         self._cipher = AESGCM(ring.primary.derive(b"packet" + self._boot))
         self._data_head = bytes((DATA,)) + ring.primary.id
@@ -137,22 +146,22 @@ class NativeSealer:
         self._senders.forget_ciphers()
 
     def _renew(self) -> None:
-        """Follow the keyring; take a new boot id before the numbers come to their end."""
+        """Reload the keyring, and pick a new boot ID if the counter has reached its limit."""
         if self._counter >= COUNTER_MAX:
             self._new_boot()
         else:
             self._read_keyring()
 
-    # -- sealing ------------------------------------------------------------------------
+    # -- encryption ---------------------------------------------------------------------
 
     def seal(self, data: bytes, address: Address, now: float) -> list[tuple[bytes, Address]]:
-        """Seal a packet; at first contact it waits, and a hello is sent instead."""
+        """Encrypt a packet. If there is no session yet, queue it and return a HELLO instead."""
         if self._keyring.snapshot is not self._ring or self._counter >= COUNTER_MAX:
             self._renew()
         token = self._tokens.get(address)
         if token is None:
-            self._receivers.hold(data, address, now)
-            return self._say_hello(address, now)
+            self._receivers.enqueue(data, address, now)
+            return self._send_hello(address, now)
         self._tokens.move_to_end(address)
         return [(self._sealed(data, token), address)]
 
@@ -166,29 +175,29 @@ class NativeSealer:
         self._counter = counter + 1
         return counter.to_bytes(6, "big")
 
-    def _say_hello(self, address: Address, now: float) -> list[tuple[bytes, Address]]:
-        nonce = self._receivers.ask(address, now)
+    def _send_hello(self, address: Address, now: float) -> list[tuple[bytes, Address]]:
+        nonce = self._receivers.hello_nonce(address, now)
         if nonce is None:
             return []
         self.counts["hello_sent"] += 1
         return [(self._control(HELLO, self._ring.primary, nonce), address)]
 
     def _control(self, kind: int, key: Key, body: bytes) -> bytes:
-        """A message of the handshake."""
+        """Build an encrypted HELLO, WELCOME or RESET."""
         number = self._next_number()
         header = bytes((kind,)) + key.id + self._boot + number
         return header + AESGCM(key.derive(b"handshake" + self._boot)).encrypt(
             _NO_NONCE + number, body.ljust(BODY_BYTES, b"\0"), header + self._label
         )
 
-    # -- opening ------------------------------------------------------------------------
+    # -- decryption ---------------------------------------------------------------------
 
     def open(self, data: bytes, source: Address, now: float) -> Opened:
-        """Open a datagram; what it answers to is in ``outgoing``. Never raises for its bytes."""
+        """Decrypt a datagram, with any replies in ``outgoing``. Never raises for bad input."""
         if self._keyring.snapshot is not self._ring or self._counter >= COUNTER_MAX:
             self._renew()
         if len(data) < OVERHEAD or data[0] != DATA:
-            return self._other(data, source, now)
+            return self._handle_control(data, source, now)
         token = data[5:13]
         sender = self._proven.get(token)
         is_newcomer = False
@@ -225,20 +234,22 @@ class NativeSealer:
         return cipher
 
     def _prove(self, token: bytes, source: Address, now: float) -> list[tuple[bytes, Address]]:
-        """A newcomer is alive. If we write to its address already it may have restarted, and know
-        no token of ours: ask for a new one, and do not rely on its reset alone.
+        """Confirm a new sender's session, and return a HELLO if we also send to its address.
+
+        A new boot ID at a known address suggests a restart, after which the peer no longer knows
+        our token. Request a new token now instead of relying on the peer's RESET alone.
         """
         self._senders.prove(token)
-        return self._say_hello(source, now) if source in self._tokens else []
+        return self._send_hello(source, now) if source in self._tokens else []
 
-    def _other(self, data: bytes, source: Address, now: float) -> Opened:
-        """Whatever is no sealed packet."""
+    def _handle_control(self, data: bytes, source: Address, now: float) -> Opened:
+        """Handle any datagram that is not a DATA packet."""
         kind = data[0] if data else 0
         if kind == NOTICE and len(data) == NOTICE_BYTES:
-            return self._noticed(data)
+            return self._handle_notice(data)
         if kind not in self._budgets or len(data) != OVERHEAD + BODY_BYTES:
             return self._unsealed(data, source, now)
-        if self._is_unwanted(kind, data):
+        if self._drop_early(kind, data):
             return _NOTHING
         if not self._budgets[kind].try_acquire(now):
             self.counts["handshake_over_rate"] += 1
@@ -254,11 +265,11 @@ class NativeSealer:
             self.counts["handshake_forged"] += 1
             return self._notice(_OTHER_LABEL, data[1:5], source, now, Trouble.OTHER_LABEL)
         if kind == HELLO:
-            return self._hello(data, key, body, source)
-        return self._welcome(body, now) if kind == WELCOME else self._reset(body, now)
+            return self._handle_hello(data, key, body, source)
+        return self._handle_welcome(body, now) if kind == WELCOME else self._handle_reset(body, now)
 
-    def _is_unwanted(self, kind: int, data: bytes) -> bool:
-        """What can be dropped before anything is computed."""
+    def _drop_early(self, kind: int, data: bytes) -> bool:
+        """Count and return True if a handshake message can be dropped without decrypting it."""
         if kind == HELLO:
             sender = self._senders.of_boot(data[5:13])
             if sender is None or sender.window.is_new(int.from_bytes(data[13:19], "big")):
@@ -272,8 +283,8 @@ class NativeSealer:
 
     # -- handshakes ---------------------------------------------------------------------
 
-    def _hello(self, data: bytes, key: Key, body: bytes, source: Address) -> Opened:
-        """Somebody with the key wants to send to us: here is its token, under the same key."""
+    def _handle_hello(self, data: bytes, key: Key, body: bytes, source: Address) -> Opened:
+        """Answer an authentic HELLO with the sender's token, encrypted with the HELLO's key."""
         boot = data[5:13]
         sender = self._senders.of_boot(boot)
         if sender is None:
@@ -282,10 +293,10 @@ class NativeSealer:
         answer = self._control(WELCOME, key, body[:NONCE_BYTES] + sender.token)
         return Opened([], [(answer, source)])
 
-    def _welcome(self, body: bytes, now: float) -> Opened:
-        """An address answered: our own random number in it proves that it is no recording."""
+    def _handle_welcome(self, body: bytes, now: float) -> Opened:
+        """Store a WELCOME's token and flush queued packets. The echoed nonce rules out replay."""
         token = body[NONCE_BYTES:]
-        found = self._receivers.answered(body[:NONCE_BYTES], token, now)
+        found = self._receivers.complete(body[:NONCE_BYTES], token, now)
         if found is None:
             self.counts["unasked"] += 1
             return _NOTHING
@@ -293,43 +304,47 @@ class NativeSealer:
         return Opened([], [(self._sealed(data, token), address) for data in packets])
 
     def _unknown_token(self, data: bytes, source: Address, now: float) -> Opened:
-        """The sender takes us for a former boot, or was forgotten: have it say hello again."""
+        """Answer an unknown token with a RESET, which prompts the sender to repeat its HELLO.
+
+        Either the token was issued before this member restarted, or the session was evicted.
+        """
         self.counts["unknown_token"] += 1
         key = self._ring.find(data[1:5])
         if key is None:
             return self._unknown_key(data[1:5], source, now)
         if len(data) < OVERHEAD + BODY_BYTES:
-            return _NOTHING  # the answer would be longer
+            return _NOTHING  # a RESET would be larger than the packet (amplification)
         if not self._resets.try_acquire(now):
             self.counts["reset_over_rate"] += 1
             return _NOTHING
         return Opened([], [(self._control(RESET, key, data[5:13]), source)])
 
-    def _reset(self, body: bytes, now: float) -> Opened:
-        """Somebody does not know a token that we use: perhaps its receiver has restarted.
+    def _handle_reset(self, body: bytes, now: float) -> Opened:
+        """Repeat the handshake after a peer reports that it does not know one of our tokens.
 
-        Perhaps not: an attacker who replays our packets to a third member makes that one say so. So
-        the session stays until the receiver itself answers another hello with another token.
+        The receiver may have restarted. But an attacker can also provoke a RESET by replaying our
+        packets to a third member. So the session is kept until the receiver itself answers the new
+        HELLO with a new token.
         """
         addresses = self._receivers.addresses_of(body[:TOKEN_BYTES])
         if not addresses:
             self.counts["unasked"] += 1
             return _NOTHING
         self.counts["reset"] += 1
-        # At each of them: what is sealed for a former boot comes to nothing at all alike.
-        return Opened([], [each for to in addresses for each in self._say_hello(to, now)])
+        # If the receiver has restarted, the token is invalid at all of its addresses.
+        return Opened([], [each for to in addresses for each in self._send_hello(to, now)])
 
-    # -- trouble ------------------------------------------------------------------------
+    # -- configuration mismatches -------------------------------------------------------
 
-    def _noticed(self, data: bytes) -> Opened:
-        """The other side says what is wrong with us; anybody can forge that."""
+    def _handle_notice(self, data: bytes) -> Opened:
+        """Handle a peer's NOTICE of a mismatch. It is unauthenticated, so it is only logged."""
         self.counts["notice"] += 1
         trouble = _NOTICES.get(data[1])
         is_ours = data[1] == _PLAIN_REFUSED or data[2:] == self._ring.primary.id
         return Opened([], [], trouble if is_ours else None)
 
     def _unsealed(self, data: bytes, source: Address, now: float) -> Opened:
-        """No message of this format: perhaps a packet in the clear, an array of CBOR."""
+        """Count a datagram in an unknown format, and report it if it looks like plain CBOR."""
         self.counts["unsealed"] += 1
         if len(data) < NOTICE_BYTES or not 0x80 <= data[0] < 0xA0:
             return Opened([], [], Trouble.UNSEALED if data and 0x80 <= data[0] < 0xA0 else None)
@@ -342,7 +357,7 @@ class NativeSealer:
     def _notice(
         self, reason: int, key_id: bytes, source: Address, now: float, trouble: Trouble
     ) -> Opened:
-        """Six bytes in the clear, for one line in the other side's log. Believed for nothing."""
+        """Reply with a rate-limited, unencrypted six-byte NOTICE, which the peer only logs."""
         if not self._notices.try_acquire(now):
             return Opened([], [], trouble)
         return Opened([], [(bytes((NOTICE, reason)) + key_id, source)], trouble)
@@ -353,5 +368,5 @@ def _after_fork() -> None:
         sealer.after_fork()
 
 
-if hasattr(os, "register_at_fork"):  # not on Windows, where nothing forks
+if hasattr(os, "register_at_fork"):  # Windows has no fork
     os.register_at_fork(after_in_child=_after_fork)

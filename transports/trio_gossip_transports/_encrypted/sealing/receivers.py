@@ -1,4 +1,4 @@
-"""The peers we may send to: tokens that receivers gave us, and packets that wait for one."""
+"""Outgoing sessions: the tokens that receivers have issued, and packets waiting for a token."""
 
 from __future__ import annotations
 
@@ -14,82 +14,86 @@ if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
 
 NONCE_BYTES: Final = 8
-"""Of the random number by which the answer to a hello is known."""
+"""Size of the random nonce that matches a WELCOME to its HELLO."""
 
 RECEIVERS_MAX: Final = 16_384
-"""Receivers whose tokens are kept. Beyond it the one not written to for longest is forgotten
-(``receivers_forgotten``), and the next packet to it waits for a handshake."""
+"""Maximum number of stored receiver tokens. Beyond this, the least recently used token is evicted
+(``receivers_forgotten``), and the next packet to its address waits for a handshake.
+"""
 
 ADDRESSES_OF_TOKEN_MAX: Final = 8
-"""Addresses at which one receiver is known: a host may have several. Beyond it the oldest one is
-forgotten (``receivers_forgotten``), and needs a new handshake."""
+"""Maximum number of addresses per receiver, since a host may have several. Beyond this, the oldest
+address is evicted (``receivers_forgotten``) and needs a new handshake.
+"""
 
 WAITING_ADDRESSES_MAX: Final = 1024
-"""Addresses that have not answered a hello yet. Beyond it the oldest is given up with its packets
-(``handshake_given_up``)."""
+"""Maximum number of addresses with an unanswered HELLO. Beyond this, the oldest handshake is
+abandoned along with its queued packets (``handshake_given_up``).
+"""
 
 WAITING_PACKETS_MAX: Final = 8
-"""Packets that wait for the answer of one address; beyond it the oldest is dropped
-(``waiting_dropped``)."""
+"""Maximum number of packets queued per address during a handshake. Beyond this, the oldest packet
+is dropped (``waiting_dropped``).
+"""
 
 WAITING_SECONDS: Final = 2.0
-"""A packet that waited longer for the answer is dropped: what it says is old by then."""
+"""Maximum time that a packet waits for a handshake. An older packet is stale and is dropped."""
 
 HELLO_RETRY_SECONDS: Final = 0.25
-"""An address gets one hello in this time, however much is sent to it (``hello_sent``)."""
+"""Minimum interval between HELLOs to one address, whatever the packet rate (``hello_sent``)."""
 
 
 @attrs.define(eq=False)
 class Waiting:
-    """An address that has not answered yet."""
+    """A pending handshake with one address."""
 
     nonce: bytes = attrs.field(repr=False)
-    said_hello: float = float("-inf")
-    """When, in monotonic seconds."""
+    hello_sent_at: float = float("-inf")
+    """Time of the last HELLO, in monotonic seconds."""
     packets: deque[tuple[float, bytes]] = attrs.field(
         factory=deque[tuple[float, bytes]], repr=False
     )
-    """With the time of each."""
+    """The queued packets, each with the time at which it was queued."""
 
 
 class Receivers:
-    """Tokens by address, the one used last at the end; and the peers being asked for one."""
+    """The receivers' tokens by address, in LRU order, and the pending handshakes."""
 
     def __init__(self, counts: Counter[str], entropy: Callable[[int], bytes]) -> None:
         self._counts = counts
         self._entropy = entropy
         self.tokens: OrderedDict[Address, bytes] = OrderedDict()
-        """By address. Read and moved by the hot path itself."""
-        self._addresses: dict[bytes, dict[Address, None]] = {}  # the same the other way round
+        """Tokens by address. The sealer's hot path reads and reorders this mapping directly."""
+        self._addresses: dict[bytes, dict[Address, None]] = {}  # reverse index of `tokens`
         self._waiting: OrderedDict[Address, Waiting] = OrderedDict()
         self._nonces: dict[bytes, Address] = {}
 
     @property
     def is_waiting(self) -> bool:
-        """True when some answer is due."""
+        """Return whether any handshake is waiting for a WELCOME."""
         return bool(self._nonces)
 
     def addresses_of(self, token: bytes) -> tuple[Address, ...]:
-        """Where the receiver is that gave us this token; empty if there is none."""
+        """Return the addresses of the receiver that issued ``token``; empty if it is unknown."""
         return tuple(self._addresses.get(token, ()))
 
-    def hold(self, data: bytes, address: Address, now: float) -> None:
-        """Keep a packet until the address answers."""
-        packets = self._asked(address).packets
+    def enqueue(self, data: bytes, address: Address, now: float) -> None:
+        """Queue a packet until the handshake with ``address`` completes."""
+        packets = self._pending(address).packets
         if len(packets) == WAITING_PACKETS_MAX:
             packets.popleft()
             self._counts["waiting_dropped"] += 1
         packets.append((now, data))
 
-    def ask(self, address: Address, now: float) -> bytes | None:
-        """The number for a hello to an address; None when one was said a moment ago."""
-        waiting = self._asked(address)
-        if now - waiting.said_hello < HELLO_RETRY_SECONDS:
+    def hello_nonce(self, address: Address, now: float) -> bytes | None:
+        """Return the nonce for a HELLO to ``address``, or None if a HELLO was sent too recently."""
+        waiting = self._pending(address)
+        if now - waiting.hello_sent_at < HELLO_RETRY_SECONDS:
             return None
-        waiting.said_hello = now
+        waiting.hello_sent_at = now
         return waiting.nonce
 
-    def _asked(self, address: Address) -> Waiting:
+    def _pending(self, address: Address) -> Waiting:
         waiting = self._waiting.get(address)
         if waiting is None:
             waiting = self._waiting[address] = Waiting(self._entropy(NONCE_BYTES))
@@ -101,12 +105,12 @@ class Receivers:
                 self._counts["waiting_dropped"] += len(given_up.packets)
         return waiting
 
-    def answered(
+    def complete(
         self, nonce: bytes, token: bytes, now: float
     ) -> tuple[Address, list[bytes]] | None:
-        """Note a token; returns its address and what waited for it.
+        """Store the token from a WELCOME, and return its address and the packets queued for it.
 
-        None when nobody was asked with this number: somebody repeats an old answer.
+        Return None if no pending handshake has this nonce, as for a duplicated or replayed WELCOME.
         """
         address = self._nonces.pop(nonce, None)
         if address is None:
@@ -114,10 +118,10 @@ class Receivers:
         waiting = self._waiting.pop(address)
         self._forget(address)
         self.tokens[address] = token
-        there = self._addresses.setdefault(token, {})
-        there[address] = None
-        if len(there) > ADDRESSES_OF_TOKEN_MAX:
-            self._forget(next(iter(there)))
+        addresses = self._addresses.setdefault(token, {})
+        addresses[address] = None
+        if len(addresses) > ADDRESSES_OF_TOKEN_MAX:
+            self._forget(next(iter(addresses)))
             self._counts["receivers_forgotten"] += 1
         if len(self.tokens) > RECEIVERS_MAX:
             self._forget(next(iter(self.tokens)))
@@ -129,13 +133,13 @@ class Receivers:
     def _forget(self, address: Address) -> None:
         token = self.tokens.pop(address, None)
         if token is not None:
-            there = self._addresses[token]
-            del there[address]
-            if not there:
+            addresses = self._addresses[token]
+            del addresses[address]
+            if not addresses:
                 del self._addresses[token]
 
     def clear(self) -> None:
-        """Forget all."""
+        """Discard all tokens and pending handshakes."""
         self.tokens.clear()
         self._addresses.clear()
         self._waiting.clear()

@@ -1,4 +1,4 @@
-"""The peers that may send to us: the sessions that this node has admitted, bounded."""
+"""Incoming sessions: a bounded table of the senders to which this member has issued tokens."""
 
 from __future__ import annotations
 
@@ -15,41 +15,43 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 BOOT_BYTES: Final = 8
-"""Of the random id that a sender takes when it starts."""
+"""Size of the random boot ID that a sender picks when it starts."""
 
 SENDERS_MAX: Final = 16_384
-"""Senders whose sessions are kept. Beyond it the one silent for longest is forgotten
-(``senders_forgotten``): its next packet is lost and brings a handshake."""
+"""Maximum number of confirmed sender sessions. Beyond this, the session idle for longest is evicted
+(``senders_forgotten``). That sender's next packet is lost and triggers a new handshake.
+"""
 
 NEWCOMERS_MAX: Final = 1024
-"""Senders that said hello and have not sent a packet since; beyond it the oldest is forgotten
-(``newcomers_forgotten``)."""
+"""Maximum number of senders that have sent a HELLO but no data yet. Beyond this, the oldest is
+evicted (``newcomers_forgotten``).
+"""
 
 
 @attrs.define(eq=False)
 class Sender:
-    """A peer's boot that may send to us."""
+    """The session of one sender, identified by its boot ID."""
 
     token: bytes = attrs.field(repr=False)
     tail: bytes = attrs.field(repr=False)
-    """What its packets are bound to beside their header: its boot id, and our label."""
+    """The associated data that follows each packet's header: the sender's boot ID and our label."""
     window: Window = attrs.field(factory=Window, repr=False)
     ciphers: dict[bytes, AESGCM] = attrs.field(factory=dict[bytes, "AESGCM"], repr=False)
-    """By key id; made when they are first needed."""
+    """Ciphers by key ID, created on first use."""
 
 
 class Senders:
-    """Two tables, each with the one heard of last at its end.
+    """The sender sessions, in two LRU tables: confirmed senders and newcomers.
 
-    A hello alone proves little: it can be a recording, and an attacker with many recordings
-    could fill any table. So a sender that has not sent a packet under its own token is a newcomer,
-    and newcomers push out newcomers only.
+    A HELLO alone proves little, because it can be replayed, and an attacker with many recorded
+    HELLOs could fill any table. So a sender remains a newcomer until it sends a packet with its
+    token, and newcomers can evict only other newcomers.
     """
 
     def __init__(self, counts: Counter[str]) -> None:
         self._counts = counts
         self.proven: OrderedDict[bytes, Sender] = OrderedDict()
-        """By token. Read and moved by the hot path itself."""
+        """Confirmed senders by token. The sealer's hot path reads and reorders this directly."""
         self._newcomers: OrderedDict[bytes, Sender] = OrderedDict()
         self._by_boot: dict[bytes, Sender] = {}
 
@@ -57,15 +59,15 @@ class Senders:
         return len(self._by_boot)
 
     def newcomer(self, token: bytes) -> Sender | None:
-        """The sender with this token, if it has not proved itself yet."""
+        """Return the unconfirmed sender with this token, or None."""
         return self._newcomers.get(token)
 
     def of_boot(self, boot: bytes) -> Sender | None:
-        """The sender with this boot id."""
+        """Return the sender with this boot ID, or None."""
         return self._by_boot.get(boot)
 
     def admit(self, token: bytes, boot: bytes, label: bytes) -> Sender:
-        """Add a newcomer."""
+        """Add a sender as a newcomer, and return its session."""
         sender = Sender(token, boot + label)
         self._newcomers[token] = self._by_boot[boot] = sender
         self._counts["senders_admitted"] += 1
@@ -74,7 +76,7 @@ class Senders:
         return sender
 
     def prove(self, token: bytes) -> None:
-        """A packet under its token was authentic: it is no recording."""
+        """Confirm a newcomer. An authentic packet with its token shows that it is not a replay."""
         self.proven[token] = self._newcomers.pop(token)
         if len(self.proven) > SENDERS_MAX:
             self._forget(self.proven.popitem(last=False)[1], "senders_forgotten")
@@ -84,12 +86,12 @@ class Senders:
         self._counts[counter] += 1
 
     def forget_ciphers(self) -> None:
-        """The keys have changed: a removed one must open nothing any more."""
+        """Discard the cached ciphers after a key change, so that removed keys stop working."""
         for sender in self._by_boot.values():
             sender.ciphers.clear()
 
     def clear(self) -> None:
-        """Forget all."""
+        """Discard all sessions."""
         self.proven.clear()
         self._newcomers.clear()
         self._by_boot.clear()

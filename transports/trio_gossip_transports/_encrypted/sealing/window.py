@@ -1,21 +1,23 @@
-"""Which counters of one sender have come already: a sliding window, as in DTLS (RFC 6347)."""
+"""A sliding anti-replay window over one sender's packet counters, as in DTLS (RFC 6347)."""
 
 from __future__ import annotations
 
 from typing import Final
 
 WINDOW: Final = 4096
-"""Counters, up to the highest, that are told apart. A sender has one counter for all receivers, so
-that this is 4,096 of *its* packets; older ones are dropped as ``replayed``."""
+"""Number of counters tracked, up to the highest received. Older packets are dropped as
+``replayed``. A sender uses one counter for all receivers, so the window spans 4,096 of the
+*sender's* packets.
+"""
 
 _MASK: Final = (1 << WINDOW) - 1
 
 
 class Window:
-    """Remembers the highest counter and, in one integer, which of the last ``WINDOW`` came.
+    """The highest counter received, and a bitmap of the last ``WINDOW`` counters.
 
-    Each counter is admitted once. Ask with :meth:`is_new` before a packet is opened, and tell
-    :meth:`admit` after it proved authentic.
+    Each counter is accepted once. Call :meth:`is_new` before decrypting a packet, and :meth:`admit`
+    once the packet has proved authentic.
     """
 
     __slots__ = ("_highest", "_seen")
@@ -25,17 +27,17 @@ class Window:
         self._seen = 0
 
     def is_new(self, counter: int) -> bool:
-        """True when this counter has not come, and is not too old to be told."""
+        """Return whether ``counter`` has not been seen and is not older than the window."""
         age = self._highest - counter
         if age < 0:
             return True
         return age < WINDOW and not self._seen >> age & 1
 
     def admit(self, counter: int) -> None:
-        """Note that a packet with this counter was authentic; :meth:`is_new` was True."""
+        """Record the counter of an authentic packet for which :meth:`is_new` returned True."""
         ahead = counter - self._highest
         if ahead > 0:
-            # A jump beyond the window leaves nothing of it; shifting by it would take long.
+            # A jump past the whole window clears it. Avoid the shift then, which could be huge.
             self._seen = 1 if ahead >= WINDOW else (self._seen << ahead | 1) & _MASK
             self._highest = counter
         elif ahead > -WINDOW:

@@ -1,4 +1,4 @@
-"""Packets that have come over connections and that nobody has received yet: :class:`Inbox`."""
+""":class:`Inbox`: the receive queue shared by all TLS packet connections."""
 
 from __future__ import annotations
 
@@ -14,21 +14,22 @@ if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
 
 BATCH_PACKETS_MAX: Final = 32
-"""Packets that one receive returns; the same as on sockets."""
+"""Maximum number of packets per receive call, as on sockets."""
 
 INBOX_PACKETS_MAX: Final = 1024
-"""Packets that nobody has received yet. When it is full, connections are not read: what comes
-then waits at the senders, each of which drops its own oldest."""
+"""Maximum number of packets waiting to be received. While the inbox is full, connections are not
+read, so packets back up at the senders, each of which drops its oldest.
+"""
 
 
 class Inbox:
-    """A bounded queue of packets, with the rules of :meth:`Transport.receive_packets`."""
+    """A bounded packet queue that follows the rules of :meth:`Transport.receive_packets`."""
 
     def __init__(self) -> None:
         self.received = 0
-        """Packets that have ever come."""
+        """Total number of packets that have arrived."""
         self.bytes_received = 0
-        """Their bytes."""
+        """Total size of those packets in bytes."""
         self._packets: deque[Packet] = deque()
         self._has_packets = trio.Event()
         self._has_room = trio.Event()
@@ -40,7 +41,7 @@ class Inbox:
         return len(self._packets)
 
     async def put(self, data: bytes, source: Address) -> None:
-        """Add a packet; waits while there is no room."""
+        """Add a packet, waiting while the inbox is full."""
         while len(self._packets) >= INBOX_PACKETS_MAX:
             if self._has_room.is_set():
                 self._has_room = trio.Event()
@@ -51,11 +52,13 @@ class Inbox:
         self._has_packets.set()
 
     async def receive(self) -> list[Packet]:
-        """Wait for a packet, then return up to 32; none after :meth:`wake`. A checkpoint.
+        """Wait for packets and return up to 32, or possibly none after :meth:`wake`.
+
+        This method is a checkpoint.
 
         Raises:
-            trio.BusyResourceError: another task is in this call.
-            trio.ClosedResourceError: the transport is closed, or was while this waited.
+            trio.BusyResourceError: Another task is already in this call.
+            trio.ClosedResourceError: The transport was closed before or during the call.
         """
         with self._busy:
             await trio.lowlevel.checkpoint()
@@ -63,13 +66,13 @@ class Inbox:
                 self._has_packets = trio.Event()
                 await self._has_packets.wait()
             self._is_woken = False
-            return packets  # no await after they were taken: a cancelled call loses nothing
+            return packets  # no await since they were dequeued, so cancellation cannot lose them
 
     def receive_nowait(self) -> list[Packet]:
-        """Up to 32 packets that have arrived.
+        """Return up to 32 packets without waiting.
 
         Raises:
-            trio.ClosedResourceError: the transport is closed.
+            trio.ClosedResourceError: The transport is closed.
         """
         if self._is_closed:
             raise trio.ClosedResourceError("the transport is closed")
@@ -80,11 +83,11 @@ class Inbox:
         return packets
 
     def wake(self) -> None:
-        """Let the receiver return with what there is: there is other news to fetch."""
+        """Make :meth:`receive` return even if the inbox is empty, to signal a new refusal."""
         self._is_woken = True
         self._has_packets.set()
 
     def close(self) -> None:
-        """Wake the waiting tasks; nothing is received any more."""
+        """Close the inbox, and wake a waiting receiver."""
         self._is_closed = True
         self._has_packets.set()

@@ -1,4 +1,4 @@
-"""One connection that carries packets: its queue, its frames, and how it is written and read."""
+"""One TLS packet connection: its send queue, length-prefixed framing, and read and write loops."""
 
 from __future__ import annotations
 
@@ -14,35 +14,37 @@ if TYPE_CHECKING:
     from trio_gossip_transports._tls.stream import TLSStream
 
 QUEUE_PACKETS_MAX: Final = 256
-"""Packets that wait for one peer. One more drops the oldest: of two that say how things are, the
-newer one is right, and the sender of the older one has given up first."""
+"""Maximum number of packets queued for one peer. Beyond this, the oldest is dropped: newer state
+supersedes older state, and the oldest request is the first to time out.
+"""
 
 QUEUE_BYTES_MAX: Final = 256 * 1024
-"""The same in bytes."""
+"""Maximum number of bytes queued for one peer. Beyond this, the oldest packets are dropped."""
 
 WRITE_BYTES: Final = 16 * 1024
-"""Bytes that are taken from the queue at once. What is taken is not dropped any more."""
+"""Approximate number of bytes dequeued per write. Dequeued packets are safe from queue overflow."""
 
 WRITE_SECONDS: Final = 5.0
-"""A peer that takes nothing for so long is given up; its packets would be of no use by then."""
+"""Write timeout, after which the connection is closed. Its packets would be stale by then."""
 
 READ_BYTES: Final = 16 * 1024
-"""Bytes asked of a connection at once."""
+"""Maximum number of bytes per read from a connection."""
 
 FRAME_BYTES_MAX: Final = 65_535
-"""Longest packet on a connection: its length has two bytes. A longer one raises
-:exc:`ValueError`."""
+"""Maximum packet size on a connection, set by the two-byte length prefix. A longer packet raises
+:exc:`ValueError`.
+"""
 
 _LENGTH_BYTES: Final = 2
 
 
 def frame(data: bytes) -> bytes:
-    """A packet as it goes over a connection: two bytes of length, big-endian, and its bytes."""
+    """Prefix a packet with its length, as two big-endian bytes."""
     return len(data).to_bytes(_LENGTH_BYTES, "big") + data
 
 
 class FrameReader:
-    """Cuts what arrives into packets. Holds less than one frame; no input is wrong."""
+    """An incremental frame parser. It buffers less than one frame, and all input is valid."""
 
     __slots__ = ("_buffer",)
 
@@ -50,7 +52,7 @@ class FrameReader:
         self._buffer = bytearray()
 
     def feed_untrusted(self, data: bytes) -> list[bytes]:
-        """Take the next bytes; return the packets that are complete now."""
+        """Process more bytes, and return the packets that they complete."""
         buffer = self._buffer
         buffer += data
         packets: list[bytes] = []
@@ -67,23 +69,24 @@ class FrameReader:
 
 
 class StalledError(Exception):
-    """The peer has not taken anything for :data:`WRITE_SECONDS`."""
+    """A write timeout: the peer has not accepted a write within :data:`WRITE_SECONDS`."""
 
 
 @attrs.define(eq=False)
 class PacketLink:
-    """A connection of the pool, or the memory of one that could not be made.
+    """A pooled connection, or the backoff state of a connection that failed.
 
     Attributes:
-        address: where the peer listens.
-        wanted: the name that was asked for in the dial; None for any, and on accepted ones.
-        is_accepted: whether the peer opened it.
-        used: when a packet last went over it or was queued, on trio's clock.
-        names: those of the peer's certificate, once it is open; empty when names mean nothing.
-        opened: when it became fit to send on; None before.
-        rest_until: no dial before it; None while a task works on this link.
-        failures: dials in a row that came to nothing.
-        scope: ends the task of this link.
+        address: The address on which the peer listens.
+        wanted: The name required when dialling. None for any name, and for accepted links.
+        is_accepted: Whether the peer opened the connection.
+        used: The time on trio's clock at which a packet was last queued or received.
+        names: The names in the peer's certificate, once the link is open. Empty if names are not
+            checked.
+        opened: The time at which the link became ready for sending, or None if it is not open.
+        backoff_until: The earliest time for the next dial, or None while a task runs this link.
+        failures: The number of consecutive failed dials.
+        scope: The cancel scope of this link's task.
     """
 
     address: Address
@@ -92,7 +95,7 @@ class PacketLink:
     used: float
     names: tuple[str, ...] = ()
     opened: float | None = None
-    rest_until: float | None = None
+    backoff_until: float | None = None
     failures: int = 0
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
     _queue: deque[bytes] = attrs.field(factory=deque[bytes])
@@ -102,7 +105,7 @@ class PacketLink:
     _is_retired: bool = False
 
     def serves(self, name: str | None) -> bool:
-        """Whether packets for the member of that name may go this way."""
+        """Return whether this link may carry packets for the member called ``name``."""
         if self._is_retired:
             return False
         if self.opened is None:
@@ -110,7 +113,7 @@ class PacketLink:
         return name is None or not self.names or name in self.names
 
     def put(self, data: bytes) -> int:
-        """Queue a packet; returns how many old ones had to go for it."""
+        """Queue a packet, and return the number of older packets dropped to make space."""
         self._queue.append(data)
         self._bytes += len(data)
         dropped = 0
@@ -121,34 +124,34 @@ class PacketLink:
         return dropped
 
     def clear(self) -> int:
-        """Drop what waits; returns how many packets that were."""
+        """Drop all queued packets, and return their number."""
         dropped = len(self._queue)
         self._queue.clear()
         self._bytes = 0
         return dropped
 
-    def begin(self) -> None:
-        """A task starts to work on it."""
+    def start(self) -> None:
+        """End any backoff, and create the cancel scope for a new task."""
         self.scope = trio.CancelScope()
-        self.rest_until = None
+        self.backoff_until = None
 
-    def rest(self, until: float) -> None:
-        """No task works on it any more, and none shall before ``until``."""
+    def back_off(self, until: float) -> None:
+        """Mark the link as closed, and prevent dialling before ``until``."""
         self.opened = None
-        self.rest_until = until
+        self.backoff_until = until
         self._is_retired = False
 
     def retire(self) -> None:
-        """Send what waits and close; nothing new goes this way."""
+        """Stop accepting new packets, and close the link once its queue is flushed."""
         self._is_retired = True
         self._has_work.set()
 
     def put_first(self, data: bytes) -> None:
-        """Have ``data`` sent before any packet; it is framed already."""
+        """Queue already framed ``data`` ahead of all packets."""
         self._first = data
         self._has_work.set()
 
-    def _take(self) -> bytes:
+    def _pop_batch(self) -> bytes:
         pieces = [self._first]
         self._first = b""
         size = 0
@@ -159,20 +162,20 @@ class PacketLink:
             size += len(data)
         return b"".join(pieces)
 
-    async def write(self, stream: TLSStream, *, idle: float, life: float) -> None:
-        """Send what is queued; returns when it is idle, old or retired.
+    async def write(self, stream: TLSStream, *, idle: float, lifetime: float) -> None:
+        """Send queued packets until the link is idle, too old or retired.
 
         Args:
-            stream: open.
-            idle: seconds without a packet in either direction after which it is closed.
-            life: seconds after which it is closed in any case, so that the peer has to show its
-                certificate again.
+            stream: The open connection.
+            idle: Seconds without a packet in either direction after which to return.
+            lifetime: Seconds after which to retire the link regardless, so that the peer has to
+                present its certificate again.
 
         Raises:
-            StalledError: the peer takes nothing.
-            trio.BrokenResourceError: the connection is gone.
+            StalledError: The peer has stopped reading.
+            trio.BrokenResourceError: The connection is broken.
         """
-        old = trio.current_time() + life
+        old = trio.current_time() + lifetime
         while True:
             while not (self._queue or self._first):
                 until = min(self.used + idle, old)
@@ -184,14 +187,14 @@ class PacketLink:
                     await self._has_work.wait()
             if trio.current_time() >= old:
                 self._is_retired = True
-            data = self._take()
+            data = self._pop_batch()
             with trio.move_on_after(WRITE_SECONDS) as scope:
                 await stream.send_all(data)
             if scope.cancelled_caught:
                 raise StalledError
 
     async def read_first(self, stream: TLSStream, frames: FrameReader) -> list[bytes]:
-        """The first packets on a connection; empty when it ends before there is one."""
+        """Return the first packets on a connection, or an empty list if it ends before any."""
         packets: list[bytes] = []
         try:
             while not packets and (data := await stream.receive_some(READ_BYTES)):
@@ -203,16 +206,16 @@ class PacketLink:
     async def read(
         self, stream: TLSStream, frames: FrameReader, early: list[bytes], inbox: Inbox
     ) -> None:
-        """Hand over each packet that arrives; returns when the peer has ended.
+        """Put each incoming packet in ``inbox`` until the peer closes the connection.
 
         Args:
-            stream: open.
-            frames: may hold the beginning of a packet.
-            early: packets that have arrived already.
-            inbox: where they go.
+            stream: The open connection.
+            frames: The frame parser, which may already hold part of a packet.
+            early: Packets that have already been read.
+            inbox: The destination for the packets.
 
         Raises:
-            trio.BrokenResourceError: the connection is gone.
+            trio.BrokenResourceError: The connection is broken.
         """
         packets = early
         while True:

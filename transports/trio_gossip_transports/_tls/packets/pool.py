@@ -1,4 +1,8 @@
-"""Packets over pooled TLS connections, for networks on which UDP is closed: :class:`PacketPool`."""
+""":class:`PacketPool`: packets over pooled TLS connections, for networks that block UDP.
+
+The pool keeps datagram semantics: sending never blocks, and packets that cannot be delivered soon
+are dropped and counted.
+"""
 
 from __future__ import annotations
 
@@ -29,33 +33,37 @@ if TYPE_CHECKING:
     from trio_gossip_transports._tls.stream import TLSStream
 
 REFUSALS_MAX: Final = 1024
-"""Addresses remembered that refused a connection; the oldest go."""
+"""Maximum number of stored connection refusals. Beyond this, the oldest is dropped."""
 
 DIAL_SECONDS: Final = 5.0
-"""How long connection and handshake may take; packets that wait longer are of no use."""
+"""Timeout for connecting and the handshake together. Queued packets would be stale after that."""
 
 HELLO_SECONDS: Final = 5.0
-"""How long a peer that opened a connection may take to say where it listens; then it is closed."""
+"""Timeout for a dialling peer to announce its listening port, after which it is disconnected."""
 
-REST_SECONDS: Final = 0.25
-"""After a failed dial none is made to that peer for so long; doubled each time."""
+BACKOFF_SECONDS: Final = 0.25
+"""Initial backoff after a failed dial to a peer. It doubles with each consecutive failure."""
 
-REST_SECONDS_MAX: Final = 5.0
-"""Longest backoff between dials: a dead peer costs a dial in five seconds, if anybody sends to it.
-Packets to it are dropped meanwhile."""
+BACKOFF_SECONDS_MAX: Final = 5.0
+"""Maximum backoff between dials, so a dead peer costs at most one dial every five seconds. Packets
+to the peer are dropped during the backoff.
+"""
 
 IDLE_SECONDS: Final = 60.0
-"""A connection without packets is closed after it, by the side that opened it."""
+"""Idle time after which the dialling side closes a connection."""
 
 LIFE_SECONDS: Final = 3600.0
-"""Seconds after which a connection is made anew, so that a certificate which has expired, or whose
-CA is not trusted any more, is of no use for longer."""
+"""Maximum lifetime of a connection, which bounds how long a peer can keep using a certificate that
+has expired or whose CA is no longer trusted.
+"""
 
 GRACE_SECONDS: Final = 30.0
-"""What the side that accepted gives on top of the two above, so that the two do not meet."""
+"""Time that the accepting side adds to the idle timeout and to the lifetime, so that both sides do
+not close at once.
+"""
 
 _HELLO: Final = b"\x01"
-"""How the first frame from the dialling side begins; its port in two bytes follows."""
+"""First byte of the dialling side's first frame. The listening port follows in two bytes."""
 
 _log = logging.getLogger("trio_gossip_transports.tls_packets")
 
@@ -63,23 +71,25 @@ _log = logging.getLogger("trio_gossip_transports.tls_packets")
 @exported_from("trio_gossip_transports")
 @attrs.frozen
 class TLSPacketStatistics:
-    """What became of packets over TLS connections.
+    """Counters for packets that travel over TLS connections.
 
     Attributes:
-        sent: packets that were queued for a connection.
-        received: packets that arrived.
-        dropped: packets that were not sent, by reason: ``queue_full`` (the oldest went),
-            ``resting`` (the last dial failed just now), ``unreachable`` (they waited for a dial
-            that failed), ``broken`` (the connection ended), ``evicted`` (too many connections).
-        opened: connections that we made.
-        accepted: connections that peers made.
-        closed: connections that ended, by reason: ``idle`` (or old, or certificates were
-            replaced), ``ended`` by the peer, ``broken``, ``stalled`` (the peer took nothing),
-            ``no_hello`` (it did not say where it listens), ``evicted``.
-        links: connections that are open or being opened, and peers that are not dialled just now.
-        inbox: packets that nobody has received yet.
-        bytes_sent: of the packets in ``sent``.
-        bytes_received: of those in ``received``.
+        sent: Packets queued for a connection.
+        received: Packets that arrived.
+        dropped: Packets that were not sent, by reason: ``queue_full`` (the oldest packet was
+            dropped), ``resting`` (in backoff after a failed dial), ``unreachable`` (queued for a
+            dial that failed), ``broken`` (the connection ended) or ``evicted`` (too many
+            connections).
+        opened: Outgoing connections established.
+        accepted: Incoming connections established.
+        closed: Connections that ended, by reason: ``idle`` (which includes reaching the maximum
+            lifetime and reloading certificates), ``ended`` (by the peer), ``broken``, ``stalled``
+            (the peer stopped reading), ``no_hello`` (the peer did not announce its port) or
+            ``evicted``.
+        links: Connections that are open, being dialled or in backoff.
+        inbox: Packets waiting to be received.
+        bytes_sent: Total size of the packets counted in ``sent``.
+        bytes_received: Total size of the packets counted in ``received``.
     """
 
     sent: int
@@ -95,33 +105,33 @@ class TLSPacketStatistics:
 
     @property
     def packets_sent(self) -> int:
-        """The same as ``sent``, by the name that other transports have for it."""
+        """Return ``sent``, under the name that other transports use."""
         return self.sent
 
     @property
     def packets_received(self) -> int:
-        """The same as ``received``."""
+        """Return ``received``, under the name that other transports use."""
         return self.received
 
     @property
     def packets_dropped(self) -> Mapping[str, int]:
-        """The same as ``dropped``."""
+        """Return ``dropped``, under the name that other transports use."""
         return self.dropped
 
 
 class PacketPool:
-    """Connections to peers by their addresses, each with a task and a queue of its own.
+    """A pool of connections by peer address, each with its own task and send queue.
 
-    A connection is used in both directions: what a peer opened takes our packets to it as well, if
-    its certificate names the intended member. The tasks outlive every call, so they run in a system
-    task of trio, which ends with :meth:`aclose`.
+    Connections are bidirectional: an incoming connection also carries our packets to the peer, if
+    its certificate names the intended member. The tasks outlive individual calls, so they run under
+    a trio system task, which ends with :meth:`aclose`.
 
     Args:
-        dial: opens a secure connection for packets to an address and a name, if that is known.
-        port: where this transport listens, for peers to know.
+        dial: Opens a TLS packet connection, given an address and the peer's name if it is known.
+        port: This transport's listening port, which is announced to peers.
 
     Raises:
-        RuntimeError: trio does not run.
+        RuntimeError: trio is not running.
     """
 
     def __init__(
@@ -132,7 +142,7 @@ class PacketPool:
         self._hello = frame(_HELLO + port.to_bytes(2, "big"))
         self._links = LinkTable(self._evicted)
         self._refusals: deque[Refused] = deque(maxlen=REFUSALS_MAX)
-        self._sent = self._bytes_sent = self._opened = self._taken = 0
+        self._sent = self._bytes_sent = self._opened = self._accepted = 0
         self._dropped: Counter[str] = Counter()
         self._closed: Counter[str] = Counter()
         self._is_closed = False
@@ -142,18 +152,18 @@ class PacketPool:
         self._early: list[PacketLink] = []
         trio.lowlevel.spawn_system_task(self._run, name="trio_gossip_transports TLS packets")
 
-    # -- calls of the transport ---------------------------------------------------------
+    # -- called by the transport --------------------------------------------------------
 
     def send(self, data: bytes, address: Address, name: str | None) -> None:
-        """Queue a packet for a peer, or drop and count it; opens a connection if need be."""
+        """Queue a packet for a peer, dialling if necessary. During backoff, drop and count it."""
         now = trio.current_time()
         link = self._links.find(address, name)
         if link is None:
             link = PacketLink(address, name, is_accepted=False, used=now)
             self._links.add_dialled(link)
             self._start(link)
-        elif link.rest_until is not None:
-            if now < link.rest_until:
+        elif link.backoff_until is not None:
+            if now < link.backoff_until:
                 self._dropped["resting"] += 1
                 return
             self._start(link)
@@ -163,32 +173,32 @@ class PacketPool:
         self._drop("queue_full", link.put(data))
 
     def adopt(self, stream: TLSStream, source: Address) -> None:
-        """Take over a connection for packets that a peer opened."""
+        """Take ownership of an incoming packet connection."""
         assert self._nursery is not None, "a handshake ended before the pool began"
         self._nursery.start_soon(self._guarded, self._accept, stream, source)
 
     def refusals_nowait(self) -> list[Refused]:
-        """Return and forget the addresses whose host said that nobody listens there."""
+        """Return and clear the addresses that refused a connection."""
         refused = list(dict.fromkeys(self._refusals))
         self._refusals.clear()
         return refused
 
     def renew(self) -> None:
-        """Have all connections made anew: certificates were replaced."""
+        """Retire all connections after a certificate reload, so that they are re-established."""
         for link in self._links.all:
             if link.opened is not None:
                 link.retire()
-            elif link.is_accepted:  # let in by the old ones; it has not said hello yet
+            elif link.is_accepted:  # authenticated with the old context; no hello frame yet
                 link.scope.cancel()
 
     def statistics(self) -> TLSPacketStatistics:
-        """A snapshot."""
+        """Return a snapshot of the counters."""
         return TLSPacketStatistics(
             sent=self._sent,
             received=self.inbox.received,
             dropped=dict(self._dropped),
             opened=self._opened,
-            accepted=self._taken,
+            accepted=self._accepted,
             closed=dict(self._closed),
             links=len(self._links),
             inbox=len(self.inbox),
@@ -197,32 +207,32 @@ class PacketPool:
         )
 
     async def aclose(self) -> None:
-        """Close every connection; wakes the tasks that wait for packets."""
+        """Close all connections, and wake any task that is waiting for packets."""
         self.inbox.close()
         self._scope.cancel()
-        with trio.CancelScope(shield=True):  # all is cancelled or forced, so this takes no time
+        with trio.CancelScope(shield=True):  # quick: everything is cancelled or force-closed
             await self._ended.wait()
         self._links.clear()
 
     # -- links --------------------------------------------------------------------------
 
     def _evicted(self, link: PacketLink) -> None:
-        if link.rest_until is None:
+        if link.backoff_until is None:
             self._closed["evicted"] += 1
             self._drop("evicted", link.clear())
             link.scope.cancel()
 
-    def _rest(self, link: PacketLink) -> None:
-        """Remember that it is of no use to dial at once."""
-        seconds = min(REST_SECONDS * 2.0 ** min(link.failures, 16), REST_SECONDS_MAX)
+    def _back_off(self, link: PacketLink) -> None:
+        """Put a link into exponential backoff."""
+        seconds = min(BACKOFF_SECONDS * 2.0 ** min(link.failures, 16), BACKOFF_SECONDS_MAX)
         link.failures += 1
-        link.rest(trio.current_time() + seconds)
+        link.back_off(trio.current_time() + seconds)
 
     def _drop(self, reason: str, number: int) -> None:
         if number:
             self._dropped[reason] += number
 
-    # -- the background -----------------------------------------------------------------
+    # -- background tasks ---------------------------------------------------------------
 
     async def _run(self) -> None:
         try:
@@ -236,20 +246,20 @@ class PacketPool:
             self._ended.set()
 
     def _start(self, link: PacketLink) -> None:
-        link.begin()
+        link.start()
         if self._nursery is None:
-            self._early.append(link)  # the system task has not begun yet
+            self._early.append(link)  # the system task has not started yet
             return
         self._nursery.start_soon(self._guarded, self._open, link)
 
     async def _guarded(self, task: Callable[..., Awaitable[None]], *arguments: object) -> None:
         try:
             await task(*arguments)
-        except Exception:  # out of a system task it would end the whole program
+        except Exception:  # an exception in a system task would crash the program
             _log.exception("a connection for packets")
 
     async def _open(self, link: PacketLink) -> None:
-        """The life of a connection that we open, from the dial on."""
+        """Dial an outgoing connection, and run it until it ends."""
         try:
             with link.scope:
                 stream = await self._dialled_stream(link)
@@ -260,17 +270,18 @@ class PacketPool:
                 began = link.opened = trio.current_time()
                 link.names = stream.peer_names
                 link.put_first(self._hello)
-                end = await self._carry(link, stream, FrameReader(), [], 0.0)
-                # A peer that lets us in and ends it at once would cost a handshake for each packet.
-                is_short = trio.current_time() < began + REST_SECONDS_MAX
+                end = await self._transfer(link, stream, FrameReader(), [], 0.0)
+                # Back off from a peer that accepts and then closes right away, or each packet would
+                # cost a handshake.
+                is_short = trio.current_time() < began + BACKOFF_SECONDS_MAX
                 if end in ("broken", "stalled") or (end == "ended" and is_short):
-                    self._rest(link)
+                    self._back_off(link)
         finally:
-            if link.rest_until is None:
+            if link.backoff_until is None:
                 self._links.forget(link)
 
     async def _dialled_stream(self, link: PacketLink) -> TLSStream | None:
-        """Dial; when that fails, nothing is sent to this peer for a while."""
+        """Dial a link. On failure, drop its queue, start its backoff and return None."""
         failure = DialFailure.TIMED_OUT
         try:
             with trio.move_on_after(DIAL_SECONDS):
@@ -285,15 +296,15 @@ class PacketPool:
         if failure is DialFailure.REFUSED:
             self._refusals.append(Refused(link.address))
             self.inbox.wake()
-        self._rest(link)
+        self._back_off(link)
         return None
 
     async def _accept(self, stream: TLSStream, source: Address) -> None:
-        """The life of a connection that a peer opened."""
+        """Read the hello frame of an incoming connection, and run the connection until it ends."""
         now = trio.current_time()
         link = PacketLink(source, None, is_accepted=True, used=now, names=stream.peer_names)
         self._links.add_accepted(link)
-        self._taken += 1
+        self._accepted += 1
         try:
             with link.scope:
                 frames = FrameReader()
@@ -305,13 +316,13 @@ class PacketPool:
                     return
                 link.opened = trio.current_time()
                 port = int.from_bytes(first[0][1:], "big")
-                self._links.place(link, Address(source.host, port))
-                await self._carry(link, stream, frames, first[1:], GRACE_SECONDS)
+                self._links.set_address(link, Address(source.host, port))
+                await self._transfer(link, stream, frames, first[1:], GRACE_SECONDS)
         finally:
             self._links.forget(link)
             await trio.aclose_forcefully(stream)
 
-    async def _carry(
+    async def _transfer(
         self,
         link: PacketLink,
         stream: TLSStream,
@@ -319,9 +330,9 @@ class PacketPool:
         early: list[bytes],
         grace: float,
     ) -> str:
-        """Move packets in both directions; returns how the connection ended. It is closed then."""
+        """Transfer packets in both directions, then close the connection and return the reason."""
         end = "ended"
-        # What the kernel has taken the peer has not: there is room in it for minutes of packets.
+        # A successful write does not mean delivery: the kernel can buffer minutes of packets.
         stream.limit_silence(WRITE_SECONDS)
 
         async def read() -> None:
@@ -336,7 +347,9 @@ class PacketPool:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(read)
                 try:
-                    await link.write(stream, idle=IDLE_SECONDS + grace, life=LIFE_SECONDS + grace)
+                    await link.write(
+                        stream, idle=IDLE_SECONDS + grace, lifetime=LIFE_SECONDS + grace
+                    )
                     end = "idle"
                 except StalledError:
                     end = "stalled"

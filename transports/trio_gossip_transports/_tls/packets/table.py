@@ -1,4 +1,4 @@
-"""Which connections for packets there are, and which leads to a member: :class:`LinkTable`."""
+""":class:`LinkTable`: the bounded index of TLS packet connections, with LRU eviction."""
 
 from __future__ import annotations
 
@@ -11,22 +11,24 @@ if TYPE_CHECKING:
     from trio_gossip_transports._tls.packets.link import PacketLink
 
 LINKS_MAX: Final = 512
-"""Connections that we opened, are opening, or may not try again yet. One more closes the one that
-was not used for the longest time."""
+"""Maximum number of outgoing packet connections, including those being dialled or in backoff.
+Beyond this, the least recently used is closed.
+"""
 
 ACCEPTED_MAX: Final = 512
-"""Packet connections that peers have open with us. One more closes the one that was not used for
-the longest time."""
+"""Maximum number of incoming packet connections. Beyond this, the least recently used is closed."""
 
 ACCEPTED_PER_HOST_MAX: Final = 128
-"""The same for one host, so that no host closes the connections of all the others."""
+"""Maximum number of incoming packet connections per host, so that one host cannot evict all
+others.
+"""
 
 
 class LinkTable:
-    """All links, in three views: those we dialled, those we accepted, and those of an address.
+    """All links, indexed three ways: dialled, accepted, and by peer address.
 
     Args:
-        evicted: told of each link that had to go for another one. It has left the table then.
+        evicted: Called with each link that is evicted, after its removal from the table.
     """
 
     def __init__(self, evicted: Callable[[PacketLink], None]) -> None:
@@ -40,11 +42,11 @@ class LinkTable:
 
     @property
     def all(self) -> tuple[PacketLink, ...]:
-        """Every link."""
+        """Return all links."""
         return (*self._dialled, *self._accepted)
 
     def find(self, address: Address, name: str | None) -> PacketLink | None:
-        """The best way to a member: the youngest open connection, before what is not open."""
+        """Return the best link to a member: the newest open link, or else one that is not open."""
         best: PacketLink | None = None
         for link in reversed(self._at.get(address, {})):
             if link.serves(name):
@@ -54,14 +56,14 @@ class LinkTable:
         return best
 
     def add_dialled(self, link: PacketLink) -> None:
-        """Add a link that we are about to open."""
+        """Add a link that is about to be dialled."""
         if len(self._dialled) >= LINKS_MAX:
             self._evict(self._dialled)
         self._dialled[link] = None
         self._at.setdefault(link.address, {})[link] = None
 
     def add_accepted(self, link: PacketLink) -> None:
-        """Add a link; only the host of its address is known yet."""
+        """Add an accepted link. The peer's host is known, but not yet its listening port."""
         host = link.address.host
         if sum(each.address.host == host for each in self._accepted) >= ACCEPTED_PER_HOST_MAX:
             self._evict(self._accepted, host)
@@ -69,17 +71,19 @@ class LinkTable:
             self._evict(self._accepted)
         self._accepted[link] = None
 
-    def place(self, link: PacketLink, address: Address) -> None:
-        """An accepted link leads to ``address``. A peer that reaches us from there is back: no
-        link to it rests any more.
+    def set_address(self, link: PacketLink, address: Address) -> None:
+        """Index an accepted link under the peer's listening ``address``.
+
+        The peer is evidently up again, so any links to that address that are in backoff are
+        removed.
         """
-        for each in [each for each in self._at.get(address, {}) if each.rest_until is not None]:
+        for each in [each for each in self._at.get(address, {}) if each.backoff_until is not None]:
             self.forget(each)
         link.address = address
         self._at.setdefault(address, {})[link] = None
 
     def forget(self, link: PacketLink) -> None:
-        """Remove a link, if it is here."""
+        """Remove a link if it is in the table."""
         self._dialled.pop(link, None)
         self._accepted.pop(link, None)
         there = self._at.get(link.address, {})
@@ -88,12 +92,12 @@ class LinkTable:
             self._at.pop(link.address, None)
 
     def clear(self) -> None:
-        """Remove all."""
+        """Remove all links."""
         for view in (self._at, self._dialled, self._accepted):
             view.clear()
 
     def _evict(self, links: dict[PacketLink, None], host: str | None = None) -> None:
-        """Let the link go that was not used for the longest time, of one host or of all."""
+        """Evict the least recently used of ``links``, considering only ``host`` if it is given."""
         candidates = (link for link in links if host is None or link.address.host == host)
         oldest = min(candidates, key=lambda link: link.used)
         self.forget(oldest)
