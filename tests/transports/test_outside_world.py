@@ -136,7 +136,7 @@ def test_a_secret_that_kubernetes_gives_to_our_group_is_read(
     if is_read:
         assert len(read_key_file(path).keys) == 1
     else:
-        with pytest.raises(ValueError, match="other users can get at it"):
+        with pytest.raises(ValueError, match="other users can access the file"):
             read_key_file(path)
 
 

@@ -155,5 +155,5 @@ async def test_an_agent_with_another_key_stays_outside_and_says_why(tmp_path):
         async with running(*options, stdin=subprocess.DEVNULL) as b:
             result = await b.event("join_result")
             assert result["joined"] is False
-            await a.error_line(b"seals with a key that is not on our keyring")
+            await a.error_line(b"encrypts with a key that is not on our keyring")
             await b.error_line(f"{address} does not know our key".encode())

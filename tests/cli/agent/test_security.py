@@ -125,8 +125,8 @@ def test_a_key_is_read_from_a_file_or_standard_input(tmp_path, monkeypatch, key)
         ("", "no key in it"),
         ("# only a comment\n", "no key in it"),
         ("{key}\n{key}\n", "it has 2 keys, and one is wanted"),
-        ("{key}x{key}", "a key is base64"),
-        ("\u00fc", "a key is base64"),
+        ("{key}x{key}", "a key must be base64"),
+        ("\u00fc", "a key must be base64"),
         ("#" * (INPUT_BYTES_MAX + 1), "longer than 16384 bytes"),
     ],
 )
@@ -135,7 +135,7 @@ def test_what_is_not_one_key_is_one_line_without_it(tmp_path, monkeypatch, key, 
     data = text.replace("{key}", key.text).encode()
     if source == "-":
         type_in(monkeypatch, data)
-        part = "a key is base64" if text == "\u00fc" else part
+        part = "a key must be base64" if text == "\u00fc" else part
     else:
         source = str(tmp_path / "key")
         (tmp_path / "key").write_bytes(data)
@@ -167,9 +167,11 @@ def keyring(tmp_path):
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o660, 0o666])
 def test_a_keyring_that_others_can_get_at_is_refused(keyring, mode):
     keyring.chmod(mode)
-    with refused(f"--keyring {keyring}: other users can get at it (mode {mode:04o}); run: chmod"):
+    with refused(
+        f"--keyring {keyring}: other users can access the file (mode {mode:04o}); run: chmod"
+    ):
         load_keyring(keyring)
-    with refused(f"{keyring}: other users can get at it"):
+    with refused(f"{keyring}: other users can access the file"):
         read_key(str(keyring))
 
 

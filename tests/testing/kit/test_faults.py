@@ -310,8 +310,8 @@ def test_the_network_is_told_nothing_that_it_knows() -> None:
         (lambda network: network.lossy(1.5), "loss must be from 0 to 1, not 1.5"),
         (lambda network: network.slow(-1), "latency must be seconds"),
         (lambda network: network.set_faults(loss=2), "loss must be from 0 to 1, not 2"),
-        (lambda network: network.transport("a:b"), "text without colon"),
-        (lambda network: network.second_address("a", "a:b"), "text without colon"),
+        (lambda network: network.transport("a:b"), "non-empty name without a colon"),
+        (lambda network: network.second_address("a", "a:b"), "non-empty name without a colon"),
     ],
 )
 async def test_what_makes_no_sense_is_refused_in_one_line_and_changes_nothing(

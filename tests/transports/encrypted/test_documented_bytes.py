@@ -115,7 +115,7 @@ def test_a_keyring_is_handed_over_as_the_page_says(key):
     ours, theirs = Side(key, b"O", randoms), Side(key, b"A", randoms)
     assert theirs.open(acceptor.outgoing[21:]) == b"\3"
     acceptor.outgoing = b""
-    with pytest.raises(Exception, match="given the new ones"):
+    with pytest.raises(Exception, match="uses a removed key, and was sent the current keys"):
         acceptor.feed_untrusted(ours.seal(b"\0"))
     size = 4 + int.from_bytes(acceptor.outgoing[:4], "big")
     assert theirs.open(acceptor.outgoing[:size]) == b"\2" + b"\x20" + new

@@ -75,7 +75,7 @@ def test_a_member_that_missed_the_return_to_the_first_key_took_the_others_to_the
     one.use(K2)
     one.use(K1)
     one.remove(K2, grace=0.0 if leaked else None)
-    with pytest.raises(SealedStreamError, match="seals with a key that we have left behind"):
+    with pytest.raises(SealedStreamError, match="encrypts with a key that we no longer use"):
         dial(one, behind)
     assert one.list() == (Key(K1),)
 
@@ -129,7 +129,7 @@ def test_a_stream_of_before_let_a_thief_go_on_after_its_key_was_removed_as_leake
     assert member.feed_untrusted(thief.seal(b"before")) == b"before"
     rotated(ring, leaked=True)
     late = thief.seal(b"after")
-    with pytest.raises(SealedStreamError, match="removed without grace"):
+    with pytest.raises(SealedStreamError, match="removed without a grace period"):
         member.feed_untrusted(late)
 
 

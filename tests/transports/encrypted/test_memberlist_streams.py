@@ -111,10 +111,10 @@ def test_another_key_is_told_on_both_sides():
 )
 def test_another_label_is_told_on_both_sides(ours, theirs):
     one, other = opener(label=ours), end(label=theirs)
-    broken(other, one.outgoing + one.seal(b"data"), "another label")
-    broken(one, other.outgoing, "another label")
+    broken(other, one.outgoing + one.seal(b"data"), "different label")
+    broken(one, other.outgoing, "different label")
     bound = label_header(theirs) + one.seal(b"data")  # and not only compared
-    broken(end(label=theirs), bound, "another label")
+    broken(end(label=theirs), bound, "different label")
 
 
 def test_the_refusal_is_memberlists_error_message_and_always_the_same():
@@ -133,10 +133,10 @@ PLAIN = b"\x06\x83"
 @pytest.mark.parametrize("label", [b"", b"lab"])
 def test_a_plain_peer_is_taken_from_who_dials_and_where_that_is_allowed(label):
     header = label_header(label)
-    broken(end(label=label), header + PLAIN, "does not seal")
+    broken(end(label=label), header + PLAIN, "does not encrypt")
     dialled = end(label=label, accepted=False, accepts_plain=True)
     assert dialled.can_seal
-    assert not isinstance(broken(dialled, PLAIN, "does not seal"), PlainStreamError)
+    assert not isinstance(broken(dialled, PLAIN, "does not encrypt"), PlainStreamError)
     one = end(label=label, accepts_plain=True)
     for at in range(len(header)):
         assert one.feed_untrusted(header[at : at + 1]) == b""
@@ -154,7 +154,7 @@ def test_a_peer_that_seals_is_served_sealed_where_plain_is_allowed():
     one.feed_untrusted(data[:1])
     assert one.can_seal
     assert one.feed_untrusted(data[1:]) == b"data"
-    broken(one, PLAIN, "no frame")
+    broken(one, PLAIN, "not an encrypted frame")
 
 
 # -- garbage ----------------------------------------------------------------------------
@@ -176,7 +176,7 @@ def test_version_0_opens_if_it_is_padded_and_not_empty():
     broken(end(), frame(bytes(16), version=0), "padding")
     broken(end(), frame(b"\x10" * 16, version=0), "empty")
     for version in (2, 255):
-        broken(end(), frame(b"data", version=version), "unknown version")
+        broken(end(), frame(b"data", version=version), "unknown encryption version")
 
 
 def test_after_a_good_frame_damage_is_called_damage():

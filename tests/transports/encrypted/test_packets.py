@@ -181,8 +181,8 @@ def test_a_receiver_that_restarted_with_other_keys_says_so():
     wire.at[B] = sealer(K2)
     wire.send("a", "b", b"x")
     assert [trouble for _, trouble in wire.troubles] == [
-        "seals with a key that is not on our keyring",
-        "says that it does not know our key",
+        "encrypts with a key that is not on our keyring",
+        "reports that it does not know our key",
     ]
 
 

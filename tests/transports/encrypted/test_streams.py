@@ -68,7 +68,7 @@ def test_content_crosses_both_ways_in_pieces_of_any_size(step):
     long = b"question" * (100 if step < 10 else RECORD_BYTES_MAX // 4 + 1)
     assert feed(acceptor, opener.seal(long) + opener.end()) == long
     assert (acceptor.ended, opener.ended) == (True, False)
-    broken(acceptor, opener.seal(b"x"), "went on after its end")
+    broken(acceptor, opener.seal(b"x"), "sent data after its end record")
 
 
 def test_the_opener_seals_nothing_before_the_peer_has_proved_itself():
@@ -83,7 +83,7 @@ def test_the_opener_seals_nothing_before_the_peer_has_proved_itself():
 # -- who interferes ---------------------------------------------------------------------
 
 FORGED = "forged, repeated or damaged"
-NO_KEY = "another label, or does not really hold the key"
+NO_KEY = "different label, or does not hold the key that it names"
 
 
 def test_an_altered_byte_anywhere_breaks_the_stream():
@@ -114,7 +114,7 @@ def test_records_that_are_left_out_swapped_or_repeated_break_the_stream(order):
 def test_what_was_recorded_is_of_no_use_at_either_end():
     opener, acceptor = ends()
     hello = taken(opener)
-    broken(ends()[0], hello, "does not seal")
+    broken(ends()[0], hello, "does not encrypt")
     acceptor.feed_untrusted(hello)
     answer = taken(acceptor)
     opener.feed_untrusted(answer)
@@ -153,16 +153,16 @@ def test_another_label_is_refused():
 @pytest.mark.parametrize(
     ("answer", "words"),
     [
-        (b"\0\0\0\5plain", "does not seal its streams"),
-        (b"HTTP/1.1 400", "does not seal its streams"),
-        (bytes((ACCEPTOR,)) + ID2 + bytes(16), "under another key"),
+        (b"\0\0\0\5plain", "does not encrypt its streams"),
+        (b"HTTP/1.1 400", "does not encrypt its streams"),
+        (bytes((ACCEPTOR,)) + ID2 + bytes(16), "with a different key"),
         (bytes((REFUSAL, 99)) + bytes(4), "refuses the stream"),  # of a later version
     ],
 )
 def test_a_peer_that_answers_something_else_is_refused(answer, words):
     opener, acceptor = ends()
     broken(opener, answer, words)
-    if words.startswith("does not seal"):
+    if words.startswith("does not encrypt"):
         broken(acceptor, answer, words)
         assert taken(acceptor)[:2] == bytes((REFUSAL, 3))
 
@@ -179,9 +179,9 @@ def removed(grace=10.0):
 @pytest.mark.parametrize(
     ("theirs", "given_keys", "why"),
     [
-        (removed, (K2, K3), "was given the new ones"),
+        (removed, (K2, K3), "uses a removed key, and was sent the current keys"),
         # It was away when the new key was installed, and came back before the old one was removed.
-        (lambda: Keyring([K2, K1]), (K2, K1), "has not got the key that we use"),
+        (lambda: Keyring([K2, K1]), (K2, K1), "lacks our primary key"),
     ],
 )
 def test_a_member_that_was_away_is_given_the_keys_once_it_proved_that_it_has_the_old_one(
@@ -207,7 +207,7 @@ def test_who_only_knows_the_id_of_an_old_key_is_given_nothing(theirs):
     _, acceptor = ends(theirs=theirs())
     acceptor.feed_untrusted(bytes((OPENER,)) + ID1 + bytes(16))
     taken(acceptor)
-    broken(acceptor, (21 + 1).to_bytes(4, "big") + bytes(22), "does not really hold the key")
+    broken(acceptor, (21 + 1).to_bytes(4, "big") + bytes(22), "does not hold the key that it names")
     assert taken(acceptor) == bytes((REFUSAL, 2)) + ID1
 
 

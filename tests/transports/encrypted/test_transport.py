@@ -43,8 +43,12 @@ def test_the_packet_limit_is_that_of_the_transport_below_less_the_overhead():
     assert sealing(network, "b", label=b"lab", sealing="memberlist").packet_limit == 200 - 29 - 5
     for limit, options, words in (
         (50, {}, "no room"),
-        (200, {"label": b"x" * 256}, "at most 255"),
-        (200, {"sealing": "memberlost"}, "no sealed format 'memberlost'"),
+        (200, {"label": b"x" * 256}, "the limit is 255"),
+        (
+            200,
+            {"sealing": "memberlost"},
+            "sealing must be 'native' or 'memberlist', not 'memberlost'",
+        ),
     ):
         with pytest.raises(ValueError, match=words):
             sealing(MemoryNetwork(packet_limit=limit), "a", **options)
@@ -78,20 +82,25 @@ async def test_a_replayed_datagram_is_counted_and_not_delivered():
         (
             "native",
             {"ring": Keyring([K2])},
-            "seals with a key that is not on our keyring",
-            "says that it does not know our key",
+            "encrypts with a key that is not on our keyring",
+            "reports that it does not know our key",
         ),
         (
             "native",
             {"label": b"other"},
-            "has another label, or does not really hold the key",
-            "says that it has another label",
+            "has a different label, or does not hold the key that it names",
+            "reports that it has a different label",
         ),
-        ("memberlist", {"ring": Keyring([K2])}, "seals with a key that is not on our keyring", ""),
+        (
+            "memberlist",
+            {"ring": Keyring([K2])},
+            "encrypts with a key that is not on our keyring",
+            "",
+        ),
         (
             "memberlist",
             {"label": b"other"},
-            "has another label, or does not really hold the key",
+            "has a different label, or does not hold the key that it names",
             "",
         ),
     ],
@@ -119,11 +128,11 @@ async def test_plain_and_sealed_do_not_talk_and_say_so(caplog):
     plain, other = network.transport("a"), sealing(network, "b")
     for _ in range(3):
         assert await talk(plain, other, PLAIN) == []
-    assert caplog.messages == ["a:7946 sends without sealing"]
+    assert caplog.messages == ["a:7946 sends unencrypted packets"]
     assert other.statistics().packets["unsealed"] == 3
     behind = sealing(network, "c", send_plain=True, accept_plain=True)
     assert await talk(behind, other, PLAIN) == []
-    assert caplog.messages[1:] == ["b:7946 says that it takes sealed packets only"]
+    assert caplog.messages[1:] == ["b:7946 reports that it accepts only encrypted packets"]
 
 
 async def test_the_log_and_the_statistics_hold_no_secret(caplog):
@@ -227,5 +236,5 @@ async def test_a_label_without_keys_tells_clusters_apart_as_in_go():
         nursery.start_soon(other.accept_stream)
         async with await one.open_stream(other.local_address) as stream:
             await stream.send_all(b"\x08")
-    with pytest.raises(TypeError, match="keys come in a Keyring"):
+    with pytest.raises(TypeError, match="keyring must be a Keyring"):
         EncryptedTransport(network.transport("e"), None)

@@ -118,7 +118,7 @@ async def test_a_stream_below_without_half_closing_is_enough():
     ("key", "label", "words"),
     [
         (K2, b"", r"^b:7946 does not know our key$"),
-        (K1, b"other", r"^b:7946 has another label, or does not really hold the key$"),
+        (K1, b"other", r"^b:7946 has a different label, or does not hold the key that it names$"),
     ],
 )
 async def test_a_peer_that_does_not_fit_is_one_clear_line(network, key, label, words, caplog):
@@ -135,7 +135,10 @@ async def test_a_peer_that_does_not_fit_is_one_clear_line(network, key, label, w
 
 @pytest.mark.parametrize(
     ("key", "label", "said"),
-    [(K2, b"lab", "seals with a key that is not on our keyring"), (K1, b"bal", "another label")],
+    [
+        (K2, b"lab", "encrypts with a key that is not on our keyring"),
+        (K1, b"bal", "different label"),
+    ],
 )
 async def test_in_the_format_of_memberlist_both_hear_of_it_with_the_first_words(
     network, key, label, said, caplog
@@ -152,7 +155,9 @@ async def test_in_the_format_of_memberlist_both_hear_of_it_with_the_first_words(
     first, second = caplog.messages
     assert first.startswith("a:")
     assert said in first
-    assert second.startswith("b:7946 seals with a key that is not on our keyring, or under another")
+    assert second.startswith(
+        "b:7946 encrypts with a key that is not on our keyring, or has a different"
+    )
 
 
 @pytest.mark.parametrize(
@@ -382,7 +387,7 @@ async def test_a_plain_stream_of_before_was_served_after_plain_peers_were_taken_
 
         @nursery.start_soon
         async def _():
-            with pytest.raises(trio.BrokenResourceError, match="does not seal its streams"):
+            with pytest.raises(trio.BrokenResourceError, match="does not encrypt its streams"):
                 await here.receive_some()
 
         await trio.testing.wait_all_tasks_blocked()
@@ -406,7 +411,7 @@ async def test_a_member_that_was_away_is_brought_up_and_its_stream_and_packets_w
             await stream.send_all(b"x")
             assert await stream.receive_some() == b"X"
         assert away.list() == (Key(K2),)
-        assert "had been away" in caplog.text
+        assert "missed a key rotation" in caplog.text
         assert Key(K2).text not in caplog.text
         one.send_packet(b"packet", other.local_address)
         while not (packets := other.receive_packets_nowait()):

@@ -57,19 +57,19 @@ def test_a_file_of_any_editor_with_comments_in_any_language_is_read(path, encodi
         (b"", "no key in it"),
         (b"# only words\n", "no key in it"),
         (b"\xff\xfe", "no key"),
-        (b"secret-but-no-base64!\n", "line 1: a key is base64"),
-        (b"# x\n" + b"QUJD\n", "line 2: a key has 16, 24 or 32 bytes, not 3"),
+        (b"secret-but-no-base64!\n", "line 1: a key must be base64"),
+        (b"# x\n" + b"QUJD\n", "line 2: a key must have 16, 24 or 32 bytes, not 3"),
         (b"#" * (FILE_BYTES_MAX + 1), "longer than"),
         ("".join(f"{Key(bytes([n]) * 16).text}\n" for n in range(9)), "at most 8"),
         (f"retired 1e300 {ONE}\n", "no key in it"),
         *(
-            (f"{TWO}\n{line}\n", "line 2: a removed key is")
+            (f"{TWO}\n{line}\n", "line 2: expected 'retired'")
             for line in ("retired", "retired 1", f"retired x {ONE}", f"retired nan {ONE}")
         ),
-        (f"{TWO}\nretired 1 {ONE} {ONE}\n", "line 2: a removed key is"),
-        (f"{TWO}\nretired 1 x\n", "line 2: a key is"),
+        (f"{TWO}\nretired 1 {ONE} {ONE}\n", "line 2: expected 'retired'"),
+        (f"{TWO}\nretired 1 x\n", "line 2: a key must be"),
         *(
-            (f"{TWO}\n{line}\n", "line 2: a former key is named by its id")
+            (f"{TWO}\n{line}\n", "line 2: expected 'former' and a key ID")
             for line in ("former", "former 1", "former 0011223x", "former 00112233 1")
         ),
     ],
@@ -107,7 +107,7 @@ def test_a_file_that_others_can_get_at_is_refused_also_behind_a_link(path, mode)
     Keyring([K1]).save(path)
     assert read_keys(link) == [Key(K1)]
     path.chmod(mode)
-    with pytest.raises(ValueError, match="other users can get at it"):
+    with pytest.raises(ValueError, match="other users can access the file"):
         read_keys(link)
 
 
@@ -127,7 +127,7 @@ def test_a_file_of_another_user_is_refused(path, monkeypatch):
 
 def test_a_pipe_a_folder_and_nothing_are_refused_without_waiting(path):
     os.mkfifo(path, 0o600)
-    with pytest.raises(ValueError, match="not a plain file"):
+    with pytest.raises(ValueError, match="not a regular file"):
         read_keys(path)
     with pytest.raises((ValueError, OSError)):
         read_keys(path.parent)
@@ -192,7 +192,7 @@ def test_a_ring_that_cannot_be_saved_changes_all_the_same_and_says_so(tmp_path, 
     assert ring.list() == (Key(K2), Key(K1))
     assert ring.save_failures == 2
     text = f"the keys were changed, but not saved to {path}: No such file or directory"
-    assert caplog.messages == [f"{text}; it is tried again"]
+    assert caplog.messages == [f"{text}; the save will be retried"]
 
 
 # -- removed keys -----------------------------------------------------------------------

@@ -37,7 +37,7 @@ def test_a_text_is_a_key_or_one_clear_error_without_the_text(text):
     else:
         assert len(key.secret) in (16, 24, 32)
         return
-    assert re.fullmatch(r"a key (is base64 of|has) 16, 24 or 32 bytes(, not \d+)?", told)
+    assert re.fullmatch(r"a key must (be base64 of|have) 16, 24 or 32 bytes(, not \d+)?", told)
     assert cause is None
 
 
@@ -46,7 +46,7 @@ def test_other_lengths_and_types_are_no_keys():
         with pytest.raises(ValueError, match=f"not {size}$"):
             Key(bytes(size))
     for wrong in ("x" * 32, bytearray(32), 32, None):
-        with pytest.raises(TypeError, match="a key is bytes"):
+        with pytest.raises(TypeError, match="a key must be bytes"):
             Key(wrong)
     with pytest.raises(ValueError, match="not 20"):
         Key.generate(20)
@@ -56,9 +56,9 @@ def test_a_key_shows_its_id_alone_and_never_changes():
     key = Key(K1)
     assert repr(key) == str(key) == f"<Key {key.fingerprint}, 256 bits>"
     assert copy.copy(key) is copy.deepcopy(key) is key
-    with pytest.raises(AttributeError, match="never changes"):
+    with pytest.raises(AttributeError, match="is immutable"):
         key.id = b"else"
-    with pytest.raises(AttributeError, match="never changes"):
+    with pytest.raises(AttributeError, match="is immutable"):
         del key.id
     assert {key: 1}[Key(K1)] == 1
     assert key != "else"

@@ -57,7 +57,7 @@ async def test_two_networks_do_not_know_each_other():
 async def test_only_bytes_are_carried_and_a_buffer_is_copied_when_it_is_sent():
     transport = MemoryNetwork(packet_limit=10).transport("a")
     for thing in ("text", 7, None, ["list"], [1, 2]):
-        with pytest.raises(TypeError, match="a packet is bytes"):
+        with pytest.raises(TypeError, match="a packet must be bytes"):
             transport.send_packet(thing, transport.local_address)
     with pytest.raises(ValueError, match="11 bytes; the limit is 10"):
         transport.send_packet(bytes(11), transport.local_address)

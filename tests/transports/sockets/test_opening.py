@@ -100,7 +100,7 @@ async def test_arguments_out_of_range_are_refused(arguments):
 
 async def test_a_port_as_text_from_a_command_line_is_named_in_the_error():
     """It was "'<=' not supported between instances of 'int' and 'str'"."""
-    with pytest.raises(TypeError, match="port must be a whole number, not '7946'"):
+    with pytest.raises(TypeError, match="port must be an integer, not '7946'"):
         await open_socket_transport(LOOPBACK, "7946")
 
 
@@ -210,7 +210,7 @@ async def test_without_any_address_loopback_is_told_with_a_warning(monkeypatch, 
     with caplog.at_level(logging.WARNING):
         async with await open_socket_transport("0.0.0.0", 0) as transport:
             assert transport.advertise_address.host == LOOPBACK
-    assert "no interface has an address for others" in caplog.text
+    assert "no interface has a routable address" in caplog.text
 
 
 @needs_ipv6

@@ -176,7 +176,7 @@ async def test_an_ipv4_address_is_sent_to_as_such_and_not_from_ipv6_alone(here, 
         for _ in range(2):
             new.send_packet(b"x", here.local_address)
         assert new.statistics().packets_dropped == {"EAFNOSUPPORT": 2}
-    assert "this member is bound to IPv6 alone; bind it to [::]" in caplog.text
+    assert "this member is bound to IPv6 only; bind it to [::]" in caplog.text
     assert len(caplog.records) == 1
 
 

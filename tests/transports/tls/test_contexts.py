@@ -86,8 +86,8 @@ OLD = ssl.TLSVersion.TLSv1_2
         (CLIENT, {"minimum_version": OLD}, "client context must have minimum_version"),
         (SERVER, {"num_tickets": 2}, "must have num_tickets 0"),
         (CLIENT, {"check_hostname": True}, "must have check_hostname False"),
-        (SERVER, None, "server context must be of"),
-        (CLIENT, None, "client context must be of"),
+        (SERVER, None, "server context must use"),
+        (CLIENT, None, "client context must use"),
     ],
 )
 async def test_a_context_that_lets_in_too_much_is_refused(which, change, fault, autojump_clock):

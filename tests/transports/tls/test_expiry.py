@@ -67,11 +67,11 @@ async def test_it_is_told_two_weeks_before_a_day_before_and_when_it_is_over(
             clock.now += DAY
     assert told == [0] * 6 + [1] * 13 + [2] + [3]
     soon, _, over = caplog.messages
-    assert soon.startswith(f"the certificate of 'a a.example' ends on {days(20):%Y-%m-%d %H:}")
-    assert f", here it is {days(6):%Y-%m-%d}" in soon
+    assert soon.startswith(f"the certificate of 'a a.example' expires on {days(20):%Y-%m-%d %H:}")
+    assert f" (this host's clock reads {days(6):%Y-%m-%d}" in soon
     assert soon.endswith(": renew it, then run trio-gossip reload or call TLSTransport.reload")
-    assert "ended on" in over
-    assert "others refuse this member: renew it" in over
+    assert "expired on" in over
+    assert "so peers reject this member: renew it" in over
 
 
 async def test_a_new_one_is_seen_at_once_and_the_old_warning_not_repeated(

@@ -201,14 +201,14 @@ async def test_a_transport_closed_before_its_tasks_began_closes(street):
 
 
 @in_virtual_time
-@pytest.mark.parametrize("step", ["_dial", "_carry"])
+@pytest.mark.parametrize("step", ["_dial", "_transfer"])
 async def test_a_bug_in_one_connection_ends_only_that_one(street, caplog, step):
     a, b = street.member("a"), street.member("b")
     real = getattr(a._pool, step)
 
     async def broken(*arguments):
         setattr(a._pool, step, real)
-        if step == "_carry":
+        if step == "_transfer":
             await trio.aclose_forcefully(arguments[1])
         raise ZeroDivisionError
 

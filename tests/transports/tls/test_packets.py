@@ -56,7 +56,7 @@ async def test_a_wrong_name_at_an_address_keeps_nobody_from_the_right_one(street
     assert a.statistics().dial_faults["wrong_name"] <= 4
     assert sum(pool(a).dropped.values()) == 20
     assert set(pool(a).dropped) == {"unreachable", "resting"}
-    assert "b:7946 (c) shows the certificate of another member: 'b'" in caplog.text
+    assert "b:7946 (c) presented the certificate of another member: 'b'" in caplog.text
 
 
 async def test_without_names_one_connection_serves_every_name(street):
@@ -256,7 +256,7 @@ async def test_new_certificates_hold_for_packets_at_once(street):
 async def test_both_sides_say_so_when_only_one_carries_packets_in_streams(street):
     streams = street.member("a")
     async with TLSTransport(street.network.transport("b"), *contexts("b")) as datagrams:
-        text = "carries packets in another way"
+        text = "uses a different packets setting"
         with pytest.raises(DialError, match=text):
             await streams.open_stream(at("b"), "b")
         with pytest.raises(DialError, match=text):

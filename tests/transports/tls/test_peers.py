@@ -54,13 +54,13 @@ def named_in_latin(name):
         (of_another_ca, ": its CA has not signed it", "refused_untrusted", "untrusted"),
         (expired, ": it has expired", "refused_expired", "expired"),
         (not_yet_valid, "", "refused", "not_yet_valid"),
-        (nameless, ": it names nobody", "refused_no_name", "no_name"),
-        (named_in_latin, ": it names nobody", "refused_no_name", "no_name"),
+        (nameless, ": it contains no name", "refused_no_name", "no_name"),
+        (named_in_latin, ": it contains no name", "refused_no_name", "no_name"),
     ],
 )
 async def test_a_dialler_with_a_bad_certificate_hears_what_is_wrong(wrong, text, dialler, acceptor):
     async with Pair(wrong("a"), named("b")) as pair:
-        await check(pair, f"refuses our certificate{text}", dialler, {acceptor: 1})
+        await check(pair, f"rejected our certificate{text}", dialler, {acceptor: 1})
 
 
 @pytest.mark.parametrize(
@@ -69,13 +69,13 @@ async def test_a_dialler_with_a_bad_certificate_hears_what_is_wrong(wrong, text,
         (of_another_ca, "that our CA has not signed", "untrusted", {"refused_untrusted": 1}),
         (expired, "that has expired", "expired", {"refused_expired": 1}),
         (not_yet_valid, "that is not valid yet", "not_yet_valid", {"refused": 1}),
-        (nameless, "that names nobody", "no_name", {}),
-        (named_in_latin, "that names nobody", "no_name", {}),
+        (nameless, "that contains no name", "no_name", {}),
+        (named_in_latin, "that contains no name", "no_name", {}),
     ],
 )
 async def test_an_acceptor_with_a_bad_certificate_is_not_talked_to(wrong, text, dialler, acceptor):
     async with Pair(named("a"), wrong("b")) as pair:
-        await check(pair, f"shows a certificate {text}", dialler, acceptor)
+        await check(pair, f"presented a certificate {text}", dialler, acceptor)
 
 
 async def check(pair, text, dialler, acceptor):
@@ -93,7 +93,7 @@ async def check(pair, text, dialler, acceptor):
 
 async def test_a_peer_without_any_certificate_can_neither_dial_nor_accept():
     async with Pair(no_certificate("a"), named("b")) as pair:
-        text = "wants a certificate, and we have none"
+        text = "requires a certificate, and we have none"
         await check(pair, text, "refused_missing", {"no_certificate": 1})
     async with Pair(named("a"), no_certificate("b")) as pair:
         with pytest.raises(DialError, match=r"^10.0.0.2:7946 ") as caught:
@@ -105,7 +105,7 @@ async def test_the_certificate_of_another_member_ends_a_dial():
     async with Pair(named("a"), named("c", "d")) as pair:
         with pytest.raises(DialError) as caught:
             await pair.dial("b")
-        text = "10.0.0.2:7946 (b) shows the certificate of another member: 'c' and 'd'"
+        text = "10.0.0.2:7946 (b) presented the certificate of another member: 'c' and 'd'"
         assert str(caught.value) == text
         assert caught.value.failure is DialFailure.HANDSHAKE
         assert pair.left.statistics().dial_faults == {"wrong_name": 1}
@@ -283,7 +283,7 @@ async def test_one_line_a_minute_for_each_kind_of_fault(caplog):
                 await pair.dial("b")
         await trio.sleep(1)
         ours = [each.message for each in caplog.records if "refuses" in each.message]
-        assert ours == ["10.0.0.2:7946 (b) refuses our certificate: it has expired"]
+        assert ours == ["10.0.0.2:7946 (b) rejected our certificate: it has expired"]
         assert len(caplog.records) == 2
         assert pair.right.statistics().accept_faults == {"expired": 5}
         await trio.sleep(60)

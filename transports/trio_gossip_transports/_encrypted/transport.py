@@ -131,11 +131,11 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             keyring = Keyring([Key.generate()])  # a placeholder that no peer has
             accept_plain = send_plain = True
         if not isinstance(keyring, Keyring):
-            raise TypeError(f"keys come in a Keyring, not in {type(keyring).__name__}")
+            raise TypeError(f"keyring must be a Keyring, not {type(keyring).__name__}")
         if len(label) > LABEL_BYTES_MAX:
-            raise ValueError(f"a label of {len(label)} bytes; at most {LABEL_BYTES_MAX}")
+            raise ValueError(f"label has {len(label)} bytes; the limit is {LABEL_BYTES_MAX}")
         if sealing not in ("native", "memberlist"):
-            raise ValueError(f"there is no sealed format {sealing!r}")
+            raise ValueError(f"sealing must be 'native' or 'memberlist', not {sealing!r}")
         self.accept_plain = accept_plain
         self.send_plain = send_plain
         self._inner = inner
@@ -149,7 +149,9 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         # Unencrypted traffic needs the label too: memberlist checks it with or without encryption.
         self._plain_header = b"" if self._is_native else label_header(label)
         if inner.packet_limit < max(PACKET_LIMIT_MIN, self._sealer.overhead + 1):
-            raise ValueError(f"packets of {inner.packet_limit} bytes have no room for encryption")
+            raise ValueError(
+                f"a packet limit of {inner.packet_limit} leaves no room for encryption"
+            )
         self._stream_counts: dict[str, int] = {}
         self._throttle = LogThrottle(LOG_INTERVAL_SECONDS)
         self._is_closed = False
@@ -197,7 +199,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
     def send_packet(self, data: bytes, address: Address, peer_name: str | None = None) -> None:
         """Encrypt and send one datagram. A first packet to a peer is queued for a handshake."""
         if len(data) > self.packet_limit:
-            raise ValueError(f"a packet of {len(data)} bytes; the limit is {self.packet_limit}")
+            raise ValueError(f"packet has {len(data)} bytes; the limit is {self.packet_limit}")
         if self._is_closed:  # a queued packet never reaches the inner transport's own check
             raise trio.ClosedResourceError
         if self.send_plain:
@@ -287,7 +289,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             self._keyring.replace(error.keys)
         except KeyringError as fault:
             raise DialError(DialFailure.HANDSHAKE, f"{address} {error}: {fault}") from None
-        _log.warning("%s gave this node the keys of the cluster: it had been away", address)
+        _log.warning("this member missed a key rotation, and got the current keys from %s", address)
 
     async def _open_plain(
         self, address: Address, peer_name: str | None, connected: Callable[[], None]
@@ -298,7 +300,9 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
                 await stream.send_all(self._plain_header)
         except trio.BrokenResourceError as error:
             await trio.aclose_forcefully(stream)
-            raise DialError(DialFailure.RESET, f"{address} closed the stream at once") from error
+            raise DialError(
+                DialFailure.RESET, f"{address} closed the stream immediately"
+            ) from error
         except BaseException:
             await abort_stream(stream)  # usually cancellation, of a probe that timed out
             raise
@@ -332,7 +336,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
 
     def _wrap_stream(self, inner: Stream, peer: str, *, accepted: bool) -> EncryptedStream:
         def on_error(error: SealedStreamError) -> None:
-            self._stream_counts[str(error)] = self._stream_counts.get(str(error), 0) + 1
+            self._stream_counts[error.reason] = self._stream_counts.get(error.reason, 0) + 1
             self._log_throttled(peer, str(error), trio.current_time())
 
         def accepts_plain() -> bool:

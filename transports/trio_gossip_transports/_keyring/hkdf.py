@@ -25,5 +25,5 @@ def expand(prk: bytes, info: bytes, size: int) -> bytes:
         ValueError: ``size`` is not between 1 and 32.
     """
     if not 0 < size <= _BLOCK:
-        raise ValueError(f"from 1 to {_BLOCK} bytes can be derived, not {size}")
+        raise ValueError(f"size must be from 1 to {_BLOCK} bytes, not {size}")
     return hmac.digest(prk, info + b"\x01", "sha256")[:size]

@@ -49,7 +49,7 @@ class Key:
             ValueError: ``size`` is not 16, 24 or 32.
         """
         if size not in KEY_SIZES:
-            raise ValueError(f"a key has 16, 24 or 32 bytes, not {size}")
+            raise ValueError(f"a key must have 16, 24 or 32 bytes, not {size}")
         return cls(secrets.token_bytes(size))
 
     @classmethod
@@ -64,7 +64,7 @@ class Key:
         try:
             secret = base64.b64decode(plain + "=" * (-len(plain) % 4), validate=True)
         except (binascii.Error, ValueError):
-            raise ValueError("a key is base64 of 16, 24 or 32 bytes") from None
+            raise ValueError("a key must be base64 of 16, 24 or 32 bytes") from None
         return cls(secret)
 
     @property
@@ -100,10 +100,10 @@ class Key:
         return f"<Key {self.fingerprint}, {8 * len(self._secret)} bits>"
 
     def __setattr__(self, name: str, value: object) -> None:
-        raise AttributeError("a key never changes")
+        raise AttributeError("a key is immutable")
 
     def __delattr__(self, name: str) -> None:
-        raise AttributeError("a key never changes")
+        raise AttributeError("a key is immutable")
 
     def __copy__(self) -> Self:
         return self
@@ -117,6 +117,6 @@ class Key:
 
 def _check(secret: object) -> None:
     if not isinstance(secret, bytes):
-        raise TypeError(f"a key is bytes, not {type(secret).__name__}")
+        raise TypeError(f"a key must be bytes, not {type(secret).__name__}")
     if len(secret) not in KEY_SIZES:
-        raise ValueError(f"a key has 16, 24 or 32 bytes, not {len(secret)}")
+        raise ValueError(f"a key must have 16, 24 or 32 bytes, not {len(secret)}")

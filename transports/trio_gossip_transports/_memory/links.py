@@ -54,7 +54,9 @@ def _check_probability(_: object, attribute: attrs.Attribute[float], value: floa
 def _as_range(latency: float | tuple[float, float]) -> tuple[float, float]:
     low, high = latency if isinstance(latency, tuple) else (latency, latency)
     if not 0.0 <= low <= high < math.inf:
-        raise ValueError(f"latency must be seconds, or (low, high) of them, not {latency}")
+        raise ValueError(
+            f"latency must be seconds, or a (low, high) range of seconds, not {latency}"
+        )
     return low, high
 
 

@@ -169,7 +169,7 @@ class MemoryNetwork:
             for group in groups
         ]
         if len(sides) < 2:
-            raise ValueError("a partition has at least two groups")
+            raise ValueError("a partition needs at least two groups")
         for left, right in combinations(sides, 2):
             if left & right:
                 raise ValueError(f"hosts in two groups: {', '.join(sorted(left & right))}")
@@ -209,7 +209,9 @@ class MemoryNetwork:
 
 def _check_host(host: str) -> None:
     if not host or ":" in host:
-        raise ValueError(f"a host of the in-memory network is text without colon, not {host!r}")
+        raise ValueError(
+            f"an in-memory host must be a non-empty name without a colon, not {host!r}"
+        )
 
 
 def _host_of(host: Host) -> str:

@@ -74,7 +74,7 @@ class MemoryTransport(Transport[MemoryStatistics]):
         self._check_open()
         data = _as_bytes(data)
         if len(data) > self.packet_limit:
-            raise ValueError(f"a packet of {len(data)} bytes; the limit is {self.packet_limit}")
+            raise ValueError(f"packet has {len(data)} bytes; the limit is {self.packet_limit}")
         self._fabric.send(self._endpoint, data, address)
 
     async def receive_packets(self) -> list[Packet]:
@@ -149,7 +149,7 @@ class MemoryTransport(Transport[MemoryStatistics]):
                 await Signal.wait_any(self._endpoint.changed, until=due)
             elif peer is None:
                 self._fabric.count("dials_refused", self._endpoint)
-                raise ConnectionRefusedError(errno.ECONNREFUSED, f"nobody listens at {address}")
+                raise ConnectionRefusedError(errno.ECONNREFUSED, f"connection refused by {address}")
             elif len(peer.backlog) >= _BACKLOG:
                 await Signal.wait_any(self._endpoint.changed, peer.changed)
             else:
@@ -221,4 +221,4 @@ def _as_bytes(data: object) -> bytes:
     if isinstance(data, bytearray | memoryview):
         # Copy the data, because the sender may modify its buffer before the datagram arrives.
         return bytes(cast("bytearray", data))
-    raise TypeError(f"a packet is bytes, not {type(data).__name__}")
+    raise TypeError(f"a packet must be bytes, not {type(data).__name__}")

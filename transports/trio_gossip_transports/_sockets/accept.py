@@ -84,7 +84,7 @@ class Accepter:
                     if error.errno in OUT_OF_RESOURCES:
                         # The connection stays queued and the socket readable, so back off.
                         if self._throttle.admits("out of resources", trio.current_time()):
-                            _logger.warning("cannot accept a stream (%s); trying again", error)
+                            _logger.warning("cannot accept a stream (%s); retrying", error)
                         with trio.move_on_after(delay):
                             await self._closed.wait()
                             self._check_open()

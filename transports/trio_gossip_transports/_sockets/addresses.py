@@ -97,7 +97,7 @@ class AddressBook:
         if isinstance(target, str):
             if target == "EAFNOSUPPORT" and not self._drops[target]:  # warn only once
                 _logger.warning(
-                    "cannot send to %s: this member is bound to %s alone; bind it to [::], or have"
+                    "cannot send to %s: this member is bound to %s only; bind it to [::], or have"
                     " all members advertise addresses of one family",
                     address,
                     "IPv4" if self._supports_ipv4 else "IPv6",

@@ -52,7 +52,7 @@ def find_advertised(bound: Address, *, is_dual: bool) -> Address:
             return Address(host, bound.port)
     loopback = "127.0.0.1" if socket.AF_INET in families else "::1"
     _logger.warning(
-        "listening on %s, but no interface has an address for others yet; telling them %s",
+        "listening on %s, but no interface has a routable address yet; advertising %s",
         bound,
         loopback,
     )

@@ -42,7 +42,7 @@ async def bind_both(wanted: Address) -> tuple[socket.socket, socket.socket]:
             lacking = error.errno in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
             if not lacking or index == len(found) - 1:
                 raise
-    raise OSError(errno.EADDRNOTAVAIL, "the name has no address")
+    raise OSError(errno.EADDRNOTAVAIL, "the host name resolves to no address")
 
 
 def is_taken(address: Address) -> bool:

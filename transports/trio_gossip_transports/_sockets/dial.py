@@ -37,11 +37,11 @@ async def dial(address: Address, source: SocketAddress | None = None) -> trio.So
             left open.
     """
     if not 0 < address.port < 65536:
-        raise OSError(errno.EADDRNOTAVAIL, f"cannot connect to {address}: no such port")
+        raise OSError(errno.EADDRNOTAVAIL, f"cannot connect to {address}: invalid port")
     try:
         found = await look_up(canonical_host(address.host), address.port)
     except ValueError as error:  # from the IDNA codec: a NUL, or a label that is too long
-        text = f"cannot connect to {address}: not a host name"
+        text = f"cannot connect to {address}: invalid host name"
         raise OSError(errno.EADDRNOTAVAIL, text) from error
     failure: OSError | None = None
     for family, raw in found:
@@ -49,7 +49,7 @@ async def dial(address: Address, source: SocketAddress | None = None) -> trio.So
             return await _connect(family, raw, address, source)
         except OSError as error:
             failure = error
-    raise failure or OSError(errno.EADDRNOTAVAIL, f"{address} has no address")
+    raise failure or OSError(errno.EADDRNOTAVAIL, f"{address} resolves to no address")
 
 
 async def _connect(
@@ -70,7 +70,7 @@ async def _connect(
         # A TCP socket connects to itself if the kernel picks the destination port as its source
         # port.
         sock.close()
-        raise ConnectionRefusedError(errno.ECONNREFUSED, f"nobody listens at {address}")
+        raise ConnectionRefusedError(errno.ECONNREFUSED, f"connection refused by {address}")
     return trio.SocketStream(sock)
 
 

@@ -87,7 +87,7 @@ def need_trio() -> None:
         RuntimeError: The call is outside ``trio.run``.
     """
     if not trio.lowlevel.in_trio_run():
-        raise RuntimeError("a transport needs trio.run; open_member makes one under asyncio too")
+        raise RuntimeError("transports must run inside trio.run; under asyncio, use open_member")
 
 
 async def open_socket_transport(
@@ -117,9 +117,9 @@ async def open_socket_transport(
         RuntimeError: The call is outside ``trio.run``.
     """
     if not isinstance(port, int):  # pyright: ignore[reportUnnecessaryIsInstance] - untyped code
-        raise TypeError(f"port must be a whole number, not {port!r}")
+        raise TypeError(f"port must be an integer, not {port!r}")
     if ":" in host and parse_literal(host) is None:
-        raise ValueError(f"{host!r} is more than a host: give the port as the second argument")
+        raise ValueError(f"{host!r} is not a valid host: pass the port as the second argument")
     if not 0 <= port <= 65535:
         raise ValueError(f"port must be from 0 to 65535, not {port}")
     if not 1 <= packet_limit <= PACKET_LIMIT_MAX:
@@ -225,7 +225,7 @@ class SocketTransport(Transport[SocketStatistics]):
         """Send one datagram, or drop and count it. See :meth:`Transport.send_packet`."""
         self._check_open()
         if len(data) > self._packet_limit:
-            raise ValueError(f"a packet of {len(data)} bytes; the limit is {self._packet_limit}")
+            raise ValueError(f"packet has {len(data)} bytes; the limit is {self._packet_limit}")
         book = self._addresses
         target = book.targets.get(address) or book.find_target(address)
         if target is None:

@@ -196,7 +196,7 @@ class TLSAccepter:
         except HandshakeError as error:
             self._failed(source, error)
         except Exception as error:
-            _log.exception("a TLS handshake with %s", source)
+            _log.exception("unexpected error in the TLS handshake with %s", source)
             self._failed(source, HandshakeError(TLSFault.OTHER, repr(error)))
         finally:
             self._forget(handshake)

@@ -65,7 +65,7 @@ def ends_of(server: ssl.SSLContext) -> tuple[CertificateEnd, ...]:
 
 def _no_password() -> str:
     """Reject an encrypted key. OpenSSL would otherwise block the process on a terminal prompt."""
-    raise ssl.SSLError("the private key has a password")
+    raise ssl.SSLError("the private key has a password, which is not supported")
 
 
 def check_contexts(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
@@ -80,14 +80,14 @@ def check_contexts(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
         if context.minimum_version != ssl.TLSVersion.TLSv1_3:
             raise ValueError(f"the {which} context must have minimum_version TLSv1_3")
     if server.protocol != ssl.PROTOCOL_TLS_SERVER:
-        raise ValueError("the server context must be of PROTOCOL_TLS_SERVER")
+        raise ValueError("the server context must use PROTOCOL_TLS_SERVER")
     if client.protocol != ssl.PROTOCOL_TLS_CLIENT:
-        raise ValueError("the client context must be of PROTOCOL_TLS_CLIENT")
+        raise ValueError("the client context must use PROTOCOL_TLS_CLIENT")
     if server.num_tickets:
         # A resumed session would skip certificate verification.
         raise ValueError("the server context must have num_tickets 0")
     if client.check_hostname:
         raise ValueError(
             "the client context must have check_hostname False: the transport checks the names "
-            "of members, which are no host names"
+            "of members, which are not host names"
         )

@@ -22,7 +22,7 @@ WARNING_SECONDS: Final = (14 * 86_400.0, 86_400.0, 0.0)
 
 _REMEDIES: Final = {
     "member": "renew it, then run trio-gossip reload or call TLSTransport.reload",
-    "authority": "all members need certificates of a new CA",
+    "authority": "all members need certificates from a new CA",
 }
 
 _log = logging.getLogger("trio_gossip_transports.tls_expiry")
@@ -50,10 +50,10 @@ class CertificateEnd:
     def warning(self, now: float) -> str:
         """Return a one-line warning with the expiry date and the remedy."""
         is_over = now >= self.at
-        verb = "ended" if is_over else "ends"
-        then = ", and others refuse this member" if is_over else ""
+        verb = "expired" if is_over else "expires"
+        then = ", so peers reject this member" if is_over else ""
         # Include the current time, which reveals a wrong local clock.
-        dates = f"on {_date(self.at)}, here it is {_date(now)}"
+        dates = f"on {_date(self.at)} (this host's clock reads {_date(now)})"
         return f"the certificate of {self.name!r} {verb} {dates}{then}: {_REMEDIES[self.whose]}"
 
 

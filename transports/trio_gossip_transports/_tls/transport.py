@@ -104,7 +104,7 @@ class TLSTransport(Transport[TLSStatistics]):
         packets: Literal["datagrams", "streams"] = "datagrams",
     ) -> None:
         if packets not in ("datagrams", "streams"):
-            raise ValueError(f"packets travel in 'datagrams' or in 'streams', not in {packets!r}")
+            raise ValueError(f"packets must be 'datagrams' or 'streams', not {packets!r}")
         check_contexts(server_context, client_context)
         self._inner = inner
         self._is_closed = False
@@ -194,7 +194,7 @@ class TLSTransport(Transport[TLSStatistics]):
             self._inner.send_packet(data, address, peer_name)
             return
         if len(data) > self.packet_limit:
-            raise ValueError(f"a packet of {len(data)} bytes; the limit is {self.packet_limit}")
+            raise ValueError(f"packet has {len(data)} bytes; the limit is {self.packet_limit}")
         if self._is_closed:
             raise trio.ClosedResourceError("the transport is closed")
         self._pool.send(bytes(data), address, peer_name)

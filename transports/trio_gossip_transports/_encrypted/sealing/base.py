@@ -14,12 +14,12 @@ if TYPE_CHECKING:
 class Trouble(StrEnum):
     """A configuration mismatch with a peer. The value is logged after the peer's address."""
 
-    UNSEALED = "sends without sealing"
-    UNKNOWN_KEY = "seals with a key that is not on our keyring"
-    OTHER_LABEL = "has another label, or does not really hold the key"
-    REFUSES_OUR_KEY = "says that it does not know our key"
-    REFUSES_OUR_LABEL = "says that it has another label"
-    REFUSES_PLAIN = "says that it takes sealed packets only"
+    UNSEALED = "sends unencrypted packets"
+    UNKNOWN_KEY = "encrypts with a key that is not on our keyring"
+    OTHER_LABEL = "has a different label, or does not hold the key that it names"
+    REFUSES_OUR_KEY = "reports that it does not know our key"
+    REFUSES_OUR_LABEL = "reports that it has a different label"
+    REFUSES_PLAIN = "reports that it accepts only encrypted packets"
 
 
 class Opened(NamedTuple):

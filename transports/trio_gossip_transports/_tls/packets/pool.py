@@ -174,7 +174,7 @@ class PacketPool:
 
     def adopt(self, stream: TLSStream, source: Address) -> None:
         """Take ownership of an incoming packet connection."""
-        assert self._nursery is not None, "a handshake ended before the pool began"
+        assert self._nursery is not None, "a handshake finished before the pool started"
         self._nursery.start_soon(self._guarded, self._accept, stream, source)
 
     def refusals_nowait(self) -> list[Refused]:
@@ -256,7 +256,7 @@ class PacketPool:
         try:
             await task(*arguments)
         except Exception:  # an exception in a system task would crash the program
-            _log.exception("a connection for packets")
+            _log.exception("unexpected error on a TLS packet connection")
 
     async def _open(self, link: PacketLink) -> None:
         """Dial an outgoing connection, and run it until it ends."""
@@ -288,10 +288,10 @@ class PacketPool:
                 return await self._dial(link.address, link.wanted)
         except (OSError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
             failure = classify_dial_error(error)
-            _log.debug("connecting to %s for packets: %s", link.address, error)
+            _log.debug("cannot open a packet connection to %s: %s", link.address, error)
         except Exception:
             failure = DialFailure.OTHER
-            _log.exception("connecting to %s for packets", link.address)
+            _log.exception("unexpected error opening a packet connection to %s", link.address)
         self._drop("unreachable", link.clear())
         if failure is DialFailure.REFUSED:
             self._refusals.append(Refused(link.address))
