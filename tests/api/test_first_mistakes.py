@@ -36,7 +36,7 @@ def test_under_asyncio_it_says_what_it_needs():
 
 
 async def test_a_port_in_the_host_is_named():
-    with pytest.raises(ValueError, match="give the port as the second argument"):
+    with pytest.raises(ValueError, match="pass the port as the second argument"):
         await open_socket_transport("127.0.0.1:7990")
 
 

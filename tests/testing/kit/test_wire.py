@@ -78,7 +78,7 @@ async def test_streams_are_written_down_without_their_bytes(autojump_clock, pair
     assert await theirs.receive_some() == b"12345"
     assert await theirs.receive_some() == b""
     await ours.aclose()
-    with pytest.raises(OSError, match="nobody listens"):
+    with pytest.raises(OSError, match="connection refused by"):
         await a.open_stream(Address("b", 8000))
     assert texts(trace) == [
         "dial a => b",

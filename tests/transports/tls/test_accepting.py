@@ -160,14 +160,14 @@ async def test_a_transport_below_that_dies_is_told_to_who_accepts():
 
 async def test_a_bug_in_one_handshake_ends_only_that_one(caplog, pair):
     accepter = pair.right._accepter
-    real = accepter._shake
+    real = accepter._secure
 
     async def broken(inner):
-        accepter._shake = real
+        accepter._secure = real
         await trio.aclose_forcefully(inner)
         raise ZeroDivisionError
 
-    accepter._shake = broken
+    accepter._secure = broken
     with pytest.raises(DialError):
         await pair.dial("b")
     await pair.connect("b")

@@ -266,7 +266,7 @@ async def test_both_sides_say_so_when_only_one_carries_packets_in_streams(street
         assert streams.statistics().dial_faults == {"packets_differ": 2}
         assert streams.statistics().accept_faults == {"packets_differ": 1}
         assert datagrams.statistics().dial_faults == {"packets_differ": 1}
-    with pytest.raises(ValueError, match="'datagrams' or in 'streams', not in 'pigeons'"):
+    with pytest.raises(ValueError, match="'datagrams' or 'streams', not 'pigeons'"):
         TLSTransport(street.network.transport("c"), *contexts("c"), packets="pigeons")
 
 

@@ -282,7 +282,7 @@ async def test_one_line_a_minute_for_each_kind_of_fault(caplog):
             with pytest.raises(DialError):
                 await pair.dial("b")
         await trio.sleep(1)
-        ours = [each.message for each in caplog.records if "refuses" in each.message]
+        ours = [each.message for each in caplog.records if "rejected" in each.message]
         assert ours == ["10.0.0.2:7946 (b) rejected our certificate: it has expired"]
         assert len(caplog.records) == 2
         assert pair.right.statistics().accept_faults == {"expired": 5}
