@@ -44,7 +44,7 @@ async def test_a_port_in_the_host_is_named():
     ("arguments", "part"),
     [
         ({"bind": ("127.0.0.1", 0)}, r"a text like 'HOST:PORT', not \('127"),
-        ({"bind": "127.0.0.1:0", "keyring": b"0123456789abcdef"}, "in a Keyring, not in bytes"),
+        ({"bind": "127.0.0.1:0", "keyring": b"0123456789abcdef"}, "must be a Keyring, not bytes"),
     ],
 )
 async def test_arguments_of_another_type_are_named(arguments, part):

@@ -80,7 +80,7 @@ def test_a_receiver_that_restarted_is_known_by_its_own_first_packet_too():
     wire, _a, _ = session()
     new = wire.at[B] = sealer()
     wire.now = 1.0
-    while new._resets.take(wire.now):
+    while new._resets.try_acquire(wire.now):
         """A flood of garbage uses its resets up."""
     wire.send("a", "b", ENOUGH)
     assert wire.delivered == []

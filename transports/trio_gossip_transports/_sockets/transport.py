@@ -87,7 +87,7 @@ def need_trio() -> None:
         RuntimeError: The call is outside ``trio.run``.
     """
     if not trio.lowlevel.in_trio_run():
-        raise RuntimeError("transports must run inside trio.run; under asyncio, use open_member")
+        raise RuntimeError("a transport needs trio.run; under asyncio, use open_member instead")
 
 
 async def open_socket_transport(
