@@ -107,12 +107,12 @@ def test_a_member_that_the_page_has_no_room_for_is_one_line(file, tmp_path, monk
 BAD_FILES = [
     ("{", "not JSON"),
     ("[]", "not a scenario"),
-    ('{"scenario": 99, "seed": 1}', "a scenario of format 99"),
-    ('{"scenario": 1}', "it has no seed"),
+    ('{"scenario": 99, "seed": 1}', "unsupported scenario format 99"),
+    ('{"scenario": 1}', "missing field 'seed'"),
     ('{"scenario": 1, "seed": "x"}', "seed must be a whole number"),
     ('{"scenario": 1, "seed": 1, "nodes": 0}', "nodes must be from 1 to"),
-    ('{"scenario": 1, "seed": 1, "moon": 0}', "nobody knows what 'moon' means"),
-    ('{"scenario": 1, "seed": 1, "steps": [{"at": 1, "kind": "x"}]}', "no such kind of step"),
+    ('{"scenario": 1, "seed": 1, "moon": 0}', "unknown field 'moon'"),
+    ('{"scenario": 1, "seed": 1, "steps": [{"at": 1, "kind": "x"}]}', "unknown kind of step"),
     ("\ufffd\x1b[2J", "not JSON"),
 ]
 
@@ -190,7 +190,7 @@ def test_a_replay_without_checks_tells_what_went_wrong_by_itself(file, monkeypat
     monkeypatch.setattr(Scenario, "patience", lambda self: 1.0)
     result = simulate("--replay", file, "--no-check")
     assert result.exit_code == 1
-    assert "forming: the members never found each other" in result.stdout
+    assert "forming: the cluster never formed" in result.stdout
     assert "failed: the run itself went wrong" in result.stdout
 
 

@@ -31,7 +31,7 @@ PRESENT_SECONDS: Final = 10.0
 MISSED_SHARE: Final = 0.2
 """Fraction of the expected deliveries that may be missing in one run."""
 
-MEMBER_RATIO_MAX: Final = 1.25
+STALE_MEMBER_RATIO: Final = 1.25
 """Maximum ratio of a process's active members to the running processes, for deliveries to be
 expected. Transmissions to dead members are wasted.
 """
@@ -222,7 +222,7 @@ class BroadcastToAll(Checker):
 
     def _sees_all(self, process: Process) -> bool:
         running = len(self.simulation.processes)
-        return running <= active_count_of(process) <= MEMBER_RATIO_MAX * running
+        return running <= active_count_of(process) <= STALE_MEMBER_RATIO * running
 
     def event(self, process: Process, event: Event) -> None:
         if type(event) is MessageReceived and event.delivery is Delivery.BROADCAST:
@@ -304,7 +304,7 @@ class ReliableDelivery(Checker):
             self.ok()
 
 
-STREAM_FAULTS_MAX: Final = 0.5
+STREAM_FAULT_THRESHOLD: Final = 0.5
 """Probability of a stream fault above which a link counts as cut."""
 
 
@@ -331,7 +331,7 @@ class AnnouncedToAll(BroadcastToAll):
         names = self.simulation.processes
         faults = [between(process.name, name) for name in names if name != process.name]
         return any(
-            max(each.stream_cut, each.dial_refuse, each.dial_hang) > STREAM_FAULTS_MAX
+            max(each.stream_cut, each.dial_refuse, each.dial_hang) > STREAM_FAULT_THRESHOLD
             for each in faults
         )
 

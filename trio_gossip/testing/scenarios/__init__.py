@@ -1,6 +1,6 @@
-"""Runs as data: what happens to a cluster and when; drawn from a seed, played, shrunk, saved.
+"""Fault-injection scenarios as data, which can be generated from a seed, played, shrunk and saved.
 
-``scenario.py`` has the data and its files, ``drawing.py`` makes a scenario out of a seed,
-``player.py`` plays it, ``shrinking.py`` makes a failing one small. What can be done to a cluster
-is in ``kinds/``; what that is made of, in ``step.py`` and ``kind.py``.
+``scenario.py`` defines the data and its JSON format. ``drawing.py`` generates a scenario from a
+seed, ``player.py`` plays it, and ``shrinking.py`` minimizes a failing scenario. ``kinds/`` holds
+the faults and workloads that a step can apply, built on ``step.py`` and ``kind.py``.
 """

@@ -1,8 +1,8 @@
-"""Scenarios out of nothing but a seed: :func:`random_scenario`.
+"""Random generation of scenarios from a seed: :func:`random_scenario`.
 
-What was added to the drawing has a chance of its own, named in its text, so that it changes nothing
-else of what a seed stands for. What takes several steps and settings together hardly ever comes by
-chance at all: for that there are plots.
+Each optional feature draws from its own named random generator, so adding a feature does not change
+the rest of what a seed generates. Bugs that need several specific steps and settings together are
+hardly ever triggered by independent draws, so *plots* provide such combinations ready-made.
 """
 
 from __future__ import annotations
@@ -24,66 +24,71 @@ from trio_gossip.testing.simulation.links import LinkFaults
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-Cast: TypeAlias = "tuple[str, ...]"
+Names: TypeAlias = "tuple[str, ...]"
 """The names of a scenario's members."""
 
 NODES_DRAWN: Final = (5, 20)
-"""Members of a random scenario, if nobody wants others."""
+"""Default minimum and maximum number of members in a random scenario."""
 
 SMALL: Final = 3
-"""Members of the smallest clusters: below them single steps take nobody away."""
+"""Size of the smallest random clusters. Single-member steps never reduce a cluster below it."""
 
 FEW: Final = 5
-"""Members of a small cluster, in which suspicions follow other rules."""
+"""Maximum size of a small cluster, in which suspicions follow different rules."""
 
 FAVOURITES: Final = (3, 7)
-"""Kinds that come together and often in half of all scenarios: what needs two or three faults at
-once hardly ever meets them among forty."""
+"""Minimum and maximum number of kinds that are favoured in half of all scenarios. With dozens of
+kinds, a bug that needs two or three particular faults at once would otherwise hardly ever occur.
+"""
 
 FAVOUR: Final = 12.0
-"""How many times likelier they are drawn there."""
+"""Factor by which the weight of a favoured kind is multiplied."""
 
 TOMBSTONE_SECONDS: Final = (2.0, 3600.0, 5.0, 3600.0, 20.0)
-"""For which deleted keys are remembered: in most scenarios so short that they are collected, also
-before all have heard of it."""
+"""Choices for ``state_tombstone_time``. Most are so short that tombstones are garbage-collected
+during the run, even before all members have seen them.
+"""
 
-TRIAL_GAP: Final = 45.0
-"""Seconds between two outages, after which the former one is forgotten."""
+OUTAGE_GAP: Final = 45.0
+"""Seconds between two outages, long enough for the first to have no remaining effect."""
 
-APART_SECONDS: Final = 60.0
-"""For which the sides of a schism are apart: each has given up the other long before."""
+PARTITION_SECONDS: Final = 60.0
+"""Duration of a long partition. Each side declares the other failed long before it ends."""
 
 GONE_SECONDS: Final = 45.0
-"""After which a crashed member was found out and reaped, on a LAN and with short times for it."""
+"""Time within which a crashed member is detected and reaped, on a LAN with a short
+``reap_time``.
+"""
 
 SETTLED_SECONDS: Final = 6.0
-"""After which a restarted member is known to all again, mostly."""
+"""Time within which a restarted member is usually known to all members again."""
 
-UNHEARD_SECONDS: Final = 5.0
-"""Seconds for which a member that is to miss a goodbye is deaf: until nobody tells of it any more,
-and not so long that others give it up."""
+DEAF_SECONDS: Final = 5.0
+"""Time for which a member receives nothing, so that it misses a leave. This is long enough for the
+gossip about the leave to stop, but too short for the member to be declared failed.
+"""
 
 _SPREAD: Final = 10.0
 _PROFILES: Final = ("lan",) * 7 + ("local",) * 2 + ("wan",)
 _LAN_PROFILES: Final = ("lan", "lan", "fast", "safe")
 
 _SETTINGS: Final[tuple[tuple[str, float, dict[str, Any]], ...]] = (
-    ("rounds", 1 / 8, {"eager_copies": 0}),  # gossip in memberlist's rounds alone
-    ("lazy", 1 / 2, {"lazy_bytes": LAZY_PUSH_BYTES_MAX}),  # refuse broadcasts that fit no packet
+    ("rounds", 1 / 8, {"eager_copies": 0}),  # gossip only in periodic rounds, as memberlist does
+    ("lazy", 1 / 2, {"lazy_bytes": LAZY_PUSH_BYTES_MAX}),  # reject broadcasts larger than a packet
     ("in order", 1 / 4, {"broadcasts_in_order": True}),
-    ("detector", 1 / 3, {"detector": "memberlist"}),  # only clusters with Go members need it
+    ("detector", 1 / 3, {"detector": "memberlist"}),  # needed only in clusters with Go members
 )
-"""Settings with a chance of their own: its name, the share of scenarios, and what is changed."""
+"""Independently drawn settings, as (name of the generator, probability, overrides)."""
 
 
 @attrs.frozen(kw_only=True)
 class Plot:
-    """Steps and settings that belong together.
+    """A combination of steps and settings that belong together.
 
     Attributes:
-        steps: in any order.
-        config: settings, which have the last word.
-        seconds: how long the steps need, at least.
+        steps: The steps, in any order.
+        config: Settings that override the randomly drawn ones.
+        seconds: The minimum length of the fault phase that the steps need.
     """
 
     steps: Sequence[Step] = ()
@@ -98,38 +103,38 @@ def random_scenario(
     gentle: bool | None = None,
     wire: Literal["native", "memberlist"] = "native",
 ) -> Scenario:
-    """A scenario that follows from ``seed`` alone.
+    """Generate a random scenario. The same arguments always give the same scenario.
 
     Args:
-        seed: of the drawing, and of the scenario itself.
-        nodes: fewest and most members; by default a few scenarios have less, ``SMALL`` at
-            least.
-        gentle: True for mild faults only, in spite of which the detector has to be right; False
-            for all kinds; None lets the seed decide, half and half.
-        wire: what the members speak; on memberlist's some kinds of steps are left out.
+        seed: The seed for the generator, which is also the scenario's own seed.
+        nodes: The minimum and maximum number of members. With the default range, a few scenarios
+            are smaller, down to three members.
+        gentle: True for mild faults only, which must not cause any false positive. False for all
+            kinds of faults. None lets the seed decide, with equal probability.
+        wire: The members' wire protocol. With ``"memberlist"``, some kinds of steps are left out.
     """
     if wire == "memberlist":
         return on_memberlist(random_scenario(seed, nodes=nodes, gentle=gentle))
-    rng = _chance("scenario", seed)
+    rng = _generator("scenario", seed)
     drawn = rng.random() < 0.5
     is_gentle = drawn if gentle is None else gentle
     count = rng.randint(*nodes)
-    if nodes == NODES_DRAWN and rng.random() < 0.08:  # some rules are others among few
+    if nodes == NODES_DRAWN and rng.random() < 0.08:  # some rules differ in small clusters
         count = rng.randint(SMALL, nodes[0])
     profile = rng.choice(_PROFILES)
     seconds = round(rng.uniform(15.0, 60.0) * (4.0 if profile == "wan" else 1.0), 3)
     names = tuple(f"n{number:02}" for number in range(count))
-    sealed = _chance("sealed", seed).random() < 0.15
+    sealed = _generator("sealed", seed).random() < 0.15
     config = _exchange(seed, _config(rng, profile))
-    for chance, share, changes in _SETTINGS:
-        if _chance(chance, seed).random() < share:
+    for generator, share, changes in _SETTINGS:
+        if _generator(generator, seed).random() < share:
             config |= changes
     if profile == "lan":
-        profile = _chance("profile", seed).choice(_LAN_PROFILES)
+        profile = _generator("profile", seed).choice(_LAN_PROFILES)
     links = _links(rng, profile)
     steps = _steps(rng, names, seconds, gentle=is_gentle, sealed=sealed)
     plot = plot_of(seed, names, gentle=is_gentle)
-    if is_gentle:  # not too many of a kind
+    if is_gentle:  # stay within each kind's gentle_most
         taken = {step.kind for step in plot.steps}
         steps = [step for step in steps if step.kind not in taken]
     steps += plot.steps
@@ -138,16 +143,16 @@ def random_scenario(
     firewall = _firewall(seed, seconds)
     if not is_gentle:
         weighs_evidence = "detector" not in config
-        trial = _trial(seed, names) if weighs_evidence and profile != "wan" else Plot()
-        if trial.steps:  # of outages alone something is promised
-            steps, seconds, firewall = [*trial.steps], trial.seconds, Plot()
+        outages = _two_outages(seed, names) if weighs_evidence and profile != "wan" else Plot()
+        if outages.steps:  # the outage guarantees hold only without other faults
+            steps, seconds, firewall = [*outages.steps], outages.seconds, Plot()
         else:
-            goodbye = _unheard_goodbye(seed, names)
-            steps += goodbye.steps
-            config |= goodbye.config
-            seconds = max(seconds, goodbye.seconds)
+            missed_leave = _missed_leave(seed, names)
+            steps += missed_leave.steps
+            config |= missed_leave.config
+            seconds = max(seconds, missed_leave.seconds)
     writes = _writes(seed, names, seconds, gentle=is_gentle)
-    for beside in (writes, _letters(seed, names, seconds), firewall):
+    for beside in (writes, _large_broadcasts(seed, names, seconds), firewall):
         steps += beside.steps
         config |= beside.config
     return Scenario(
@@ -162,7 +167,7 @@ def random_scenario(
     )
 
 
-def _chance(what: str, seed: int) -> random.Random:
+def _generator(what: str, seed: int) -> random.Random:
     return random.Random(f"{what} {seed}")
 
 
@@ -174,7 +179,7 @@ def _moment(rng: random.Random, within: float = _SPREAD) -> float:
 
 
 def _config(rng: random.Random, profile: str) -> dict[str, Any]:
-    """Settings that shift the work without making the detector any weaker."""
+    """Draw settings that vary the engine's behaviour without weakening the failure detector."""
     reap = 60.0 if profile == "wan" else 12.0
     drawn: tuple[tuple[float, dict[str, Any]], ...] = (
         (0.2, {"packet_bytes_max": range(900, 1401)}),
@@ -196,18 +201,20 @@ def _config(rng: random.Random, profile: str) -> dict[str, Any]:
 
 
 def _exchange(seed: int, config: dict[str, Any]) -> dict[str, Any]:
-    """Sometimes another mode of exchanges. Where all only push, they do it often: a member that
-    missed something has to wait until a whole table comes by.
+    """Sometimes choose push-only or pull-only exchanges.
+
+    Push-only exchanges are made frequent, because a member that missed an update has to wait until
+    a peer pushes a full table to it.
     """
     modes = ("push-pull", "push", "pull")
-    mode = _chance("exchange", seed).choices(modes, (6.0, 1.0, 1.0))[0]
+    mode = _generator("exchange", seed).choices(modes, (6.0, 1.0, 1.0))[0]
     if mode == "push":
         config["push_pull_interval"] = 2.0
     return config if mode == "push-pull" else config | {"exchange": mode}
 
 
 def _links(rng: random.Random, profile: str) -> LinkFaults:
-    """What the links do all the time, within what is mild."""
+    """Draw mild link faults that last for the whole fault phase."""
     latency = (0.02, 0.08) if profile == "wan" else rng.choice(((0.0002, 0.001), (0.001, 0.02)))
     return LinkFaults(
         latency=latency,
@@ -222,10 +229,18 @@ def _links(rng: random.Random, profile: str) -> LinkFaults:
 
 
 def _steps(
-    rng: random.Random, names: Cast, seconds: float, *, gentle: bool, sealed: bool
+    rng: random.Random, names: Names, seconds: float, *, gentle: bool, sealed: bool
 ) -> list[Step]:
-    """Between four and two dozen. State, letters and firewalls have chances of their own."""
-    apart = (*work.STATE.kinds, *work.LETTERS.kinds, *replicas.HAZARDS.kinds, KINDS["firewall"])
+    """Draw 4 to 24 steps, and drop those that exceed their kind's limits.
+
+    State writes, large broadcasts and firewalls are drawn separately, from their own generators.
+    """
+    apart = (
+        *work.STATE.kinds,
+        *work.LARGE_BROADCASTS.kinds,
+        *replicas.HAZARDS.kinds,
+        KINDS["firewall"],
+    )
     without = {kind.name for kind in apart}
     kinds = [name for name in (GENTLE if gentle else KINDS) if name not in without]
     weights = _weights(rng, kinds, sealed=sealed)
@@ -242,34 +257,37 @@ def _steps(
 
 
 def _weights(rng: random.Random, kinds: list[str], *, sealed: bool) -> list[float]:
-    """How likely each kind is in one scenario. In half of them a few are favoured, and in half no
-    stranger sends packets, after which many rules do not bind any more. Where nothing is sealed
-    there are no keys to change.
+    """Draw the weight of each kind for one scenario.
+
+    Half of the scenarios favour a few kinds. Independently, half exclude forged packets, because
+    those suspend many rules. Unencrypted clusters exclude key rotations.
     """
     without = {kind.name for kind in hostile.PACKETS.kinds} if rng.random() < 0.5 else set[str]()
     if not sealed:
         without |= {kind.name for kind in keys.ROTATIONS.kinds}
     weights = [0.0 if name in without else KINDS[name].weight for name in kinds]
     if rng.random() < 0.5:
-        for place in rng.sample(range(len(kinds)), rng.randint(*FAVOURITES)):
-            weights[place] *= FAVOUR
+        for index in rng.sample(range(len(kinds)), rng.randint(*FAVOURITES)):
+            weights[index] *= FAVOUR
     return weights
 
 
-def _writes(seed: int, names: Cast, seconds: float, *, gentle: bool) -> Plot:
-    """What a third of the scenarios write. In a third of these, members write ever new keys and may
-    hold few records: a few more than are live at once. Shared keys may differ where there is no
-    room for them, and are not written there. Half of the others have wrong clocks and lone members.
+def _writes(seed: int, names: Names, seconds: float, *, gentle: bool) -> Plot:
+    """Draw state writes, for a third of the scenarios.
+
+    In a third of these, members keep writing new keys under a record limit that is only slightly
+    above the number of live keys. They write no shared keys, which may diverge when there is no
+    room for them. Half of the remaining scenarios add wrong clocks and isolated restarts.
     """
-    rng = _chance("state", seed)
+    rng = _generator("state", seed)
     if rng.random() >= 1 / 3:
         return Plot()
     kinds = work.STATE.kinds
     chosen = rng.choices(kinds, [kind.weight for kind in kinds], k=rng.randint(3, 12))
     steps = [kind.draw(rng, names, _moment(rng, seconds)) for kind in chosen]
-    lasting = _chance("tombstones", seed).choice(TOMBSTONE_SECONDS)
+    lasting = _generator("tombstones", seed).choice(TOMBSTONE_SECONDS)
     config: dict[str, Any] = {"state_tombstone_time": lasting}
-    rng = _chance("passing", seed)
+    rng = _generator("passing", seed)
     if rng.random() < 1 / 3:
         config["state_owner_records_max"] = rng.choice((8, 40))
         own = ("write-state", "delete-state", "write-long")
@@ -285,19 +303,19 @@ def _writes(seed: int, names: Cast, seconds: float, *, gentle: bool) -> Plot:
     return Plot(steps=steps, config=config)
 
 
-def _letters(seed: int, names: Cast, seconds: float) -> Plot:
-    """Broadcasts that fit no packet, in half of the scenarios."""
-    rng = _chance("letters", seed)
+def _large_broadcasts(seed: int, names: Names, seconds: float) -> Plot:
+    """Draw broadcasts that are larger than a packet, for half of the scenarios."""
+    rng = _generator("letters", seed)
     if rng.random() >= 1 / 2:
         return Plot()
-    (kind,) = work.LETTERS.kinds
+    (kind,) = work.LARGE_BROADCASTS.kinds
     count = rng.randint(2, 8)
     return Plot(steps=[kind.draw(rng, names, _moment(rng, seconds)) for _ in range(count)])
 
 
 def _firewall(seed: int, seconds: float) -> Plot:
-    """In an eighth, a firewall forgets what it has let pass, and may refuse all that is new."""
-    rng = _chance("firewall", seed)
+    """Draw a firewall that drops idle connections and may refuse new ones, for 1 scenario in 8."""
+    rng = _generator("firewall", seed)
     if rng.random() >= 1 / 8:
         return Plot()
     step = KINDS["firewall"].draw(rng, (), _moment(rng, seconds))
@@ -311,23 +329,24 @@ def _step(at: float, kind: str, *names: str, amount: float = 0.0, seconds: float
     return Step(at=round(at, 3), kind=kind, names=names, amount=float(amount), seconds=seconds)
 
 
-def _schism(rng: random.Random, names: Cast) -> Plot:
-    """Two sides are apart for so long that nothing of the one is left in the gossip, or even in the
-    tables, of the other: only tries of lost addresses heal that.
+def _long_partition(rng: random.Random, names: Names) -> Plot:
+    """Partition the cluster until neither side gossips about the other, or even lists it.
+
+    Only the retries of lost addresses can heal such a partition.
     """
     side = rng.sample(names, rng.randint(min(2, len(names) - 2), len(names) - 2))
     at = _moment(rng)
     config: dict[str, Any] = {"gossip_to_dead_time": 6.0, "reap_time": 12.0, "rejoin_interval": 8.0}
     if rng.random() < 0.5:
-        config["reap_time"] = 2 * APART_SECONDS  # in half of them the lost are in the tables yet
+        config["reap_time"] = 2 * PARTITION_SECONDS  # keep the lost members in the tables
     if rng.random() < 0.3:
         config["tombstone_time"] = config["reap_time"]
-    steps = [_step(at, "halves", *side, seconds=APART_SECONDS)]
-    return Plot(steps=steps, config=config, seconds=at + APART_SECONDS)
+    steps = [_step(at, "halves", *side, seconds=PARTITION_SECONDS)]
+    return Plot(steps=steps, config=config, seconds=at + PARTITION_SECONDS)
 
 
-def _relapse(rng: random.Random, names: Cast) -> Plot:
-    """A member broadcasts, restarts and broadcasts again: its counter begins anew."""
+def _broadcast_across_restart(rng: random.Random, names: Names) -> Plot:
+    """Make a member broadcast, restart and broadcast again, so that its counter starts over."""
     name = rng.sample(names, 1)[0]
     at = _moment(rng)
     down = round(rng.uniform(0.1, 8.0), 3)
@@ -340,15 +359,15 @@ def _relapse(rng: random.Random, names: Cast) -> Plot:
     return Plot(steps=steps, seconds=again + 1.0)
 
 
-def _full_house(rng: random.Random, names: Cast) -> Plot:
-    """More broadcasts than a small queue takes, and news of many members beside them."""
+def _queue_overflow(rng: random.Random, names: Names) -> Plot:
+    """Overflow a small broadcast queue, while many members update their metadata."""
     at = _moment(rng)
-    talkers = rng.sample(names, min(len(names), rng.randint(1, 4)))
+    senders = rng.sample(names, min(len(names), rng.randint(1, 4)))
     changed = rng.sample(names, max(2, len(names) * 2 // 3))
     amount = rng.randint(20, 80)
     steps = [
-        _step(at, "flood", talkers[0], amount=amount),
-        _step(at, "chatter", *talkers, amount=amount, seconds=2.0),
+        _step(at, "flood", senders[0], amount=amount),
+        _step(at, "chatter", *senders, amount=amount, seconds=2.0),
         _step(at, "churn", *changed, amount=rng.randint(100, 350)),
         _step(at + 1.0, "churn", *changed, amount=250.0),
     ]
@@ -356,19 +375,19 @@ def _full_house(rng: random.Random, names: Cast) -> Plot:
     return Plot(steps=steps, config=config, seconds=at + 2.0)
 
 
-def _farewell(rng: random.Random, names: Cast) -> Plot:
-    """A member leaves, and others hear wrong or late things of it."""
-    gone, *hearers = rng.sample(names, min(3, len(names)))
+def _leave_with_stale_claims(rng: random.Random, names: Names) -> Plot:
+    """Make a member leave, while others receive false or stale claims."""
+    gone, *recipients = rng.sample(names, min(3, len(names)))
     at = _moment(rng)
     steps = [_step(at, "leave", gone)]
-    for hearer in hearers:
+    for recipient in recipients:
         amount = rng.randint(15, 40)
-        steps.append(_step(at + 0.5, "hearsay", hearer, amount=amount, seconds=_SPREAD))
+        steps.append(_step(at + 0.5, "hearsay", recipient, amount=amount, seconds=_SPREAD))
     return Plot(steps=steps, seconds=at + _SPREAD)
 
 
-def _return(rng: random.Random, names: Cast) -> Plot:
-    """A process leaves and comes back, and then another one crashes, which it has to notice."""
+def _rejoin_then_crash(rng: random.Random, names: Names) -> Plot:
+    """Make a process leave and rejoin, and then crash another, which the first has to detect."""
     back, gone = rng.sample(names, 2)
     at = _moment(rng)
     down = round(rng.uniform(0.5, 12.0), 3)
@@ -377,34 +396,32 @@ def _return(rng: random.Random, names: Cast) -> Plot:
     return Plot(steps=steps, seconds=end)
 
 
-def _big_holds(rng: random.Random, names: Cast) -> Plot:
-    """Strangers send whole tables and long messages and never their ends, to members with little
-    room for them.
-    """
+def _unfinished_transfers(rng: random.Random, names: Names) -> Plot:
+    """Make unknown peers send large tables and messages that never finish, under tight limits."""
     at = _moment(rng)
     steps = [_step(at, kind, *rng.sample(names, 1)) for kind in ("held-tables", "held-messages")]
     config = {"members_max": 128, "message_bytes_max": MESSAGE_BYTES, "sync_concurrent_max": 128}
     return Plot(steps=steps, config=config, seconds=at)
 
 
-def _summit(rng: random.Random, names: Cast) -> Plot:
-    """A member comes back at the end of 32 bits, and has to raise its incarnation beyond them."""
-    name, hearer, accuser = rng.sample(names, 3)
+def _incarnation_overflow(rng: random.Random, names: Names) -> Plot:
+    """Restart a member with an incarnation near 2^32, and force it to refute beyond 32 bits."""
+    name, recipient, accuser = rng.sample(names, 3)
     at = _moment(rng)
     down = round(rng.uniform(0.1, 4.0), 3)
     later = at + down + SETTLED_SECONDS
     steps = [
         _step(at, "restart-high", name, seconds=down),
-        _step(later, "slander", hearer, name, accuser),
-        _step(later + 2.0, "slander", hearer, name, accuser),
-        _step(later + 4.0, "slander", hearer, name, accuser),
+        _step(later, "slander", recipient, name, accuser),
+        _step(later + 2.0, "slander", recipient, name, accuser),
+        _step(later + 4.0, "slander", recipient, name, accuser),
         _step(later + 6.0, "meta", name, amount=60.0),
     ]
     return Plot(steps=steps, seconds=steps[-1].at)
 
 
-def _long_gone(rng: random.Random, names: Cast) -> Plot:
-    """A member comes back with a lost incarnation when of its former life there is a tombstone."""
+def _restart_after_reap(rng: random.Random, names: Names) -> Plot:
+    """Restart a member with a lost incarnation, when only its tombstone remains."""
     name = rng.sample(names, 1)[0]
     at = _moment(rng)
     steps = [_step(at, "restart-lost", name, seconds=GONE_SECONDS)]
@@ -412,57 +429,71 @@ def _long_gone(rng: random.Random, names: Cast) -> Plot:
     return Plot(steps=steps, config=config, seconds=at + GONE_SECONDS + SETTLED_SECONDS)
 
 
-def _alone(rng: random.Random, names: Cast) -> Plot:
-    """In a cluster with too few members to confirm a suspicion, one cannot be reached."""
+def _isolated_in_small_cluster(rng: random.Random, names: Names) -> Plot:
+    """Isolate one member of a cluster that is too small to confirm a suspicion."""
     at = _moment(rng)
-    steps = [_step(at, "isolated", *rng.sample(names, 1), seconds=APART_SECONDS)]
-    return Plot(steps=steps, seconds=at + APART_SECONDS)
+    steps = [_step(at, "isolated", *rng.sample(names, 1), seconds=PARTITION_SECONDS)]
+    return Plot(steps=steps, seconds=at + PARTITION_SECONDS)
 
 
-GENTLE_PLOTS: Final = (_relapse, _full_house, _return, _summit, _big_holds)
-"""Those in spite of which a detector has to be right."""
+GENTLE_PLOTS: Final = (
+    _broadcast_across_restart,
+    _queue_overflow,
+    _rejoin_then_crash,
+    _incarnation_overflow,
+    _unfinished_transfers,
+)
+"""The plots that must not cause any false positive."""
 
-PLOTS: Final = (*GENTLE_PLOTS, _schism, _schism, _farewell, _long_gone, _long_gone)
-"""All of them, graver ones more often."""
+PLOTS: Final = (
+    *GENTLE_PLOTS,
+    _long_partition,
+    _long_partition,
+    _leave_with_stale_claims,
+    _restart_after_reap,
+    _restart_after_reap,
+)
+"""All plots. Some severe plots are listed twice, to be drawn more often."""
 
 
-def plot_of(seed: int, names: Cast, *, gentle: bool) -> Plot:
-    """The plot that two in five random scenarios have beside their other steps.
+def plot_of(seed: int, names: Names, *, gentle: bool) -> Plot:
+    """Draw the plot that two in five random scenarios have in addition to their other steps.
 
     Args:
-        seed: of the scenario.
-        names: its members, three at least.
-        gentle: True for plots in spite of which the detector has to be right.
+        seed: The scenario's seed.
+        names: The scenario's members, at least three.
+        gentle: True to draw only plots that must not cause any false positive.
     """
-    rng = _chance("plot", seed)
+    rng = _generator("plot", seed)
     if rng.random() >= 0.4:
         return Plot()
     if not gentle and len(names) <= FEW and rng.random() < 0.5:
-        return _alone(rng, names)
+        return _isolated_in_small_cluster(rng, names)
     return rng.choice(GENTLE_PLOTS if gentle else PLOTS)(rng, names)
 
 
-def _unheard_goodbye(seed: int, names: Cast) -> Plot:
-    """A member leaves while another one is deaf; and as nobody compares sums, that one learns of
-    the goodbye from a table.
+def _missed_leave(seed: int, names: Names) -> Plot:
+    """Sometimes make a member leave while another receives nothing.
+
+    Digests are disabled, so the second member can learn of the leave only by push/pull.
     """
-    rng = _chance("unheard", seed)
+    rng = _generator("unheard", seed)
     if rng.random() >= 0.15:
         return Plot()
-    gone, hearer = rng.sample(names, 2)
+    gone, recipient = rng.sample(names, 2)
     at = _moment(rng)
-    steps = [_step(at, "deaf", hearer, seconds=UNHEARD_SECONDS), _step(at + 0.5, "leave", gone)]
+    steps = [_step(at, "deaf", recipient, seconds=DEAF_SECONDS), _step(at + 0.5, "leave", gone)]
     config = {"summaries": False, "push_pull_interval": 2.0}
-    return Plot(steps=steps, config=config, seconds=at + UNHEARD_SECONDS + SETTLED_SECONDS)
+    return Plot(steps=steps, config=config, seconds=at + DEAF_SECONDS + SETTLED_SECONDS)
 
 
-def _trial(seed: int, names: Cast) -> Plot:
-    """One outage and then another, for a scenario that has nothing else."""
-    rng = _chance("trial", seed)
+def _two_outages(seed: int, names: Names) -> Plot:
+    """Sometimes draw two well-separated outages, which replace the scenario's other faults."""
+    rng = _generator("trial", seed)
     if rng.random() >= 0.3:
         return Plot()
     at = round(rng.uniform(1.0, 4.0), 3)
     first = KINDS[rng.choice(("stall", "nic-stall"))].draw(rng, names, at)
-    then = round(at + first.seconds + TRIAL_GAP, 3)
+    then = round(at + first.seconds + OUTAGE_GAP, 3)
     gone = _step(then, rng.choice(("host-gone", "crash")), rng.choice(names))
     return Plot(steps=[first, gone], seconds=round(then + 20.0, 3))

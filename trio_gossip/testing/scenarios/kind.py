@@ -1,4 +1,4 @@
-"""What a kind of step is, and how kinds are put together by theme."""
+"""The definition of a kind of step, and :class:`Theme`, which groups related kinds."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ Act = TypeVar("Act", bound="Callable[..., Undo | None]")
 
 
 class Excused(Enum):
-    """The members that a detector may declare failed wrongly because of a step."""
+    """The members that the failure detector may wrongly declare failed because of a step."""
 
     NOBODY = "nobody"
-    """A mild step: the detector has to be right."""
+    """The step is a mild fault, which must not cause any false positive."""
     MEMBERS = "members"
     """The members that the step names."""
     EVERYBODY = "everybody"
@@ -31,7 +31,7 @@ class Excused(Enum):
 
 @attrs.frozen
 class Span:
-    """Numbers from ``low`` to ``high``, both included."""
+    """A closed interval from ``low`` to ``high``."""
 
     low: float
     high: float
@@ -40,7 +40,9 @@ class Span:
         return self.low <= value <= self.high
 
     def draw(self, rng: random.Random) -> float:
-        """Any of them; small ones more often where the span covers several magnitudes."""
+        """Draw a random value: log-uniformly if ``high`` is over 20 times ``low``, else
+        uniformly.
+        """
         if self.low > 0.0 and self.high > 20.0 * self.low:
             return round(self.low * math.exp(math.log(self.high / self.low) * rng.random()), 3)
         return round(self.low + (self.high - self.low) * rng.random(), 3)
@@ -54,40 +56,45 @@ def _span(pair: tuple[float, float] | Span) -> Span:
 
 
 NOTHING: Final = Span(0.0, 0.0)
-"""For what a kind has no use for."""
+"""The span of a parameter that a kind does not use."""
 
-SECONDS_MOST: Final = 3600.0
-"""For which a step may last, unless its kind says otherwise."""
+STEP_SECONDS_MAX: Final = 3600.0
+"""Default maximum duration of a step, in seconds."""
 
 ANY_NUMBER: Final = 100_000
-"""Of members, for kinds that take as many as there are."""
+"""Maximum number of members for kinds that accept any number of them."""
 
 
 def _any_time(kind: Kind) -> Span:
-    return Span(0.0, SECONDS_MOST if kind.durations.high else 0.0)
+    return Span(0.0, STEP_SECONDS_MAX if kind.durations.high else 0.0)
 
 
 @attrs.frozen(kw_only=True)
 class Kind:
-    """What can be done to a cluster. A pair of numbers is the lowest and the highest.
+    """A kind of step: a fault or an action that can be applied to a cluster.
+
+    Each pair of numbers is a minimum and a maximum.
 
     Attributes:
-        name: as in :attr:`Step.kind`.
-        about: one line for people; says what ``amount`` means.
-        act: does it. Takes the stage, the step and each member that the step names. Returns what
-            ends it, or None if nothing has to be undone.
-        names: how many members a step must name, and may name.
-        needs: is called with the stage and each of these members before anything is done, and
-            raises :class:`SkipStep` if that one is not as it must be.
-        amount: the amounts that are allowed.
-        amounts: what random steps draw from; by default all that is allowed.
-        durations: the same for seconds.
-        seconds: the durations that are allowed; by default up to an hour if there are any.
-        excused: the members that the detector may declare failed wrongly until a while after the
-            end.
-        gentle_most: steps of this kind in a random scenario without grave faults.
-        counts: the amount is a number of things: whole, and fewer are simpler.
-        weight: how often it is drawn, beside the others.
+        name: The name used in :attr:`Step.kind`.
+        about: A one-line description for the manual, which also explains ``amount``.
+        act: The function that applies a step. It is called with the stage, the step and each member
+            that the step names. It returns a function that ends the step, or None if there is
+            nothing to undo.
+        names: The number of members that a step names.
+        needs: A precondition. It is called with the stage and each named member before anything is
+            applied, and raises :class:`SkipStep` if the member is unsuitable.
+        amount: The allowed amounts.
+        amounts: The range from which random steps draw their amount. Defaults to ``amount``.
+        durations: The range from which random steps draw their duration.
+        seconds: The allowed durations. Defaults to at most an hour if ``durations`` is set, and to
+            0 otherwise.
+        excused: The members that the detector may wrongly declare failed, during the step and for
+            some time after it.
+        gentle_most: The maximum number of steps of this kind in a gentle random scenario.
+        counts: True if the amount is a count. It must then be an integer, and the shrinker tries to
+            reduce it.
+        weight: The relative probability of drawing this kind.
     """
 
     name: str
@@ -108,14 +115,14 @@ class Kind:
 
     @property
     def is_mild(self) -> bool:
-        """True when the detector has to be right in spite of it."""
+        """Return whether this kind excuses no false positives."""
         return self.excused is Excused.NOBODY
 
     def begin(self, stage: Stage, step: Step) -> Undo | None:
-        """Do a step of this kind; returns what ends it.
+        """Apply a step of this kind, and return the function that ends it, if there is one.
 
         Raises:
-            SkipStep: it makes no sense now.
+            SkipStep: The step cannot be applied now.
         """
         if self.needs is not None:
             for name in step.names:
@@ -123,11 +130,13 @@ class Kind:
         return self.act(stage, step, *step.names)
 
     def fault_of(self, step: Step) -> str | None:
-        """Why ``step`` cannot be of this kind, as a clause; None when it can."""
+        """Return a clause that explains why ``step`` is invalid for this kind, or None if it is
+        valid.
+        """
         least, most = self.names
         if not least <= len(step.names) <= most:
             wanted = str(least) if least == most else f"{least} to {most}"
-            return f"needs {wanted} members, not {len(step.names)}"
+            return f"the number of members must be {wanted}, not {len(step.names)}"
         if len(set(step.names)) < len(step.names):
             return "names a member twice"
         if step.amount not in self.amount:
@@ -139,7 +148,7 @@ class Kind:
         return None
 
     def draw(self, rng: random.Random, names: tuple[str, ...], at: float) -> Step:
-        """A random step of this kind for a cluster of ``names``."""
+        """Draw a random step of this kind for a cluster with the members ``names``."""
         least, most = self.names
         count = rng.randint(least, max(least, min(most, len(names) - 1)))
         chosen = tuple(rng.sample(names, count))
@@ -154,13 +163,13 @@ class Kind:
 
 
 class Theme:
-    """Kinds that belong together, in the order in which they are added.
+    """A group of related kinds, in the order in which they were added.
 
     Args:
-        common: attributes of :class:`Kind` that they share, unless one says otherwise.
+        common: Default attributes of :class:`Kind`, which each kind may override.
 
     Attributes:
-        kinds: what was added.
+        kinds: The kinds added so far.
     """
 
     def __init__(self, **common: Any) -> None:
@@ -168,11 +177,11 @@ class Theme:
         self._common = common
 
     def add(self, name: str, about: str, act: Callable[..., Undo | None], **others: Any) -> None:
-        """Add a kind; ``others`` are further attributes of :class:`Kind`."""
+        """Add a kind. ``others`` are further attributes of :class:`Kind`."""
         self.kinds.append(Kind(name=name, about=about, act=act, **(self._common | others)))
 
     def kind(self, name: str, about: str, **others: Any) -> Callable[[Act], Act]:
-        """The same as a decorator of what the kind does."""
+        """Return a decorator that adds a kind with the decorated function as its ``act``."""
 
         def decorate(act: Act) -> Act:
             self.add(name, about, act, **others)

@@ -1,4 +1,4 @@
-"""Scenarios for clusters on memberlist's wire: the same, without what it has no messages for."""
+"""Adaptation of scenarios to memberlist's wire protocol, by dropping what it cannot express."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ if TYPE_CHECKING:
 
 _THEMES: Final = (
     *(hostile.EVIDENCE, hostile.PACKETS, hostile.CLAIMS, keys.ROTATIONS),
-    *(refused.STREAMS, refused.COUNTED, refused.SCHEMES, work.STATE, work.LETTERS),
+    *(refused.STREAMS, refused.COUNTED, refused.ATTACKS, work.STATE, work.LARGE_BROADCASTS),
     replicas.HAZARDS,
 )
 
 WITHOUT: Final = frozenset(
     {kind.name for theme in _THEMES for kind in theme.kinds}
-    | {"truncation"}  # a message does not say how long it is
-    | {"half-said"}  # the end of a stream is its answer, also that of a process
-    | {"restart-high"}  # there are no further incarnations
-    | {"move", "alias"}  # a name stays at its address until it is forgotten, or has said goodbye
+    | {"truncation"}  # messages carry no length
+    | {"half-said"}  # closing a stream is the only ack, and a crash closes it too
+    | {"restart-high"}  # incarnations are limited to 32 bits
+    | {"move", "alias"}  # a name is bound to its address until it is reaped or leaves
 )
-"""Kinds of steps that are left out."""
+"""The kinds of steps that are dropped."""
 
 _SETTINGS: Final = frozenset({*ON_MEMBERLIST, "exchange", "broadcasts_in_order"})
 
 
 def on_memberlist(scenario: Scenario) -> Scenario:
-    """The same members, faults and work on that wire."""
+    """Return a scenario with the same members, faults and workload on memberlist's protocol."""
     kept = {name: value for name, value in scenario.config.items() if name not in _SETTINGS}
     return attrs.evolve(
         scenario,

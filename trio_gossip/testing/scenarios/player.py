@@ -1,4 +1,4 @@
-"""Plays a scenario and says what the checkers saw: :func:`play`."""
+"""The scenario runner: :func:`play` executes a scenario and reports what the checkers found."""
 
 from __future__ import annotations
 
@@ -30,38 +30,38 @@ if TYPE_CHECKING:
     from trio_gossip.testing.trace import Trace
 
 JOIN_SPREAD: Final = 0.3
-"""Most seconds between the starts of two members."""
+"""Maximum delay between the starts of two consecutive members, in seconds."""
 
 FORM_SECONDS: Final = 120.0
-"""A cluster that has not formed by then never will."""
+"""Timeout for the initial formation of the cluster."""
 
 SEEDS: Final = 3
-"""The first members, through which all others join."""
+"""Number of initial members that serve as seeds for all others."""
 
 PATIENCE_STEP: Final = 5.0
-"""Seconds between two looks whether members that had lost each other agree again."""
+"""Seconds between checks of whether a split cluster has converged again."""
 
 VIEWS_SHOWN: Final = 4
-"""Members whose wrong views are put into words."""
+"""Maximum number of members whose wrong views an ``agreement`` violation describes."""
 
-_LOOK_EVERY: Final = 0.25
+_POLL_SECONDS: Final = 0.25
 _TRACEBACK_LINES: Final = 6
 
 
 @attrs.define
 class Report:
-    """What one run did and what was seen.
+    """The result of one run: what was applied, and what the checkers found.
 
     Attributes:
-        seed: of the scenario.
-        nodes: members at the start.
-        applied: steps that were done, by kind.
-        skipped: steps that made no sense when their time came, by kind.
-        injected: how often faults really hit something, by kind of hit.
-        findings: of the checkers.
-        node_seconds: virtual seconds, summed over the members that ran.
-        steps: things that happened in the simulation.
-        digest: of the whole trace: equal for equal runs.
+        seed: The scenario's seed.
+        nodes: The number of members at the start.
+        applied: The number of steps that were applied, by kind.
+        skipped: The number of steps that could not be applied at their start time, by kind.
+        injected: The number of times that faults took effect, by type of effect.
+        findings: The results of the checkers.
+        node_seconds: The virtual running time of all processes, summed.
+        steps: The number of events that the simulation executed.
+        digest: The digest of the whole trace. Identical runs have equal digests.
     """
 
     seed: int
@@ -76,25 +76,29 @@ class Report:
 
     @property
     def violations(self) -> list[Violation]:
-        """What must not have happened."""
+        """Return the violations that were found (the first 100)."""
         return self.findings.violations
 
     @property
     def idle(self) -> list[str]:
-        """The checkers that had nothing to check: about their rules the run proves nothing."""
+        """Return the checkers that had nothing to check. The run proves nothing about their
+        rules.
+        """
         return self.findings.idle()
 
     @property
     def broken(self) -> tuple[str, ...]:
-        """The checkers that saw a violation, the first to see one first."""
+        """Return the names of the checkers that reported violations, ordered by their first
+        violation.
+        """
         return tuple(dict.fromkeys(violation.checker for violation in self.violations))
 
     def add(self, time: float, checker: str, text: str) -> None:
-        """Take a violation that no checker saw."""
+        """Record a violation that does not come from a checker."""
         self.findings.add(Violation(time, checker, text))
 
     def lines(self, most: int = 8) -> Iterable[str]:
-        """The report for people."""
+        """Yield the lines of a human-readable report, with at most ``most`` violations."""
         yield f"seed {self.seed}: {self.nodes} members, digest {self.digest}"
         for violation in self.violations[:most]:
             yield f"  {violation}"
@@ -104,13 +108,16 @@ class Report:
 
 
 class Playing:
-    """One run, a part at a time. The order of things at one instant: what ends, then what begins.
+    """A run of a scenario that can be driven one phase or step at a time.
+
+    At any one instant, the steps that end are undone before new steps begin.
 
     Args:
-        scenario: its steps are played by :meth:`play` alone.
-        checkers: they look at every step.
-        trace: takes all that happens; by default it is only digested.
-        hostile: whether steps that need recorded packets may come.
+        scenario: The scenario. Only :meth:`play` applies its steps.
+        checkers: The checker classes that observe the run.
+        trace: A trace that records the run. By default, only a digest is computed.
+        hostile: True to record packets even if no step of the scenario needs them. Set this if you
+            pass steps that replay or corrupt packets to :meth:`begin`.
     """
 
     def __init__(
@@ -138,17 +145,17 @@ class Playing:
 
     @property
     def elapsed(self) -> float:
-        """Virtual seconds since the members were told to find each other."""
+        """Return the virtual seconds since the cluster formed."""
         return self.simulation.now - self._formed_at
 
     def play(self) -> Report:
-        """All of it, from the start to the last look."""
+        """Play the whole scenario, from starting the members to the final checks."""
         simulation = self.simulation
         try:
             self.form()
             self._steps()
             self.settle()
-        except Exception as error:  # whatever an engine raises is a finding
+        except Exception as error:  # any exception from an engine is a finding
             self.report.add(simulation.now, "no-crash", _last_lines(error))
         report = self.report
         report.injected.update(simulation.injected)
@@ -161,7 +168,7 @@ class Playing:
         return report
 
     def form(self) -> None:
-        """Start all members, one after the other, and let them find each other."""
+        """Start all members one after another, and wait until they agree on the membership."""
         simulation, stage = self.simulation, self.stage
         rng = random.Random(f"{self.scenario.seed} forming")
         for number, name in enumerate(stage.names):
@@ -170,8 +177,8 @@ class Playing:
                 seeds = stage.names[: min(number, SEEDS)]
                 simulation.join(name, *rng.sample(seeds, rng.randint(1, len(seeds))))
             simulation.run(JOIN_SPREAD * rng.random())
-        if not self._agree_within(FORM_SECONDS, _LOOK_EVERY):
-            self.report.add(simulation.now, "forming", "the members never found each other")
+        if not self._agree_within(FORM_SECONDS, _POLL_SECONDS):
+            self.report.add(simulation.now, "forming", "the cluster never formed")
         self._formed_at = simulation.now
 
     def _steps(self) -> None:
@@ -179,13 +186,13 @@ class Playing:
         end = began + self.scenario.seconds
         for step in self.scenario.steps:
             self._run_to(began + step.at)
-            # What begins within the faults' time ends within it.
+            # Every step ends within the fault phase.
             longest = end - self.simulation.now
             self.begin(attrs.evolve(step, seconds=min(step.seconds, longest)))
         self._run_to(end)
 
     def advance(self, seconds: float) -> None:
-        """Let virtual time pass; what ends meanwhile ends."""
+        """Advance virtual time by ``seconds``, and undo the steps that end in the meantime."""
         self._run_to(self.simulation.now + seconds)
 
     def _run_to(self, time: float) -> None:
@@ -199,7 +206,7 @@ class Playing:
             self.simulation.run(time - self.simulation.now)
 
     def begin(self, step: Step) -> None:
-        """Do a step now, whatever its time; one that makes no sense now is skipped."""
+        """Apply a step now, ignoring its ``at``. A step that cannot be applied now is skipped."""
         kind = KINDS[step.kind]
         simulation = self.simulation
         until = simulation.now + step.seconds
@@ -224,7 +231,7 @@ class Playing:
         self.simulation.note(f"end of {name}")
 
     def settle(self) -> None:
-        """Undo all faults, let the cluster settle, and look for the last time."""
+        """Undo all faults, let the cluster converge, and run the final checks."""
         simulation = self.simulation
         while self._ends:
             self._end_one()
@@ -234,7 +241,7 @@ class Playing:
         simulation.note("calm")
         self.checkers.calm()
         simulation.run(self.scenario.calm)
-        if not simulation.agree():  # members that lost each other meet by chance
+        if not simulation.agree():  # a split cluster heals only through random retries
             if self._agree_within(self.scenario.patience(), PATIENCE_STEP):
                 simulation.run(REST_SECONDS)
             else:
@@ -242,7 +249,9 @@ class Playing:
         self.checkers.finish()
 
     def _agree_within(self, seconds: float, every: float) -> bool:
-        """Wait until the members agree, with a look every so many seconds; False if they do not."""
+        """Run until the members agree, checking every ``every`` seconds. Return False on
+        timeout.
+        """
         end = self.simulation.now + seconds
         while not self.simulation.agree():
             if self.simulation.now >= end:
@@ -251,7 +260,7 @@ class Playing:
         return True
 
     def _views(self) -> str:
-        """Which members each view lacks, or has too many."""
+        """Describe the missing and the extra members in each process's view."""
         processes = self.simulation.processes
         running = set(processes)
         views: list[str] = []
@@ -259,12 +268,16 @@ class Playing:
             seen = process.active_names()
             if seen != running:
                 less, more = sorted(running - seen), sorted(seen - running)
-                views.append(f"{name} lacks {','.join(less)} and has {','.join(more)} too many")
-        return "; ".join(views[:VIEWS_SHOWN]) or "the same members in different versions"
+                views.append(
+                    f"{name} lacks {','.join(less) or '-'} and has extra {','.join(more) or '-'}"
+                )
+        return (
+            "; ".join(views[:VIEWS_SHOWN]) or "all see the same members, but in different versions"
+        )
 
 
 def _sealing(seed: int) -> Sealing:
-    """Loaded only now: most runs need no cipher."""
+    """Create the simulated encryption. The import is lazy because most runs need no cipher."""
     from trio_gossip.testing.sealed import NativeSealing, key_of
 
     return NativeSealing([key_of(seed)])
@@ -281,20 +294,21 @@ def play(
     checkers: Iterable[type[Checker]] = ALL,
     trace: Trace | None = None,
 ) -> Report:
-    """Play a scenario from beginning to end.
+    """Play a scenario from beginning to end, and return a report.
 
-    The members start one after the other and join through the first ones. When they all agree,
-    the steps begin. After ``scenario.seconds`` all faults are undone, and the cluster has
-    ``scenario.calm`` seconds to settle. It is watched longer, for at most
-    ``scenario.patience()`` seconds, if it does not agree by then.
+    The members start one after another, and join through the first three. Once they all agree on
+    the membership, the steps begin. After ``scenario.seconds``, all faults are undone, and the
+    cluster has ``scenario.calm`` seconds to converge. If it has not converged by then, it gets up
+    to ``scenario.patience()`` more seconds.
 
-    Beside what checkers see, three things are violations: ``no-crash``, an exception out of an
-    engine, which ends the run; ``forming``, when the cluster never comes together at first; and
-    ``agreement``, when it does not do so again in the end.
+    Three violations are reported in addition to those of the checkers: ``no-crash`` if an engine
+    raises an exception, which ends the run; ``forming`` if the cluster never forms; and
+    ``agreement`` if it does not converge at the end.
 
     Args:
-        scenario: what happens.
-        checkers: they look at every step.
-        trace: takes all that happens, to be read; by default it is only digested.
+        scenario: The scenario to play.
+        checkers: The checker classes that observe the run.
+        trace: A trace that records the run for later reading. By default, only a digest is
+            computed.
     """
     return Playing(scenario, checkers, trace).play()

@@ -1,4 +1,4 @@
-"""A run as data: :class:`Scenario`, checked when built, saved and loaded as JSON."""
+""":class:`Scenario`, a simulated run as data: validated on construction, and stored as JSON."""
 
 from __future__ import annotations
 
@@ -29,66 +29,70 @@ if TYPE_CHECKING:
     from os import PathLike
 
 FORMAT: Final = 1
-"""Of the files; others are refused."""
+"""Version of the file format. Files of any other version are rejected."""
 
 NODES_MAX: Final = 10_000
-"""Members that a scenario may begin with."""
+"""Maximum number of members at the start of a scenario."""
 
 STEPS_MAX: Final = 10_000
-"""Steps of a scenario."""
+"""Maximum number of steps in a scenario."""
 
-SECONDS_LONGEST: Final = 1e6
-"""Longest of a scenario's two durations: eleven days."""
+SECONDS_MAX: Final = 1e6
+"""Maximum of a scenario's ``seconds`` and of its ``calm``: about eleven days."""
 
 FILE_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Longest file that is read as a scenario; a longer one is refused."""
+"""Maximum size of a scenario file. Larger files are rejected."""
 
 SEED_END: Final = 2**64
-"""Seeds are below it, as on the command line; and settings, so that they fit a line."""
+"""Exclusive upper bound of seeds, as on the command line. It also bounds numeric settings, so that
+they fit on one line.
+"""
 
 PROFILES: Final = ("lan", "fast", "safe", "wan", "local")
-"""Presets of :class:`~trio_gossip.Config` by name."""
+"""Names of the presets of :class:`~trio_gossip.Config`."""
 
 REST_SECONDS: Final = 20.0
-"""For which a cluster that has settled is watched further."""
+"""Time for which a cluster is still observed after it has converged."""
 
 AUTOMATIC: Final = -1.0
-"""Calm seconds that stand for as many as are needed."""
+"""The value of ``calm`` that stands for :meth:`Scenario.calm_needed`."""
 
 _SETTABLE: Final = frozenset(
     field.name for field in attrs.fields(Config) if str(field.type) in ("int", "float", "bool")
 )
 
-_WORDS: Final = ("exchange", "detector", "wire")
-"""Settings that are words, and that a scenario may change."""
+_STRING_SETTINGS: Final = ("exchange", "detector", "wire")
+"""The string-valued settings that a scenario may override."""
 
 
 class ScenarioError(GossipError, ValueError):
-    """A scenario that cannot be played; the message is one line and names the step.
+    """An invalid scenario. The message is a single line, and names the offending step or field.
 
-    State: no scenario was made.
+    State: no scenario was created.
     """
 
 
 @attrs.frozen(kw_only=True, slots=False)
 class Scenario:
-    """Everything that decides a run, beside the version of this library.
+    """Everything that determines a simulated run, apart from the version of this library.
 
     Attributes:
-        seed: of all randomness; from 0 to 2^64 - 1.
-        nodes: members at the start: ``n00``, ``n01``...
-        seconds: for how long steps may happen, after the cluster has formed.
-        calm: seconds without any fault after that; by default :meth:`calm_needed`.
-        profile: ``lan``, ``fast``, ``safe``, ``wan`` or ``local``.
-        config: changes of the profile; numbers, truth values, ``exchange``, ``detector`` and
-            ``wire`` only.
-        links: what all links do until the calm.
-        sealed: True for a cluster whose packets and streams are encrypted.
-        steps: in the order of their times.
-        about: for people: what it shows, or what went wrong.
+        seed: The seed of all randomness, from 0 to 2^64 - 1.
+        nodes: The number of members at the start, named ``n00``, ``n01`` and so on.
+        seconds: The length of the fault phase, which starts once the cluster has formed. All steps
+            happen within it.
+        calm: The length in seconds of the fault-free phase that follows. Defaults to
+            :meth:`calm_needed`.
+        profile: The configuration preset: ``lan``, ``fast``, ``safe``, ``wan`` or ``local``.
+        config: Overrides for the preset. Only numeric and boolean settings, ``exchange``,
+            ``detector`` and ``wire`` are allowed.
+        links: The faults of all links until the fault-free phase begins.
+        sealed: True to encrypt the cluster's packets and streams.
+        steps: The steps, sorted by start time.
+        about: A free-form description, such as what the scenario demonstrates or what went wrong.
 
     Raises:
-        ScenarioError: it cannot be played.
+        ScenarioError: The scenario is invalid.
     """
 
     seed: int
@@ -108,31 +112,35 @@ class Scenario:
         _check(self)
         if self.calm == AUTOMATIC:
             needed = self.calm_needed()
-            if needed > SECONDS_LONGEST:
-                raise ScenarioError(f"config: a calm of {needed:g} s would be needed, too long")
+            if needed > SECONDS_MAX:
+                raise ScenarioError(
+                    f"config: these settings need a calm of {needed:g} s, which is too long"
+                )
             object.__setattr__(self, "calm", needed)
 
-    # -- what follows from it -----------------------------------------------------------
+    # -- derived values -----------------------------------------------------------------
 
     @cached_property
     def names(self) -> tuple[str, ...]:
-        """The members at the start, in order."""
+        """Return the names of the initial members, in order."""
         return tuple(f"n{number:02}" for number in range(self.nodes))
 
     @property
     def is_gentle(self) -> bool:
-        """True when nothing in it excuses a detector that errs."""
+        """Return whether all steps are mild, so that none excuses a false positive."""
         return all(KINDS[step.kind].is_mild for step in self.steps)
 
     def config_of(self, name: str) -> Config:
-        """The settings of a member."""
+        """Return the configuration of the member ``name``."""
         preset = getattr(Config, self.profile)
         config: Config = preset(name=name, **self.config)
         return config
 
     def excuse_seconds(self) -> float:
-        """How long after a grave fault the detector may still err: what was suspected before
-        goes on to its end, a probe may be stretched, and the news takes a moment.
+        """Return the seconds after a severe fault for which false positives are still excused.
+
+        Suspicions that began earlier run to their end, an unhealthy member's probe may be
+        stretched, and the resulting updates need time to spread.
         """
         config = self.config_of("n00")
         if config.detector == "evidence":
@@ -144,28 +152,35 @@ class Scenario:
         return longest + (config.awareness_max + 4) * config.probe_interval
 
     def calm_needed(self) -> float:
-        """Seconds after which a cluster agrees again, unless parts of it lost each other: everybody
-        finds out alone who is gone, or exchanges tables with two random members. And some seconds
-        more, in which it has to stay so and to fall silent.
+        """Return the seconds that the cluster needs to converge after the faults, unless it is
+        split.
+
+        This is long enough for each member to detect every failure unaided, or to exchange tables
+        with two random members. It includes 20 more seconds, in which the cluster must stay
+        converged and become quiet.
         """
         return round(settle_seconds(self.config_of("n00"), self._most_members()) + REST_SECONDS, 3)
 
     def patience(self) -> float:
-        """Seconds for which a cluster that does not agree after its calm is watched further: parts
-        that lost each other are for chance to bring together.
+        """Return the extra seconds to wait for a cluster that has not converged by the end of
+        ``calm``.
+
+        The sides of a split cluster find each other only through randomly timed retries.
         """
         config = self.config_of("n00")
         return heal_seconds(config) + settle_seconds(config, self._most_members())
 
     def _most_members(self) -> int:
-        """Members that it has at most, with those of storms."""
+        """Return the maximum number of members, including the newcomers of join storms."""
         storms = (step.amount for step in self.steps if step.kind == "join-storm")
         return self.nodes + int(sum(storms))
 
-    # -- as a file ----------------------------------------------------------------------
+    # -- serialization ------------------------------------------------------------------
 
     def to_json(self) -> str:
-        """As text; what is left at its default is left out."""
+        """Return the scenario as JSON. Link faults and ``sealed`` are omitted where they are
+        defaults.
+        """
         document = {
             "scenario": FORMAT,
             "about": self.about,
@@ -185,23 +200,23 @@ class Scenario:
 
     @classmethod
     def from_json(cls, text: str | bytes) -> Scenario:
-        """Read what :meth:`to_json` wrote.
+        """Parse a scenario in the format of :meth:`to_json`.
 
         Raises:
-            ScenarioError: it is no scenario, or one that cannot be played.
+            ScenarioError: The text is not a valid scenario.
         """
         try:
-            document: object = json.loads(text, object_pairs_hook=_without_twice)
+            document: object = json.loads(text, object_pairs_hook=_without_duplicates)
         except ScenarioError:
             raise
         except (ValueError, RecursionError) as error:
             raise ScenarioError(f"not JSON: {error}") from None
         if not isinstance(document, dict) or "scenario" not in document:
-            raise ScenarioError('not a scenario: it has no "scenario"')
+            raise ScenarioError('not a scenario: the "scenario" field is missing')
         values = cast("dict[str, Any]", document)
         version = values.pop("scenario")
         if type(version) is not int or version != FORMAT:
-            text = f"a scenario of format {shown(version)}; this version reads {FORMAT}"
+            text = f"unsupported scenario format {shown(version)}; this version reads {FORMAT}"
             raise ScenarioError(text)
         values = _arguments(cls, "the scenario", values)
         if "links" in values:
@@ -212,63 +227,63 @@ class Scenario:
         return cls(**values)
 
     def save(self, path: str | PathLike[str]) -> None:
-        """Write it to a file."""
+        """Write the scenario to a JSON file."""
         Path(path).write_text(self.to_json())
 
     @classmethod
     def load(cls, path: str | PathLike[str]) -> Scenario:
-        """Read it from a file.
+        """Read a scenario from a JSON file.
 
         Raises:
-            ScenarioError: the file cannot be read, or holds no scenario that can be played.
+            ScenarioError: The file cannot be read, or does not contain a valid scenario.
         """
         try:
             return cls.from_json(_content(Path(path)))
         except OSError as error:
             raise ScenarioError(f"{path}: {error.strerror}") from None
-        except ValueError as error:  # also a path that cannot be
+        except ValueError as error:  # includes invalid paths
             raise ScenarioError(f"{path}: {error}") from None
 
 
-# -- reading: what JSON says becomes what Python would have been given ----------------------
+# -- parsing: convert JSON values to constructor arguments ----------------------------------
 
 
 def _content(path: Path) -> bytes:
-    """All of a file. A device may have no end, and a pipe may never begin: neither is opened."""
+    """Read a regular file. A device may be endless and a pipe may block, so neither is opened."""
     if not stat.S_ISREG(path.stat().st_mode):
-        raise ScenarioError("not a regular file, but a directory, a device or a pipe")
+        raise ScenarioError("not a regular file (it is a directory, a device or a pipe)")
     with path.open("rb") as file:
-        text = file.read(FILE_BYTES_MAX + 1)  # its size may be a lie, as of files in /proc
+        text = file.read(FILE_BYTES_MAX + 1)  # the reported size can be wrong, as in /proc
     if len(text) > FILE_BYTES_MAX:
         raise ScenarioError(f"larger than {FILE_BYTES_MAX} bytes")
     return text
 
 
-def _without_twice(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """An object of a file; which of two values was meant, nobody can know."""
+def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a JSON object, and reject duplicate keys because they are ambiguous."""
     values: dict[str, Any] = {}
     for key, value in pairs:
         if key in values:
-            raise ScenarioError(f"{shown(key)} comes twice in one object")
+            raise ScenarioError(f"duplicate key {shown(key)} in a JSON object")
         values[key] = value
     return values
 
 
 def _arguments(made: type[attrs.AttrsInstance], where: str, value: Any) -> dict[str, Any]:
-    """An object that has the arguments of a class, whatever they are."""
-    _must(isinstance(value, dict), where, "an object", value)
+    """Check that a JSON object's keys match the fields of ``made``. The values are not checked."""
+    _require(isinstance(value, dict), where, "an object", value)
     fields = attrs.fields_dict(made)
     for name in value:
         if name not in fields:
-            raise ScenarioError(f"{where}: nobody knows what {shown(name)} means")
+            raise ScenarioError(f"{where}: unknown field {shown(name)}")
     for name, field in fields.items():
         if field.default is attrs.NOTHING and name not in value:
-            raise ScenarioError(f"{where}: it has no {name}")
+            raise ScenarioError(f"{where}: missing field {name!r}")
     return dict(value)
 
 
 def _items(name: str, value: Any) -> tuple[Any, ...]:
-    _must(isinstance(value, list), name, "a list", value)
+    _require(isinstance(value, list), name, "a list", value)
     return tuple(value)
 
 
@@ -289,89 +304,91 @@ def _step(where: str, value: object) -> Step:
     return Step(**values)
 
 
-# -- checking: any value may have any type --------------------------------------------------
+# -- validation: any value may have any type ------------------------------------------------
 
 
-def _must(can_be: bool, name: str, what: str, value: object) -> None:
-    if not can_be:
+def _require(is_valid: bool, name: str, what: str, value: object) -> None:
+    if not is_valid:
         raise ScenarioError(f"{name} must be {what}, not {shown(value)}")
 
 
-def _must_be_text(name: str, value: Any) -> None:
-    _must(isinstance(value, str), name, "text", value)
+def _require_text(name: str, value: Any) -> None:
+    _require(isinstance(value, str), name, "text", value)
     try:
         value.encode()
-    except UnicodeEncodeError:  # half of a pair of surrogates: it could never be printed
-        raise ScenarioError(f"{name} holds what is no character: {shown(value)}") from None
+    except UnicodeEncodeError:  # a lone surrogate, which could never be printed
+        raise ScenarioError(f"{name} is not valid Unicode: {shown(value)}") from None
 
 
-def _check(it: Any) -> None:
-    """Refuse a scenario that cannot be played."""
-    _must(type(it.seed) is int, "seed", "a whole number", it.seed)
-    _must(0 <= it.seed < SEED_END, "seed", "from 0 to 2^64 - 1", it.seed)
-    is_count = type(it.nodes) is int and 1 <= it.nodes <= NODES_MAX
-    _must(is_count, "nodes", f"from 1 to {NODES_MAX}", it.nodes)
+def _check(scenario: Any) -> None:
+    """Raise :class:`ScenarioError` if a scenario is invalid."""
+    _require(type(scenario.seed) is int, "seed", "a whole number", scenario.seed)
+    _require(0 <= scenario.seed < SEED_END, "seed", "from 0 to 2^64 - 1", scenario.seed)
+    is_count = type(scenario.nodes) is int and 1 <= scenario.nodes <= NODES_MAX
+    _require(is_count, "nodes", f"from 1 to {NODES_MAX}", scenario.nodes)
     for name in ("seconds", "calm"):
-        value = getattr(it, name)
-        _must(is_number(value), name, "a number", value)
+        value = getattr(scenario, name)
+        _require(is_number(value), name, "a number", value)
         is_automatic = name == "calm" and value == AUTOMATIC
-        is_duration = is_automatic or 0.0 <= value <= SECONDS_LONGEST
-        _must(is_duration, name, f"from 0 to {SECONDS_LONGEST:g}", value)
-    _must(type(it.sealed) is bool, "sealed", "true or false", it.sealed)
-    _must(isinstance(it.links, LinkFaults), "links", "LinkFaults", it.links)
-    _must_be_text("about", it.about)
-    _must_be_text("profile", it.profile)
-    _must(it.profile in PROFILES, "profile", f"one of {', '.join(PROFILES)}", it.profile)
-    _must(isinstance(it.config, Mapping), "config", "a mapping", it.config)
-    for name, value in it.config.items():
+        is_duration = is_automatic or 0.0 <= value <= SECONDS_MAX
+        _require(is_duration, name, f"from 0 to {SECONDS_MAX:g}", value)
+    _require(type(scenario.sealed) is bool, "sealed", "true or false", scenario.sealed)
+    _require(isinstance(scenario.links, LinkFaults), "links", "LinkFaults", scenario.links)
+    _require_text("about", scenario.about)
+    _require_text("profile", scenario.profile)
+    _require(
+        scenario.profile in PROFILES, "profile", f"one of {', '.join(PROFILES)}", scenario.profile
+    )
+    _require(isinstance(scenario.config, Mapping), "config", "a mapping", scenario.config)
+    for name, value in scenario.config.items():
         _check_setting(name, value)
     try:
-        it.config_of("n00")
+        scenario.config_of("n00")
     except ConfigError as error:
         raise ScenarioError(f"config: {error}") from None
-    _must(isinstance(it.steps, tuple), "steps", "a tuple", it.steps)
-    if len(it.steps) > STEPS_MAX:
-        raise ScenarioError(f"{len(it.steps)} steps, at most {STEPS_MAX} are allowed")
-    names = frozenset(it.names)
+    _require(isinstance(scenario.steps, tuple), "steps", "a tuple", scenario.steps)
+    if len(scenario.steps) > STEPS_MAX:
+        raise ScenarioError(f"{len(scenario.steps)} steps, at most {STEPS_MAX} are allowed")
+    names = frozenset(scenario.names)
     before = 0.0
-    for number, step in enumerate(it.steps, 1):
-        _check_step(f"step {number}", step, names, before, it.seconds)
+    for number, step in enumerate(scenario.steps, 1):
+        _check_step(f"step {number}", step, names, before, scenario.seconds)
         before = step.at
 
 
 def _check_setting(name: Any, value: Any) -> None:
-    """Which of the words are allowed, the config knows."""
-    if name in _WORDS and isinstance(value, str):
+    """Validate one override. The values of string settings are left for ``Config`` to validate."""
+    if name in _STRING_SETTINGS and isinstance(value, str):
         return
     if name not in _SETTABLE:
-        raise ScenarioError(f"config: {shown(name)} is no setting that a scenario can change")
+        raise ScenarioError(f"config: {shown(name)} is not a setting that a scenario can change")
     if type(value) is not bool:
         is_small = is_finite(value) and abs(value) < SEED_END
-        _must(is_small, f"config: {name}", "a number below 2^64", value)
+        _require(is_small, f"config: {name}", "a number below 2^64", value)
 
 
 def _check_step(
     where: str, step: Any, names: frozenset[str], earliest: float, latest: float
 ) -> None:
-    _must(isinstance(step, Step), where, "a Step", step)
+    _require(isinstance(step, Step), where, "a Step", step)
     for name in ("at", "amount", "seconds"):
         value = getattr(step, name)
-        _must(is_number(value), f"{where}: {name}", "a number", value)
-    _must(isinstance(step.names, tuple), f"{where}: names", "a tuple", step.names)
+        _require(is_number(value), f"{where}: {name}", "a number", value)
+    _require(isinstance(step.names, tuple), f"{where}: names", "a tuple", step.names)
     for each in step.names:
-        _must_be_text(f"{where}: names", each)
-    _must_be_text(f"{where}: kind", step.kind)
+        _require_text(f"{where}: names", each)
+    _require_text(f"{where}: kind", step.kind)
     kind = KINDS.get(step.kind)
     if kind is None:
-        raise ScenarioError(f"{where}: there is no such kind of step: {shown(step.kind)}")
+        raise ScenarioError(f"{where}: unknown kind of step: {shown(step.kind)}")
     where = f"{where} ({step.kind} at {shown(step.at)} s)"
     if not 0.0 <= step.at <= latest:
-        raise ScenarioError(f"{where}: not within the {latest:g} s of faults")
+        raise ScenarioError(f"{where}: must start within the {latest:g} s of the fault phase")
     if step.at < earliest:
-        raise ScenarioError(f"{where}: comes before the step above it")
+        raise ScenarioError(f"{where}: starts before the previous step; sort the steps by time")
     for name in step.names:
         if name not in names:
-            text = f"there is no member {shown(name)} among the {len(names)}"
+            text = f"no member {shown(name)} in this cluster of {len(names)}"
             raise ScenarioError(f"{where}: {text}")
     fault = kind.fault_of(step)
     if fault is not None:

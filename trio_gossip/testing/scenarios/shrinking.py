@@ -1,4 +1,4 @@
-"""Makes a failing scenario small enough to be understood: :func:`shrink`."""
+"""Test-case minimization for failing scenarios, based on delta debugging: :func:`shrink`."""
 
 from __future__ import annotations
 
@@ -17,20 +17,23 @@ if TYPE_CHECKING:
     from trio_gossip.testing.scenarios.step import Step
 
 TRIALS_MAX: Final = 300
-"""Runs that one shrinking may take; then the smallest scenario so far is the result."""
+"""Default maximum number of runs for one shrink. After that, the smallest scenario so far is
+used.
+"""
 
-NODES_LEAST: Final = 2
-"""Fewest members that are tried."""
+NODES_MIN: Final = 2
+"""Minimum number of members to try."""
 
 OTHER_SEEDS: Final = 3
-"""Other seeds that are tried with fewer steps or members: to take something away shifts all chance
-after it, and a failure that needs some luck would seem to be gone."""
+"""Number of other seeds to try with fewer steps or members. Removing anything shifts all later
+random draws, so a failure that depends on luck would otherwise seem to disappear.
+"""
 
 BRIEF_CALM: Final = 1.0
-"""Seconds of calm while it is only of interest what happens before."""
+"""Length of the fault-free phase while shrinking a failure that happens before that phase."""
 
-_LITTLE: Final = 0.1
-"""Seconds below which times are not halved any more."""
+_SECONDS_MIN: Final = 0.1
+"""Duration in seconds below which times are not halved any further."""
 
 
 def shrink(
@@ -40,36 +43,36 @@ def shrink(
     trials: int = TRIALS_MAX,
     failed_at: float = math.inf,
 ) -> Scenario:
-    """Take away from a scenario whatever its failure does not need.
+    """Return a smaller scenario that still fails, without the parts that the failure does not need.
 
-    First what came after the failure, and most of the calm, which makes each run much shorter. Then
-    fewer steps (the minimizing delta debugging of Zeller and Hildebrandt), no faults of links, no
-    changed settings, fewer members, shorter times; all over again while something helps. A function
-    of its arguments alone if ``fails`` is one.
+    Everything after the failure is removed first, along with most of the fault-free phase, which
+    makes each run much shorter. Then the shrinker tries fewer steps (Zeller and Hildebrandt's
+    minimizing delta debugging), fault-free links, default settings, fewer members and shorter
+    times, and repeats this until nothing helps. The result is deterministic if ``fails`` is.
 
     Args:
-        scenario: fails.
-        fails: plays a scenario and says if it fails in the same way.
-        trials: how often ``fails`` may be called.
-        failed_at: virtual seconds after which it failed, if that is known.
+        scenario: A failing scenario.
+        fails: A function that plays a scenario, and returns whether it fails in the same way.
+        trials: The maximum number of calls of ``fails``.
+        failed_at: The virtual time of the failure in seconds, if it is known.
     """
-    work = _Work(scenario, fails, trials)
-    work.accepts_any(_until(scenario, failed_at))
-    while work.left > 0:
-        before = work.best
-        work.fewer_steps()
+    shrinker = _Shrinker(scenario, fails, trials)
+    shrinker.accepts_any(_until(scenario, failed_at))
+    while shrinker.left > 0:
+        before = shrinker.best
+        shrinker.fewer_steps()
         for candidates in (_plainer, _fewer_nodes, _shorter, _smaller):
-            work.all_that_fail(candidates)
-        if work.best == before:
+            shrinker.all_that_fail(candidates)
+        if shrinker.best == before:
             break
-    if work.best.calm != scenario.calm:
+    if shrinker.best.calm != scenario.calm:
         whole = AUTOMATIC if scenario.calm == scenario.calm_needed() else scenario.calm
-        work.accepts_any(iter([_changed(work.best, calm=whole)]))
-    return work.best
+        shrinker.accepts_any(iter([_changed(shrinker.best, calm=whole)]))
+    return shrinker.best
 
 
-class _Work:
-    """The smallest scenario so far, and the trials that are left."""
+class _Shrinker:
+    """The state of one shrink: the smallest failing scenario so far, and the remaining trials."""
 
     def __init__(self, scenario: Scenario, fails: Callable[[Scenario], bool], trials: int) -> None:
         self.best = scenario
@@ -78,7 +81,7 @@ class _Work:
         self._tried: set[str] = set()
 
     def accepts(self, candidate: Scenario) -> bool:
-        """Take a candidate if it fails as well."""
+        """Try a candidate, and keep it if it still fails. Return whether it was kept."""
         text = candidate.to_json()
         if self.left <= 0 or candidate == self.best or text in self._tried:
             return False
@@ -90,11 +93,11 @@ class _Work:
         return True
 
     def accepts_any(self, candidates: Iterator[Scenario | None]) -> bool:
-        """Take the first candidate that fails as well."""
+        """Keep the first candidate that still fails. Return whether there was one."""
         return any(candidate is not None and self.accepts(candidate) for candidate in candidates)
 
     def fewer_steps(self) -> None:
-        """Leave out parts of the steps, smaller and smaller ones."""
+        """Remove chunks of steps, with decreasing chunk size (ddmin)."""
         parts = 1
         while self.best.steps and self.left > 0:
             steps = self.best.steps
@@ -110,14 +113,16 @@ class _Work:
                 parts = min(2 * parts, len(steps))
 
     def all_that_fail(self, candidates: Callable[[Scenario], Iterator[Scenario | None]]) -> None:
-        """Take one candidate after the other, and begin again at each that fails."""
+        """Try the candidates in order, and start over from each candidate that still fails."""
         while self.left > 0 and self.accepts_any(candidates(self.best)):
             pass
 
 
 def _changed(scenario: Scenario, **changes: Any) -> Scenario | None:
-    """Another scenario, None if it cannot be played. The calm stays what the scenario needs: with
-    less, a cluster that is merely not ready yet would look like a failure.
+    """Return a modified scenario, or None if it would be invalid.
+
+    An automatic ``calm`` is recomputed for the new scenario. With too little time, a cluster that
+    has merely not converged yet would look like a failure.
     """
     if scenario.calm == scenario.calm_needed():
         changes.setdefault("calm", AUTOMATIC)
@@ -128,20 +133,20 @@ def _changed(scenario: Scenario, **changes: Any) -> Scenario | None:
 
 
 def _until(scenario: Scenario, time: float) -> Iterator[Scenario | None]:
-    """Only what has come by then, if that is not the calm."""
+    """Yield the scenario truncated at ``time``, if that falls within the fault phase."""
     if time < scenario.seconds:
         steps = tuple(step for step in scenario.steps if step.at <= time)
         yield _changed(scenario, steps=steps, seconds=time, calm=BRIEF_CALM)
 
 
 def _reseeded(scenario: Scenario, **changes: Any) -> Iterator[Scenario | None]:
-    """The same change with the scenario's own seed and with some others."""
+    """Yield the modified scenario with its own seed, and then with a few other seeds."""
     for more in range(OTHER_SEEDS + 1):
         yield _changed(scenario, seed=scenario.seed + more, **changes)
 
 
 def _plainer(scenario: Scenario) -> Iterator[Scenario | None]:
-    """Links without faults, settings of the profile, the usual profile."""
+    """Yield variants with fewer link faults, fewer overridden settings, or the default profile."""
     plain = LinkFaults()
     yield _changed(scenario, links=plain)
     for field in attrs.fields(LinkFaults):
@@ -155,12 +160,13 @@ def _plainer(scenario: Scenario) -> Iterator[Scenario | None]:
 
 
 def _fewer_nodes(scenario: Scenario) -> Iterator[Scenario | None]:
-    """Only as many as are named, half of them, one less. Names are given out anew from the first,
-    in their old order.
+    """Yield variants with only as many members as the steps name, half the members, or one fewer.
+
+    The named members are renumbered from ``n00``, in their original order.
     """
     used = sorted({name for step in scenario.steps for name in step.names})
     for nodes in sorted({len(used), len(used) + 1, scenario.nodes // 2, scenario.nodes - 1}):
-        if max(NODES_LEAST, len(used)) <= nodes < scenario.nodes:
+        if max(NODES_MIN, len(used)) <= nodes < scenario.nodes:
             yield from _reseeded(scenario, nodes=nodes)
             names = dict(zip(used, scenario.names, strict=False))
             steps = tuple(
@@ -171,18 +177,20 @@ def _fewer_nodes(scenario: Scenario) -> Iterator[Scenario | None]:
 
 
 def _shorter(scenario: Scenario) -> Iterator[Scenario | None]:
-    """End after the last step, and have all of it sooner."""
+    """Yield variants that end after the last step, or in which everything starts sooner."""
     ends = [step.at + step.seconds for step in scenario.steps]
     for end in (max((step.at for step in scenario.steps), default=0.0), max(ends, default=0.0)):
         if end < scenario.seconds:
             yield _changed(scenario, seconds=end)
-    if scenario.seconds > _LITTLE:
+    if scenario.seconds > _SECONDS_MIN:
         steps = tuple(attrs.evolve(step, at=step.at / 2.0) for step in scenario.steps)
         yield _changed(scenario, seconds=scenario.seconds / 2.0, steps=steps)
 
 
 def _smaller(scenario: Scenario) -> Iterator[Scenario | None]:
-    """Each step for half as long, with half as much, on fewer members."""
+    """Yield variants in which one step has half the duration, half the count, or one member
+    fewer.
+    """
     for at, step in enumerate(scenario.steps):
         for less in _less(step):
             steps = (*scenario.steps[:at], less, *scenario.steps[at + 1 :])
@@ -190,7 +198,7 @@ def _smaller(scenario: Scenario) -> Iterator[Scenario | None]:
 
 
 def _less(step: Step) -> Iterator[Step]:
-    if step.seconds > _LITTLE:
+    if step.seconds > _SECONDS_MIN:
         yield attrs.evolve(step, seconds=round(step.seconds / 2.0, 3))
     if KINDS[step.kind].counts and step.amount > 1.0:
         yield attrs.evolve(step, amount=step.amount // 2)

@@ -1,4 +1,4 @@
-"""What a step of a scenario is, and what it acts on: the cluster while it is played."""
+"""The steps of a scenario, and the :class:`Stage` (the simulated cluster) that they act on."""
 
 from __future__ import annotations
 
@@ -24,45 +24,47 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.simulation import Simulation
 
 Undo: TypeAlias = "Callable[[], None]"
-"""Ends what a step began."""
+"""A function that ends the effect of a step."""
 
 PACKETS_REMEMBERED: Final = 2048
-"""Packets of a run that hostile steps may replay or damage; beyond it the oldest are forgotten."""
+"""Number of recent packets that are kept for hostile steps to replay or corrupt."""
 
 JOIN_SEEDS: Final = 2
-"""Members that a newcomer tries to join."""
+"""Number of seeds that a starting member tries to join."""
 
 JOIN_RETRY_SECONDS: Final = 15.0
-"""After which a newcomer whose joins have all failed tries others."""
+"""Delay after which a member whose joins have all failed tries other seeds."""
 
-PRESENT_LEAST: Final = 3
-"""Members that single steps leave running, so that there is a cluster to speak of."""
+PRESENT_MIN: Final = 3
+"""Minimum number of members that single-member steps leave running, so that a cluster remains."""
 
-WAYS_LEAST: Final = 2
-"""Members that can pass on what a cut link keeps apart. With a single one, a burst of losses on one
-link is a partition."""
+RELAYS_MIN: Final = 2
+"""Minimum number of members that can relay around a cut link. With only one, a burst of losses on a
+single link would be a partition.
+"""
 
 STORM_SECONDS: Final = 1.0
-"""Within which many newcomers come, and many members restart."""
+"""Time window within which the joins of a join storm, or the crashes of a mass restart, happen."""
 
 
 class SkipStep(Exception):  # noqa: N818 - an answer, not an error
-    """A step makes no sense at the moment: its member is down, or too much is wrong already.
+    """Signal that a step cannot be applied now, because its member is down or faults have piled up.
 
-    Raised before anything has changed. A scenario stays playable when steps are taken out of it.
+    It is raised before anything has changed. This keeps a scenario playable when the shrinker
+    removes steps. The message is written to the trace, so rewording it changes the digests of runs.
     """
 
 
 @attrs.frozen(kw_only=True)
 class Step:
-    """One thing that is done to a cluster.
+    """A fault or an application action that a scenario applies to the cluster.
 
     Attributes:
-        at: seconds after the cluster has formed.
-        kind: which, a key of :data:`~trio_gossip.testing.scenarios.kinds.KINDS`.
-        names: the members that it is done to.
-        amount: how much of it; each kind says what that is.
-        seconds: how long; 0.0 for what is done at once and stays.
+        at: The start time, in seconds after the cluster has formed.
+        kind: The kind of step, a key of :data:`~trio_gossip.testing.scenarios.kinds.KINDS`.
+        names: The members that the step applies to.
+        amount: The magnitude of the step. Each kind defines its meaning.
+        seconds: The duration, or 0.0 for a step that is applied instantly and not undone.
     """
 
     at: float
@@ -79,33 +81,35 @@ class Step:
 
 
 class Recorder(Observer):
-    """Remembers the last packets as a stranger can record them, who may replay or damage some."""
+    """Recorder of recent packets as an eavesdropper sees them, for steps that replay or corrupt
+    them.
+    """
 
     def __init__(self, *, sealed: bool) -> None:
         self.packets: deque[tuple[bytes, Process, Address]] = deque(maxlen=PACKETS_REMEMBERED)
         self._sealed = sealed
 
     def sent(self, process: Process, data: bytes, address: Address) -> None:
-        """Of a sealed cluster nobody sees a packet before it is sealed."""
+        """Record a plaintext packet, unless the cluster is encrypted and so never exposes it."""
         if not self._sealed:
             self.packets.append((data, process, address))
 
     def carried(self, process: Process, data: bytes, address: Address) -> None:
-        """This is how it looks there on the links."""
+        """Record an encrypted datagram as it appears on the link."""
         self.packets.append((data, process, address))
 
 
 class Stage:
-    """A simulation with the names of its members and what the steps need to know of each other.
+    """A simulation, together with the scenario's members and the state that its steps share.
 
     Attributes:
-        simulation: the cluster.
-        names: the members of the scenario, running or not.
-        layers: the faults of links.
-        config_of: the settings with which a member starts.
-        addresses: where each member listens, or listened last.
-        recorder: the packets of the run; empty unless the scenario needs them.
-        rotation: the change of keys that goes on; None without one.
+        simulation: The simulated cluster.
+        names: The scenario's members, whether running or not.
+        layers: The link faults that are in effect.
+        config_of: A function that returns the configuration with which a member starts.
+        addresses: The current or last address of each member.
+        recorder: The recent packets of the run. Empty unless the scenario needs them.
+        rotation: The key rotation in progress, or None.
     """
 
     def __init__(
@@ -126,18 +130,20 @@ class Stage:
         self._turn_seconds: dict[Process, list[float]] = {}
 
     def rng(self, step: Step) -> random.Random:
-        """The chance of one step. It depends on nothing but the step and the scenario's seed, so
-        that a step does the same when others are taken out.
+        """Return the random generator for one step.
+
+        The generator depends only on the step and the scenario's seed, so a step behaves the same
+        when other steps are removed.
         """
         return random.Random(f"{self.simulation.seed} {step.kind} {step.at!r} {step.names}")
 
-    # -- who is there: what a kind may need of its members ------------------------------
+    # -- preconditions: what a kind may require of its members --------------------------
 
     def running(self, name: str) -> Process:
-        """A process that runs.
+        """Return the running process of the member ``name``.
 
         Raises:
-            SkipStep: there is none.
+            SkipStep: The member is down.
         """
         process = self.simulation.processes.get(name)
         if process is None:
@@ -145,15 +151,17 @@ class Stage:
         return process
 
     def is_present(self, name: str) -> bool:
-        """True for a process that runs, is not paused or slow, and has not begun to leave."""
+        """Return whether a member is running, is not paused or slowed, and has not begun to
+        leave.
+        """
         process = self.simulation.processes.get(name)
         return process is not None and process.can_run and is_staying(process)
 
     def present(self, name: str) -> Process:
-        """The process of which :meth:`is_present` is true.
+        """Return the process of a member for which :meth:`is_present` is true.
 
         Raises:
-            SkipStep: there is none.
+            SkipStep: The member is down, paused, slowed or leaving.
         """
         process = self.running(name)
         if not self.is_present(name):
@@ -161,144 +169,154 @@ class Stage:
         return process
 
     def present_and_known(self, name: str, other: str) -> None:
-        """Refuse a member that is not present, or does not hold another one for active.
+        """Require that ``name`` is present and considers ``other`` an active member.
 
         Raises:
-            SkipStep: it is so.
+            SkipStep: Either condition does not hold.
         """
         member = self.present(name).engine.member(other)
         if member is None or not member.is_active:
             raise SkipStep(f"{name} does not know {other}")
 
     def may_crash(self, name: str) -> None:
-        """Refuse to end a member that is down, or one too many.
+        """Require that a member is running, and that the cluster can afford to lose it.
 
         Raises:
-            SkipStep: it is so.
+            SkipStep: The member is down, or too many members are down already.
         """
         self.running(name)
         self.may_lose_one()
 
     def may_leave(self, name: str) -> None:
-        """The same for a member that says goodbye, and must be present for that.
+        """Require that a member is present, so that it can leave, and that the cluster can spare
+        it.
 
         Raises:
-            SkipStep: it is not, or enough are away.
+            SkipStep: The member is not present, or too many members are down already.
         """
         self.present(name)
         self.may_lose_one()
 
     def may_lose_one(self) -> None:
-        """Refuse to take away one member more when a third is away already. Newcomers do not
-        count: they leave when their step ends, and two members that a cut link keeps apart
-        would be left without a third one to ask.
+        """Require that the cluster can lose one more member: at most about a third may be down.
+
+        Newcomers are not counted. They leave when their step ends, which could leave two members
+        that a cut link separates without an intermediary.
 
         Raises:
-            SkipStep: enough are away.
+            SkipStep: Too many members are down already.
         """
-        least = max(PRESENT_LEAST, len(self.names) * 2 // 3)
+        least = max(PRESENT_MIN, len(self.names) * 2 // 3)
         if self.simulation.links.cut_pairs:
-            least = max(least, 2 + WAYS_LEAST)
+            least = max(least, 2 + RELAYS_MIN)
         if len(self.lasting()) <= least:
             raise SkipStep("enough members are down")
 
     def staying(self) -> list[str]:
-        """The members that run and have not begun to leave, sorted."""
+        """Return the sorted names of the members that are running and have not begun to leave."""
         return sorted(
             name for name, process in self.simulation.processes.items() if is_staying(process)
         )
 
     def lasting(self) -> list[str]:
-        """The members of the scenario that run and have not begun to leave, without newcomers."""
+        """Return the result of :meth:`staying` without the newcomers that steps have added."""
         return [name for name in self.staying() if name in self.names]
 
     def may_err(self, step: Step) -> bool:
-        """True when everybody is excused for as long as ``step`` lasts, whatever it does."""
+        """Return whether all members are excused for the whole duration of ``step`` anyway."""
         return self.simulation.excuses.until >= self.simulation.now + step.seconds
 
-    # -- life ---------------------------------------------------------------------------
+    # -- starting and stopping processes -------------------------------------------------
 
     def kept_incarnation(self, name: str) -> int:
-        """The first incarnation of a process that has kept its count: above all former ones."""
+        """Return the first incarnation for a restart that exceeds all of the member's earlier
+        ones.
+        """
         simulation = self.simulation
         former = (grave for grave in simulation.graves if grave.name == name)
         highest = max((grave.engine.local.incarnation for grave in former), default=0)
         return max(WALL_CLOCK + int(simulation.now), highest + 1)
 
     def start(self, name: str, rng: random.Random, **options: Any) -> None:
-        """Start a process that is down, and have it join."""
+        """Start a member that is down, and make it join the cluster."""
         simulation = self.simulation
         if name in simulation.processes:
-            return  # another step was faster
+            return  # another step has already restarted the member
         if self.addresses[name] in [each.address for each in simulation.processes.values()]:
-            return  # somebody else lives there now
+            return  # another process has taken the address
         options.setdefault("incarnation", self.kept_incarnation(name))
         simulation.start(name, address=self.addresses[name], config=self.config_of(name), **options)
         self.join(name, rng)
 
     def join(self, name: str, rng: random.Random) -> None:
-        """Have a process join two members of the scenario that are there, or where others were
-        last seen; and again with others while that fails, as programs do.
+        """Make a process join through two running members of the scenario.
+
+        If no other member is running, their last addresses are used. While the joins fail, the
+        process retries with newly chosen seeds, as a real program would.
         """
         simulation = self.simulation
         process = simulation.processes[name]
         names = [other for other in self.names if other != name]
-        there = [other for other in self.staying() if other in names] or names
-        chosen = rng.sample(there, min(JOIN_SEEDS, len(there)))
+        candidates = [other for other in self.staying() if other in names] or names
+        chosen = rng.sample(candidates, min(JOIN_SEEDS, len(candidates)))
         tokens = simulation.join(name, *(self.addresses[other] for other in chosen))
 
-        def look() -> None:
+        def retry_if_failed() -> None:
             results = [process.results.get(token) for token in tokens]
             joined = any(result is not None and result.error is None for result in results)
             if not joined and process.running and is_staying(process):
                 self.join(name, rng)
 
-        simulation.at(JOIN_RETRY_SECONDS, look)
+        simulation.at(JOIN_RETRY_SECONDS, retry_if_failed)
 
     def invite(self, step: Step, seed: str, mark: str, **changes: Any) -> Undo:
-        """Have as many newcomers as the step's amount join a member within a second.
+        """Start ``step.amount`` newcomers within one second, and make them join through one member.
 
         Args:
-            step: they leave at its end.
-            seed: the member.
-            mark: with which their names begin.
-            changes: of their settings.
+            step: The step that adds the newcomers. They leave when it ends.
+            seed: The member to join through.
+            mark: The prefix of the newcomers' names.
+            changes: Overrides for the newcomers' configuration.
         """
         simulation = self.simulation
         rng = self.rng(step)
         names = [f"{mark}{int(step.at * 1000)}-{number}" for number in range(int(step.amount))]
         is_over = False
 
-        def come(name: str) -> None:
+        def start_newcomer(name: str) -> None:
             if not is_over and name not in simulation.processes:
                 config = attrs.evolve(self.config_of(name), **changes)
                 self.addresses[name] = simulation.start(name, config=config).address
                 simulation.join(name, self.addresses[seed])
 
         for name in names:
-            simulation.at(min(STORM_SECONDS, step.seconds) * rng.random(), partial(come, name))
+            simulation.at(
+                min(STORM_SECONDS, step.seconds) * rng.random(), partial(start_newcomer, name)
+            )
 
-        def go() -> None:
+        def dismiss_all() -> None:
             nonlocal is_over
-            is_over = True  # all faults may end before some have come
+            is_over = True  # the faults may end before all newcomers have started
             for name in names:
                 if name in simulation.processes:
                     self.dismiss(simulation.processes[name])
 
-        return go
+        return dismiss_all
 
     def dismiss(self, process: Process) -> None:
-        """Have a newcomer leave; or end it when its joins came to nothing, with nobody to tell."""
+        """Make a newcomer leave, or crash it if it never joined and so has nobody to notify."""
         if process.running and is_staying(process):
             if len(process.active_names()) > 1:
                 self.simulation.leave(process.name)
             else:
                 self.simulation.crash(process.name)
 
-    # -- what adds up -------------------------------------------------------------------
+    # -- cumulative faults --------------------------------------------------------------
 
     def slow_down(self, process: Process, turn_seconds: float) -> Undo:
-        """Make each turn of a process take longer; the result takes that back."""
+        """Add ``turn_seconds`` to each turn of a process, and return a function that undoes
+        this.
+        """
         costs = self._turn_seconds.setdefault(process, [])
 
         def settle() -> None:
@@ -315,14 +333,15 @@ class Stage:
 
 
 def is_staying(process: Process) -> bool:
-    """True until a member begins to leave."""
+    """Return whether a member has not begun to leave."""
     return process.engine.local.state is MemberState.ALIVE
 
 
 class Layers:
-    """Faults of links that overlap in time: each is a layer that can be taken off again. What the
-    links do is computed anew from the lowest layer whenever one comes or goes, so that the end of
-    the last leaves exactly what was there before the first.
+    """Link faults that overlap in time, each as a layer that can be removed independently.
+
+    Whenever a layer is added or removed, the links' faults are recomputed from the bottom up. So
+    removing the last layer restores exactly the faults from before the first.
     """
 
     def __init__(self, links: Links) -> None:
@@ -332,53 +351,56 @@ class Layers:
         self._numbers = count()
 
     def add(self, pair: tuple[str, str] | None = None, /, **changes: Any) -> Undo:
-        """Lay faults over one direction of one link, or over all links; the result takes them off.
+        """Add a layer of faults, and return a function that removes it.
 
         Args:
-            pair: from whom to whom; None for all.
-            changes: fields of :class:`LinkFaults`.
+            pair: The source and target of one direction of one link, or None for all links.
+            changes: Fields of :class:`LinkFaults`.
         """
         number = next(self._numbers)
         self._layers[number] = pair, changes
-        self._settle(pair)
+        self._recompute(pair)
 
-        def take_off() -> None:
+        def remove() -> None:
             if self._layers.pop(number, None) is not None:
-                self._settle(pair)
+                self._recompute(pair)
 
-        return take_off
+        return remove
 
     def cut(self, pairs: Iterable[tuple[str, str]]) -> Undo:
-        """Cut directions; the result mends them, unless another cut is on the same ones."""
+        """Cut the directed links ``pairs``, and return a function that restores them.
+
+        A link stays cut while any other cut still covers it.
+        """
         chosen = tuple(pairs)
         self._links.cut(chosen)
         return lambda: self._links.mend(chosen)
 
     def become_plain(self) -> None:
-        """Forget what the scenario had on its links from the start; only delays remain."""
+        """Remove the scenario's initial link faults, except for the latency."""
         self._base = type(self._base)(latency=self._base.latency)
-        self._settle(None)
+        self._recompute(None)
 
     def loss_with(self, **changes: Any) -> float:
-        """Share of packets that a link would lose with one more layer."""
-        return loss_of(_over(self._links.faults, changes))
+        """Return the fraction of packets that a link would lose with one more layer."""
+        return loss_of(_combined(self._links.faults, changes))
 
-    def _settle(self, changed: tuple[str, str] | None) -> None:
+    def _recompute(self, changed: tuple[str, str] | None) -> None:
         faults = self._base
         for pair, changes in self._layers.values():
             if pair is None:
-                faults = _over(faults, changes)
+                faults = _combined(faults, changes)
         self._links.change(**attrs.asdict(faults, recurse=False))
         own: dict[tuple[str, str], LinkFaults | None] = {} if changed is None else {changed: None}
         for pair, changes in self._layers.values():
             if pair is not None:
-                own[pair] = _over(own.get(pair) or faults, changes)
+                own[pair] = _combined(own.get(pair) or faults, changes)
         for (source, target), of_one in own.items():
             self._links.set_one(source, target, of_one)
 
 
 def loss_of(faults: LinkFaults) -> float:
-    """Share of packets that links with these faults lose in the long run."""
+    """Return the long-run fraction of packets that links with these faults lose."""
     burst = faults.burst * faults.burst_packets
     arrives = 1.0 / (1.0 + burst)
     for share in (faults.loss, faults.corrupt, faults.truncate):
@@ -386,8 +408,11 @@ def loss_of(faults: LinkFaults) -> float:
     return 1.0 - arrives
 
 
-def _over(faults: LinkFaults, changes: Mapping[str, Any]) -> LinkFaults:
-    """Faults with one more layer: independent chances, the sum of delays, the smaller limit."""
+def _combined(faults: LinkFaults, changes: Mapping[str, Any]) -> LinkFaults:
+    """Return ``faults`` combined with one more layer.
+
+    Probabilities combine as independent events, latencies add up, and the smaller MTU applies.
+    """
     merged = {name: _merged(name, getattr(faults, name), more) for name, more in changes.items()}
     return attrs.evolve(faults, **merged)
 

@@ -1,4 +1,4 @@
-"""Every kind of step, by theme: the one table of them, and in each file what they do."""
+"""The registry of all kinds of steps. Each module of this package implements a group of them."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ if TYPE_CHECKING:
 
     from trio_gossip.testing.scenarios.kind import Kind
 
-# What a seed draws depends on this order.
+# Do not reorder: the scenario that a seed generates depends on this order.
 _THEMES: Final = (
-    *(links.PACKETS, links.CUTS, processes.LIVES, processes.CLOCKS, processes.OUTAGES),
+    *(links.PACKETS, links.CUTS, processes.LIFECYCLE, processes.CLOCKS, processes.OUTAGES),
     *(hostile.EVIDENCE, links.STREAMS, hostile.PACKETS, hostile.CLAIMS, work.WORK),
-    *(keys.ROTATIONS, refused.STREAMS, refused.COUNTED, refused.SCHEMES),
-    *(work.VAIN, work.STATE, work.LETTERS, replicas.HAZARDS),
+    *(keys.ROTATIONS, refused.STREAMS, refused.COUNTED, refused.ATTACKS),
+    *(work.FAILING, work.STATE, work.LARGE_BROADCASTS, replicas.HAZARDS),
 )
 
 KINDS: Final[Mapping[str, Kind]] = MappingProxyType(
     {kind.name: kind for theme in _THEMES for kind in theme.kinds}
 )
-"""Every kind of step by its name."""
+"""All kinds of steps, by name."""
 
 GENTLE: Final = tuple(name for name, kind in KINDS.items() if kind.is_mild)
-"""The kinds in spite of which a detector has to be right."""
+"""Names of the mild kinds, which must not cause any false positive."""

@@ -1,7 +1,8 @@
-"""Steps that throw packets at members: from strangers, and with addresses of members forged.
+"""Steps that inject forged packets, from unknown addresses or with a member's spoofed address.
 
-What is here a plain cluster withstands. Forged goodbyes, deaths and newcomers it does not, and
-cannot without keys: they would belong here once there are some.
+Even an unencrypted cluster must withstand everything here. It cannot withstand forged leaves,
+deaths or joins that look current, because only encryption can authenticate them, so no step forges
+those.
 """
 
 from __future__ import annotations
@@ -37,16 +38,16 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.process import Process
 
 NEED_PACKETS: Final = frozenset({"cut-short", "bit-flips", "replay", "false-nacks"})
-"""Kinds that need the packets of the run."""
+"""The kinds that need the run's packets to be recorded."""
 
-STRANGER: Final = Address("stranger", 7946)
-"""Where somebody lives who is no member."""
+UNKNOWN_PEER: Final = Address("stranger", 7946)
+"""The address of a peer that is not a member."""
 
 _CODEC: Final = NativeCodec()
 _TWIN: Final = Address("twin", 7946)
 _GARBAGE_BYTES: Final = 200
 _TRIES: Final = 8
-"""Tries to damage a packet so that it is not valid any more; after them nothing is thrown."""
+"""Maximum attempts to corrupt a packet so that it is invalid. If all fail, nothing is injected."""
 _FORGED_AGES: Final = (0, 400, 5000, 60_000, AGE_MS_MAX)
 _STEPS_AHEAD: Final = 3
 
@@ -60,26 +61,29 @@ _MANY: Final[dict[str, Any]] = {
 }
 
 EVIDENCE: Final = Theme(**_MANY, weight=0.7)
-"""What liars say of others' silence to a detector that weighs evidence."""
+"""Forged accusations and nacks, aimed at the evidence detector."""
 
 PACKETS: Final = Theme(needs=Stage.present)
-"""Packets that make no sense, or come from the wrong one."""
+"""Packets that are malformed, meaningless, or from the wrong sender."""
 
 CLAIMS: Final = Theme(**_MANY)
-"""Claims of others that are old, invented, or ahead of their time."""
+"""Claims about other members that are stale, invented, or ahead of their incarnation."""
 
 
 def pack(*messages: Message) -> bytes:
-    """A packet."""
+    """Encode messages as one packet in the native wire format."""
     return _CODEC.pack([_CODEC.encode(message) for message in messages])
 
 
 def repeated(one: Callable[..., None]) -> Callable[..., None]:
-    """What a kind does that does ``one`` thing to the first member that a step names, as often as
-    its amount says, at random moments of its seconds and if the member runs then.
+    """Return the ``act`` of a kind that applies ``one`` repeatedly to the step's first member.
+
+    ``one`` is called ``step.amount`` times, at random moments within the step's duration. A call is
+    skipped if the member is down at that moment.
 
     Args:
-        one: takes the stage, the process, the step's generator, and the other members.
+        one: A function of the stage, the process, the step's random generator and the other named
+            members.
     """
 
     def act(stage: Stage, step: Step, victim: str, *others: str) -> None:
@@ -101,23 +105,27 @@ def repeated(one: Callable[..., None]) -> Callable[..., None]:
 
 @EVIDENCE.kind(
     "false-words",
-    "this many accusations with forged accusers, evidence and ages",
+    "a member receives this many accusations with forged accusers, evidence and ages",
     excused=Excused.EVERYBODY,
 )
 @repeated
 def _false_words(stage: Stage, victim: Process, rng: random.Random) -> None:
-    """Accusations in the name of members, of strangers and of the hearer itself, by evidence and
-    with ages that nobody can have told. Each is about a member that lives and can refute it.
+    """Inject an accusation with forged accusers, evidence and age.
+
+    The accusers may be members, unknown names or the recipient itself. The accused is always a
+    running member, which can refute the accusation.
     """
-    rows = victim.engine.members(all=True)
+    entries = victim.engine.members(all=True)
     present = set(stage.staying()) - {victim.name}
-    about = [row for row in rows if row.state is MemberState.ALIVE and row.name in present]
+    about = [
+        entry for entry in entries if entry.state is MemberState.ALIVE and entry.name in present
+    ]
     if len(about) < 2:
         return
     subject, source = rng.sample(about, 2)
-    gone = [row.name for row in rows if not row.is_active]
+    gone = [entry.name for entry in entries if not entry.is_active]
     odd = [victim.name, "nobody", "stranger", subject.name, *gone]
-    names = list(dict.fromkeys([*odd, *(row.name for row in about)]))
+    names = list(dict.fromkeys([*odd, *(entry.name for entry in about)]))
     others = [
         (name, int(rng.choice(list(Evidence))))
         for name in rng.sample(names, rng.randrange(len(names)))
@@ -133,10 +141,12 @@ def _false_words(stage: Stage, victim: Process, rng: random.Random) -> None:
     stage.simulation.inject(victim.name, pack(claim), source.address)
 
 
-@EVIDENCE.kind("false-nacks", "this many nacks of members that nobody asked")
+@EVIDENCE.kind("false-nacks", "a member receives this many forged nacks")
 @repeated
 def _false_nacks(stage: Stage, victim: Process, rng: random.Random) -> None:
-    """Nacks to requests that were really made, of strangers and of members that were not asked."""
+    """Inject a nack for the victim's latest indirect ping request, from a random member's
+    address.
+    """
     asked = (
         request.sequence
         for packet, sender, _ in reversed(stage.recorder.packets)
@@ -160,9 +170,12 @@ def _request_of(packet: bytes) -> IndirectPing | None:
 # -- packets ----------------------------------------------------------------------------
 
 
-def _thrown(name: str, about: str) -> Callable[[Callable[..., bytes | None]], None]:
-    """A kind by which packets arrive that a function makes out of the stage, the name of the victim
-    and a generator. They come from a stranger's address, or from that of a member.
+def _injecting(name: str, about: str) -> Callable[[Callable[..., bytes | None]], None]:
+    """Return a decorator that adds a kind which injects the packets built by the decorated
+    function.
+
+    The function takes the stage, the victim's name and a random generator. Each packet comes from
+    either an unknown address or a member's address.
     """
 
     def decorate(make: Callable[..., bytes | None]) -> None:
@@ -170,8 +183,8 @@ def _thrown(name: str, about: str) -> Callable[[Callable[..., bytes | None]], No
             packet = make(stage, victim.name, rng)
             if packet is not None:
                 others = [name for name in stage.names if name != victim.name]
-                is_strange = rng.random() < 0.5
-                source = STRANGER if is_strange else stage.addresses[rng.choice(others)]
+                is_unknown = rng.random() < 0.5
+                source = UNKNOWN_PEER if is_unknown else stage.addresses[rng.choice(others)]
                 stage.simulation.inject(victim.name, packet, source)
 
         PACKETS.add(name, about, repeated(one), weight=0.5, **_MANY)
@@ -180,7 +193,9 @@ def _thrown(name: str, about: str) -> Callable[[Callable[..., bytes | None]], No
 
 
 def _unless_valid(packet: bytes) -> bytes | None:
-    """Damage that makes another valid packet is forgery, which is not meant here."""
+    """Return the packet if it is invalid. Corruption that leaves it valid would be forgery
+    instead.
+    """
     try:
         _CODEC.unpack_untrusted(packet)
     except DecodeError:
@@ -188,12 +203,12 @@ def _unless_valid(packet: bytes) -> bytes | None:
     return None
 
 
-@_thrown("garbage", "this many packets of random bytes")
+@_injecting("garbage", "a member receives this many packets of random bytes")
 def _garbage(_stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
     return _unless_valid(rng.randbytes(rng.randrange(_GARBAGE_BYTES)))
 
 
-@_thrown("cut-short", "this many packets of the run without their ends")
+@_injecting("cut-short", "a member receives this many recorded packets, truncated")
 def _cut_short(stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
     if not stage.recorder.packets:
         return None
@@ -201,7 +216,7 @@ def _cut_short(stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
     return _unless_valid(packet[: rng.randrange(len(packet))])
 
 
-@_thrown("bit-flips", "this many packets of the run with a wrong bit")
+@_injecting("bit-flips", "a member receives this many recorded packets with one bit flipped")
 def _flipped(stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
     if not stage.recorder.packets:
         return None
@@ -215,7 +230,9 @@ def _flipped(stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
     return None
 
 
-@_thrown("later-version", "this many packets of other versions or with unknown codes")
+@_injecting(
+    "later-version", "a member receives this many packets with an unknown version or message code"
+)
 def _later_version(_stage: Stage, victim: str, rng: random.Random) -> bytes | None:
     if rng.random() < 0.5:
         packet = bytearray(pack(Ping(rng.getrandbits(32), victim, "stranger")))
@@ -225,49 +242,52 @@ def _later_version(_stage: Stage, victim: str, rng: random.Random) -> bytes | No
     return _CODEC.pack([bytes([0x83, code, rng.randrange(24), rng.randrange(24)])])
 
 
-@_thrown("oversized", "this many packets that are larger than any can be")
+@_injecting("oversized", "a member receives this many packets over the maximum size")
 def _oversized(_stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
     return bytes(PACKET_BYTES_MAX + rng.randint(1, 100))
 
 
-@_thrown("implausible", "this many accusations of impossible incarnations")
+@_injecting("implausible", "a member receives this many accusations with implausible incarnations")
 def _implausible(stage: Stage, victim: str, rng: random.Random) -> bytes | None:
-    """Far above any incarnation that anybody can have reached, also of the victim."""
+    """Build an accusation far above any incarnation that a member, even the victim, can reach."""
     low = 2_000_000_000 + INCARNATION_JUMP_MAX
     incarnation = rng.choice((low, 2**40, 2**50, INCARNATION_MAX))
     claim = rng.choice((Suspect, Dead))
     subject, accuser = rng.sample([name for name in stage.names if name != victim], 2)
     if incarnation > INCARNATION_JUMP_MAX + low and rng.random() < 0.5:
-        subject = victim  # which may outbid the lower ones
+        subject = victim  # the victim could refute the lower incarnations
     return pack(claim(incarnation, subject, accuser))
 
 
-@_thrown("forged-answers", "this many answers to questions that nobody asked")
+@_injecting("forged-answers", "a member receives this many unsolicited acks and nacks")
 def _forged_answer(_stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
     number = rng.getrandbits(32)
     return pack(Ack(number) if rng.random() < 0.5 else Nack(number))
 
 
-@_thrown("foreign-pings", "this many pings for others and requests of strangers")
+@_injecting(
+    "foreign-pings",
+    "a member receives this many misdirected pings and ping-reqs from an unknown peer",
+)
 def _foreign_ping(stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
     number = rng.getrandbits(32)
     if rng.random() < 0.5:
         return pack(Ping(number, rng.choice(stage.names), "stranger"))
     target = rng.choice(stage.names)
-    where = rng.choice((stage.addresses[target], STRANGER))
+    where = rng.choice((stage.addresses[target], UNKNOWN_PEER))
     return pack(IndirectPing(number, target, where, "stranger", rng.randint(0, 5000)))
 
 
 @PACKETS.kind(
     "replay",
-    "this many packets of the run arrive once more",
+    "this many recorded packets are delivered again",
     amount=(1.0, 10_000.0),
     amounts=(5.0, 100.0),
     counts=True,
     durations=(0.0, 10.0),
 )
 def _replay(stage: Stage, step: Step) -> None:
-    """They go where they went, and come from where they came."""
+    """Replay recorded packets with their original source and destination."""
     rng = stage.rng(step)
     simulation = stage.simulation
 
@@ -286,7 +306,7 @@ def _replay(stage: Stage, step: Step) -> None:
 
 @PACKETS.kind(
     "twin",
-    "the first member hears this many times that the second lives at another address",
+    "the first member receives this many claims that the second has another address",
     names=(2, 2),
     amount=(1.0, 1000.0),
     amounts=(2.0, 10.0),
@@ -296,33 +316,35 @@ def _replay(stage: Stage, step: Step) -> None:
     weight=1.6,
 )
 @repeated
-def _twin(stage: Stage, hearer: Process, rng: random.Random, subject: str) -> None:
-    """The second is there and answers when it is asked, so nothing must change but that people are
-    told.
+def _twin(stage: Stage, recipient: Process, rng: random.Random, subject: str) -> None:
+    """Inject a claim that ``subject`` is alive at another address.
+
+    The real member still answers at its own address, so the only effect must be a report of the
+    name conflict.
     """
-    row = hearer.engine.member(subject)
-    if row is not None and row.state is MemberState.ALIVE:
+    entry = recipient.engine.member(subject)
+    if entry is not None and entry.state is MemberState.ALIVE:
         voucher = rng.choice(("", *stage.staying()))
-        alive = Alive(row.incarnation + 1, subject, _TWIN, row.meta, row.versions, voucher)
-        stage.simulation.inject(hearer.name, pack(alive), _TWIN)
+        alive = Alive(entry.incarnation + 1, subject, _TWIN, entry.meta, entry.versions, voucher)
+        stage.simulation.inject(recipient.name, pack(alive), _TWIN)
 
 
 @PACKETS.kind(
     "slander",
-    "the first member hears that the third suspects the second, which is not true",
+    "the first member receives a forged claim that the third suspects the second",
     names=(3, 3),
 )
-def _slander(stage: Stage, _step: Step, hearer: str, subject: str, accuser: str) -> None:
-    """It is for the second to refute."""
-    held = stage.present(hearer).engine.member(subject)
+def _slander(stage: Stage, _step: Step, recipient: str, subject: str, accuser: str) -> None:
+    """Inject a false suspicion, which ``subject`` has to refute."""
+    held = stage.present(recipient).engine.member(subject)
     if held is None or held.state is not MemberState.ALIVE:
-        raise SkipStep(f"{hearer} does not hold {subject} for alive")
+        raise SkipStep(f"{recipient} does not hold {subject} for alive")
     if len(stage.present(subject).active_names()) < 2:
-        # Its joins have failed so far. Every accuser is a stranger to it, and a stranger gets
-        # no more bytes than it sent: a refutation is too long.
+        # The subject's joins have failed so far, so every accuser is an unknown peer to it. An
+        # unknown peer gets no more bytes than it sent, which is too few for a refutation.
         raise SkipStep(f"{subject} knows nobody whom it could answer")
     claim = Suspect(held.incarnation, subject, accuser)
-    stage.simulation.inject(hearer, pack(claim), stage.addresses[accuser])
+    stage.simulation.inject(recipient, pack(claim), stage.addresses[accuser])
 
 
 # -- claims -----------------------------------------------------------------------------
@@ -330,7 +352,7 @@ def _slander(stage: Stage, _step: Step, hearer: str, subject: str, accuser: str)
 
 @CLAIMS.kind(
     "hearsay",
-    "this many old, invented or early claims about others reach a member",
+    "a member receives this many stale, invented or premature claims about others",
     amounts=(5.0, 40.0),
     durations=(2.0, 20.0),
     excused=Excused.EVERYBODY,
@@ -338,36 +360,38 @@ def _slander(stage: Stage, _step: Step, hearer: str, subject: str, accuser: str)
 )
 @repeated
 def _hearsay(stage: Stage, victim: Process, rng: random.Random) -> None:
-    """Claims that a plain cluster must be able to live with, as links repeat and delay packets and
-    members may be wrong: about whomever the victim holds at that time.
+    """Inject a stale or false claim about a member that is in the victim's table.
+
+    Even an unencrypted cluster must tolerate such claims, because links duplicate and delay
+    packets, and members can be wrong.
     """
-    others = [row for row in victim.engine.members(all=True) if row.name != victim.name]
-    active = [row for row in others if row.is_active]
+    others = [entry for entry in victim.engine.members(all=True) if entry.name != victim.name]
+    active = [entry for entry in others if entry.is_active]
     if len(active) < 2:
         return
-    # Rows in another state than alive are rare, and it is with them that rules differ.
-    odd = [row for row in others if row.state is not MemberState.ALIVE]
-    row = rng.choice(odd if odd and rng.random() < 0.7 else others)
-    accuser = rng.choice([each for each in active if each is not row])
-    stage.simulation.inject(victim.name, pack(_claim(rng, row, accuser)), accuser.address)
+    # Prefer entries that are not alive: they are rare, and the rules differ most for them.
+    odd = [entry for entry in others if entry.state is not MemberState.ALIVE]
+    entry = rng.choice(odd if odd and rng.random() < 0.7 else others)
+    accuser = rng.choice([each for each in active if each is not entry])
+    stage.simulation.inject(victim.name, pack(_claim(rng, entry, accuser)), accuser.address)
 
 
-def _claim(rng: random.Random, row: Member, accuser: Member) -> Claim:
-    ahead = row.incarnation + rng.randint(1, _STEPS_AHEAD)
-    behind = max(1, row.incarnation - rng.randint(1, _STEPS_AHEAD))
-    if row.state is MemberState.SUSPECT:
+def _claim(rng: random.Random, entry: Member, accuser: Member) -> Claim:
+    ahead = entry.incarnation + rng.randint(1, _STEPS_AHEAD)
+    behind = max(1, entry.incarnation - rng.randint(1, _STEPS_AHEAD))
+    if entry.state is MemberState.SUSPECT:
         who = rng.choice((accuser.name, "nobody"))
-        return Suspect(rng.choice((row.incarnation, ahead)), row.name, who)
-    if row.state is MemberState.FAILED:
-        return rng.choice((Suspect, Dead))(ahead, row.name, accuser.name)
-    if row.state is MemberState.LEFT:
-        return Dead(rng.choice((row.incarnation, ahead)), row.name, accuser.name)
+        return Suspect(rng.choice((entry.incarnation, ahead)), entry.name, who)
+    if entry.state is MemberState.FAILED:
+        return rng.choice((Suspect, Dead))(ahead, entry.name, accuser.name)
+    if entry.state is MemberState.LEFT:
+        return Dead(rng.choice((entry.incarnation, ahead)), entry.name, accuser.name)
     lie = rng.randrange(4)
     if lie == 0:
-        return Dead(behind, row.name, row.name)
+        return Dead(behind, entry.name, entry.name)
     if lie == 1:
-        return Dead(behind, row.name, accuser.name)
+        return Dead(behind, entry.name, accuser.name)
     if lie == 2:
-        return Suspect(row.incarnation + INCARNATION_JUMP_MAX + 1, row.name, accuser.name)
-    far = row.incarnation + rng.choice((INCARNATION_JUMP_MAX + 1, INCARNATION_JUMP_MAX + 1))
-    return Alive(far, row.name, row.address, row.meta, row.versions)
+        return Suspect(entry.incarnation + INCARNATION_JUMP_MAX + 1, entry.name, accuser.name)
+    far = entry.incarnation + rng.choice((INCARNATION_JUMP_MAX + 1, INCARNATION_JUMP_MAX + 1))
+    return Alive(far, entry.name, entry.address, entry.meta, entry.versions)

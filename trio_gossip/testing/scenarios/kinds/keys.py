@@ -1,6 +1,6 @@
-"""Steps with the keys of a sealed cluster: rotations, members that are away meanwhile, wrong files.
+"""Key management steps: rotations, members that miss a rotation, and wrong key files.
 
-In a plain cluster they make no sense and are skipped.
+These steps are skipped in an unencrypted cluster.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.sealing import NodeSeal, Sealing
 
 RETRY_SECONDS: Final = 3.0
-"""After which an operator repeats what was refused or is incomplete."""
+"""Delay before the simulated operator retries a refused or incomplete operation."""
 
 KEY_BYTES: Final = 32
-"""Of a new key."""
+"""Length of a new key."""
 
-_LOOK_SECONDS: Final = 0.25
+_POLL_SECONDS: Final = 0.25
 
 ROTATIONS: Final = Theme(
     names=(2, 2), amount=(0.0, 60.0), amounts=(0.1, 3.0), durations=(10.0, 45.0), weight=8.0
 )
-"""All there is to do with keys."""
+"""All steps that involve keys."""
 
 
 def _seal_of(process: Process) -> NodeSeal:
@@ -47,21 +47,22 @@ def _sealing(stage: Stage) -> Sealing:
     return stage.simulation.sealing
 
 
-def _work(stage: Stage, name: str, secret: bytes, pause: float) -> Iterator[float]:
-    """An operator who installs, uses and removes, and begins anew with whatever went wrong.
+def _run_rotation(stage: Stage, name: str, secret: bytes, pause: float) -> Iterator[float]:
+    """Simulate an operator who rotates keys: install the new key, use it, then remove the old keys.
 
-    Should the member on which it works go away, it goes on with another one. It works on none
-    that misses somebody, and waits if all do. It never gives up before the step ends; a half of
-    a rotation locks nobody out.
+    After any failure, the operator starts again from ``install``. If its member goes away, the
+    operator continues on another. It never works on a member whose table lacks a running member,
+    and waits if all tables do. It does not give up before the step ends, and a half-finished
+    rotation locks nobody out.
 
     Args:
-        stage: the cluster.
-        name: the member to begin with.
-        secret: the new key.
-        pause: seconds between two operations.
+        stage: The simulated cluster.
+        name: The member to start on.
+        secret: The new key.
+        pause: The seconds between two operations.
 
     Yields:
-        Seconds after which it wants to go on.
+        The seconds to wait before resuming the generator.
     """
     seal = _seal_of(stage.running(name))
     new = seal.identify(secret)
@@ -70,11 +71,11 @@ def _work(stage: Stage, name: str, secret: bytes, pause: float) -> Iterator[floa
     while operations:
         process = _operator(stage, name, known)
         if process is None:
-            yield _LOOK_SECONDS
+            yield _POLL_SECONDS
             continue
         token = stage.simulation.keys(process.name, *operations[0])
         while (complete := process.results.get(token)) is None and process.running:
-            yield _LOOK_SECONDS
+            yield _POLL_SECONDS
         report = None if complete is None or complete.error else complete.result
         if not isinstance(report, KeyReport):
             operations = [("install", secret)]
@@ -93,9 +94,11 @@ def _work(stage: Stage, name: str, secret: bytes, pause: float) -> Iterator[floa
 
 
 def _operator(stage: Stage, name: str, known: set[str]) -> Process | None:
-    """The member that was named, or another one with keys of this cluster. A change has to reach
-    all that must have it. A member that is not counted is not asked: others that count it could not
-    open what it seals from then on, and would declare it failed.
+    """Choose the member to run a key operation on: ``name``, or another with this cluster's keys.
+
+    A key change must reach every member, and only the members in the chosen member's table are
+    asked. Peers that still list a skipped member could no longer decrypt its packets, and would
+    declare it failed. So return None if every candidate's table lacks a member that is not excused.
     """
     covers = stage.simulation.excuses.covers
     for each in filter(stage.is_present, (name, *stage.staying())):
@@ -108,10 +111,11 @@ def _operator(stage: Stage, name: str, known: set[str]) -> Process | None:
 
 
 def hand_over_files(stage: Stage) -> None:
-    """Do what is left for a person to do: restart locked-out members with the others' key file.
+    """Restart locked-out members with the other members' key file, as a human operator would have
+    to.
 
-    Removed keys are in no key file. So nobody can bring up a member that was away during a rotation
-    when all who knew its key have restarted since.
+    Removed keys are not stored in key files. So a member that missed a rotation cannot be brought
+    up to date once all members that knew its key have restarted.
     """
     sealing, processes = stage.simulation.sealing, stage.simulation.processes
     if sealing is None or not processes:
@@ -124,7 +128,8 @@ def hand_over_files(stage: Stage) -> None:
         if name not in stage.addresses:
             continue  # a newcomer that is about to leave
         mine = seal.key_ids[0]
-        # Two that were away together know the key of each other, and that brings up neither.
+        # Two members that missed a rotation together know each other's key, but that brings neither
+        # up to date.
         if mine != common and not any(
             other.key_ids[0] == common and other.brings_up(mine) for other in seals.values()
         ):
@@ -144,13 +149,15 @@ def _both(first: Undo, second: Undo) -> Undo:
 
 @ROTATIONS.kind(
     "rotate-keys",
-    "a member gives all a new key, with this many seconds between the operations",
+    "a member rotates the cluster's key, with this many seconds between operations",
     names=(1, 1),
     gentle_most=4,
 )
 def _rotate(stage: Stage, step: Step, name: str) -> Undo:
-    """Skipped while another rotation goes on, and while members have different keys: rotating on
-    both sides of a partition would split the cluster.
+    """Start a key rotation.
+
+    The step is skipped during another rotation, and while members have incompatible keys, because
+    rotating on both sides of a partition would split the cluster.
     """
     seal = _seal_of(stage.present(name))
     if stage.rotation is not None:
@@ -159,28 +166,30 @@ def _rotate(stage: Stage, step: Step, name: str) -> Undo:
         ids = _seal_of(process).key_ids
         if ids[0] not in seal.key_ids or seal.key_ids[0] not in ids:
             raise SkipStep(f"{process.name} has other keys")
-    work = _work(stage, name, stage.rng(step).randbytes(KEY_BYTES), step.amount)
-    stage.rotation = work
+    rotation = _run_rotation(stage, name, stage.rng(step).randbytes(KEY_BYTES), step.amount)
+    stage.rotation = rotation
 
     def end() -> None:
-        if stage.rotation is work:
+        if stage.rotation is rotation:
             stage.rotation = None
 
-    def go_on() -> None:
-        if stage.rotation is work:
-            delay = next(work, None)
+    def resume() -> None:
+        if stage.rotation is rotation:
+            delay = next(rotation, None)
             if delay is None:
                 end()
             else:
-                stage.simulation.at(delay, go_on)
+                stage.simulation.at(delay, resume)
 
-    go_on()
+    resume()
     return end
 
 
-@ROTATIONS.kind("rotate-while-crashed", "the same, while a second member is down", gentle_most=2)
+@ROTATIONS.kind(
+    "rotate-while-crashed", "like rotate-keys, while a second member is down", gentle_most=2
+)
 def _while_crashed(stage: Stage, step: Step, operator: str, away: str) -> Undo:
-    """The second member comes back with the keys it had."""
+    """Rotate keys while ``away`` is down. That member restarts with its old keys."""
     stage.present(operator)
     stage.may_crash(away)
     end = _rotate(stage, step, operator)
@@ -190,7 +199,7 @@ def _while_crashed(stage: Stage, step: Step, operator: str, away: str) -> Undo:
 
 @ROTATIONS.kind(
     "rotate-while-cut-off",
-    "the same, while nothing reaches a second member, nor comes from it",
+    "like rotate-keys, while a second member is partitioned from all others",
     excused=Excused.EVERYBODY,
 )
 def _while_cut_off(stage: Stage, step: Step, operator: str, away: str) -> Undo:
@@ -201,10 +210,12 @@ def _while_cut_off(stage: Stage, step: Step, operator: str, away: str) -> Undo:
 
 
 @ROTATIONS.kind(
-    "rotate-while-paused", "the same, while a second member is stopped", excused=Excused.MEMBERS
+    "rotate-while-paused",
+    "like rotate-keys, while a second member is paused",
+    excused=Excused.MEMBERS,
 )
 def _while_paused(stage: Stage, step: Step, operator: str, away: str) -> Undo:
-    """At the end the second member gets all that waited for it."""
+    """Rotate keys while ``away`` is paused. On resuming, that member receives its whole backlog."""
     stage.present(operator)
     stage.present(away)
     end = _rotate(stage, step, operator)
@@ -213,7 +224,7 @@ def _while_paused(stage: Stage, step: Step, operator: str, away: str) -> Undo:
 
 @ROTATIONS.kind(
     "wrong-key",
-    "crash, come back with the key of another cluster, and then with its own again",
+    "a process restarts with another cluster's key, and later with its own keys again",
     names=(1, 1),
     amount=NOTHING,
     amounts=NOTHING,

@@ -1,4 +1,4 @@
-"""Steps that change what lies between members: losses, delays, cuts, clogs, broken streams."""
+"""Network faults: packet loss, delay, partitions, clogged links and broken streams."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from itertools import permutations, product
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip.testing.scenarios.kind import ANY_NUMBER, Excused, Theme
-from trio_gossip.testing.scenarios.step import WAYS_LEAST, SkipStep
+from trio_gossip.testing.scenarios.step import RELAYS_MIN, SkipStep
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
@@ -15,28 +15,28 @@ if TYPE_CHECKING:
     from trio_gossip.testing.scenarios.step import Stage, Step, Undo
 
 LOSS_MILD: Final = 0.1
-"""Share of lost packets up to which a detector has to be right."""
+"""Highest fraction of lost packets that must not cause any false positive."""
 
 CLOG_MILD_SECONDS: Final = 1.0
-"""A clog of everything that one member sends is like a pause of it: this much is harmless."""
+"""Longest harmless clog. Holding back all that a member sends is like pausing the member."""
 
 PACKETS: Final = Theme(amount=(0.0, 1.0), durations=(1.0, 30.0))
-"""What links do to packets: loss, doubling, disorder, delay, damage."""
+"""Packet faults: loss, duplication, reordering, delay and corruption."""
 
 CUTS: Final = Theme(names=(1, 1), durations=(2.0, 60.0), excused=Excused.EVERYBODY)
-"""What keeps members apart: cuts of one direction, partitions of several shapes, clogs."""
+"""Connectivity faults: one-way cuts, partitions of several shapes, and clogs."""
 
 STREAMS: Final = Theme(amount=(0.0, 1.0), amounts=(0.1, 1.0), durations=(5.0, 40.0), gentle_most=2)
-"""What disturbs streams. Datagrams still work, so that none of it alone excuses a false failure."""
+"""Stream faults. Datagrams still work, so none of these alone excuses a false positive."""
 
 
 def _layer(field: str) -> Callable[[Stage, Step], Undo]:
-    """The amount is a field of the faults of all links."""
+    """Return an ``act`` that applies the step's amount to the fault ``field`` of all links."""
     return lambda stage, step: stage.layers.add(**{field: step.amount})
 
 
 def _mild_layer(field: str) -> Callable[[Stage, Step], Undo]:
-    """The same, but together with what is lost already it must not be more than is mild."""
+    """Return an ``act`` like :func:`_layer` that skips the step if total loss would not be mild."""
 
     def act(stage: Stage, step: Step) -> Undo:
         loss = stage.layers.loss_with(**{field: step.amount})
@@ -49,7 +49,7 @@ def _mild_layer(field: str) -> Callable[[Stage, Step], Undo]:
 
 PACKETS.add(
     "loss",
-    "all links lose a share of packets, at most a tenth in all",
+    "all links lose this fraction of packets, at most 10% in total",
     _mild_layer("loss"),
     amount=(0.0, LOSS_MILD),
     amounts=(0.01, 0.05),
@@ -57,31 +57,34 @@ PACKETS.add(
 )
 PACKETS.add(
     "heavy-loss",
-    "all links lose a share of packets",
+    "all links lose this fraction of packets",
     _layer("loss"),
     amounts=(0.15, 0.6),
     excused=Excused.EVERYBODY,
 )
 PACKETS.add(
     "burst-loss",
-    "packets begin bursts of losses with this chance",
+    "each packet starts a burst of losses with this probability",
     _mild_layer("burst"),
     amount=(0.0, 0.01),
-    amounts=(0.001, 0.003),  # bursts are of one link, and a link has few packets
+    amounts=(0.001, 0.003),  # bursts are per link, and a link carries few packets
     gentle_most=1,
 )
 PACKETS.add(
-    "duplication", "a share of packets arrives twice", _layer("duplicate"), amounts=(0.05, 0.5)
+    "duplication",
+    "this fraction of packets is duplicated",
+    _layer("duplicate"),
+    amounts=(0.05, 0.5),
 )
 PACKETS.add(
     "reordering",
-    "a share of packets is held back for up to 50 ms",
+    "this fraction of packets is held back for up to 50 ms",
     _layer("reorder"),
     amounts=(0.05, 0.5),
 )
 PACKETS.add(
     "heavy-tail",
-    "a share of packets takes a delay with a heavy tail, up to 3 s",
+    "this fraction of packets gets a heavy-tailed delay of up to 3 s",
     _layer("tail"),
     amounts=(0.02, 0.3),
 )
@@ -89,7 +92,7 @@ PACKETS.add(
 
 @PACKETS.kind(
     "delay",
-    "all packets take up to this many seconds longer",
+    "all packets are delayed by up to this many seconds",
     amount=(0.0, 0.1),
     amounts=(0.005, 0.05),
     gentle_most=2,
@@ -100,7 +103,7 @@ def _delay(stage: Stage, step: Step) -> Undo:
 
 PACKETS.add(
     "corruption",
-    "a share of packets is changed on its way; what is left well-formed is dropped",
+    "this fraction of packets is corrupted; those that remain well-formed are dropped",
     _mild_layer("corrupt"),
     amount=(0.0, LOSS_MILD),
     amounts=(0.005, 0.03),
@@ -108,7 +111,7 @@ PACKETS.add(
 )
 PACKETS.add(
     "truncation",
-    "a share of packets arrives without its end",
+    "this fraction of packets is truncated",
     _mild_layer("truncate"),
     amount=(0.0, LOSS_MILD),
     amounts=(0.005, 0.03),
@@ -118,7 +121,7 @@ PACKETS.add(
 
 @PACKETS.kind(
     "mtu",
-    "packets of more than this many bytes vanish",
+    "packets of more than this many bytes are dropped",
     amount=(1.0, 65507.0),
     amounts=(300.0, 1300.0),
     excused=Excused.EVERYBODY,
@@ -129,7 +132,7 @@ def _mtu(stage: Stage, step: Step) -> Undo:
 
 @PACKETS.kind(
     "lossy-link",
-    "one direction of one link loses a share of packets and delays others",
+    "one direction of one link loses this fraction of packets and delays others",
     names=(2, 2),
     amounts=(0.2, 0.9),
     gentle_most=1,
@@ -139,19 +142,19 @@ def _lossy_link(stage: Stage, step: Step, source: str, target: str) -> Undo:
 
 
 def _all_but(stage: Stage, names: Collection[str]) -> list[str]:
-    """All others who may be hit: members of the scenario, and those that came in a storm."""
+    """Return all members except ``names``, including newcomers that steps have added."""
     return sorted({*stage.names, *stage.simulation.processes}.difference(names))
 
 
 def both_ways(ours: Collection[str], theirs: Collection[str]) -> Iterator[tuple[str, str]]:
-    """Both directions of all links between two sides."""
+    """Yield both directions of every link between two sides."""
     yield from product(ours, theirs)
     yield from product(theirs, ours)
 
 
 @CUTS.kind(
     "one-way-cut",
-    "nothing of the first member reaches the second",
+    "nothing that the first member sends reaches the second",
     names=(2, 2),
     excused=Excused.NOBODY,
     gentle_most=1,
@@ -160,49 +163,51 @@ def _one_way(stage: Stage, step: Step, source: str, target: str) -> Undo:
     if not stage.may_err(step):
         if stage.simulation.links.cut_pairs:
             raise SkipStep("another link is cut")
-        if len(stage.lasting()) < 2 + WAYS_LEAST:
+        if len(stage.lasting()) < 2 + RELAYS_MIN:
             raise SkipStep("too few can pass on what does not get through")
     return stage.layers.cut([(source, target)])
 
 
-@CUTS.kind(
-    "halves", "the named members on one side, all others on the other", names=(1, ANY_NUMBER)
-)
+@CUTS.kind("halves", "the named members are partitioned from all others", names=(1, ANY_NUMBER))
 def isolate(stage: Stage, _step: Step, *ours: str) -> Undo:
-    """Keep the named members apart from all others."""
+    """Partition the named members from all others."""
     return stage.layers.cut(both_ways(ours, _all_but(stage, ours)))
 
 
-CUTS.add("isolated", "one member on its own", isolate)
+CUTS.add("isolated", "one member is partitioned from all others", isolate)
 
 
-@CUTS.kind("bridge", "two sides, and the first named member reaches both", names=(2, ANY_NUMBER))
+@CUTS.kind(
+    "bridge",
+    "the cluster is split in two, and only the first named member reaches both sides",
+    names=(2, ANY_NUMBER),
+)
 def _bridge(stage: Stage, step: Step, _middle: str, *ours: str) -> Undo:
     return stage.layers.cut(both_ways(ours, _all_but(stage, step.names)))
 
 
-@CUTS.kind("ring", "everybody reaches only two neighbours", names=(0, 0))
+@CUTS.kind("ring", "each member reaches only its two neighbours", names=(0, 0))
 def _ring(stage: Stage, _step: Step) -> Undo:
-    """In the order of names."""
+    """Cut all links except those between neighbours in the order of their names."""
     cast = _all_but(stage, ())
     near = {(one, cast[at - 1]) for at, one in enumerate(cast)}
     near |= {(other, one) for one, other in near}
     return stage.layers.cut(pair for pair in permutations(cast, 2) if pair not in near)
 
 
-@CUTS.kind("deaf", "one member receives nothing, and still sends")
+@CUTS.kind("deaf", "one member receives nothing, but can still send")
 def _deaf(stage: Stage, _step: Step, victim: str) -> Undo:
     return stage.layers.cut((other, victim) for other in _all_but(stage, [victim]))
 
 
-@CUTS.kind("mute", "one member receives, and nothing that it sends arrives")
+@CUTS.kind("mute", "one member can receive, but nothing that it sends arrives")
 def _mute(stage: Stage, _step: Step, victim: str) -> Undo:
     return stage.layers.cut((victim, other) for other in _all_but(stage, [victim]))
 
 
 @CUTS.kind(
     "clog",
-    "what one member sends is held back, and then comes at once",
+    "everything that one member sends is held back, then delivered all at once",
     seconds=(0.0, CLOG_MILD_SECONDS),
     durations=(0.1, CLOG_MILD_SECONDS),
     excused=Excused.NOBODY,
@@ -217,7 +222,7 @@ def _clog(stage: Stage, step: Step, victim: str) -> Undo:
 
 @CUTS.kind(
     "swizzle",
-    "links of several members clog one after the other and open in another order",
+    "the links of several members clog one by one, and reopen in a different order",
     names=(1, ANY_NUMBER),
     durations=(2.0, 20.0),
 )
@@ -232,20 +237,24 @@ def _swizzle(stage: Stage, step: Step, *victims: str) -> Undo:
     return lambda: simulation.links.forget_clogs(simulation.now)
 
 
-STREAMS.add("streams-refused", "a share of new streams is refused", _layer("dial_refuse"))
-STREAMS.add("streams-hung", "a share of new streams never opens", _layer("dial_hang"))
+STREAMS.add("streams-refused", "this fraction of new streams is refused", _layer("dial_refuse"))
+STREAMS.add("streams-hung", "this fraction of new streams never opens", _layer("dial_hang"))
 STREAMS.add(
-    "streams-cut", "a share of what is sent by stream breaks it in the middle", _layer("stream_cut")
+    "streams-cut", "this fraction of stream writes breaks the stream partway", _layer("stream_cut")
 )
 
 
 @STREAMS.kind(
     "firewall",
-    "all idle streams end at one moment; or are reset, and a share of new ones is refused",
+    "all idle streams are reset and this fraction of new ones is refused; 0 closes them cleanly",
     amounts=(0.0, 1.0),
 )
 def _firewall(stage: Stage, step: Step) -> Undo:
-    """A proxy closes them in order; a firewall resets them, and refuses new ones for a while."""
+    """End all idle streams.
+
+    With an amount of 0, they are closed cleanly, as by a proxy. Otherwise they are reset, as by a
+    firewall, and that fraction of new streams is refused until the step ends.
+    """
     undo = stage.layers.add(dial_refuse=step.amount)
     stage.simulation.break_idle_streams(in_order=not step.amount)
     return undo

@@ -1,4 +1,4 @@
-"""Steps that end, begin and disturb processes: crashes, restarts, leaves, pauses, wrong clocks."""
+"""Process faults: crashes, restarts, leaves, pauses and clock errors."""
 
 from __future__ import annotations
 
@@ -15,57 +15,59 @@ if TYPE_CHECKING:
     from trio_gossip.testing.scenarios.step import Step, Undo
 
 STORM_MAX: Final = 64
-"""Members that one storm of joins may bring."""
+"""Maximum number of newcomers in one join storm."""
 
 HIGH_INCARNATION: Final = 2**32 - 2
-"""Two refutations more do not fit 32 bits."""
+"""An incarnation that overflows 32 bits after two more refutations."""
 
-BELIEVED_SECONDS: Final = 30.0
-"""Most by which a clock is behind for versioned state: further back it takes all that others write
-for a fault of their clocks (``StateLimits.clock_skew_ms``)."""
+CLOCK_BEHIND_SECONDS: Final = 30.0
+"""Maximum seconds by which the clock of replicated state is set back. A member that is further
+behind would treat all of its peers' writes as clock errors (``StateLimits.clock_skew_ms``).
+"""
 
 PAUSE_MILD_SECONDS: Final = 1.5
-"""A pause up to this long harms nobody: a suspicion lasts longer."""
+"""Longest harmless pause. Any suspicion lasts longer than this."""
 
 STALL_SECONDS: Final = 9.0
-"""Longest pause that is drawn as a stall: the default profile forgives ten seconds."""
+"""Longest random ``stall``. The default profile tolerates ten seconds."""
 
 SILENT_SECONDS: Final = 7.5
-"""Longest silence of a network that is drawn: ``Config.safe`` forgives eight seconds."""
+"""Longest random ``nic-stall``. ``Config.safe`` tolerates eight seconds."""
 
 CRAWL_INBOX: Final = 16
-"""Packets that may wait for a process that crawls: a small socket buffer."""
+"""Inbox size, in packets, of a process during a ``crawl`` step. It models a small socket buffer."""
 
 _DOWN: Final = (0.05, 45.0)
-"""From a quick restart, which nobody notices, to one after the member was forgotten."""
+"""Range of downtimes: from a restart that nobody notices to one after the member was reaped."""
 
-LIVES: Final = Theme(names=(1, 1), needs=Stage.may_crash)
-"""What ends and begins lives."""
+LIFECYCLE: Final = Theme(names=(1, 1), needs=Stage.may_crash)
+"""Steps that end and start processes."""
 
 CLOCKS: Final = Theme(names=(1, 1), needs=Stage.running)
-"""What disturbs one process in its running."""
+"""Steps that pause or slow a process, or disturb its clock."""
 
 OUTAGES: Final = Theme(names=(1, 1))
-"""Of what the detector that weighs evidence promises something: processes that stand still, hosts
-that are gone or silent for a moment."""
+"""Outages for which the evidence detector gives guarantees: paused processes, and hosts that are
+lost or briefly silent.
+"""
 
 
-@LIVES.kind(
-    "crash", "a process ends without a word and does not come back", gentle_most=2, weight=1.5
-)
+@LIFECYCLE.kind("crash", "a process crashes and does not restart", gentle_most=2, weight=1.5)
 def _crash(stage: Stage, _step: Step, name: str) -> None:
     stage.simulation.crash(name)
 
 
-@LIVES.kind("restart", "crash and come back with a higher incarnation", durations=_DOWN)
+@LIFECYCLE.kind(
+    "restart", "a process crashes and restarts with a higher incarnation", durations=_DOWN
+)
 def _restart(stage: Stage, step: Step, name: str) -> Undo:
     stage.simulation.crash(name)
     return lambda: stage.start(name, stage.rng(step))
 
 
-@LIVES.kind(
+@LIFECYCLE.kind(
     "restart-lost",
-    "crash and come back with incarnation 1",
+    "a process crashes and restarts with incarnation 1",
     durations=_DOWN,
     excused=Excused.MEMBERS,
 )
@@ -74,47 +76,47 @@ def _restart_lost(stage: Stage, step: Step, name: str) -> Undo:
     return lambda: stage.start(name, stage.rng(step), incarnation=1)
 
 
-@LIVES.kind(
+@LIFECYCLE.kind(
     "restart-back",
-    "crash and come back on a wall clock that is behind by this many seconds",
+    "a process crashes and restarts with its wall clock this many seconds behind",
     amount=(0.0, 1e10),
     amounts=(1.0, 1e6),
     durations=_DOWN,
     excused=Excused.MEMBERS,
 )
 def _restart_back(stage: Stage, step: Step, name: str) -> Undo:
-    """Versioned state reads that clock, too."""
+    """Restart a member with its wall clock set back, which also affects replicated state."""
     stage.simulation.crash(name)
     simulation = stage.simulation
 
-    def back() -> None:
+    def undo() -> None:
         incarnation = max(1, WALL_CLOCK + int(simulation.now - step.amount))
-        simulation.wall_offset = -min(step.amount, BELIEVED_SECONDS)
+        simulation.wall_offset = -min(step.amount, CLOCK_BEHIND_SECONDS)
         stage.start(name, stage.rng(step), incarnation=incarnation)
         simulation.wall_offset = 0.0
 
-    return back
+    return undo
 
 
-@LIVES.kind(
+@LIFECYCLE.kind(
     "restart-high",
-    "crash and come back with an incarnation at the end of 32 bits",
+    "a process crashes and restarts with an incarnation just below 2^32",
     durations=_DOWN,
     weight=0.7,
 )
 def _restart_high(stage: Stage, step: Step, name: str) -> Undo:
     stage.simulation.crash(name)
 
-    def back() -> None:
+    def undo() -> None:
         incarnation = max(stage.kept_incarnation(name), HIGH_INCARNATION)
         stage.start(name, stage.rng(step), incarnation=incarnation)
 
-    return back
+    return undo
 
 
-@LIVES.kind(
+@LIFECYCLE.kind(
     "move",
-    "crash and come back at another address, with this port",
+    "a process crashes and restarts at another address, with this port",
     amount=(1.0, 60_000.0),
     amounts=(8000.0, 9000.0),
     durations=_DOWN,
@@ -122,7 +124,7 @@ def _restart_high(stage: Stage, step: Step, name: str) -> Undo:
 def _move(stage: Stage, step: Step, name: str) -> Undo:
     stage.simulation.crash(name)
 
-    def back() -> None:
+    def undo() -> None:
         taken = [process.address for process in stage.simulation.processes.values()]
         host, port = stage.addresses[name].host, int(step.amount)
         while (address := Address(host, port)) in taken:
@@ -130,12 +132,12 @@ def _move(stage: Stage, step: Step, name: str) -> Undo:
         stage.addresses[name] = address
         stage.start(name, stage.rng(step))
 
-    return back
+    return undo
 
 
-@LIVES.kind(
+@LIFECYCLE.kind(
     "packet-limit",
-    "crash and come back with this many bytes in a packet",
+    "a process crashes and restarts with a packet size limit of this many bytes",
     amount=(900.0, 65507.0),
     amounts=(900.0, 1500.0),
     durations=_DOWN,
@@ -145,9 +147,9 @@ def _packet_limit(stage: Stage, step: Step, name: str) -> Undo:
     return lambda: stage.start(name, stage.rng(step), packet_limit=int(step.amount))
 
 
-@LIVES.kind(
+@LIFECYCLE.kind(
     "alias",
-    "crash for good, and a member of another name comes to its address for a while",
+    "a process crashes, and a member with another name temporarily takes over its address",
     durations=(5.0, 40.0),
     excused=Excused.MEMBERS,
 )
@@ -163,34 +165,35 @@ def _alias(stage: Stage, step: Step, name: str) -> Undo:
     return lambda: stage.dismiss(process)
 
 
-@LIVES.kind("leave", "a member says goodbye and is gone", needs=Stage.may_leave, gentle_most=2)
+@LIFECYCLE.kind(
+    "leave", "a member leaves gracefully and exits", needs=Stage.may_leave, gentle_most=2
+)
 def _leave(stage: Stage, _step: Step, name: str) -> None:
     stage.simulation.leave(name)
 
 
-@LIVES.kind(
+@LIFECYCLE.kind(
     "leave-rejoin",
-    "a member says goodbye and a new process of that name comes",
+    "a member leaves, and a new process with the same name joins",
     needs=Stage.may_leave,
     durations=_DOWN,
 )
 def _rejoin(stage: Stage, step: Step, name: str) -> Undo:
     stage.simulation.leave(name)
 
-    def back() -> None:
+    def undo() -> None:
         process = stage.simulation.processes.get(name)
         if process is not None and not is_staying(process):
-            stage.simulation.crash(
-                name
-            )  # still saying goodbye, and its supervisor has lost patience
+            # The old process is still leaving, so its supervisor kills it.
+            stage.simulation.crash(name)
         stage.start(name, stage.rng(step))
 
-    return back
+    return undo
 
 
-@LIVES.kind(
+@LIFECYCLE.kind(
     "come-back",
-    "a member says goodbye and the same process joins again",
+    "a member leaves, and the same process joins again",
     needs=Stage.may_leave,
     durations=_DOWN,
 )
@@ -198,42 +201,42 @@ def _come_back(stage: Stage, step: Step, name: str) -> Undo:
     process = stage.running(name)
     stage.simulation.command(name, "leave")  # unlike leave(), this does not end the process
 
-    def back() -> None:
+    def undo() -> None:
         if process.running and not is_staying(process):
             stage.join(name, stage.rng(step))
 
-    return back
+    return undo
 
 
-@LIVES.kind(
+@LIFECYCLE.kind(
     "mass-restart",
-    "many members crash within a second and come back together",
+    "many members crash within a second and restart together",
     names=(2, ANY_NUMBER),
     needs=None,
     durations=(1.0, 20.0),
     excused=Excused.EVERYBODY,
 )
 def _mass_restart(stage: Stage, step: Step, *names: str) -> Undo:
-    """They come back in the order in which they crashed."""
+    """Crash the members at random times, and restart them in the same order when the step ends."""
     rng = stage.rng(step)
     gone: list[str] = []
 
-    def go(name: str) -> None:
+    def crash(name: str) -> None:
         if name in stage.simulation.processes:
             stage.simulation.crash(name)
             gone.append(name)
 
     for name in names:
-        stage.simulation.at(min(STORM_SECONDS, step.seconds) * rng.random(), partial(go, name))
+        stage.simulation.at(min(STORM_SECONDS, step.seconds) * rng.random(), partial(crash, name))
 
-    def back() -> None:
+    def undo() -> None:
         for name in gone:
             stage.start(name, rng)
 
-    return back
+    return undo
 
 
-@LIVES.kind(
+@LIFECYCLE.kind(
     "join-storm",
     "this many newcomers join through one member, and leave at the end",
     needs=Stage.present,
@@ -250,13 +253,13 @@ def _storm(stage: Stage, step: Step, seed: str) -> Undo:
 
 @CLOCKS.kind(
     "pause",
-    "a process stands still for a moment; packets and timers wait",
+    "a process is paused briefly; its packets and timers wait",
     seconds=(0.0, PAUSE_MILD_SECONDS),
     durations=(0.05, PAUSE_MILD_SECONDS),
     weight=1.5,
 )
 def pause(stage: Stage, _step: Step, name: str) -> Undo:
-    """Stop a process for as long as the step lasts."""
+    """Pause a process for the duration of the step."""
     process = stage.running(name)
     if not process.can_run:
         raise SkipStep(f"{name} is paused or slow already")
@@ -271,7 +274,7 @@ def pause(stage: Stage, _step: Step, name: str) -> Undo:
 
 CLOCKS.add(
     "long-pause",
-    "a process stands still for so long that others declare it failed",
+    "a process is paused for so long that others declare it failed",
     pause,
     durations=(2.0, 60.0),
     excused=Excused.MEMBERS,
@@ -295,7 +298,7 @@ def _slow(stage: Stage, step: Step, name: str) -> Undo:
 
 @CLOCKS.kind(
     "crawl",
-    "each turn of a process takes this many seconds, and few packets may wait",
+    "each turn of a process takes this many seconds, and its receive buffer is small",
     amount=(0.0, 1.0),
     amounts=(0.02, 0.3),
     durations=(2.0, 30.0),
@@ -337,16 +340,16 @@ def _drift(stage: Stage, step: Step, name: str) -> Undo:
         raise SkipStep(f"the clock of {name} drifts already")
     stage.simulation.skew(name, rate=step.amount)
 
-    def back() -> None:
+    def undo() -> None:
         if process.running:
             stage.simulation.skew(name, rate=1.0)
 
-    return back
+    return undo
 
 
 OUTAGES.add(
     "stall",
-    "a process stands still for some seconds, and the default profile forgives it",
+    "a process is paused for a few seconds, which the default profile tolerates",
     pause,
     durations=(PAUSE_MILD_SECONDS, STALL_SECONDS),
     excused=Excused.MEMBERS,
@@ -354,7 +357,7 @@ OUTAGES.add(
 )
 OUTAGES.add(
     "nic-stall",
-    "the network lets nothing through to or from a member for some seconds",
+    "the network drops all traffic to and from a member for a few seconds",
     isolate,
     durations=(0.3, SILENT_SECONDS),
     excused=Excused.EVERYBODY,
@@ -363,7 +366,7 @@ OUTAGES.add(
 
 @OUTAGES.kind(
     "host-gone",
-    "the host of a member is gone and nothing comes back from it",
+    "a member's host goes down and stops responding entirely",
     needs=Stage.may_crash,
     gentle_most=1,
 )
@@ -373,7 +376,7 @@ def _host_gone(stage: Stage, _step: Step, name: str) -> None:
 
 @OUTAGES.kind(
     "reboot",
-    "the host of a member is gone, and comes back with a new process",
+    "a member's host goes down, and comes back with a new process",
     needs=Stage.may_crash,
     durations=_DOWN,
 )

@@ -1,7 +1,7 @@
-"""Steps with what strangers say and a sound member refuses: broken streams, forged packets.
+"""Steps in which unknown peers send invalid streams and packets, which a member must reject.
 
-Nothing of it has any effect, so that the other rules bind as before: unlike those of ``hostile``,
-these strangers do not count as let in.
+None of this input may have any effect, so all rules keep applying. Unlike the steps in ``hostile``,
+these steps do not set ``Checker.strangers_spoke``.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from trio_gossip.codec.messages import (
 )
 from trio_gossip.testing.checkers.delivery import sealed
 from trio_gossip.testing.scenarios.kind import Theme
-from trio_gossip.testing.scenarios.kinds.hostile import STRANGER, pack, repeated
+from trio_gossip.testing.scenarios.kinds.hostile import UNKNOWN_PEER, pack, repeated
 from trio_gossip.testing.scenarios.step import SkipStep, Stage
 
 if TYPE_CHECKING:
@@ -43,54 +43,57 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.process import Process
 
 HELD_RECORDS: Final = 512
-"""Most records of a table that is held: more than that takes too long to make. Only where
-``members_max`` is not above it does a member have to refuse some."""
+"""Maximum records in an unfinished table, because more would take too long to generate. A member
+has to reject some tables only if its ``members_max`` is not above this.
+"""
 
 HELD_TRIED: Final = 6
-"""Tables that are begun at once: more than may be held."""
+"""Number of tables that are started at once, which is more than a member may buffer."""
 
 MESSAGE_BYTES: Final = 300_000
-"""Most bytes of a message that is held: more than that takes too long to make. Only where
-``message_bytes_max`` is not above it does a member have to refuse some."""
+"""Maximum bytes in an unfinished message, because more would take too long to generate. A member
+has to reject some messages only if its ``message_bytes_max`` is not above this.
+"""
 
 MESSAGES_TRIED: Final = 7
-"""Messages that are begun at once: more than may be held."""
+"""Number of messages that are started at once, which is more than a member may buffer."""
 
 _CODEC: Final = NativeCodec()
 _DIALLER: Final = Address("stranger", 40_000)
 _VERSIONS: Final = Versions().pack()
-_GHOSTS: Final = 6
-_READ_SECONDS: Final = 0.05  # between two frames
-_FAR: Final = 5000  # beyond the window of broadcasts that are remembered
+_FAKE_MEMBERS: Final = 6
+_READ_SECONDS: Final = 0.05  # delay between two frames
+_FAR: Final = 5000  # beyond the deduplication window for broadcasts
 _PAYLOAD_BYTES: Final = 60
 _CHUNK_BYTES: Final = 100_000
 
 Conversation: TypeAlias = "Callable[[Process, random.Random], list[Frame]]"
 
 
-def _in_the_open(stage: Stage, name: str) -> None:
+def _running_unencrypted(stage: Stage, name: str) -> None:
     stage.running(name)
     if stage.simulation.sealing is not None:
         raise SkipStep("strangers cannot speak")
 
 
 STREAMS: Final = Theme(names=(1, 1), needs=Stage.running)
-"""Streams that say what no member would say."""
+"""Streams that violate the protocol."""
 
 COUNTED: Final = Theme(
     names=(1, 1),
-    needs=_in_the_open,
+    needs=_running_unencrypted,
     amount=(1.0, 1000.0),
     amounts=(3.0, 12.0),
     counts=True,
     durations=(0.0, 5.0),
     weight=0.4,
 )
-"""What must be refused and counted: each says so, and a checker holds it to that. So it comes only
-to a member that can run, and will count it."""
+"""Input that a member must reject and count. It is sent only to a member that can run, and so is
+able to count it.
+"""
 
-SCHEMES: Final = Theme(names=(1, 1), needs=Stage.present, gentle_most=1)
-"""What strangers do with a plan: once, and to a member that is present."""
+ATTACKS: Final = Theme(names=(1, 1), needs=Stage.present, gentle_most=1)
+"""Multi-part attacks on a member that is present. A gentle scenario has at most one of each."""
 
 
 # -- streams ----------------------------------------------------------------------------
@@ -99,13 +102,13 @@ SCHEMES: Final = Theme(names=(1, 1), needs=Stage.present, gentle_most=1)
 def _open_stream(
     stage: Stage, victim: Process, frames: Sequence[Frame | bytes], *, breaks: bool = False
 ) -> None:
-    """Open a stream at ``victim``, send frames one after the other, and go, or stay in silence.
+    """Open a stream to ``victim`` and send frames one by one. Then reset the stream or go silent.
 
     Args:
-        stage: the cluster.
-        victim: the member that accepts it.
-        frames: or bytes that are none.
-        breaks: whether the stream breaks after them.
+        stage: The simulated cluster.
+        victim: The member that accepts the stream.
+        frames: The frames to send, or raw bytes that are not valid frames.
+        breaks: True to reset the stream after the last frame.
     """
     simulation = stage.simulation
     runtime = simulation._runtime  # pyright: ignore[reportPrivateUsage] - no call has no peer
@@ -114,19 +117,19 @@ def _open_stream(
     simulation.injected["stream_forged"] += 1
     runtime.give(victim, engine.exchange_accepted, exchange, _DIALLER)
 
-    def come(frame: Frame | bytes) -> None:
+    def deliver(frame: Frame | bytes) -> None:
         data = frame if isinstance(frame, bytes) else _CODEC.encode_frame(frame)
         runtime.give(victim, engine.exchange_received, exchange, data)
 
     for number, frame in enumerate(frames):
-        simulation.at(number * _READ_SECONDS, partial(come, frame))
+        simulation.at(number * _READ_SECONDS, partial(deliver, frame))
     if breaks:
         end = partial(runtime.give, victim, engine.exchange_failed, exchange, DialFailure.RESET)
         simulation.at(len(frames) * _READ_SECONDS, end)
 
 
-def _ghosts(rng: random.Random, count: int) -> list[Record]:
-    """Members that never were, alive."""
+def _fake_records(rng: random.Random, count: int) -> list[Record]:
+    """Return alive records for ``count`` members that never existed."""
     first = rng.getrandbits(32)
     return [
         Record(f"ghost{first + each}", Address(f"ghost{first + each}", 7946), b"", _VERSIONS, 1, 0)
@@ -135,8 +138,8 @@ def _ghosts(rng: random.Random, count: int) -> list[Record]:
 
 
 def _table(rng: random.Random) -> tuple[SyncOpen, list[Record]]:
-    rows = _ghosts(rng, _GHOSTS)
-    return SyncOpen(rows[0].name, rows[0].address, rng.random() < 0.5), rows
+    records = _fake_records(rng, _FAKE_MEMBERS)
+    return SyncOpen(records[0].name, records[0].address, rng.random() < 0.5), records
 
 
 def _of_table(frames: Callable[[SyncOpen, list[Record]], list[Frame]]) -> Conversation:
@@ -144,33 +147,41 @@ def _of_table(frames: Callable[[SyncOpen, list[Record]], list[Frame]]) -> Conver
 
 
 _BROKEN: Final[tuple[Conversation, ...]] = (
-    # A record is missing, one comes twice, there are more than announced.
-    _of_table(lambda opening, rows: [opening, SyncMembers(rows[:-1]), SyncEnd(len(rows))]),
+    # A record is missing, a record is duplicated, or there are more records than announced.
+    _of_table(lambda opening, records: [opening, SyncMembers(records[:-1]), SyncEnd(len(records))]),
     _of_table(
-        lambda opening, rows: [opening, SyncMembers([*rows, rows[-1]]), SyncEnd(len(rows) + 1)]
+        lambda opening, records: [
+            opening,
+            SyncMembers([*records, records[-1]]),
+            SyncEnd(len(records) + 1),
+        ]
     ),
-    _of_table(lambda opening, rows: [opening, SyncMembers(rows), SyncEnd(len(rows) - 1)]),
-    # The sender is not in its own table; there is no opening, or two.
-    _of_table(lambda opening, rows: [opening, SyncMembers(rows[1:]), SyncEnd(len(rows) - 1)]),
-    _of_table(lambda _opening, rows: [SyncMembers(rows), SyncEnd(len(rows))]),
-    _of_table(lambda opening, rows: [opening, opening, SyncMembers(rows), SyncEnd(len(rows))]),
-    # A message is for somebody else, longer than announced, longer than any may be.
+    _of_table(lambda opening, records: [opening, SyncMembers(records), SyncEnd(len(records) - 1)]),
+    # The sender is missing from its own table, or there are zero or two opening frames.
+    _of_table(
+        lambda opening, records: [opening, SyncMembers(records[1:]), SyncEnd(len(records) - 1)]
+    ),
+    _of_table(lambda _opening, records: [SyncMembers(records), SyncEnd(len(records))]),
+    _of_table(
+        lambda opening, records: [opening, opening, SyncMembers(records), SyncEnd(len(records))]
+    ),
+    # A message is for another member, longer than announced, or over the size limit.
     lambda _victim, _rng: [MessageOpen("stranger", "nobody", 5), MessageChunk(b"lost!")],
     lambda victim, _rng: [MessageOpen("stranger", victim.name, 4), MessageChunk(b"more!")],
     lambda victim, _rng: [
         MessageOpen("stranger", victim.name, victim.config.message_bytes_max + 1),
         MessageChunk(b"begin"),
     ],
-    # An answer that nobody asked for, and a ping for somebody else.
+    # An unsolicited ack, and a ping for another member.
     lambda _victim, rng: [StreamAck(rng.getrandbits(32)) if rng.random() < 0.5 else MessageAck()],
     lambda _victim, rng: [StreamPing(rng.getrandbits(32), "nobody", "stranger")],
 )
-"""Conversations of which one thing is wrong."""
+"""Frame sequences that each contain one protocol violation."""
 
 
 @STREAMS.kind(
     "forged-streams",
-    "this many streams of strangers with broken tables and messages",
+    "unknown peers open this many streams with invalid tables and messages",
     amount=(1.0, 1000.0),
     amounts=(3.0, 20.0),
     counts=True,
@@ -183,7 +194,7 @@ def _forged_streams(stage: Stage, victim: Process, rng: random.Random) -> None:
 
 @STREAMS.kind(
     "half-streams",
-    "this many streams of strangers that end, or fall silent, in the middle of a table",
+    "unknown peers open this many streams that break or stall in the middle of a table",
     amount=(1.0, 1000.0),
     amounts=(1.0, 8.0),
     counts=True,
@@ -192,14 +203,14 @@ def _forged_streams(stage: Stage, victim: Process, rng: random.Random) -> None:
 )
 @repeated
 def _half_streams(stage: Stage, victim: Process, rng: random.Random) -> None:
-    opening, rows = _table(rng)
-    frames: list[Frame] = [opening, SyncMembers(rows)]
+    opening, records = _table(rng)
+    frames: list[Frame] = [opening, SyncMembers(records)]
     _open_stream(stage, victim, frames[: rng.randint(0, 2)], breaks=rng.random() < 0.5)
 
 
 @STREAMS.kind(
     "held-tables",
-    "strangers send a member several large tables at once, and never their ends",
+    "unknown peers send a member several large tables at once, and never finish them",
     needs=Stage.present,
     gentle_most=1,
     weight=0.1,
@@ -209,56 +220,58 @@ def _held_tables(stage: Stage, step: Step, name: str) -> None:
     size = min(victim.config.members_max, HELD_RECORDS)
     rng = stage.rng(step)
     for _ in range(HELD_TRIED):
-        rows = _ghosts(rng, size)
-        parts = [SyncMembers(rows[at : at + RECORDS_MAX]) for at in range(0, size, RECORDS_MAX)]
-        _open_stream(stage, victim, [SyncOpen(rows[0].name, rows[0].address, False), *parts])
+        records = _fake_records(rng, size)
+        parts = [SyncMembers(records[at : at + RECORDS_MAX]) for at in range(0, size, RECORDS_MAX)]
+        _open_stream(stage, victim, [SyncOpen(records[0].name, records[0].address, False), *parts])
 
 
-# -- what is counted --------------------------------------------------------------------
+# -- input that is rejected and counted -------------------------------------------------
 
 
-def _throw(stage: Stage, victim: Process, packet: bytes) -> None:
-    """Let a packet of a stranger arrive, which nobody will believe: it excuses nothing."""
+def _deliver_forged(stage: Stage, victim: Process, packet: bytes) -> None:
+    """Deliver a forged packet that the victim must reject, and that therefore excuses nothing."""
     simulation = stage.simulation
     simulation.injected["refusable"] += 1
     runtime = simulation._runtime  # pyright: ignore[reportPrivateUsage] - inject() excuses
-    runtime.arrive(victim, packet, STRANGER)
+    runtime.arrive(victim, packet, UNKNOWN_PEER)
 
 
-def _ghost(victim: Process, incarnation: int, versions: bytes) -> bytes:
-    return pack(Alive(incarnation, f"{victim.name}-ghost", STRANGER, b"", versions))
+def _fake_alive(victim: Process, incarnation: int, versions: bytes) -> bytes:
+    return pack(Alive(incarnation, f"{victim.name}-ghost", UNKNOWN_PEER, b"", versions))
 
 
-@COUNTED.kind("malformed", "this many packets with one thing wrong", weight=0.7)
+@COUNTED.kind(
+    "malformed", "a member receives this many packets with a single defect each", weight=0.7
+)
 @repeated
 def _malformed(stage: Stage, victim: Process, rng: random.Random) -> None:
     packets = (
-        _ghost(victim, 0, _VERSIONS),
-        _ghost(victim, 1, _VERSIONS[:2]),
-        _ghost(victim, 1, _VERSIONS + b"\x01"),
+        _fake_alive(victim, 0, _VERSIONS),
+        _fake_alive(victim, 1, _VERSIONS[:2]),
+        _fake_alive(victim, 1, _VERSIONS + b"\x01"),
         pack(Ping(7, victim.name, "stranger")) + b"\x00",
     )
     if victim.can_run:
-        _throw(stage, victim, rng.choice(packets))
+        _deliver_forged(stage, victim, rng.choice(packets))
 
 
-@COUNTED.kind("false-conflicts", "this many conflicts that strangers invent")
+@COUNTED.kind("false-conflicts", "a member receives this many forged reports of a name conflict")
 @repeated
 def _conflict(stage: Stage, victim: Process, _rng: random.Random) -> None:
     if victim.can_run:
-        _throw(stage, victim, pack(Conflict(victim.name, victim.address, STRANGER)))
+        _deliver_forged(stage, victim, pack(Conflict(victim.name, victim.address, UNKNOWN_PEER)))
 
 
-@COUNTED.kind("long-frames", "this many streams with a frame of a megabyte")
+@COUNTED.kind("long-frames", "unknown peers open this many streams that announce a 1 MiB frame")
 @repeated
 def _long_frame(stage: Stage, victim: Process, _rng: random.Random) -> None:
     if victim.can_run:
         _open_stream(stage, victim, [frame_header(2 * FRAME_BYTES_MAX) + bytes(8)], breaks=True)
 
 
-@SCHEMES.kind(
+@ATTACKS.kind(
     "impostor",
-    "this many broadcasts in the name of a newcomer that comes a moment later",
+    "this many broadcasts are forged in the name of a newcomer that joins just afterwards",
     amount=(1.0, 20.0),
     amounts=(1.0, 5.0),
     counts=True,
@@ -266,8 +279,9 @@ def _long_frame(stage: Stage, victim: Process, _rng: random.Random) -> None:
     weight=0.7,
 )
 def _impostor(stage: Stage, step: Step, seed: str) -> Undo:
-    """A stranger broadcasts in the name of a member that nobody knows yet; then it comes, and
-    broadcasts itself. At the end it leaves.
+    """Forge broadcasts in the name of a member that nobody knows yet.
+
+    The real member then joins and sends its own broadcasts. It leaves when the step ends.
     """
     simulation = stage.simulation
     name = f"i{int(step.at * 1000)}-{seed}"
@@ -277,23 +291,23 @@ def _impostor(stage: Stage, step: Step, seed: str) -> Undo:
     epoch = process.first_incarnation
     for counter in range(1, int(step.amount) + 1):
         packet = pack(Broadcast(name, epoch, _FAR + counter, b"forged"))
-        _throw(stage, stage.running(seed), packet)
+        _deliver_forged(stage, stage.running(seed), packet)
     stage.addresses[name] = process.address
     simulation.join(name, stage.addresses[seed])
 
-    def speak(number: int) -> None:
-        if stage.is_present(name):  # a step may end before it has said everything
+    def broadcast(number: int) -> None:
+        if stage.is_present(name):  # the step may end before all broadcasts are sent
             payload = sealed(b"%d %s" % (number, name.encode()), _PAYLOAD_BYTES)
             simulation.do(name, "broadcast", payload)
 
     for number in range(int(step.amount)):
-        simulation.at(step.seconds / 2 + 0.1 * number, partial(speak, number))
+        simulation.at(step.seconds / 2 + 0.1 * number, partial(broadcast, number))
     return lambda: stage.dismiss(process)
 
 
-@SCHEMES.kind(
+@ATTACKS.kind(
     "held-messages",
-    "strangers send a member several long messages at once, and never their ends",
+    "unknown peers send a member several large messages at once, and never finish them",
     weight=0.4,
 )
 def _held_messages(stage: Stage, _step: Step, name: str) -> None:

@@ -1,4 +1,4 @@
-"""Faults that endanger shared state: wall clocks that are wrong by hours, and lone members."""
+"""Faults that endanger shared keys: wall clocks that are off by hours, and isolated restarts."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ HAZARDS: Final = Theme(
     durations=(3.0, 30.0),
     gentle_most=4,
 )
-"""The amount is the error of the member's wall clock in seconds, until the step ends."""
+"""Steps whose amount is the error of the member's wall clock in seconds, until the step ends."""
 
 
 def _keep_and_delete(stage: Stage, step: Step, name: str) -> None:
-    """Write one shared key that nobody ever deletes, and one that is deleted at once."""
+    """Write one shared key that is never deleted, and another that is deleted immediately."""
     kept, passing = f"kept {name} {step.at!r}", f"passing {name} {step.at!r}"
     for key, value in ((kept, b"v"), (passing, b"v"), (passing, None)):
         with suppress(LocalProtocolError):  # over a limit
@@ -51,7 +51,7 @@ def _wrong_clock(stage: Stage, step: Step, name: str) -> Undo:
 
 @HAZARDS.kind(
     "lone-restart",
-    "the same after a restart at which it reaches nobody; it joins when the step ends",
+    "like wrong-clock, but after a restart in isolation; the member joins when the step ends",
     needs=Stage.may_crash,
     excused=Excused.EVERYBODY,
 )

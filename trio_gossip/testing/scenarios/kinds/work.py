@@ -1,4 +1,4 @@
-"""Steps of applications: what they do while the faults go on, also in vain, and what they write."""
+"""Workload steps: messages, metadata, state writes, and commands that are expected to fail."""
 
 from __future__ import annotations
 
@@ -18,28 +18,28 @@ if TYPE_CHECKING:
     from trio_gossip.testing.scenarios.step import Step, Undo
 
 FLOOD_MAX: Final = 2000
-"""Broadcasts in one flood."""
+"""Maximum number of broadcasts in one ``flood`` step."""
 
 FLOOD_BYTES: Final = 100
-"""Of each of them."""
+"""Size of each broadcast in a ``flood`` step."""
 
 CHATTER_MAX: Final = 1000
-"""Broadcasts in one chatter."""
+"""Maximum number of broadcasts in one ``chatter`` step."""
 
 CHATTER_BYTES: Final = (45, 400)
-"""Of each of them: some fill a packet alone, of others there is room for many."""
+"""Range of sizes of the broadcasts in a ``chatter`` step, so that few or many share a packet."""
 
 MISFITS_MAX: Final = 16
-"""Newcomers of another version in one step."""
+"""Maximum number of newcomers with an incompatible version in one step."""
 
 BURST_MAX: Final = 200
-"""Keys that one step writes."""
+"""Maximum number of keys that one step writes."""
 
 KEYS: Final = 4
-"""Keys among which single steps choose, so that they often write what was written before."""
+"""Number of keys that single writes choose from. It is small so that they often overwrite a key."""
 
 _PAYLOAD_BYTES: Final = 600
-_RELIABLE_BYTES: Final = 300_000  # a few times what one frame carries
+_RELIABLE_BYTES: Final = 300_000  # several frames' worth
 _STATE_BYTES: Final = 900
 _BURST_BYTES: Final = 60
 _JOBS: Final = 2
@@ -47,20 +47,22 @@ _OTHER_VERSION: Final = Versions(user_min=7, user_max=7, user=7)
 _NOBODY: Final = Address("nobody", 7946)
 
 WORK: Final = Theme(names=(1, 1), needs=Stage.present)
-"""Ordinary work."""
+"""Ordinary application activity."""
 
-VAIN: Final = Theme(names=(2, 2), needs=Stage.present, gentle_most=2)
-"""Commands that fail: the caller has to be told, and nobody else should notice."""
+FAILING: Final = Theme(names=(2, 2), needs=Stage.present, gentle_most=2)
+"""Commands that fail. The caller must get an error, and no other member should be affected."""
 
 STATE: Final = Theme(names=(1, 1), needs=Stage.present, gentle_most=12)
-"""What writes versioned state. As many come as are drawn at all: writing harms nobody."""
+"""Writes to replicated state. They are harmless, so gentle scenarios keep all that are drawn."""
 
-LETTERS: Final = Theme(names=(1, 3), needs=Stage.present, gentle_most=8)
-"""What fits no packet: it is announced, and fetched by stream. It harms nobody either."""
+LARGE_BROADCASTS: Final = Theme(names=(1, 3), needs=Stage.present, gentle_most=8)
+"""Broadcasts larger than a packet, which are announced and then fetched by stream. Also
+harmless.
+"""
 
 
 def _payload(stage: Stage, mark: str, size: int) -> bytes:
-    """Bytes of that length which are those of ``mark`` alone, if they are long enough."""
+    """Return a checksummed payload of ``size`` bytes, unique to ``mark`` if it is long enough."""
     return sealed(f"{mark} {stage.simulation.seed} ".encode(), size)
 
 
@@ -71,22 +73,22 @@ def _mark(step: Step) -> str:
 # -- ordinary work ----------------------------------------------------------------------
 
 
-def _tell(stage: Stage, name: str, payload: bytes) -> None:
-    """Broadcast; what is over the member's own rate is refused at the call, and not sent."""
+def _try_broadcast(stage: Stage, name: str, payload: bytes) -> None:
+    """Broadcast a payload. A broadcast over the member's rate limit is rejected and not sent."""
     with suppress(BroadcastRateError):
         stage.simulation.do(name, "broadcast", payload)
 
 
 @WORK.kind(
     "broadcast",
-    "a member tells all others this many bytes",
+    "a member broadcasts this many bytes",
     amount=(1.0, _PAYLOAD_BYTES),
     amounts=(40.0, _PAYLOAD_BYTES),
     gentle_most=6,
     weight=2.0,
 )
 def _broadcast(stage: Stage, step: Step, name: str) -> None:
-    _tell(stage, name, _payload(stage, _mark(step), int(step.amount)))
+    _try_broadcast(stage, name, _payload(stage, _mark(step), int(step.amount)))
 
 
 @WORK.kind(
@@ -100,12 +102,12 @@ def _broadcast(stage: Stage, step: Step, name: str) -> None:
 )
 def _flood(stage: Stage, step: Step, name: str) -> None:
     for number in range(int(step.amount)):
-        _tell(stage, name, _payload(stage, f"{number} {_mark(step)}", FLOOD_BYTES))
+        _try_broadcast(stage, name, _payload(stage, f"{number} {_mark(step)}", FLOOD_BYTES))
 
 
 @WORK.kind(
     "chatter",
-    "members broadcast this many messages in any order",
+    "members broadcast this many messages at random times",
     names=(1, ANY_NUMBER),
     needs=None,
     amount=(1.0, CHATTER_MAX),
@@ -116,28 +118,28 @@ def _flood(stage: Stage, step: Step, name: str) -> None:
     weight=2.0,
 )
 def _chatter(stage: Stage, step: Step, *names: str) -> None:
-    """Some are at once and some after each other."""
+    """Send the broadcasts at random times, so that some overlap and others follow each other."""
     rng = stage.rng(step)
 
-    def say(name: str, payload: bytes) -> None:
+    def send(name: str, payload: bytes) -> None:
         if stage.is_present(name):
-            _tell(stage, name, payload)
+            _try_broadcast(stage, name, payload)
 
     for number in range(int(step.amount)):
         name = rng.choice(names)
         payload = _payload(stage, f"{number} {_mark(step)}", rng.randint(*CHATTER_BYTES))
-        stage.simulation.at(step.seconds * rng.random(), partial(say, name, payload))
+        stage.simulation.at(step.seconds * rng.random(), partial(send, name, payload))
 
 
 @WORK.kind(
     "too-long",
-    "a member tries a broadcast of a whole packet less this many bytes",
+    "a member tries to broadcast a payload this many bytes below the packet size limit",
     amount=(0.0, 100.0),
     amounts=(0.0, 5.0),
     weight=0.7,
 )
 def _too_long(stage: Stage, step: Step, name: str) -> None:
-    """The call raises, and nothing else happens; or the message is announced, and fetched."""
+    """Try the broadcast. Either the call raises with no effect, or it is announced and fetched."""
     size = packet_limit_of(stage.running(name)) - int(step.amount)
     with suppress(LocalProtocolError):
         stage.simulation.do(name, "broadcast", _payload(stage, _mark(step), size))
@@ -164,7 +166,7 @@ def _meta(stage: Stage, step: Step, name: str) -> None:
     amounts=(100.0, 400.0),
 )
 def _churn(stage: Stage, step: Step, *names: str) -> None:
-    """News of many members at once: more than one packet of it."""
+    """Update many members at once, which produces more than one packet of updates."""
     for name in filter(stage.is_present, names):
         payload = _payload(stage, f"{name} {_mark(step)}", int(step.amount))
         stage.simulation.do(name, "update_meta", payload)
@@ -197,17 +199,17 @@ def _reliable(stage: Stage, step: Step, name: str, other: str) -> None:
     stage.simulation.command(name, "send_reliable", other, payload)
 
 
-@WORK.kind("ping", "a member asks another if it is there", names=(2, 2), needs=None)
+@WORK.kind("ping", "a member pings another", names=(2, 2), needs=None)
 def _ping(stage: Stage, _step: Step, name: str, other: str) -> None:
     stage.present_and_known(name, other)
     stage.simulation.command(name, "ping", other)
 
 
-# -- in vain ----------------------------------------------------------------------------
+# -- failing commands -------------------------------------------------------------------
 
 
-@VAIN.kind(
-    "too-late", "the first member asks the second all sorts of things when that one has crashed"
+@FAILING.kind(
+    "too-late", "the second member crashes, then the first pings it, sends to it and joins it"
 )
 def _too_late(stage: Stage, _step: Step, name: str, other: str) -> None:
     stage.present_and_known(name, other)
@@ -218,16 +220,16 @@ def _too_late(stage: Stage, _step: Step, name: str, other: str) -> None:
     stage.simulation.join(name, stage.addresses[other])
 
 
-@VAIN.kind(
+@FAILING.kind(
     "half-said",
-    "the second member crashes while the first sends it this many bytes, and joins it",
+    "the second member crashes while the first is sending it this many bytes and joining it",
     amount=(0.0, 300_000.0),
     amounts=(40.0, 300_000.0),
     seconds=(0.0, 60.0),
     durations=(0.0005, 0.2),
 )
 def _half_said(stage: Stage, step: Step, name: str, other: str) -> None:
-    """The streams are open already then, or about to be."""
+    """Crash the peer when the streams are already open, or about to open."""
     stage.present_and_known(name, other)
     stage.may_lose_one()
     stage.simulation.command(name, "send_reliable", other, bytes(int(step.amount)))
@@ -240,9 +242,9 @@ def _half_said(stage: Stage, step: Step, name: str, other: str) -> None:
     stage.simulation.at(step.seconds, end)
 
 
-@VAIN.kind(
+@FAILING.kind(
     "join-nobody",
-    "a member joins an address at which nobody lives",
+    "a member joins an address at which nothing listens",
     names=(1, 1),
     gentle_most=3,
     weight=0.5,
@@ -251,7 +253,7 @@ def _join_nobody(stage: Stage, _step: Step, name: str) -> None:
     stage.simulation.join(name, _NOBODY)
 
 
-@VAIN.kind("join-leaver", "the second member leaves, and the first one joins it just then")
+@FAILING.kind("join-leaver", "the first member joins the second while the second is leaving")
 def _join_leaver(stage: Stage, _step: Step, name: str, other: str) -> None:
     stage.present_and_known(name, other)
     stage.may_lose_one()
@@ -259,9 +261,9 @@ def _join_leaver(stage: Stage, _step: Step, name: str, other: str) -> None:
     stage.simulation.join(name, stage.addresses[other])
 
 
-@VAIN.kind(
+@FAILING.kind(
     "meta-too-long",
-    "a member tries to set metadata of this many bytes",
+    "a member tries to set metadata of this many bytes, which is over the limit",
     names=(1, 1),
     amount=(META_BYTES_MAX + 1.0, 100_000.0),
     amounts=(META_BYTES_MAX + 1.0, 2000.0),
@@ -269,22 +271,22 @@ def _join_leaver(stage: Stage, _step: Step, name: str, other: str) -> None:
     weight=0.5,
 )
 def _meta_too_long(stage: Stage, step: Step, name: str) -> None:
-    """The call raises, and nothing else happens.
+    """Check that the call raises and has no effect.
 
     Raises:
-        RuntimeError: something else has happened, which ends the run.
+        RuntimeError: The member's entry changed. This ends the run.
     """
     engine = stage.running(name).engine
     before = engine.local
     with suppress(LocalProtocolError):
         stage.simulation.do(name, "update_meta", bytes(int(step.amount)))
     if engine.local != before:
-        raise RuntimeError(f"a call that was refused has changed {before}")
+        raise RuntimeError(f"a rejected update_meta call changed {before}")
 
 
-@VAIN.kind(
+@FAILING.kind(
     "misfits",
-    "this many newcomers of another version want to join a member, and are refused",
+    "this many newcomers with an incompatible version try to join, and are refused",
     names=(1, 1),
     amount=(1.0, MISFITS_MAX),
     amounts=(1.0, 4.0),
@@ -297,11 +299,11 @@ def _misfits(stage: Stage, step: Step, seed: str) -> Undo:
     return stage.invite(step, seed, "m", versions=_OTHER_VERSION)
 
 
-# -- versioned state --------------------------------------------------------------------
+# -- replicated state -------------------------------------------------------------------
 
 
 def _write(stage: Stage, name: str, key: str, value: bytes | None, *, shared: bool = False) -> None:
-    """Write; what is over a limit is refused at the call, and not written."""
+    """Write a key. A write over a limit is rejected and has no effect."""
     with suppress(LocalProtocolError):
         stage.simulation.write(name, key, value, shared=shared)
 
@@ -312,7 +314,7 @@ def _value(stage: Stage, step: Step, of: object, size: float) -> bytes:
 
 @STATE.kind(
     "write-state",
-    "a member writes one of its keys, this many bytes",
+    "a member writes this many bytes to one of its own keys",
     amount=(0.0, _STATE_BYTES),
     amounts=(10.0, _STATE_BYTES),
     weight=4.0,
@@ -323,16 +325,16 @@ def _set(stage: Stage, step: Step, *names: str, shared: bool = False) -> None:
         _write(stage, name, key, _value(stage, step, name, step.amount), shared=shared)
 
 
-@STATE.kind("delete-state", "a member deletes its keys")
+@STATE.kind("delete-state", "a member deletes the keys that write-state writes")
 def _delete(stage: Stage, _step: Step, name: str, *, shared: bool = False) -> None:
-    """All that it has of the few keys."""
+    """Delete all of the ``KEYS`` keys that single writes choose from."""
     for number in range(KEYS):
         _write(stage, name, f"key {number}", None, shared=shared)
 
 
 STATE.add(
     "write-shared",
-    "members write one shared key at the same time, this many bytes",
+    "members concurrently write this many bytes to the same shared key",
     partial(_set, shared=True),
     names=(1, 3),
     amount=(0.0, _STATE_BYTES),
@@ -340,7 +342,9 @@ STATE.add(
     weight=4.0,
 )
 STATE.add(
-    "delete-shared", "a member deletes the shared keys that it knows", partial(_delete, shared=True)
+    "delete-shared",
+    "a member deletes the keys that write-shared writes",
+    partial(_delete, shared=True),
 )
 
 
@@ -360,7 +364,7 @@ def _burst(stage: Stage, step: Step, name: str) -> None:
 
 STATE.add(
     "write-long",
-    "a member writes one of its keys, too long for a packet",
+    "a member writes this many bytes, more than fit in a packet, to one of its own keys",
     _set,
     amount=(1000.0, 65_536.0),
     amounts=(30_000.0, 60_000.0),
@@ -369,13 +373,13 @@ STATE.add(
 
 @STATE.kind(
     "write-passing",
-    "a member writes this many new keys, and deletes each a few later",
+    "a member writes this many new keys, and deletes each two writes later",
     amount=(1.0, BURST_MAX),
     amounts=(5.0, 40.0),
     counts=True,
-    weight=0.0,  # drawn only where a member holds few records
+    weight=0.0,  # drawn only in scenarios with a low record limit
 )
-def _pass(stage: Stage, step: Step, name: str) -> None:
+def _write_and_delete(stage: Stage, step: Step, name: str) -> None:
     for number in range(int(step.amount)):
         value = _value(stage, step, number, _BURST_BYTES)
         _write(stage, name, f"job {step.at!r} {number}", value)
@@ -383,18 +387,20 @@ def _pass(stage: Stage, step: Step, name: str) -> None:
             _write(stage, name, f"job {step.at!r} {number - _JOBS}", None)
 
 
-# -- letters ----------------------------------------------------------------------------
+# -- large broadcasts -------------------------------------------------------------------
 
 
-@LETTERS.kind(
+@LARGE_BROADCASTS.kind(
     "letter",
-    "members broadcast this many bytes each, too long for a packet",
+    "members each broadcast this many bytes, more than fit in a packet",
     amount=(1.0, 65_536.0),
-    amounts=(1100.0, 20_000.0),  # from just too long for a packet to some dozens of them
+    amounts=(1100.0, 20_000.0),  # from just over one packet to dozens of packets
 )
-def _letter(stage: Stage, step: Step, *names: str) -> None:
-    """Where such broadcasts are refused, or a member has sent too many lately, the call raises and
-    nothing happens.
+def _large_broadcast(stage: Stage, step: Step, *names: str) -> None:
+    """Send a large broadcast from each member.
+
+    If large broadcasts are disabled or the member is over its rate limit, the call raises and has
+    no effect.
     """
     for name in names:
         payload = _payload(stage, f"letter {step.at!r} of {name}", int(step.amount))
