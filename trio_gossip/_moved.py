@@ -1,7 +1,7 @@
-"""Module paths of released versions, which programs and pickles still contain.
+"""Aliases for the module paths of released versions, which programs and pickles still contain.
 
-A finder at the end of ``sys.meta_path`` makes each old path an alias of today's module. Python asks
-it only after the usual search has failed, and nothing is imported before it is used.
+A finder at the end of ``sys.meta_path`` makes each old path an alias of the current module. Python
+consults it only after the usual search has failed, and nothing is imported before it is used.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ MOVED: Final[dict[str, str | None]] = {
     "trio_gossip_transports.tls_packets": "trio_gossip_transports._tls.packets.pool",
     "trio_gossip_transports.tls_stream": "trio_gossip_transports._tls.stream",
 }
-"""Today's module for each old path. None marks a package that only holds other old paths."""
+"""The current module for each old path. None marks a package that only holds other old paths."""
 
 
 class _AliasImporter:

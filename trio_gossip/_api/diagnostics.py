@@ -1,4 +1,4 @@
-"""``cluster.gone``, ``explain``, ``forget`` and ``trouble``: what a person on call asks."""
+"""Diagnostics for operators: ``cluster.gone``, ``explain``, ``forget`` and ``trouble``."""
 
 from __future__ import annotations
 
@@ -18,24 +18,27 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.rpc.server import Question
 
 FORGET: Final = "trio-gossip forget"
-"""The question by which a member has the others forget a name; each member answers it."""
+"""Name of the built-in RPC handler that removes a name from a member's list of gone members."""
 
 FORGETTING_MAX: Final = 64
-"""Members that ``forget`` tells at once; further ones wait for their turn. A member answers as
-many of these at once, and is busy to more."""
+"""Maximum number of concurrent calls that ``forget`` makes; further calls wait. A member also
+handles at most this many concurrently, and refuses more as busy.
+"""
 
 FORGET_SECONDS: Final = 5.0
-"""Seconds that each of them has; then it counts as not reached."""
+"""Timeout in seconds for each call that ``forget`` makes. After it, the member counts as not
+reached.
+"""
 
 SLOW_SECONDS: Final = 0.1
-"""Usual lateness of its event loop from which a process counts as slow."""
+"""Smoothed event loop lag, in seconds, above which a process counts as slow."""
 
 SLOW_SCORE: Final = 3
-"""Health score from which it does."""
+"""Health score at which a process counts as slow."""
 
 
 class DiagnosticsMixin:
-    """The part of :class:`.Cluster` that says what has happened, and what is wrong."""
+    """The part of :class:`.Cluster` that reports membership history and local problems."""
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
@@ -43,35 +46,36 @@ class DiagnosticsMixin:
             driver.rpc_server.add(FORGET, self._forget_for, FORGETTING_MAX)
 
     def gone(self) -> list[GoneMember]:
-        """Members that have failed or left, with the time and the reason.
+        """Return the members that have failed or left, each with the time and the reason.
 
-        They are listed for ``gone_time``, a day, unless they come back or you :meth:`forget` them.
-        The failed ones come first, and each kind is in the order in which they went.
+        A member stays listed for ``gone_time`` seconds (one day by default), unless it rejoins or
+        you :meth:`forget` it. Failed members come first, then members that left, each group oldest
+        first.
         """
         self._driver.own_thread.check()
         return self._driver.history.gone(trio.current_time())
 
     def explain(self, name: str = "", *, verbose: bool = False) -> str:
-        """What happened to a member, for a person: a line for each of its last changes.
+        """Return a human-readable history of a member, with one line for each recent change.
 
         Args:
-            name: of the member; without one, the last changes of all.
-            verbose: with incarnations, the finding of each accuser and the time of each step.
+            name: The member's name. If empty, show the recent changes of all members.
+            verbose: Include incarnations, each accuser's evidence, and the time of each step.
         """
         self._driver.own_thread.check()
         return self._driver.history.explain(name, trio.current_time(), verbose=verbose)
 
     async def forget(self, name: str) -> dict[str, bool | None]:
-        """Have all members take one that is not to come back off their lists of :meth:`gone`.
+        """Remove a member that will not return from the :meth:`gone` list of every member.
 
-        That ends the alerts about it. The name can join again. On the wires of Go only this member
-        forgets it.
+        This ends the alerts about that member. The name can still join again. With memberlist's or
+        Serf's wire format, only the local list changes.
 
         Returns:
-            For each live member, whether it had the name listed; None if it was not reached.
+            For each active member, whether it had the name listed, or None if it was not reached.
 
         Raises:
-            LocalProtocolError: it is no name, or the member is alive or suspect.
+            LocalProtocolError: The name is invalid, or the member is alive or suspect.
         """
         driver = self._driver
         await driver.check_running()
@@ -100,8 +104,10 @@ class DiagnosticsMixin:
         return found
 
     async def _have_forget(self, member: Member, name: str) -> bool:
-        """A member that refuses once may be busy. If it does so twice it is an older one, which
-        keeps no list.
+        """Ask ``member`` to forget ``name``, and return whether it had the name listed.
+
+        One refusal may mean that the member is busy. Two refusals are taken to mean that it runs a
+        version without the handler, which keeps no list.
         """
         for _ in range(2):
             with suppress(QuestionRefusedError):
@@ -113,10 +119,11 @@ class DiagnosticsMixin:
         return b"forgotten" if was_listed else b""
 
     def trouble(self) -> tuple[str, str] | None:
-        """What is wrong with this member itself, and so with its view; None while nothing is.
+        """Return the problem that makes this member's own view unreliable, or None if there is
+        none.
 
         Returns:
-            ``"cut off"``, ``"hard to reach"`` or ``"slow"``, and a sentence with what to do.
+            A pair of ``"cut off"``, ``"hard to reach"`` or ``"slow"``, and a sentence of advice.
         """
         driver = self._driver
         driver.own_thread.check()
@@ -140,8 +147,10 @@ class DiagnosticsMixin:
         return None
 
     def _is_cut_off(self, *, has_company: bool) -> bool:
-        """Whether it misses members, and nobody answers. The last one that is left has no helpers,
-        so that the engine takes a silence for a death there.
+        """Return whether this member has lost contact with members that did not leave.
+
+        The last remaining member has no intermediaries for indirect probes, so its engine treats
+        silence as a failure. That case is recognised from the history instead.
         """
         driver = self._driver
         is_unanswered = driver.engine.is_unanswered

@@ -1,4 +1,4 @@
-"""``cluster.keys``: the keys of all members, changed while the cluster runs."""
+"""``cluster.keys``: cluster-wide rotation of encryption keys while the cluster runs."""
 
 from __future__ import annotations
 
@@ -21,92 +21,95 @@ if TYPE_CHECKING:
 @exported_from("trio_gossip")
 @runtime_checkable
 class KeyObject(Protocol):
-    """An object that is a key, as ``trio_gossip_transports.Key`` is one."""
+    """The interface of a key object, such as ``trio_gossip_transports.Key``."""
 
     @property
     def id(self) -> bytes:
-        """Four bytes that name it."""
+        """Return the four bytes that identify the key."""
         ...
 
     @property
     def secret(self) -> bytes:
-        """The key itself."""
+        """Return the key material."""
         ...
 
 
 KeyLike: TypeAlias = bytes | str | KeyObject
-"""A key as bytes, as base64 text, or as an object."""
+"""A key given as bytes, as a base64 string, or as a key object."""
 
 
 @exported_from("trio_gossip")
 class ClusterKeys:
-    """Changes the keys of every active member, or of none. See :attr:`Cluster.keys`.
+    """The manager of the cluster's encryption keys; see :attr:`Cluster.keys`.
 
-    Any member may do it; one at a time. A rotation is ``install`` of the new key, then ``use``
-    of it, then ``remove`` of the old one. While one step is under way, packets and streams under
-    the old keys are still accepted.
+    A change first asks every active member whether it can apply the change, and goes ahead only if
+    all can. Any member may start a change, but only one change runs at a time.
 
-    A cancelled call changes nothing while members are only asked whether they can; what is being
-    done already is done to the end in the background. After either, call :meth:`list` to see where
-    things stand.
+    To rotate keys, ``install`` the new key, ``use`` it, and then ``remove`` the old key. During
+    each step, packets and streams encrypted with the old keys are still accepted.
+
+    Cancelling a call while members are still being asked changes nothing. A change that is already
+    being applied finishes in the background. In both cases, call :meth:`list` to see the result.
     """
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
 
     async def list(self) -> KeyReport:
-        """Ask every active member which keys it has. Those that do not answer are in
-        ``report.failed``; nothing is raised for them.
+        """Ask every active member which keys it has, and return a report.
+
+        Members that do not respond are listed in ``report.failed``, and do not cause an exception.
 
         Raises:
-            LocalProtocolError: this member's transport has no keyring, or it has left.
+            LocalProtocolError: This member's transport has no keyring, or this member has left.
         """
         self._store()
         return await self._run(KeyCommand(KeyOperation.LIST))
 
     async def install(self, key: KeyLike) -> KeyReport:
-        """Give a new key to every member; they decrypt with it from then on.
+        """Install a new key on every member, which can then decrypt with it.
 
-        The key travels encrypted with the present ones: anybody with those can read it.
+        The new key is sent encrypted with the current keys, so anyone who has those can read it.
 
         Raises:
-            KeyChangeError: refused, as a member does not answer, has no room or sends or accepts
-                unencrypted traffic; or not done everywhere. Its report has each member's answer.
-            LocalProtocolError: it is no key, this member's transport has no keyring, or it has
-                left.
+            KeyChangeError: The change was refused, because a member does not respond, has a full
+                keyring, or sends or accepts unencrypted traffic; or it was not applied everywhere.
+                The error's report has each member's response.
+            LocalProtocolError: The key is invalid, this member's transport has no keyring, or this
+                member has left.
         """
         self._store()
         return await self._run(KeyCommand(KeyOperation.INSTALL, _secret_of(key)))
 
     async def use(self, key: KeyLike) -> KeyReport:
-        """Have every member encrypt with a key that all of them have.
+        """Make every member encrypt with a key that is installed on all members.
 
         Args:
-            key: the key, or its id: four bytes, or eight hexadecimal digits.
+            key: The key, or its id as four bytes or eight hexadecimal digits.
 
         Raises:
-            KeyChangeError: refused, as a member does not answer or has not got it; or not done
-                everywhere.
-            LocalProtocolError: as for :meth:`install`.
+            KeyChangeError: The change was refused, because a member does not respond or lacks the
+                key; or it was not applied everywhere.
+            LocalProtocolError: As for :meth:`install`.
         """
         return await self._run(KeyCommand(KeyOperation.USE, self._id_of(key)))
 
     async def remove(self, key: KeyLike, *, leaked: bool = False) -> KeyReport:
-        """Take a key away from every member.
+        """Remove a key from every member.
 
-        A member that is away meanwhile fetches the new keys with the removed one if it comes back
-        within the keyring's grace.
+        A member that is down during the change can still use the removed key to fetch the new keys,
+        if it returns within the keyring's grace period.
 
         Args:
-            key: the key, or its id: four bytes, or eight hexadecimal digits.
-            leaked: others have got the key. No grace, also if it was removed with one before: it is
-                good for nothing from then on, and a member that was away needs the new keys by
+            key: The key, or its id as four bytes or eight hexadecimal digits.
+            leaked: The key is compromised, so revoke it without a grace period, even if it was
+                already removed with one. A member that was down must then be given the new keys by
                 hand.
 
         Raises:
-            KeyChangeError: refused, as a member encrypts with it or does not answer; or not done
-                everywhere.
-            LocalProtocolError: as for :meth:`install`.
+            KeyChangeError: The change was refused, because a member encrypts with the key or does
+                not respond; or it was not applied everywhere.
+            LocalProtocolError: As for :meth:`install`.
         """
         command = KeyCommand(KeyOperation.REMOVE, self._id_of(key), leaked)
         return await self._run(command)

@@ -1,4 +1,4 @@
-"""``cluster.presence``."""
+"""``cluster.presence``: the public interface of presence tracking."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 
 
 class EntryBlock:
-    """Holds an entry during a ``with`` block. Unlike a generator, it has no finalizer.
+    """A context manager that holds a presence entry. Unlike a generator, it has no finalizer.
 
     Args:
-        enter: adds the entry, and returns a function that removes it.
+        enter: A function that adds the entry, and returns a function that removes it.
     """
 
     def __init__(self, enter: Callable[[], Callable[[], None]]) -> None:
@@ -38,9 +38,9 @@ class EntryBlock:
 
 @exported_from("trio_gossip")
 class ClusterPresence:
-    """Who is in which room: :attr:`Cluster.presence`.
+    """The presence tracker, which lists who is in which room; see :attr:`Cluster.presence`.
 
-    Every member has a copy of all rooms, so no method waits for the network. An entry is listed
+    Every member has a replica of all rooms, so no method waits for the network. An entry is listed
     until its block ends, or its member fails or leaves.
     """
 
@@ -48,18 +48,18 @@ class ClusterPresence:
         self._local = LocalPresence(driver)
 
     def enter(self, room: str, who: str, value: bytes = b"") -> AbstractContextManager[None]:
-        """Return a context manager that lists somebody in a room during its block.
+        """Return a context manager that lists ``who`` in ``room`` for the duration of its block.
 
-        Each block is an entry of its own, so a person with two connections is listed twice.
+        Each block is a separate entry, so a person with two connections is listed twice.
 
         Args:
-            room: 1 to 255 bytes of text.
-            who: likewise; for example a user's name or id.
-            value: at most 1,024 bytes, which are listed with the entry.
+            room: A string of 1 to 255 bytes.
+            who: A string of 1 to 255 bytes, for example a user's name or id.
+            value: Up to 1,024 bytes of data that are listed with the entry.
 
         Raises:
-            LocalProtocolError: at the start of the block, if an argument is too long, this member
-                holds 32,768 entries, or it has left or stopped.
+            LocalProtocolError: On entering the block, if an argument is too long, this member
+                already holds 32,768 entries, or it has left or stopped.
         """
         return EntryBlock(partial(self._enter, room, who, value))
 
@@ -68,7 +68,7 @@ class ClusterPresence:
         return partial(self._local.leave, self._local.enter(room, who, value))
 
     def enter_json(self, room: str, who: str, value: object) -> AbstractContextManager[None]:
-        """Enter with a JSON value, for :meth:`Present.json`; otherwise as :meth:`enter`.
+        """Call :meth:`enter` with a JSON value, which :meth:`Present.json` decodes.
 
         Raises:
             TypeError, ValueError: JSON cannot represent the value, or it is nested too deeply.
@@ -76,9 +76,11 @@ class ClusterPresence:
         return self.enter(room, who, dump_json(value))
 
     def list(self, room: str) -> tuple[Present, ...]:
-        """Return the entries of a room at all alive and suspect members, sorted."""
+        """Return the sorted entries of a room, from all alive and suspect members."""
         return self._local.list(room)
 
     def changes(self, room: str) -> PresenceChanges:
-        """Iterate over the lists of a room: first the current one, then each new one."""
+        """Return an iterator that yields a room's entries, and yields them again after each
+        change.
+        """
         return self._local.changes(room)

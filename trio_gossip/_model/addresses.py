@@ -1,4 +1,4 @@
-"""Where a member can be reached: a host and a port, and how people write them."""
+"""Member addresses: the ``Address`` type, and the parser for ``host:port`` strings."""
 
 from __future__ import annotations
 
@@ -10,23 +10,24 @@ from typing import Final, NamedTuple
 from trio_gossip._util.exports import exported_from
 
 PORT_DEFAULT = 7946
-"""The port that memberlist and Serf made customary."""
+"""The default port, which is also that of memberlist and Serf."""
 
 HOST_BYTES_MAX = 255
-"""Longest host name that DNS allows (RFC 1035). What comes with a longer one is dropped."""
+"""Maximum length of a host name, as in DNS (RFC 1035). A message with a longer host is dropped."""
 
 ADDRESSES_KEPT: Final = 4096
-"""Addresses that a process remembers as they were read and written, shared by all its engines.
-Beyond it the least used is worked out again."""
+"""Size of the caches of parsed and encoded addresses, which all engines of a process share. Beyond
+it, the least recently used address is evicted and computed again when needed.
+"""
 
 
 @exported_from("trio_gossip")
 class Address(NamedTuple):
-    """One reachable place. A tuple, so that it hashes and compares in C and socket
-    calls accept it as it is.
+    """A host and a port.
 
-    ``host`` is an IP literal in its canonical spelling or, on transports that have
-    names instead of numbers (the in-memory network), any text without a colon.
+    It is a tuple, so hashing and comparison are fast, and socket calls accept it directly. ``host``
+    is an IP address in canonical form. On transports that use names instead, such as the in-memory
+    network, it is any string without a colon.
     """
 
     host: str
@@ -37,17 +38,19 @@ class Address(NamedTuple):
 
     @property
     def is_wildcard(self) -> bool:
-        """True for ``0.0.0.0`` and ``::``: fit to listen on, not to be told to others."""
+        """Return whether the host is ``0.0.0.0`` or ``::``, which can be bound but not
+        advertised.
+        """
         return self.host in ("0.0.0.0", "::", "")  # noqa: S104 - recognised, not bound
 
 
 @lru_cache(maxsize=ADDRESSES_KEPT)
 def canonical_host(host: str) -> str:
-    """Spell an IP literal in the one way in which members compare it.
+    """Return the canonical form of an IP address, in which members compare addresses.
 
-    An IPv4 address mapped into IPv6 (``::ffff:10.0.0.1``) becomes plain IPv4: memberlist
-    compares raw bytes and reports a conflict between the two spellings of one address.
-    Anything that is no IP literal comes back unchanged.
+    An IPv4-mapped IPv6 address (``::ffff:10.0.0.1``) becomes plain IPv4, because memberlist
+    compares raw bytes and would report a conflict between the two forms of one address. A host that
+    is not an IP address is returned unchanged.
     """
     try:
         parsed = ipaddress.ip_address(host)
@@ -59,11 +62,11 @@ def canonical_host(host: str) -> str:
 
 
 def parse_address(text: str, *, default_port: int = PORT_DEFAULT) -> Address:
-    """Read ``host``, ``host:port``, ``[ipv6]:port`` or a bare IPv6 literal.
+    """Parse ``host``, ``host:port``, ``[ipv6]:port`` or a bare IPv6 address.
 
     Raises:
-        ValueError: with one line that says what is wrong with ``text``.
-        TypeError: it is no text.
+        ValueError: ``text`` is not a valid address. The one-line message says why.
+        TypeError: ``text`` is not a string.
     """
     if not isinstance(text, str):  # pyright: ignore[reportUnnecessaryIsInstance] - untyped code
         raise TypeError(f"an address is a text like 'HOST:PORT', not {text!r}")
@@ -86,7 +89,7 @@ def parse_address(text: str, *, default_port: int = PORT_DEFAULT) -> Address:
 
 
 def split_seeds(text: str) -> list[str]:
-    """Separate seeds that somebody wrote into one text, as ``a, b:80``, with or without quotes."""
+    """Split a string of several seeds, such as ``a, b:80``, and strip any quotes."""
     return re.findall(r"[^\s,;\"']+", text) or [""]
 
 
@@ -105,10 +108,10 @@ def _split(text: str) -> tuple[str, str | None]:
 
 
 def is_ip(host: str) -> bool:
-    """Whether a host is a number, and no name."""
+    """Return whether ``host`` is an IP address rather than a name."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
         return False
-    # That lets a scope be any text; with this in it the address could not be read back.
+    # ipaddress allows any text as a scope id, but one with "]" could not be parsed back.
     return "]" not in host

@@ -1,4 +1,4 @@
-"""Events and members as records that JSON can hold."""
+"""Conversion of events and members to JSON objects, for the command line and the web routes."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ from trio_gossip._model.members import Member
 from trio_gossip._model.tags import NO_SERF_TAGS, unpack_tags
 
 Record: TypeAlias = dict[str, Any]
-"""What becomes one JSON object: ``event``, and more by event. Printing adds ``time``."""
+"""One JSON object. An event has the field ``event`` and its own fields; printing adds ``time``."""
 
 _CAPITAL: Final = re.compile(r"(?<!^)(?=[A-Z])")
 
 
 def event_name(cls: type) -> str:
-    """``MemberFailed`` is printed as ``member_failed``."""
+    """Return the JSON name of an event class, such as ``member_failed`` for ``MemberFailed``."""
     return _CAPITAL.sub("_", cls.__name__).lower()
 
 
 def event_record(event: Event | JoinResult) -> Record:
-    """An event as a record."""
+    """Convert an event to a JSON object."""
     record: Record = {"event": event_name(type(event))}
     match event:
         case MessageReceived():
@@ -56,7 +56,7 @@ def event_record(event: Event | JoinResult) -> Record:
             record["address"] = str(event.address) if event.address is not None else None
             record["members"] = event.members
             record["error"] = str(event.error) if event.error is not None else None
-        case _:  # every other one is a change of a member
+        case _:  # all remaining events are membership changes
             record["member"] = member_record(event.member)
             if isinstance(event, MemberUpdated):
                 before = event.previous
@@ -75,7 +75,7 @@ def event_record(event: Event | JoinResult) -> Record:
 
 
 def member_record(member: Member) -> Record:
-    """A member as a record."""
+    """Convert a member to a JSON object."""
     return {
         "name": member.name,
         "address": str(member.address),
@@ -87,14 +87,14 @@ def member_record(member: Member) -> Record:
 
 
 def meta_fields(meta: bytes) -> Record:
-    """Metadata as text, and its tags where it has any."""
+    """Return the JSON fields for metadata: its text, and its tags if it has any."""
     tags = unpack_tags(meta)
     meta = b"" if meta == NO_SERF_TAGS else meta
     return text_fields("meta", meta) | ({"tags": tags} if tags else {})
 
 
 def text_fields(name: str, data: bytes) -> Record:
-    """Bytes as text; with the exact bytes beside it when they are no valid UTF-8."""
+    """Return ``data`` as a text field, plus a base64 field if it is not valid UTF-8."""
     try:
         return {name: data.decode()}
     except UnicodeDecodeError:

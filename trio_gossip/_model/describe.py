@@ -1,4 +1,6 @@
-"""Changes of members in words for people, the same in the log, in commands and on the page."""
+"""Human-readable descriptions of membership changes, for the log, the commands and the live
+page.
+"""
 
 from __future__ import annotations
 
@@ -36,13 +38,15 @@ _EVIDENCE: Final = {
 
 
 def change_of(event: MemberEvent) -> str:
-    """What happened, like ``b failed``."""
+    """Return a short description of the change, such as ``b failed``."""
     return f"{event.member.name} {type(event).__name__.removeprefix('Member').lower()}"
 
 
 def finding_of(event: MemberEvent) -> Evidence | None:
-    """What the accusers found. One witness of a closed port does not shorten the time of a suspect,
-    but a person wants to hear of it.
+    """Return the strongest evidence that the accusers found.
+
+    A single report of a closed port does not shorten the suspicion timeout, but an operator still
+    wants to know about it.
     """
     if event.evidence is not Evidence.SILENT:
         return event.evidence
@@ -50,7 +54,7 @@ def finding_of(event: MemberEvent) -> Evidence | None:
 
 
 def why(event: MemberEvent) -> str:
-    """Why this process believes it, and which members say so."""
+    """Return the reason for the change, with the members that suspected and confirmed it."""
     text = _REASONS[event.reason]
     if isinstance(event, MemberUpdated) and event.reason is not Reason.TAKEOVER:
         return "its metadata, address or versions have changed"
@@ -64,7 +68,7 @@ def why(event: MemberEvent) -> str:
 
 
 def numbers_of(event: MemberEvent, age: float | None = None) -> str:
-    """All else that an event says; and its exact ``age`` in seconds."""
+    """Return the event's remaining details for verbose output, starting with its ``age``."""
     member = event.member
     parts = [] if age is None else [f"{age:.1f} s ago"]
     parts += [
@@ -86,7 +90,7 @@ def numbers_of(event: MemberEvent, age: float | None = None) -> str:
 
 
 def ago(seconds: float) -> str:
-    """An age as people say it."""
+    """Format an age in seconds, such as ``5 min ago``."""
     for size, unit in ((86_400, "days"), (3_600, "h"), (60, "min")):
         if seconds >= 2 * size:
             return f"{seconds // size:.0f} {unit} ago"

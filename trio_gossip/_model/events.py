@@ -1,4 +1,4 @@
-"""What happened in the cluster, as frozen values that can be kept, compared and matched."""
+"""Cluster events, as immutable values that can be stored, compared and pattern-matched."""
 
 from __future__ import annotations
 
@@ -15,43 +15,47 @@ from trio_gossip._util.exports import exported_from
 
 @exported_from("trio_gossip")
 class Reason(StrEnum):
-    """Why a member's state changed in this process's view."""
+    """The reason why a member's state changed in the local view."""
 
     STARTED = "started"
-    """This process itself began."""
+    """The local process started."""
     ANNOUNCED = "announced"
-    """The member's own alive message reached us, directly or by gossip."""
+    """The member's alive message arrived, directly or by gossip."""
     SYNCED = "synced"
-    """A push/pull exchange told of it."""
+    """A push/pull exchange brought the update."""
     PROBE_FAILED = "probe_failed"
-    """This process probed it and got no answer on any path."""
+    """The local process probed the member, and got no ack on any path."""
     ANSWERED = "answered"
-    """It answered this process, which had told nobody of its suspicion."""
+    """The member responded while the local suspicion was still private."""
     UNCONFIRMED = "unconfirmed"
-    """No other member found it silent, and this process had told nobody of its suspicion."""
+    """No other member confirmed the local suspicion while it was still private."""
     ACCUSED = "accused"
-    """Another member accused it."""
+    """Another member gossiped a suspicion."""
     SUSPICION_EXPIRED = "suspicion_expired"
-    """It did not refute in time."""
+    """The member did not refute the suspicion in time."""
     ENDED = "ended"
-    """This process and another one found its port closed, and it answered no ping."""
+    """The local process and another member found the member's port closed, and no ping was
+    acked.
+    """
     REPORTED = "reported"
-    """Another member declared it failed."""
+    """Another member declared the member failed."""
     REFUTED = "refuted"
-    """It answered an accusation with a higher incarnation."""
+    """The member refuted an accusation with a higher incarnation."""
     RESTARTED = "restarted"
-    """Its process is gone and another one has its name, which joins with the next event."""
+    """The member's process was replaced by a new process with the same name, which joins in the
+    next event.
+    """
     TAKEOVER = "takeover"
-    """The same name came back at another address and the old one no longer answers."""
+    """The name appeared at a new address, and the old address does not respond."""
     GOODBYE = "goodbye"
-    """It said that it leaves."""
+    """The member announced that it is leaving."""
     REAPED = "reaped"
-    """It had been failed or left for the reap time."""
+    """The member had been failed or left for ``reap_time`` seconds."""
 
 
 @exported_from("trio_gossip")
 class Delivery(StrEnum):
-    """How a message travelled."""
+    """The way in which a message was delivered."""
 
     BROADCAST = "broadcast"
     DATAGRAM = "datagram"
@@ -60,22 +64,21 @@ class Delivery(StrEnum):
 
 @attrs.frozen
 class _MemberChange:
-    """What every change of a member carries.
+    """The fields that all membership events have in common.
 
     Attributes:
-        member: the member after the change.
-        version: the table's version; each change has the next number, without gaps.
-        reason: why this process believes it.
-        accusers: names of those who accused it, first accuser first.
-        tried: the ways in which *this* process tried to reach it before: any of
-            ``"direct"``, ``"relayed"``, ``"stream"``; empty when the news came from others.
-        health_score: this process's own health at the time, 0 is healthy (Lifeguard).
-        evidence: what its silence looks like, where it is suspected or failed: the class by which
-            the time to refute is measured; None in other changes and with
-            ``detector="memberlist"``.
-        testimony: what each accuser found, first accuser first.
-        steps: what led here, and how many seconds ago each step was: any of ``"probed"``,
-            ``"suspected"``, ``"told"`` (to the cluster, by whomever), ``"final_ping"``.
+        member: The member after the change.
+        version: The version of the membership table. Each change increments it by one.
+        reason: The reason for the change in the local view.
+        accusers: The names of the members that suspected this member, first accuser first.
+        tried: The paths on which the *local* process probed the member: any of ``"direct"``,
+            ``"relayed"`` and ``"stream"``. Empty if the update came from another member.
+        health_score: The local health score (Lifeguard) at the time; 0 is healthy.
+        evidence: For a suspected or failed member, the kind of evidence that determined the
+            suspicion timeout. None for other changes, and with ``detector="memberlist"``.
+        testimony: The evidence that each accuser found, first accuser first.
+        steps: The steps that led to the change, each with its age in seconds: any of ``"probed"``,
+            ``"suspected"``, ``"told"`` (gossiped by any member) and ``"final_ping"``.
     """
 
     member: Member
@@ -92,13 +95,13 @@ class _MemberChange:
 @exported_from("trio_gossip")
 @attrs.frozen
 class MemberJoined(_MemberChange):
-    """A member became alive that was unknown, failed or left before."""
+    """A member that was unknown, failed or left became alive."""
 
 
 @exported_from("trio_gossip")
 @attrs.frozen
 class MemberUpdated(_MemberChange):
-    """A live member changed its meta, address or versions; ``previous`` is what it was."""
+    """An active member changed its metadata, address or versions; ``previous`` is its old value."""
 
     previous: Member | None = None
 
@@ -106,13 +109,13 @@ class MemberUpdated(_MemberChange):
 @exported_from("trio_gossip")
 @attrs.frozen
 class MemberSuspected(_MemberChange):
-    """Probes of a member failed. It is still a member and may refute."""
+    """A member failed a probe. It is still a member, and can refute the suspicion."""
 
 
 @exported_from("trio_gossip")
 @attrs.frozen
 class MemberRecovered(_MemberChange):
-    """A suspected member refuted."""
+    """A suspected member turned out to be alive."""
 
 
 @exported_from("trio_gossip")
@@ -124,27 +127,28 @@ class MemberFailed(_MemberChange):
 @exported_from("trio_gossip")
 @attrs.frozen
 class MemberLeft(_MemberChange):
-    """A member left, and said so itself."""
+    """A member left the cluster gracefully."""
 
 
 @exported_from("trio_gossip")
 @attrs.frozen
 class MemberReaped(_MemberChange):
-    """A failed or left member was removed from the table."""
+    """A failed or left member was removed from the membership table."""
 
 
 @exported_from("trio_gossip")
 @attrs.frozen
 class NameConflict:
-    """Two live processes claim one name. Both see this event, and so does the member that found
-    out.
+    """Two live processes use the same member name.
+
+    Both processes see this event, and so does the member that detected the conflict.
 
     Attributes:
-        existing: the member that holds the name in this process's table.
-        other: the address of the other claimant.
-        holder: at which of the two addresses the others go on knowing the name. The process at the
-            other one should end: what it writes or broadcasts reaches nobody. None where the two
-            have found each other, and nobody else is there to say.
+        existing: The member that holds the name in the local table.
+        other: The address of the other process.
+        holder: The address at which the cluster keeps the name. The process at the other address
+            should exit, because its writes and broadcasts reach no one. None if the two processes
+            found each other and there is no third member to decide.
     """
 
     existing: Member
@@ -155,29 +159,31 @@ class NameConflict:
 @exported_from("trio_gossip")
 @attrs.frozen
 class ContactLost:
-    """Nobody answers this process, neither members nor helpers: it considers itself isolated.
+    """This process gets no response to its probes, direct or indirect, and considers itself
+    isolated.
 
-    It goes on probing, and keeps its suspicions to itself meanwhile. Its view of the members is
-    frozen: do not count a majority while :attr:`.Cluster.is_isolated`.
+    It keeps probing, but does not gossip its suspicions. Its member list is frozen and may be
+    stale, so do not use it to count a majority while :attr:`.Cluster.is_isolated` is true.
     """
 
 
 @exported_from("trio_gossip")
 @attrs.frozen
 class ContactRegained:
-    """Somebody answered again."""
+    """Another member responded, so this process has stopped being isolated."""
 
 
 @exported_from("trio_gossip")
 @attrs.frozen
 class MessageReceived:
-    """A message of the application arrived.
+    """An application message arrived.
 
     Attributes:
-        sender: name of the member that sent it first; empty where the wire does not say so.
-        payload: its bytes.
-        delivery: how it came.
-        name: of an event on Serf's wire.
+        sender: The name of the member that originated the message. Empty if the wire format does
+            not carry it.
+        payload: The message's bytes.
+        delivery: The way in which the message was delivered.
+        name: The name of the user event, with Serf's wire format.
     """
 
     sender: str
@@ -189,9 +195,9 @@ class MessageReceived:
 @exported_from("trio_gossip")
 @attrs.frozen
 class Lagged:
-    """This subscriber was too slow: ``missed`` events were dropped for it, here.
+    """This subscriber fell behind, and ``missed`` events were dropped at this point.
 
-    Read :meth:`Cluster.members` again; nobody else lost anything.
+    Call :meth:`Cluster.members` to get the current view. Other subscribers are not affected.
     """
 
     missed: int
@@ -206,24 +212,24 @@ MemberEvent: TypeAlias = (
     | MemberLeft
     | MemberReaped
 )
-"""A change of the member table."""
+"""Any change to the membership table."""
 
 Event: TypeAlias = (
     MemberEvent | NameConflict | ContactLost | ContactRegained | MessageReceived | Lagged
 )
-"""Everything that a subscription yields."""
+"""Any event that a subscription yields."""
 
 
 @exported_from("trio_gossip")
 @attrs.frozen
 class JoinResult:
-    """What became of one seed.
+    """The result of joining through one seed.
 
     Attributes:
-        seed: as the caller wrote it.
-        address: the address that answered; None when none did.
-        members: how many members the peer told of.
-        error: why it failed; None when it worked.
+        seed: The seed as the caller gave it.
+        address: The address that responded, or None.
+        members: The number of members in the peer's table.
+        error: The reason for the failure, or None on success.
     """
 
     seed: str
@@ -233,5 +239,5 @@ class JoinResult:
 
     @property
     def joined(self) -> bool:
-        """True when this seed answered and let us in."""
+        """Return whether the seed responded and admitted this member."""
         return self.error is None

@@ -1,4 +1,7 @@
-"""Why a peer could not be reached or would not talk: evidence, never a verdict by itself."""
+"""Enumerations of the ways in which a peer can be unreachable or refuse a request.
+
+These are evidence for the failure detector. None of them alone makes a member failed.
+"""
 
 from __future__ import annotations
 
@@ -9,96 +12,96 @@ from trio_gossip._util.exports import exported_from
 
 @exported_from("trio_gossip")
 class DialFailure(StrEnum):
-    """How an attempt to open or use a stream ended. An input of the engine."""
+    """The way in which opening or using a stream failed. The driver reports it to the engine."""
 
     REFUSED = "refused"
-    """The port is closed (connection refused): the process is gone, the host is up."""
+    """The connection was refused: the host is up, but the process is gone."""
     TIMED_OUT = "timed_out"
-    """Nothing came back in time: the host, the path or the process stalls."""
+    """There was no response in time: the host, the network or the process is stalled."""
     RESET = "reset"
-    """The connection was made and then broken by the other side."""
+    """The peer reset an established connection."""
     ENDED = "ended"
-    """The other side closed the connection in order, after all that it had sent."""
+    """The peer closed the connection in an orderly way, after sending all its data."""
     UNREACHABLE = "unreachable"
-    """The network said that there is no path to the host."""
+    """The network reported that there is no route to the host."""
     HANDSHAKE = "handshake"
-    """The host answered, but not as a member that may talk to us (TLS, keys)."""
+    """The host responded, but the TLS or keyring handshake failed."""
     OTHER = "other"
 
 
 class RefusalReason(IntEnum):
-    """What a refusal frame says; the number is the wire value."""
+    """The reason in a refusal frame. The numbers are the values on the wire."""
 
     BUSY = 1
-    """Too many exchanges are open; try later."""
+    """The peer has too many open exchanges; retry later."""
     INCOMPATIBLE = 2
-    """The two sides share no protocol version."""
+    """The two sides have no protocol version in common."""
     NOT_ADMITTED = 3
-    """The admission rule or hook of the peer turned this member away."""
+    """The peer's admission rules or hook rejected this member."""
     LEAVING = 4
     """The peer is leaving the cluster."""
     TOO_LARGE = 5
-    """More members or bytes than the peer accepts."""
+    """The request has more members or bytes than the peer accepts."""
     MALFORMED = 6
-    """The peer could not make sense of a frame."""
+    """The peer could not decode a frame."""
     WRONG_MEMBER = 7
-    """The peer is not the member that was meant."""
+    """The peer is not the member that the request was addressed to."""
     UNKNOWN = 255
-    """A reason that this version does not know."""
+    """A reason that this version does not recognise."""
 
     def __str__(self) -> str:
-        """The word, as of the other enumerations."""
+        """Return the lowercase name, to match the string enumerations."""
         return self.name.lower()
 
 
 class Outcome(IntEnum):
-    """What became of a question; the number is the wire value."""
+    """The status of an RPC response. The numbers are the values on the wire."""
 
     ANSWERED = 0
-    """The payload is the answer."""
+    """The call succeeded, and the payload is the response."""
     RAISED = 1
-    """What answers it raised an error; the payload says which one."""
+    """The handler raised an exception, which the payload describes."""
     BUSY = 2
-    """As many as the member takes at once are under way. This one was not begun."""
+    """The handler is at its concurrency limit, and the call was not started."""
     UNKNOWN = 3
-    """Nothing answers this name there."""
+    """The member has no handler with this name."""
     TOO_LONG = 4
-    """The question is longer than that member takes."""
+    """The request is larger than the member accepts."""
     FREE = 5
-    """There is a place for the question, which is to be asked now."""
+    """A slot is reserved for the waiting call, whose request should be sent now."""
 
 
 @exported_from("trio_gossip")
 class Evidence(IntEnum):
-    """What is known of a member that does not answer; the number is the wire value.
+    """The evidence about a member that does not respond. The numbers are the values on the wire.
 
-    Of two findings about one incarnation by one member the higher one is kept: a process that was
-    paused may be killed, but a process that is gone comes back with a higher incarnation only.
+    If one accuser has two findings about the same incarnation, the higher value is kept. A paused
+    process can later be killed, but a dead process only returns with a higher incarnation.
     """
 
     SILENT = 0
-    """Nothing came back: the host, the path or both kinds of sockets."""
+    """There was no response at all: the host is down, or unreachable over both UDP and TCP."""
     STALLED = 1
-    """The kernel of its host accepts connections, and the process does not answer."""
+    """The host's kernel accepts connections, but the process does not respond."""
     REFUSED = 2
-    """Its port is closed (TCP reset or ICMP port unreachable): the process is gone."""
+    """The port is closed (TCP reset or ICMP port unreachable), so the process is gone."""
 
     def __str__(self) -> str:
-        """The word, as of the other enumerations."""
+        """Return the lowercase name, to match the string enumerations."""
         return self.name.lower()
 
 
 @exported_from("trio_gossip")
 class Reached(StrEnum):
-    """How others reach a member."""
+    """The ways in which other members can reach a member."""
 
     UNKNOWN = "unknown"
-    """Nobody is there to say so, or what they say does not agree."""
+    """No other member is available to check, or their reports disagree."""
     YES = "yes"
-    """By datagrams and by streams."""
+    """The member is reachable by datagrams and by streams."""
     DATAGRAMS = "by datagrams only"
-    """Nobody can open a stream to it: long messages and state come late."""
+    """No member can open a stream to it, so long messages and state arrive late."""
     STREAMS = "by streams only"
-    """Datagrams do not arrive, or its answers do not: news is slow."""
+    """Datagrams to or from the member are lost, so updates reach it slowly."""
     NO = "no"
-    """It can call others, and nobody can call it."""
+    """The member can contact others, but no other member can contact it."""

@@ -1,4 +1,4 @@
-"""What the cluster-wide change of keys asks of the keys of one member."""
+"""The interface through which cluster-wide key rotation changes one member's keyring."""
 
 from __future__ import annotations
 
@@ -7,62 +7,66 @@ from typing import Final, Protocol
 from trio_gossip._util.exports import exported_from
 
 KEY_ID_BYTES: Final = 4
-"""Length of a key's id, which names it where it may be read by everybody."""
+"""Length of a key id in bytes. The id is not secret, and identifies a key in plain text."""
 
 
 @exported_from("trio_gossip")
 class KeyStore(Protocol):
-    """The keys of one member. A transport that encrypts gives one out as its ``keyring``.
+    """The encryption keys of one member, which an encrypting transport exposes as ``keyring``.
 
-    Calls come from within the run loop, so they never wait for the network. Texts of errors
-    never hold a secret. ValueError means "not allowed", and the keys are as they were.
+    The methods are called from the run loop, so they must not wait for the network. Error messages
+    must never contain a secret. ValueError means that the change is not allowed and the keys are
+    unchanged.
     """
 
     def ids(self) -> tuple[bytes, ...]:
-        """The ids of all keys, the primary first; at least one."""
+        """Return the ids of all keys, with the primary key first. There is always at least one."""
         ...
 
     def identify(self, secret: bytes) -> bytes:
-        """The id of a key.
+        """Return the id of a key.
 
         Raises:
-            ValueError: it is no key.
+            ValueError: ``secret`` is not a valid key.
         """
         ...
 
     def fault(self) -> str:
-        """Why keys may not be changed remotely at present, in one line; empty when they may."""
+        """Return one line that says why remote key changes are refused, or "" if they are
+        allowed.
+        """
         ...
 
     def check_install(self, key_id: bytes) -> None:
-        """Would a key of this id be taken?
+        """Check that a key with this id could be installed.
 
         Raises:
-            ValueError: no; the text says why.
+            ValueError: It could not. The message says why.
         """
         ...
 
     def install(self, secret: bytes) -> None:
-        """Add a key for decrypting; nothing happens if it is there already.
+        """Add a key for decryption. Do nothing if it is already installed.
 
         Raises:
-            ValueError: it is no key, or there is no room.
+            ValueError: ``secret`` is not a valid key, or the keyring is full.
         """
         ...
 
     def use(self, key_id: bytes) -> None:
-        """Make a key the primary: it encrypts from now on.
+        """Make a key the primary key, which is used for encryption.
 
         Raises:
-            ValueError: it is not there.
+            ValueError: The key is not installed.
         """
         ...
 
     def remove(self, key_id: bytes, *, leaked: bool) -> None:
-        """Take a key away; nothing happens if it is not there. A ``leaked`` one is good for
-        nothing any more from now on, also if it was removed before.
+        """Remove a key. Do nothing if it is not installed.
+
+        A ``leaked`` key gets no grace period, even if it was already removed with one.
 
         Raises:
-            ValueError: it is the primary.
+            ValueError: The key is the primary key.
         """
         ...

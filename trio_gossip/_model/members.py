@@ -1,4 +1,4 @@
-"""What one process knows about another: frozen values, safe to keep and to share."""
+"""Immutable snapshots of cluster members, which are safe to keep and to share between threads."""
 
 from __future__ import annotations
 
@@ -12,58 +12,69 @@ from trio_gossip._model.tags import unpack_tags
 from trio_gossip._util.exports import exported_from
 
 NAME_BYTES_MAX: Final = 255
-"""Longest member name in UTF-8 bytes; one length byte in memberlist's own wire formats. A longer
-one of our own raises ``ConfigError``, and what comes with one is dropped."""
+"""Maximum length of a member name in UTF-8 bytes, so that it fits a one-byte length field as in
+memberlist's formats. A longer local name raises ``ConfigError``, and a message with a longer name
+is dropped.
+"""
 
 META_BYTES_MAX: Final = 512
-"""Most metadata a member may announce, as in memberlist: an alive message must fit a packet. More
-of our own raises ``ConfigError``, and what comes with more is dropped."""
+"""Maximum size of a member's metadata, as in memberlist, so that an alive message fits in a packet.
+Larger local metadata raises ``ConfigError``, and a message with larger metadata is dropped.
+"""
 
 EXCHANGE_MODES: Final = ("push-pull", "push", "pull")
-"""What an exchange of tables moves; the wire has the place in this list."""
+"""The directions of a push/pull exchange. The value on the wire is the index in this tuple."""
 
 INCARNATION_MAX: Final = 2**62
-"""No claim above this is believed: its packet is dropped. Our own never rises above it; a count of
-seconds since 1970 never reaches it."""
+"""Highest valid incarnation number. A packet with a higher one is dropped. The local incarnation
+never exceeds it, and neither does a count of seconds since 1970.
+"""
 
 INCARNATION_JUMP_MAX: Final = 2**40
-"""No claim raises the incarnation that is known of a member, or 0, by more: what it says above
-counts as that much. So a forged claim can always be refuted, and cannot use up the numbers. We ask
-the member itself by stream, where its own word counts whole."""
+"""Maximum amount by which one claim can raise a member's known incarnation, which is 0 for an
+unknown member. A higher claim is clamped, so a forged claim can always be refuted and cannot
+exhaust the numbers. The member itself is then asked over a stream, where its own claim is not
+clamped.
+"""
 
 LIFE_MAX: Final = 2**52 - 1
-"""Largest identifier of a life: microseconds since 1970, for the next eighty years. A larger one
-counts as not known."""
+"""Maximum value of ``Member.life``: enough microseconds since 1970 for the next eighty years. A
+larger value is treated as unknown.
+"""
 
 
 @exported_from("trio_gossip")
 class MemberState(StrEnum):
-    """The public life of a member. Compares equal to its plain text value."""
+    """The state of a member. Each value compares equal to its plain string."""
 
     ALIVE = "alive"
     SUSPECT = "suspect"
-    """Probes failed; it has some seconds to refute. Still counted as a member."""
+    """The member failed a probe, and has some seconds to refute. It still counts as a member."""
     FAILED = "failed"
-    """Others declared it dead."""
+    """The member was declared dead by the failure detector."""
     LEFT = "left"
-    """It said itself that it left."""
+    """The member left the cluster gracefully."""
 
     @property
     def is_active(self) -> bool:
-        """Alive or suspect: the members that probes, gossip and formulas count."""
+        """Return whether the state is alive or suspect.
+
+        Only active members are probed and count towards the size of the cluster.
+        """
         return self in _ACTIVE
 
 
 _ACTIVE: Final = (MemberState.ALIVE, MemberState.SUSPECT)
-"""To look up a member of an enum takes longer than the comparison, which is made for each row."""
+"""The active states, cached because looking up an enum member costs more than the comparison."""
 
 
 @exported_from("trio_gossip")
 @attrs.frozen(slots=True, weakref_slot=False)
 class Versions:
-    """The six version bytes of memberlist: what a member can speak and what it does.
+    """The protocol versions that a member supports and uses, as in memberlist's six version bytes.
 
-    ``protocol_*`` is this library's wire; ``user_*`` belongs to the application.
+    The ``protocol_*`` fields describe this library's wire format. The ``user_*`` fields belong to
+    the application.
     """
 
     protocol_min: int = 1
@@ -74,7 +85,7 @@ class Versions:
     user: int = 0
 
     def pack(self) -> bytes:
-        """The six values as six bytes, in declaration order."""
+        """Return the six values as six bytes, in declaration order."""
         return bytes(
             (
                 self.protocol_min,
@@ -88,25 +99,25 @@ class Versions:
 
 
 VERSIONS_DEFAULT: Final = Versions().pack()
-"""The version bytes of a member that sets nothing; shared, so that it costs memory once."""
+"""The default version bytes, shared between members to save memory."""
 
 
 @exported_from("trio_gossip")
 @attrs.frozen(slots=True, weakref_slot=False)
 class Member:
-    """A snapshot of one member, never changed after it was made.
+    """An immutable snapshot of one member.
 
     Attributes:
-        name: unique in the cluster.
-        address: where its transport listens.
-        state: see :class:`MemberState`.
-        incarnation: grows whenever the member refutes an accusation or announces a change; only it
-            may raise it.
-        meta: at most 512 bytes chosen by the member.
-        versions: six bytes, see :class:`Versions`.
-        life: tells this process from others that had the name before: the same for as long as it
-            runs, and another one after a restart. A number of microseconds since 1970, at which it
-            began by its own clock. 0 where that is not known, as of an older version.
+        name: The member's name, which is unique in the cluster.
+        address: The address at which other members reach it.
+        state: The member's :class:`MemberState`.
+        incarnation: SWIM's incarnation number. Only the member itself raises it, when it refutes an
+            accusation or announces a change.
+        meta: Up to 512 bytes of metadata chosen by the member.
+        versions: Six version bytes; see :class:`Versions`.
+        life: An identifier of the member's process, which is constant while the process runs and
+            changes with a restart. It is the start time in microseconds since 1970, by the member's
+            own clock, or 0 if the member does not report it.
     """
 
     name: str
@@ -119,34 +130,34 @@ class Member:
 
     @property
     def is_active(self) -> bool:
-        """True while the member is alive or suspect."""
+        """Return whether the member is alive or suspect."""
         return self.state in _ACTIVE
 
     @property
     def tags(self) -> dict[str, str]:
-        """Its metadata as names and values; empty where it is something else."""
+        """Return the member's tags, or an empty dict if its metadata does not consist of tags."""
         return unpack_tags(self.meta)
 
 
 @exported_from("trio_gossip")
 @attrs.frozen(slots=True, weakref_slot=False)
 class Candidate(Member):
-    """What the ``admit`` hook of :class:`~trio_gossip.Config` is asked about.
+    """A member that the ``admit`` hook of :class:`~trio_gossip.Config` is asked to accept.
 
     Attributes:
-        authenticated_names: the names for which the transport vouches, if the member says this of
-            itself on a stream on which it does: :class:`.TLSTransport` gives those of the
-            certificate, and ``name`` is one of them. Empty for everything else: what others tell of
-            a member, what comes in packets, and all that comes without certificates. Most members
-            hear of most others first from somebody else, so do not refuse a candidate for having no
-            names: that keeps honest members out.
+        authenticated_names: The names that the transport has authenticated, if the member announced
+            itself over an authenticated stream. :class:`.TLSTransport` gives the names in the
+            certificate, and ``name`` is one of them. The tuple is empty for claims that other
+            members relay, for claims in packets, and without certificates. Members usually first
+            learn of each other through a third member, so refusing candidates without names would
+            keep honest members out.
     """
 
     authenticated_names: tuple[str, ...] = ()
 
 
 def name_error(name: str) -> str | None:
-    """Say in a few words why ``name`` cannot name a member; None when it can."""
+    """Return a short phrase that says why ``name`` is not a valid name, or None if it is valid."""
     if not name:
         return "is empty"
     try:

@@ -1,4 +1,4 @@
-"""What the list of a room consists of."""
+"""The entry type of presence lists."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from trio_gossip._util.json_values import load_json
 
 @exported_from("trio_gossip")
 class Present(NamedTuple):
-    """One entry of a room. Entries sort by their fields, in this order.
+    """One entry in a room's presence list. Entries sort by their fields, in this order.
 
     Attributes:
-        who: the name that was given to :meth:`ClusterPresence.enter`.
-        member: the name of the member that holds the entry.
-        value: the bytes that were given with it.
+        who: The name that was passed to :meth:`ClusterPresence.enter`.
+        member: The name of the member that holds the entry.
+        value: The bytes that were passed with the name.
     """
 
     who: str
@@ -23,5 +23,5 @@ class Present(NamedTuple):
     value: bytes
 
     def json(self) -> Any:
-        """Decode the value as JSON; raise ValueError if it is not."""
+        """Decode the value as JSON. Raise ValueError if it is not valid JSON."""
         return load_json(self.value)

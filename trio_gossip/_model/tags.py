@@ -1,4 +1,8 @@
-"""Tags: metadata as names and values, in one short text that a person can read."""
+"""The encoding of tags in member metadata.
+
+The native encoding is a short, readable string like a URL query. Serf's MessagePack encoding is
+used in clusters with Go members.
+"""
 
 from __future__ import annotations
 
@@ -7,24 +11,28 @@ from collections.abc import Mapping
 from typing import Final, cast
 
 MARK: Final = "?"
-"""Metadata that begins so may be tags: ``?role=worker&zone=a``."""
+"""The prefix of metadata that may be tags, as in ``?role=worker&zone=a``."""
 
 SERF_MARK: Final = b"\xff"
-"""Before the tags of a Serf agent, a map in MessagePack. No text begins so."""
+"""The byte that precedes a Serf agent's tags, which are a MessagePack map. No UTF-8 text starts
+with it.
+"""
 
 NO_SERF_TAGS: Final = SERF_MARK + b"\x80"
-"""What an agent without tags tells. With nothing at all it has an empty role."""
+"""The metadata of a Serf agent without tags. Serf would read empty metadata as an empty role."""
 
 _ESCAPED: Final = re.compile("[%&=]")
 _WORD: Final = re.compile(r"(?:[^%&=]|%25|%26|%3D)*")
 
 
 def pack_tags(tags: Mapping[str, str], *, serf: bool = False) -> bytes:
-    """Write tags as metadata, perhaps as Serf does; none are no metadata.
+    """Encode tags as metadata, in Serf's encoding if ``serf`` is true.
+
+    In the native encoding, an empty mapping gives empty metadata.
 
     Raises:
-        TypeError: a name or a value is no text.
-        ValueError: a name is empty, or a text is no valid Unicode.
+        TypeError: A name or a value is not a string.
+        ValueError: A name is empty, or a string is not valid Unicode.
     """
     parts: list[str] = []
     for name, value in sorted(tags.items()):
@@ -36,7 +44,7 @@ def pack_tags(tags: Mapping[str, str], *, serf: bool = False) -> bytes:
         parts.append(f"{_escape(name)}={_escape(value)}")
     try:
         if serf:
-            from trio_gossip._util import messagepack  # only for clusters with members in Go
+            from trio_gossip._util import messagepack  # only needed in clusters with Go members
 
             return SERF_MARK + messagepack.write(dict(tags))
         return (MARK + "&".join(parts)).encode() if parts else b""
@@ -45,7 +53,7 @@ def pack_tags(tags: Mapping[str, str], *, serf: bool = False) -> bytes:
 
 
 def unpack_tags(meta: bytes) -> dict[str, str]:
-    """The tags in metadata; none where it is something else."""
+    """Decode the tags in ``meta``, or return an empty dict if it does not consist of tags."""
     if meta.startswith(SERF_MARK):
         return _unpack_serf(meta)
     try:
@@ -76,11 +84,11 @@ def _unpack_serf(meta: bytes) -> dict[str, str]:
 
 
 def changed_tags(meta: bytes, changes: Mapping[str, str | None], *, serf: bool = False) -> bytes:
-    """Metadata with some tags changed, and without those that are None.
+    """Return ``meta`` with ``changes`` applied to its tags. A value of None removes a tag.
 
     Raises:
-        TypeError, ValueError: as :func:`pack_tags`.
-        ValueError: there is metadata, and it is no tags.
+        TypeError, ValueError: As for :func:`pack_tags`.
+        ValueError: ``meta`` is not empty, and does not consist of tags.
     """
     tags: dict[str, str | None] = {**unpack_tags(meta)}
     if meta and not tags and meta != NO_SERF_TAGS:
@@ -91,14 +99,15 @@ def changed_tags(meta: bytes, changes: Mapping[str, str | None], *, serf: bool =
 
 
 def has_tags(meta: bytes, wanted: Mapping[str, str] | str) -> bool:
-    """True if metadata has all these tags.
+    """Return whether ``meta`` has all the ``wanted`` tags.
 
     Args:
-        meta: of a member.
-        wanted: names and values; or one as text, ``"role=worker"``, or ``"role"`` with any value.
+        meta: A member's metadata.
+        wanted: A mapping of names to values, ``"role=worker"`` for one tag, or ``"role"`` for one
+            tag with any value.
 
     Raises:
-        TypeError: it is neither.
+        TypeError: ``wanted`` is neither a mapping nor a string.
     """
     tags = unpack_tags(meta)
     if isinstance(wanted, str):

@@ -1,4 +1,4 @@
-"""What a subscription to topics yields."""
+"""The items that a pub/sub subscription yields."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class TopicMessage(NamedTuple):
         """Decode the payload as JSON.
 
         Raises:
-            ValueError: it is not JSON.
+            ValueError: The payload is not valid JSON.
         """
         return load_json(self.payload)
 
@@ -30,13 +30,14 @@ class TopicMessage(NamedTuple):
 @exported_from("trio_gossip")
 @attrs.frozen
 class Gap:
-    """Messages may be missing at this point of a subscription. See :ref:`gaps`.
+    """A marker that messages may be missing at this point of a subscription; see :ref:`gaps`.
 
     Attributes:
-        sender: the member whose messages may be missing.
-        reason: ``"slow"`` if the subscription's buffer was full, ``"behind"`` if the sender's log
-            no longer has them, ``"gone"`` if the sender ended without confirming that everything
-            was sent, and ``"unreachable"`` if it is alive but cannot be read.
+        sender: The member whose messages may be missing.
+        reason: ``"slow"`` if the subscription's buffer was full, ``"behind"`` if the messages have
+            dropped out of the sender's log, ``"gone"`` if the sender stopped without confirming
+            that everything was sent, and ``"unreachable"`` if the sender is alive but cannot be
+            reached.
     """
 
     sender: str

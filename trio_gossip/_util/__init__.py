@@ -1,1 +1,1 @@
-"""Small helpers that know nothing of the protocol or of trio."""
+"""Small utilities that are independent of the protocol."""

@@ -1,8 +1,8 @@
-"""Cleans up in a forked child, which inherits a member's sockets but not its thread.
+"""Cleanup after ``fork()``, whose child inherits a member's sockets but not its thread.
 
-A child that kept the sockets would hold a dead parent's connections open and its port taken: the
-parent would seem to hang, and could not restart before the child ends. A child forked while another
-thread imports a module could never import that module.
+A child that kept the sockets would hold a dead parent's connections open and its port bound. The
+parent would seem to hang, and could not restart until the child exits. Also, a child that is forked
+while another thread imports a module could never import that module.
 
 Servers written in C, such as uWSGI, fork without running Python's hooks. There the cleanup happens
 at the child's first use of a member, when :func:`notice_fork` sees a new process id.
@@ -30,7 +30,7 @@ class Socket(Protocol):
 
 
 loading: Final = threading.RLock()
-"""Held during imports after the start of the program; ``fork()`` waits for it."""
+"""A lock that is held during lazy imports, and that ``fork()`` waits for."""
 
 _sockets: WeakSet[Socket] = WeakSet()
 _callbacks: Final[list[Callable[[], None]]] = []
@@ -43,17 +43,20 @@ def close_in_children(*sockets: Socket) -> None:
 
     Children that execute another program do not inherit them anyway.
     """
-    notice_fork()  # or a later call would take these for the parent's
+    notice_fork()  # otherwise a later call would treat these as the parent's sockets
     _sockets.update(sockets)
 
 
 def call_in_children(callback: Callable[[], None]) -> None:
-    """Have each forked child call a function, before it uses a member."""
+    """Register a function that each forked child calls before it uses a member."""
     _callbacks.append(callback)
 
 
 def notice_fork() -> None:
-    """Clean up if this process was forked without Python's hooks; else cost one ``getpid()``."""
+    """Clean up if this process was forked without Python's hooks.
+
+    In the usual case, this costs one ``getpid()`` call.
+    """
     if _pid != getpid():
         with _noticing:
             if _pid != getpid():

@@ -1,4 +1,4 @@
-"""How long things take, counted in classes: cheap, bounded, and fit for Prometheus."""
+"""A histogram of durations with fixed buckets, in the form that Prometheus expects."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ import attrs
 from trio_gossip._util.exports import exported_from
 
 BOUNDS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
-"""Seconds up to which durations are counted together."""
+"""The upper bounds of the buckets, in seconds."""
 
 
 @exported_from("trio_gossip")
 @attrs.frozen
 class Histogram:
-    """How often something took how long.
+    """A snapshot of a histogram of durations.
 
     Attributes:
-        bounds: seconds, ascending.
-        counts: how many took up to each bound and longer than the one before; the last number is
-            of those that took longer than all.
-        total: seconds of all together.
+        bounds: The upper bounds of the buckets, in seconds and in ascending order.
+        counts: The number of samples in each bucket (not cumulative). The extra last element counts
+            the samples above the highest bound.
+        total: The sum of all samples, in seconds.
     """
 
     bounds: tuple[float, ...] = ()
@@ -31,7 +31,7 @@ class Histogram:
 
 
 class Durations:
-    """Counts for a :class:`Histogram`."""
+    """The mutable counts behind a :class:`Histogram`."""
 
     __slots__ = ("_counts", "_total")
 
@@ -40,10 +40,10 @@ class Durations:
         self._total = 0.0
 
     def record(self, seconds: float) -> None:
-        """Something took so long."""
+        """Add one sample."""
         self._counts[bisect_left(BOUNDS, seconds)] += 1
         self._total += seconds
 
     def snapshot(self) -> Histogram:
-        """What was counted so far."""
+        """Return the samples so far as an immutable histogram."""
         return Histogram(BOUNDS, tuple(self._counts), self._total)

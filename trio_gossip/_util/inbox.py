@@ -1,4 +1,4 @@
-"""Packets that have come and are not handled yet: pings and acks before rumours."""
+"""A priority queue for received packets, which serves pings and acks before gossip."""
 
 from __future__ import annotations
 
@@ -9,27 +9,30 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 INBOX_PACKETS_MAX: Final = 2048
-"""Packets that are read and wait for their turn; the others stay with the transport, which drops
-what it cannot hold."""
+"""Maximum number of packets that have been read but not handled. Further packets stay with the
+transport, which drops what it cannot buffer.
+"""
 
 INBOX_BYTES_MAX: Final = 4 * 1024 * 1024
-"""Bytes of these, beyond which no more are read."""
+"""Maximum total size of the packets that have been read but not handled."""
 
 URGENT_IN_TURN: Final = 32
-"""Urgent packets taken before one of the others: a flood of pings must not silence rumours."""
+"""Maximum number of urgent packets that are served in a row, so that a ping flood cannot starve
+gossip.
+"""
 
 T = TypeVar("T")
 
 
 class Inbox(Generic[T]):
-    """Puts packets that begin with a ping or an answer before the others.
+    """A queue that serves packets starting with a ping or an ack before other packets.
 
-    A rumour costs a member up to half a millisecond, and a storm brings thousands at once. A peer
-    that asks meanwhile if we are alive must not wait for all of them, or gossip makes false
-    suspicions. Each kind stays in the order of its arrival. Datagrams may be reordered anyway, so
-    that nothing can depend on more than that.
+    Handling a gossip packet takes up to half a millisecond, and a storm brings thousands at once.
+    If a ping had to wait for all of them, gossip would cause false suspicions. Each class of
+    packets stays in arrival order. The protocol cannot depend on more, because datagrams may be
+    reordered anyway.
 
-    The items are the owner's: packets, or whatever stands for them.
+    The items are opaque: they are packets, or any objects that represent packets.
     """
 
     __slots__ = ("_is_urgent", "_others", "_row", "_urgent", "bytes")
@@ -40,27 +43,27 @@ class Inbox(Generic[T]):
         self._others: deque[tuple[int, T]] = deque()
         self._row = 0
         self.bytes = 0
-        """Bytes of all packets that wait."""
+        """Total size of the queued packets."""
 
     def __len__(self) -> int:
         return len(self._urgent) + len(self._others)
 
     @property
     def is_full(self) -> bool:
-        """True when no more should be read for now."""
+        """Return whether the caller should stop reading packets for now."""
         return len(self) >= INBOX_PACKETS_MAX or self.bytes >= INBOX_BYTES_MAX
 
     def put(self, data: bytes, item: T) -> None:
-        """Have ``item`` wait, which stands for a packet of ``data``."""
+        """Queue ``item``, which represents a packet with the bytes ``data``."""
         queue = self._urgent if self._is_urgent(data) else self._others
         queue.append((len(data), item))
         self.bytes += len(data)
 
     def pop(self) -> T:
-        """The next item.
+        """Remove and return the next item.
 
         Raises:
-            IndexError: there is none.
+            IndexError: The queue is empty.
         """
         if self._urgent and (self._row < URGENT_IN_TURN or not self._others):
             self._row += 1

@@ -1,4 +1,4 @@
-"""JSON values as bytes, with the same rules for state, calls and messages."""
+"""JSON encoding and decoding, with the same rules for state, calls and messages."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def load_json(data: bytes) -> Any:
     """Decode JSON.
 
     Raises:
-        ValueError: the data is not JSON, or it is nested too deeply.
+        ValueError: The data is not valid JSON, or it is nested too deeply.
     """
     try:
         return json.loads(data)

@@ -1,4 +1,4 @@
-"""A dictionary that forgets its least recently written entry when it is full."""
+"""A bounded dictionary that evicts its least recently written entry."""
 
 from collections import OrderedDict
 from typing import TypeVar
@@ -8,10 +8,13 @@ V = TypeVar("V")
 
 
 class LRUDict(OrderedDict[K, V]):
-    """Entries in the order in which they were noted last."""
+    """A dictionary that is ordered by the time at which each key was last passed to ``put``."""
 
     def put(self, key: K, value: V, most: int) -> tuple[K, V] | None:
-        """Remember ``value`` as the latest, among ``most`` entries; returns what is forgotten."""
+        """Store ``value`` as the newest entry, and keep at most ``most`` entries.
+
+        Returns the evicted key and value, or None.
+        """
         self[key] = value
         self.move_to_end(key)
         return self.popitem(last=False) if len(self) > most else None

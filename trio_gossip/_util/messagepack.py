@@ -1,4 +1,4 @@
-"""MessagePack as Go writes it, with types: the package ``msgpack`` has none."""
+"""A typed wrapper of the ``msgpack`` package, configured for the MessagePack that Go writes."""
 
 from __future__ import annotations
 
@@ -9,55 +9,61 @@ import msgpack  # pyright: ignore[reportMissingTypeStubs]
 
 
 class Unpacker(Protocol):
-    """Reads values as their bytes come."""
+    """A streaming MessagePack decoder."""
 
     def feed(self, data: bytes) -> None:
-        """Take the next bytes."""
+        """Append ``data`` to the buffer."""
         ...
 
     def unpack(self) -> object:
-        """The next value; :data:`OutOfData` while it is not complete."""
+        """Return the next value, or raise :data:`OutOfData` if it is incomplete."""
         ...
 
     def read_map_header(self) -> int:
-        """How many pairs follow; :data:`OutOfData` while that is not there."""
+        """Return the number of pairs in the next map, or raise :data:`OutOfData`."""
         ...
 
     def read_array_header(self) -> int:
-        """The same for the values of an array."""
+        """Return the number of elements in the next array, or raise :data:`OutOfData`."""
         ...
 
     def skip(self) -> None:
-        """Pass over the next value."""
+        """Skip the next value."""
         ...
 
     def read_bytes(self, size: int) -> bytes:
-        """Bytes between values: as many as are there."""
+        """Return up to ``size`` raw bytes from between two values."""
         ...
 
     def tell(self) -> int:
-        """How many bytes were read."""
+        """Return the number of bytes consumed so far."""
         ...
 
 
 _msgpack: Final = cast("Any", msgpack)
 
 FLAT: Final[dict[str, int]] = {"max_map_len": 64, "max_array_len": 0, "max_ext_len": 0}
-"""Maps of values, and nothing in them. Nested arrays would cost memory out of proportion."""
+"""Decoder limits that allow only flat maps. Nested arrays would use memory out of all proportion to
+their encoded size.
+"""
 
 OutOfData: Final[type[Exception]] = _msgpack.OutOfData
 UnpackException: Final[type[Exception]] = _msgpack.UnpackException
 
 write: Final[Callable[[object], bytes]] = _msgpack.Packer(use_bin_type=False).pack
-"""One value. Texts and bytes are alike."""
+"""A function that encodes one value. Strings and bytes get the same type on the wire."""
 
 
 def read(data: bytes, *, raw: bool, arrays: int = 0) -> object:
-    """One flat value, with bytes for texts if they are to be ``raw``. With ``arrays``, arrays of so
-    many values may be in it.
+    """Decode one flat value.
+
+    Args:
+        data: The encoded value.
+        raw: Return strings as bytes.
+        arrays: Maximum length of arrays. By default, only empty arrays are allowed.
 
     Raises:
-        ValueError: it is none.
+        ValueError: ``data`` is not such a value.
     """
     limits = {**FLAT, "max_array_len": arrays} if arrays else FLAT
     value: object = _msgpack.unpackb(data, raw=raw, **limits)
@@ -65,7 +71,8 @@ def read(data: bytes, *, raw: bool, arrays: int = 0) -> object:
 
 
 def unpacker(limit: int) -> Unpacker:
-    """Reads flat values with bytes for texts, and holds at most ``limit`` bytes; more is an
-    :data:`UnpackException`.
+    """Return a decoder of flat values that returns strings as bytes.
+
+    It raises :data:`UnpackException` if it would have to buffer more than ``limit`` bytes.
     """
     return cast("Unpacker", _msgpack.Unpacker(raw=True, max_buffer_size=limit, **FLAT))

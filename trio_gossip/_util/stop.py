@@ -1,4 +1,4 @@
-"""A request to stop, which cancels the scopes that were opened for it."""
+"""A stop request that cancels the scopes opened for it."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ import trio
 
 
 class StopRequest:
-    """Cancels interruptible work once somebody asks to stop.
+    """A flag that cancels interruptible work when a stop is requested.
 
     Attributes:
-        asked: set by the first request.
+        asked: An event that the first request sets.
     """
 
     def __init__(self) -> None:
@@ -28,7 +28,7 @@ class StopRequest:
             scope.cancel()
 
     def interruptible(self) -> trio.CancelScope:
-        """Return a scope that a request to stop cancels. Enter it at once."""
+        """Return a scope that a stop request cancels. The caller must enter it immediately."""
         scope = trio.CancelScope()
         self._scopes.add(scope)
         if self.asked.is_set():

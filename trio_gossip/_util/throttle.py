@@ -1,4 +1,4 @@
-"""Keeps a repeated warning from flooding the log."""
+"""Rate limiting for log messages, so that a repeated warning does not flood the log."""
 
 from __future__ import annotations
 
@@ -11,14 +11,16 @@ if TYPE_CHECKING:
     from collections.abc import Hashable
 
 TOPICS_MAX: Final = 256
-"""Topics that a throttle remembers by default; the one admitted longest ago is forgotten."""
+"""Default number of topics that a log throttle remembers. Beyond it, the least recently logged
+topic is forgotten.
+"""
 
 
 class LogThrottle:
-    """Admits one log line for each topic, and then none for ``pause`` seconds.
+    """A throttle that allows one log line per topic, and then none for ``pause`` seconds.
 
-    With ``pause_max``, the pause doubles up to that limit while a topic keeps recurring. It starts
-    over when a whole further pause passes without the topic.
+    With ``pause_max``, the pause doubles up to that limit while a topic keeps recurring. It is
+    reset when a whole further pause passes without the topic.
     """
 
     __slots__ = ("_admitted", "_pause", "_pause_max", "_topics_max")
@@ -32,7 +34,7 @@ class LogThrottle:
         self._admitted: LRUDict[Hashable, tuple[float, float]] = LRUDict()
 
     def admits(self, topic: Hashable, now: float) -> bool:
-        """Return whether to log ``topic`` at ``now``, and if so begin its next pause."""
+        """Return whether to log ``topic`` at ``now``, and if so start its next pause."""
         last, pause = self._admitted.get(topic, (-math.inf, 0.0))
         if now - last < pause:
             return False

@@ -1,4 +1,4 @@
-"""Admits so many events a second."""
+"""A token bucket rate limiter that is given the time by its caller."""
 
 from __future__ import annotations
 
@@ -6,12 +6,13 @@ import math
 from typing import Final
 
 MOMENT: Final = 1e-6
-"""Seconds that are not worth waiting for: a time so near may round to the present one, and a caller
-that waits for it would come back at once for ever."""
+"""Waits shorter than this many seconds count as zero. Such a deadline can round to the current
+time, and a caller that waited for it would spin forever.
+"""
 
 
 class TokenBucket:
-    """Admits ``rate`` events a second, and up to ``burst`` at once after a pause."""
+    """A token bucket that allows ``rate`` events per second, with bursts of up to ``burst``."""
 
     __slots__ = ("_burst", "_filled_at", "_rate", "_tokens")
 
@@ -22,7 +23,10 @@ class TokenBucket:
         self._filled_at = -math.inf
 
     def ready_at(self, now: float, tokens: float = 1.0) -> float:
-        """When there will be so many tokens, at most a burst; ``now`` when they are there."""
+        """Return the time at which ``tokens`` tokens are available, or ``now`` if they already are.
+
+        ``tokens`` is capped at the burst size.
+        """
         if now > self._filled_at:
             gained = (now - self._filled_at) * self._rate
             self._tokens = min(self._burst, self._tokens + gained)
@@ -31,12 +35,14 @@ class TokenBucket:
         return now if wait <= MOMENT else now + wait
 
     def available(self, now: float) -> int:
-        """Return how many whole tokens can be taken now."""
+        """Return the number of whole tokens that are available at ``now``."""
         self.ready_at(now)
         return int(self._tokens + MOMENT * self._rate)
 
     def try_acquire(self, now: float, tokens: float = 1.0) -> bool:
-        """Use so many tokens, at most a burst; False when there are fewer."""
+        """Take ``tokens`` tokens, capped at the burst size, and return whether there were
+        enough.
+        """
         if self.ready_at(now, tokens) > now:
             return False
         self._tokens -= min(tokens, self._burst)

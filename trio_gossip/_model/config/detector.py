@@ -1,4 +1,4 @@
-"""Settings of the failure detector and its profiles; a base of :class:`~trio_gossip.Config`."""
+"""The failure detector's settings and profiles; a base class of :class:`~trio_gossip.Config`."""
 
 from __future__ import annotations
 
@@ -9,76 +9,108 @@ import attrs
 
 @attrs.frozen(kw_only=True)
 class DetectorConfig:
-    """How silence is noticed, and how long each kind of it is tolerated. Times are float seconds.
+    """Settings that control how failures are detected, and how long each kind is tolerated.
 
-    The first group is for the default detector (see ``docs/detector_rules``). The second is for
-    ``detector="memberlist"``, and some other timeouts derive from it.
+    Times are in seconds. The first group of fields configures the default detector (see
+    ``docs/detector_rules``). The second group configures ``detector="memberlist"``, and some other
+    timeouts are derived from it.
     """
 
     detector: Literal["evidence", "memberlist"] = "evidence"
-    """``"evidence"`` weighs what the kernel of a silent member says; ``"memberlist"`` has the plain
-    rules of Lifeguard, for comparison."""
+    """The failure detector. ``"evidence"`` also uses what the kernel of an unresponsive member
+    reports; ``"memberlist"`` uses only the SWIM and Lifeguard rules, for comparison.
+    """
     kernel_evidence: bool = True
-    """Whether refused connections and ICMP answers count. Switch it off where something else may
-    answer for a member: a firewall that rejects, a service proxy."""
+    """Treat refused connections and ICMP errors as evidence that a process is gone. Disable this
+    where something else may respond on a member's behalf, such as a firewall that rejects packets
+    or a service proxy.
+    """
     lifelines: int = 2
-    """Successors on the ring of hashed names to which an idle TCP connection is held: it closes
-    when their process ends. 0 for none."""
+    """Number of lifelines: idle TCP connections to this member's successors on the ring of hashed
+    names. A lifeline closes when the successor's process ends. 0 disables lifelines.
+    """
     lifeline_idle: float = 1.0
-    """Idle seconds on a lifeline before TCP keepalive begins to probe the other host."""
+    """Seconds that a lifeline may be idle before TCP keepalive starts to probe the other host."""
     ring_interval: float | None = 1.0
-    """Seconds between probes of the next live member on the ring, as long as a lifeline is
-    missing; None for no such probes."""
+    """Seconds between probes of the next live member on the ring, while a lifeline is missing. None
+    disables these probes.
+    """
     scan_interval: float = 1.0
-    """Seconds between the probes that visit all members in turn."""
+    """Seconds between the round-robin probes that visit every member in turn."""
     rto_floor: float = 0.1
-    """Least seconds to wait for an answer, before our own health stretches it."""
+    """Minimum ack timeout in seconds, before it is scaled by the local health score."""
     rto_ceil: float = 0.5
-    """Most seconds to wait for an answer, before our own health stretches it."""
+    """Maximum ack timeout in seconds, before it is scaled by the local health score."""
     helpers: int = 3
-    """Members asked to try as well, in each round. What they find confirms a suspicion."""
+    """Number of intermediaries that are asked for an indirect probe (ping-req) in each round. Their
+    findings confirm a suspicion.
+    """
     floor_refused: float = 1.0
-    """Least seconds of suspicion if the port is closed (TCP reset, ICMP port unreachable)."""
+    """Minimum suspicion timeout in seconds if the suspect's port is closed (TCP reset or ICMP port
+    unreachable).
+    """
     floor_silent: float = 4.0
-    """Least seconds of suspicion if nothing at all is heard of the suspect."""
+    """Minimum suspicion timeout in seconds if the suspect's host does not respond at all."""
     floor_stalled: float = 10.0
-    """Least seconds of suspicion if the kernel accepts connections and the process is silent."""
+    """Minimum suspicion timeout in seconds if the suspect's kernel accepts connections but its
+    process does not respond.
+    """
     max_factor: float = 6.0
-    """A suspicion that nobody confirms lasts this many times the floor."""
+    """Factor by which the minimum suspicion timeout is multiplied if no other member confirms the
+    suspicion.
+    """
     quiet: float = 2.0
-    """Seconds for which a suspicion stays with the accuser, who goes on asking: most outages are
-    short, and need not be told. It does not delay verdicts, as a suspicion is told with its age."""
+    """Seconds for which an accuser keeps a suspicion private and continues to probe. Most outages
+    are short and need not be gossiped. This does not delay a failure, because the suspicion is
+    gossiped with its age.
+    """
     min_public: float = 0.5
-    """Least seconds between hearing of a suspicion and the verdict, for the refutation."""
+    """Minimum seconds between learning of a suspicion and declaring the failure, so that the
+    suspect has time to refute.
+    """
     solo_factor: float = 1.0
-    """With two members there is no third opinion: the floor is so many times longer, except where
-    the suspect's port is closed."""
+    """Factor for the minimum suspicion timeout in a cluster of two, where no third member can
+    confirm. It does not apply if the suspect's port is closed.
+    """
     reprobe: float = 0.5
-    """Seconds between further pings of a suspect by its accusers."""
+    """Seconds between the pings that accusers keep sending to a suspect."""
     stall_hold: float = 1.0
-    """Most seconds after a stall of this process in which it declares nobody failed."""
+    """Maximum seconds after a stall of this process during which it declares no member failed."""
     isolate_after: int = 3
-    """Failed rounds in a row in which not even a helper answered, after which this process
-    considers itself isolated, and keeps its suspicions to itself."""
+    """Number of consecutive probe rounds without any response, even from an intermediary, after
+    which this process considers itself isolated and stops gossiping its suspicions.
+    """
 
     probe_interval: float = 1.0
-    """Seconds from one probe to the next. Shorter finds failures sooner for more packets."""
+    """Seconds between probes (SWIM's protocol period). A shorter interval detects failures sooner,
+    and costs more packets.
+    """
     probe_timeout: float = 0.5
-    """Seconds to wait for a direct answer before helpers are asked: a high percentile of RTT."""
+    """Seconds to wait for a direct ack before probing indirectly. Set it to a high percentile of
+    the round-trip time.
+    """
     indirect_probes: int = 3
-    """Helpers asked to reach a silent member (k in SWIM). More tolerate more packet loss."""
+    """Number of intermediaries for an indirect probe (k in SWIM). More of them tolerate more packet
+    loss.
+    """
     stream_pings: bool = True
-    """Also try a stream when datagrams fail: tells a blocked UDP port from a dead process."""
+    """Also ping over a stream when datagrams fail, to distinguish a blocked UDP port from a dead
+    process.
+    """
     awareness_max: int = 8
-    """The local health score stays below this; a probe may take this many intervals."""
+    """Exclusive upper limit of the local health score. A probe may take up to this many
+    intervals.
+    """
     suspicion_mult: int = 4
-    """Suspicion lasts at least this x log10(N) x probe_interval; with this many minus 2
-    confirmations it lasts no longer."""
+    """Multiplier for the minimum suspicion timeout, which is ``suspicion_mult`` x log10(N) x
+    ``probe_interval``. The timeout reaches this minimum after ``suspicion_mult`` - 2 confirmations.
+    """
     suspicion_max_timeout_mult: int = 6
-    """An unconfirmed suspicion lasts this many times longer than a confirmed one."""
+    """Ratio of the timeout of an unconfirmed suspicion to that of a fully confirmed one."""
     stall_threshold: float = 0.1
-    """Seconds by which a wake-up must be late to count as a stall of this process. Its deadlines
-    then move by the length of the stall, and nobody is blamed."""
+    """Seconds by which a wake-up must be late to count as a stall of this process. After a stall,
+    deadlines are extended by its length, so that no other member is blamed for it.
+    """
 
 
 FAST: Final[dict[str, Any]] = {
@@ -88,7 +120,7 @@ FAST: Final[dict[str, Any]] = {
     "quiet": 0.8,
     "solo_factor": 2.0,
 }
-"""``Config.fast``."""
+"""The detector settings of ``Config.fast``."""
 
 SAFE: Final[dict[str, Any]] = {
     "floor_silent": 8.0,
@@ -96,7 +128,7 @@ SAFE: Final[dict[str, Any]] = {
     "max_factor": 4.0,
     "quiet": 4.0,
 }
-"""``Config.safe``."""
+"""The detector settings of ``Config.safe``."""
 
 WAN: Final[dict[str, Any]] = {
     "ring_interval": 2.0,
@@ -114,7 +146,7 @@ WAN: Final[dict[str, Any]] = {
     "probe_timeout": 3.0,
     "probe_interval": 5.0,
 }
-"""``Config.wan``; the memberlist part is its ``DefaultWANConfig``."""
+"""The detector settings of ``Config.wan``, including memberlist's ``DefaultWANConfig``."""
 
 LOCAL: Final[dict[str, Any]] = {
     "rto_floor": 0.05,
@@ -129,4 +161,4 @@ LOCAL: Final[dict[str, Any]] = {
     "suspicion_mult": 3,
     "probe_timeout": 0.2,
 }
-"""``Config.local``; the memberlist part is its ``DefaultLocalConfig``."""
+"""The detector settings of ``Config.local``, including memberlist's ``DefaultLocalConfig``."""
