@@ -43,7 +43,7 @@ async def test_a_port_in_the_host_is_named():
 @pytest.mark.parametrize(
     ("arguments", "part"),
     [
-        ({"bind": ("127.0.0.1", 0)}, r"a text like 'HOST:PORT', not \('127"),
+        ({"bind": ("127.0.0.1", 0)}, r"a string like 'HOST:PORT', not \('127"),
         ({"bind": "127.0.0.1:0", "keyring": b"0123456789abcdef"}, "must be a Keyring, not bytes"),
     ],
 )

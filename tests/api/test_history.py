@@ -22,9 +22,9 @@ async def test_the_gone_stay_listed_with_time_and_reason_until_their_time_is_ove
         assert a.member("b") is None, "the engine has reaped it"
         assert gone(a) == [("b", "failed"), ("c", "left")]
         failed, left = a.gone()
-        assert failed.why.startswith("its host says that the process is gone; suspected by ")
+        assert failed.why.startswith("its host reports that the process is gone; suspected by ")
         assert ", confirmed by " in failed.why
-        assert (left.reason, left.why) == (Reason.GOODBYE, "it said goodbye")
+        assert (left.reason, left.why) == (Reason.GOODBYE, "it left gracefully")
         assert failed.since > left.since
         await gossip_network.run_for(95)
         assert gone(a) == [("b", "failed")]
@@ -46,8 +46,8 @@ async def test_a_member_that_is_back_is_not_gone(gossip_network):
 @pytest.mark.parametrize(
     ("fault", "why"),
     [
-        ("isolate", "nothing is heard of it"),
-        ("pause", "its host takes connections, but the process does not answer"),
+        ("isolate", "no response: host down or unreachable"),
+        ("pause", "its host accepts connections, but the process does not answer"),
     ],
 )
 async def test_each_kind_of_silence_has_its_words(gossip_network, fault, why):
@@ -103,8 +103,10 @@ async def test_without_a_name_the_last_changes_of_all_are_told_in_order(gossip_n
         await gossip_network.run_for(200)
         await c.leave()
         lines = [line.strip() for line in a.explain().splitlines()]
-        assert lines[-2].startswith("3 min ago: b failed: its host says that the process is gone")
-        assert lines[-1].endswith(" s ago: c left: it said goodbye")
+        assert lines[-2].startswith(
+            "3 min ago: b failed: its host reports that the process is gone"
+        )
+        assert lines[-1].endswith(" s ago: c left: it left gracefully")
         assert "incarnation" not in a.explain()
         assert a.explain(verbose=True).count("incarnation") == len(lines)
 
@@ -172,7 +174,7 @@ async def test_two_that_are_killed_at_once_are_not_taken_for_dead_hosts(gossip_n
         for name in "bc":
             await gossip_network.crash(name)
         await gossip_network.run_for(100)
-        assert [each.why[:13] for each in a.gone()] == 2 * ["its host says"]
+        assert [each.why[:13] for each in a.gone()] == 2 * ["its host reports"]
 
 
 @pytest.mark.long

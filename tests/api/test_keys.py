@@ -134,10 +134,10 @@ async def test_a_key_may_be_given_in_every_usual_way(sealed):
 @pytest.mark.parametrize(
     ("key", "kind", "text"),
     [
-        ("no base64!", LocalProtocolError, "no base64 of a key"),
+        ("no base64!", LocalProtocolError, "not valid base64"),
         (base64.b64encode(b"short").decode(), LocalProtocolError, None),
         (b"short", LocalProtocolError, "16, 24 or 32 bytes, not 5"),
-        (5, TypeError, "a key is bytes, text or a Key, not int"),
+        (5, TypeError, "a key must be bytes, str or a Key, not int"),
     ],
 )
 async def test_what_is_no_key_is_refused_at_the_call(sealed, key, kind, text):
@@ -145,7 +145,7 @@ async def test_what_is_no_key_is_refused_at_the_call(sealed, key, kind, text):
     for call in (a.keys.install, a.keys.use, a.keys.remove):
         with pytest.raises(kind, match=text):
             await call(key)
-    with pytest.raises(LocalProtocolError, match="neither a key nor the id of one"):
+    with pytest.raises(LocalProtocolError, match="expected a key or a key id"):
         await a.keys.use("secret!!")
     assert sealed.rings_are(OLD)
 

@@ -120,11 +120,11 @@ async def test_sending_to_who_is_no_member_is_the_callers_mistake(world):
     a, b = await world.cluster_of("ab")
     await b.leave()
     for name in ("stranger", "b"):
-        with pytest.raises(LocalProtocolError, match="no alive or suspect member"):
+        with pytest.raises(LocalProtocolError, match="not an alive or suspect member"):
             a.send(name, b"")
-        with pytest.raises(LocalProtocolError, match="no alive or suspect member"):
+        with pytest.raises(LocalProtocolError, match="not an alive or suspect member"):
             await a.send_reliable(name, b"")
-        with pytest.raises(LocalProtocolError, match="no alive or suspect member"):
+        with pytest.raises(LocalProtocolError, match="not an alive or suspect member"):
             await a.ping(name)
     assert a.statistics().streams == 0
 

@@ -56,7 +56,7 @@ async def test_members_are_found_by_their_tags(gossip_network):
                 if isinstance(event, MemberUpdated) and event.member.tags == {"role": "idle"}:
                     break
         assert names("role=idle") == {"b"}
-        with pytest.raises(LocalProtocolError, match="metadata of another kind"):
+        with pytest.raises(LocalProtocolError, match="metadata that is not tags"):
             c.update_tags({"role": "idle"})
         with pytest.raises(LocalProtocolError, match="512"):
             b.update_tags({"role": "x" * 600})
@@ -70,7 +70,7 @@ async def test_members_are_found_by_their_tags(gossip_network):
         ({"tags": {"": "x"}}, "empty name"),
         ({"tags": {"a": "x" * 512}}, "at most 512"),
         ({"tags": "role=worker"}, "like {'role': 'worker'}"),
-        ({"tags": {"a": "b"}, "meta": b"x"}, "give one of them"),
+        ({"tags": {"a": "b"}, "meta": b"x"}, "set only one of them"),
         ({"tags": {"a": "\ud800"}}, "valid Unicode"),
     ],
 )
@@ -81,5 +81,5 @@ def test_tags_that_cannot_be_are_refused_with_a_reason(settings, text):
 
 def test_a_tag_to_look_for_is_a_text_or_a_mapping():
     assert has_tags(pack_tags({"role": "web"}), {"role": "web"})
-    with pytest.raises(TypeError, match="a text or a mapping, and not int"):
+    with pytest.raises(TypeError, match="a string or a mapping, not int"):
         has_tags(b"", 5)

@@ -195,7 +195,7 @@ async def test_the_example_in_memory_tells_how_a_member_died(autojump_clock):
     story = await example.main()
     assert [line.split()[4] for line in story] == ["joined:", "suspected:", "failed:"]
     # Which member notices first is a matter of chance; the lines in the page are such lines.
-    why = "its host says that the process is gone; suspected by [ab](, confirmed by [ab])?"
+    why = "its host reports that the process is gone; suspected by [ab](, confirmed by [ab])?"
     shape = re.compile(rf" *\d+ s ago: c (joined: [a-z ]+|(suspected|failed): {why})")
     shown = re.findall(r"^   (.+ s ago: .+)$", (DOCS / "quickstart.rst").read_text(), re.MULTILINE)
     assert len(shown) == len(story)

@@ -295,7 +295,7 @@ async def test_a_person_on_call_sees_who_died_and_that_the_member_is_cut_off(bro
         async with serve_page(members[0], "127.0.0.1:0") as page:
             await trio.to_thread.run_sync(browser.visit, page)
             await shown("left since ", "#rows")
-            await shown("it said goodbye", "#rows")
+            await shown("it left gracefully", "#rows")
             names = "[...document.querySelectorAll('td:first-child button')].map(b => b.innerText)"
             assert await value(names) == [f"payments-…7d9f8b6c5d-{each}" for each in "abc"]
             assert await value("[...shortened([...members.keys()], 11, 0).values()].sort()") == [

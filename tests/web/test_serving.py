@@ -78,7 +78,7 @@ def test_asyncio_has_it_too(page):
     [
         ("0.0.0.0:0", ValueError, "set TRIO_GOSSIP_HTTP_TOKEN"),
         ("somewhere", ValueError, "somewhere:7980: give the address of an interface"),
-        (8080, TypeError, "an address is a text like 'HOST:PORT', not 8080"),
+        (8080, TypeError, "an address must be a string like 'HOST:PORT', not 8080"),
         ("[::1%none]:0", OSError, "::1%none"),
     ],
 )

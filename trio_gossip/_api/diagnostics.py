@@ -83,7 +83,9 @@ class DiagnosticsMixin:
             raise LocalProtocolError(f"the name {fault}")
         members = driver.engine.members()
         if any(member.name == name for member in members):
-            raise LocalProtocolError(f"{name} is here: only members that are gone are forgotten")
+            raise LocalProtocolError(
+                f"{name} is active: only failed or left members can be forgotten"
+            )
         others = [each for each in members if each.name != driver.config.name]
         others = others if driver.config.wire == "native" else []
         found: dict[str, bool | None] = {member.name: None for member in others}
@@ -132,17 +134,20 @@ class DiagnosticsMixin:
         has_company = alive > 1
         if self._is_cut_off(has_company=has_company):
             return "cut off", (
-                "nobody answers this member, so its view of the others is not to be trusted;"
-                " look at its network, or whether all others are down"
+                "no member responds to this one, so its member list may be stale;"
+                " check its network, and whether all other members are down"
             )
         if reach_trouble := engine.statistics().reach_trouble:
             return "hard to reach", reach_trouble
         if lag > SLOW_SECONDS:
-            return "slow", f"this process is {lag:.1f} s late; give it CPU, or find what blocks it"
+            return (
+                "slow",
+                f"this process is {lag:.1f} s late; give it more CPU, or find what blocks it",
+            )
         if has_company and engine.health_score >= SLOW_SCORE:
             return "slow", (
                 f"others answer this member, but late (health score {engine.health_score});"
-                " look at its CPU and at lost packets"
+                " check its CPU load and packet loss"
             )
         return None
 

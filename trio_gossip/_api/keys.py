@@ -138,7 +138,7 @@ class ClusterKeys:
             try:
                 return bytes.fromhex(key)
             except ValueError:
-                raise LocalProtocolError("neither a key nor the id of one") from None
+                raise LocalProtocolError("expected a key or a key id") from None
         try:
             return store.identify(_secret_of(key))
         except ValueError as error:
@@ -151,9 +151,9 @@ def _secret_of(key: object) -> bytes:
     if isinstance(key, bytes):
         return key
     if not isinstance(key, str):
-        raise TypeError(f"a key is bytes, text or a Key, not {type(key).__name__}")
+        raise TypeError(f"a key must be bytes, str or a Key, not {type(key).__name__}")
     plain = key.strip().rstrip("=")
     try:
         return base64.b64decode(plain + "=" * (-len(plain) % 4), validate=True)
     except (binascii.Error, ValueError):
-        raise LocalProtocolError("the text is no base64 of a key") from None
+        raise LocalProtocolError("the key is not valid base64") from None

@@ -69,7 +69,7 @@ def parse_address(text: str, *, default_port: int = PORT_DEFAULT) -> Address:
         TypeError: ``text`` is not a string.
     """
     if not isinstance(text, str):  # pyright: ignore[reportUnnecessaryIsInstance] - untyped code
-        raise TypeError(f"an address is a text like 'HOST:PORT', not {text!r}")
+        raise TypeError(f"an address must be a string like 'HOST:PORT', not {text!r}")
     host, port_text = _split(text)
     if not host:
         raise ValueError(f"{text!r} has no host; write HOST:PORT")
@@ -97,11 +97,11 @@ def _split(text: str) -> tuple[str, str | None]:
     if text.startswith("["):
         host, bracket, rest = text[1:].partition("]")
         if not bracket or (rest and not rest.startswith(":")) or not is_ip(host):
-            raise ValueError(f"{text!r} is no address; write an IPv6 address as [HOST]:PORT")
+            raise ValueError(f"{text!r} is not an address; write an IPv6 address as [HOST]:PORT")
         return host, rest[1:] if rest else None
     if text.count(":") > 1:
         if not is_ip(text):
-            raise ValueError(f"{text!r} is no address; write HOST:PORT or [IPV6]:PORT")
+            raise ValueError(f"{text!r} is not an address; write HOST:PORT or [IPV6]:PORT")
         return text, None
     host, colon, port = text.partition(":")
     return host, port if colon else None

@@ -15,25 +15,25 @@ if TYPE_CHECKING:
 _REASONS: Final = {
     Reason.STARTED: "this process started",
     Reason.ANNOUNCED: "it announced itself",
-    Reason.SYNCED: "another member knew of it",
+    Reason.SYNCED: "learned from another member",
     Reason.PROBE_FAILED: "it does not answer",
     Reason.ANSWERED: "it answers again",
-    Reason.UNCONFIRMED: "no other member found it silent",
+    Reason.UNCONFIRMED: "no other member confirmed the suspicion",
     Reason.ACCUSED: "it does not answer",
     Reason.SUSPICION_EXPIRED: "it did not refute in time",
-    Reason.ENDED: "its host says that the process is gone",
+    Reason.ENDED: "its host reports that the process is gone",
     Reason.REPORTED: "another member declared it failed",
-    Reason.REFUTED: "it said that it is alive",
+    Reason.REFUTED: "it refuted the suspicion",
     Reason.RESTARTED: "another process has started under its name",
-    Reason.TAKEOVER: "it is at another address, and the one before does not answer",
-    Reason.GOODBYE: "it said goodbye",
+    Reason.TAKEOVER: "it moved to a new address, and the old one does not answer",
+    Reason.GOODBYE: "it left gracefully",
     Reason.REAPED: "it has been gone for a while",
 }
 
 _EVIDENCE: Final = {
     Evidence.REFUSED: _REASONS[Reason.ENDED],
-    Evidence.STALLED: "its host takes connections, but the process does not answer",
-    Evidence.SILENT: "nothing is heard of it",
+    Evidence.STALLED: "its host accepts connections, but the process does not answer",
+    Evidence.SILENT: "no response: host down or unreachable",
 }
 
 
@@ -83,7 +83,7 @@ def numbers_of(event: MemberEvent, age: float | None = None) -> str:
         steps = (f"{step.replace('_', ' ')} {seconds:.1f} s" for step, seconds in event.steps)
         parts.append(f"{', '.join(steps)} before")
     if event.health_score:
-        parts.append(f"our own health score was {event.health_score}")
+        parts.append(f"local health score was {event.health_score}")
     if isinstance(event, MemberUpdated) and (before := event.previous) is not None:
         parts.append(f"before: {before.address}, {len(before.meta)} bytes of meta")
     return "; ".join(parts)

@@ -38,7 +38,7 @@ def pack_tags(tags: Mapping[str, str], *, serf: bool = False) -> bytes:
     for name, value in sorted(tags.items()):
         for text in (name, value):
             if not isinstance(text, str):  # pyright: ignore[reportUnnecessaryIsInstance]
-                raise TypeError(f"tags are texts, and {text!r} is {type(text).__name__}")
+                raise TypeError(f"tags must be strings, but {text!r} is {type(text).__name__}")
         if not name:
             raise ValueError("a tag has an empty name")
         parts.append(f"{_escape(name)}={_escape(value)}")
@@ -49,7 +49,7 @@ def pack_tags(tags: Mapping[str, str], *, serf: bool = False) -> bytes:
             return SERF_MARK + messagepack.write(dict(tags))
         return (MARK + "&".join(parts)).encode() if parts else b""
     except UnicodeEncodeError:
-        raise ValueError("a tag is no valid Unicode") from None
+        raise ValueError("a tag is not valid Unicode") from None
 
 
 def unpack_tags(meta: bytes) -> dict[str, str]:
@@ -92,7 +92,7 @@ def changed_tags(meta: bytes, changes: Mapping[str, str | None], *, serf: bool =
     """
     tags: dict[str, str | None] = {**unpack_tags(meta)}
     if meta and not tags and meta != NO_SERF_TAGS:
-        raise ValueError("this member has metadata of another kind, which tags would replace")
+        raise ValueError("this member has metadata that is not tags, which tags would replace")
     tags.update(changes)
     left = {name: value for name, value in tags.items() if value is not None}
     return pack_tags(left, serf=serf)
@@ -114,7 +114,7 @@ def has_tags(meta: bytes, wanted: Mapping[str, str] | str) -> bool:
         name, equals, value = wanted.partition("=")
         return name in tags and (not equals or tags[name] == value)
     if not isinstance(wanted, Mapping):  # pyright: ignore[reportUnnecessaryIsInstance]
-        raise TypeError(f"a tag is a text or a mapping, and not {type(wanted).__name__}")
+        raise TypeError(f"tag must be a string or a mapping, not {type(wanted).__name__}")
     return all(tags.get(name) == value for name, value in wanted.items())
 
 

@@ -27,4 +27,4 @@ def load_json(data: bytes) -> Any:
     try:
         return json.loads(data)
     except RecursionError:
-        raise ValueError("this JSON is nested too deep") from None
+        raise ValueError("this JSON is nested too deeply") from None

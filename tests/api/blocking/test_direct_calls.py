@@ -54,10 +54,10 @@ def test_an_answered_call_needs_no_task_and_a_failed_one_raises_as_under_trio(mo
             for error, text, call in [
                 (AnswerError, "ValueError: no", lambda: a.ask("a", "fail")),
                 (AnswerError, "ValueError: no", lambda: a.ask_any("role=w", "fail")),
-                (LocalProtocolError, "no alive", lambda: a.ask("b", "echo")),
+                (LocalProtocolError, "not an alive", lambda: a.ask("b", "echo")),
                 (LocalProtocolError, "is no name", lambda: a.ask_any("role=w", "")),
                 (TypeError, "must be bytes", lambda: a.ask("a", "echo", "text")),
-                (TypeError, "its name is wanted", lambda: a.ask(1, "echo")),
+                (TypeError, "expected a Member or its name", lambda: a.ask(1, "echo")),
                 (QuestionRefusedError, "no live member", lambda: a.ask_any("role=x", "echo")),
             ]:
                 with pytest.raises(error, match=text):

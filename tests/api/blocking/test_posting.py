@@ -83,7 +83,7 @@ def test_mistakes_are_raised_at_the_call():
             (lambda: a.broadcast(b"", name="x"), LocalProtocolError, "have names"),
             (lambda: a.broadcast(bytes(65537)), LocalProtocolError, "over the limit"),
             (lambda: a.send("a", bytes(2000)), LocalProtocolError, "does not fit"),
-            (lambda: a.send("nobody", b""), LocalProtocolError, "no alive or suspect"),
+            (lambda: a.send("nobody", b""), LocalProtocolError, "not an alive or suspect"),
         ]:
             with pytest.raises(error, match=text):
                 call()

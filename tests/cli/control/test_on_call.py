@@ -16,7 +16,7 @@ from trio_gossip.cli.control.client import info_lines
 from trio_gossip.cli.control.members import LEFT_SHOWN, member_lines, shortened
 
 POD = "payments-checkout-service-production-eu-west-1-7d9f8b6c5d-"
-WHY = "its host says that the process is gone"
+WHY = "its host reports that the process is gone"
 
 
 @pytest.fixture(autouse=True)

@@ -118,7 +118,7 @@ def test_a_datagram_to_a_failed_member_is_misuse():
     bench = Bench()
     bench.know("a", "b")
     bench.receive("b", Dead(1, "a", "b"))
-    with pytest.raises(LocalProtocolError, match="'a' is no alive or suspect member"):
+    with pytest.raises(LocalProtocolError, match="'a' is not an alive or suspect member"):
         bench.engine.send("a", b"x", now=bench.now)
 
 

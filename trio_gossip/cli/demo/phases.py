@@ -221,7 +221,7 @@ class Detection(Phase):
             return f"{seen.observer} hears that {self._victim} was declared failed{by}"
         why = "it did not refute in time"
         if seen.event.get("reason") == "ended":
-            why = "its host says that the process is gone"
+            why = "its host reports that the process is gone"
         return f"{seen.observer} declares {self._victim} failed: {why}{by}"
 
     @property
