@@ -174,7 +174,7 @@ async def test_two_that_are_killed_at_once_are_not_taken_for_dead_hosts(gossip_n
         for name in "bc":
             await gossip_network.crash(name)
         await gossip_network.run_for(100)
-        assert [each.why[:13] for each in a.gone()] == 2 * ["its host reports"]
+        assert [each.why[:16] for each in a.gone()] == 2 * ["its host reports"]
 
 
 @pytest.mark.long

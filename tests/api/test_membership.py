@@ -236,7 +236,7 @@ async def test_a_goodbye_can_be_waited_for(world):
 
 async def test_a_state_that_does_not_exist_cannot_be_waited_for(world):
     a = await world.start("a")
-    with pytest.raises(LocalProtocolError, match="'asleep' is no state"):
+    with pytest.raises(LocalProtocolError, match="'asleep' is not a member state"):
         await a.wait_member("b", state="asleep")
 
 
