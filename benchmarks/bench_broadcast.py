@@ -1,7 +1,23 @@
-"""How soon a broadcast is everywhere, and how many packets that takes: eager against rounds.
+"""Measure the latency and packet cost of a broadcast to all members.
 
-``rounds`` is ``eager_copies=0``, memberlist's way of gossip, on the same code. Real sockets on
-loopback, and simulated clusters with links of a millisecond, a storm of announcements, and losses.
+Two gossip modes run in turn on the same code. "eager" is the default. "rounds"
+is eager_copies=0, which gossips in periodic rounds like memberlist.
+
+Parts (--only):
+  sockets: Real members on loopback, in two processes. "last member" is the
+      time until all have the broadcast; on two cores, 100 members need about
+      40 ms of CPU time for the packets of one broadcast alone. "packets per
+      member" counts only packets above those of an idle cluster.
+  single: One broadcast at a time among 1,000 simulated members, over links of
+      1 ms.
+  storm: 300 simulated members all announce a change within one second.
+  losses: Consecutive broadcasts among 30 simulated members with 25 % packet
+      loss, each until all members have it or 3 s have passed.
+
+Checking the target for losses takes about an hour of one core. Use
+--first-seed to split the work between two processes:
+
+  bench_broadcast.py --only losses --loss-modes eager --loss-runs 100000
 """
 
 from __future__ import annotations
@@ -21,21 +37,30 @@ PARTS = {
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="a short run, to see that it works")
-    parser.add_argument("--only", choices=list(PARTS), help="one part only")
-    parser.add_argument("--bytes", type=int, default=100, help="of a broadcast (default 100)")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
+    parser.add_argument("--only", choices=list(PARTS), help="run only this part")
+    parser.add_argument("--bytes", type=int, default=100, help="payload size (default 100)")
     parser.add_argument("--sizes", type=int, nargs="+", help="members on sockets (default 30 100)")
     parser.add_argument("--rounds", type=int, help="broadcasts on sockets (default 20)")
-    parser.add_argument("--processes", type=int, default=2, help="for sockets (default 2)")
+    parser.add_argument("--processes", type=int, default=2, help="socket processes (default 2)")
     parser.add_argument("--nodes", type=int, help="simulated members (default 1000)")
     parser.add_argument("--runs", type=int, help="simulated broadcasts (default 40)")
-    parser.add_argument("--storm", type=int, help="members that announce themselves (default 300)")
-    parser.add_argument("--storm-seconds", type=float, default=90.0, help="until it is given up")
+    parser.add_argument("--storm", type=int, help="members in the storm (default 300)")
+    parser.add_argument("--storm-seconds", type=float, default=90.0, help="storm timeout")
     parser.add_argument("--loss-runs", type=int, help="broadcasts with losses (default 500)")
     modes = list(broadcast_simulated.LOSS_MODES)
-    parser.add_argument("--loss-modes", nargs="+", default=modes, choices=modes, help="with losses")
-    parser.add_argument("--first-seed", type=int, default=0, help="of the clusters with losses")
+    parser.add_argument(
+        "--loss-modes",
+        nargs="+",
+        default=modes,
+        choices=modes,
+        metavar="MODE",
+        help=f"modes for losses: {', '.join(map(repr, modes))} (default all)",
+    )
+    parser.add_argument("--first-seed", type=int, default=0, help="first seed for losses")
     options = parser.parse_args()
     defaults = {
         "sizes": ([10], [30, 100]),
@@ -48,7 +73,9 @@ def main() -> None:
     for name, (quick, normal) in defaults.items():
         if getattr(options, name) is None:
             setattr(options, name, quick if options.quick else normal)
-    harness.describe_run("Broadcasts: eager against memberlist's rounds", vars(options))
+    harness.describe_run(
+        "Broadcasts: eager gossip compared with memberlist's rounds", vars(options)
+    )
     for name, part in PARTS.items():
         if options.only in (None, name):
             part(options)

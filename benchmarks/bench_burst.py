@@ -1,7 +1,17 @@
-"""What a burst of writes costs: one member writes many short keys at once, and all others get them.
+"""Measure the cost of replicating a burst of writes.
 
-Real clusters in one process, on the test kit's network and virtual time. The CPU time includes trio
-and that network, and the gossip that goes on after every member has the keys.
+One of 32 members writes 1,000 short keys in one step, first to cluster.state
+and then to cluster.shared. All members are real clusters in one process, on
+the test kit's network with virtual time. Each sample is one burst with its own
+seed.
+
+Rows:
+  - CPU for an arrival: All CPU time from the last write until five seconds
+    after every member has every key, divided by keys and receivers. It
+    includes redundant copies, forwarding, trio and the in-memory network.
+  - arrival / write: The same as a multiple of one set() call in the same run.
+    This ratio depends less on the machine.
+  - until fully replicated: Virtual seconds, in steps of 0.05.
 """
 
 from __future__ import annotations
@@ -16,13 +26,13 @@ import trio
 from trio_gossip.testing import GossipNetwork
 
 POLL_SECONDS = 0.05
-"""Virtual seconds between two checks whether a member has all keys."""
+"""Virtual seconds between checks whether a member has all keys."""
 
 TAIL_SECONDS = 5.0
 """Virtual seconds after the last arrival whose CPU time and packets still count."""
 
 ARRIVAL_AIM = 2.0
-"""CPU time of an arriving key, as a multiple of that of a write."""
+"""Target for the CPU time of an arriving key, as a multiple of the CPU time of a write."""
 
 
 class Result(NamedTuple):
@@ -35,7 +45,7 @@ class Result(NamedTuple):
 
 
 async def burst(network: GossipNetwork, scope: str, members: int, keys: int, loss: float) -> Result:
-    """Write keys to ``cluster.state`` or ``cluster.shared``, and wait until all have them."""
+    """Write keys to ``cluster.state`` or ``cluster.shared``, and wait for full replication."""
     names = [f"m{number:02}" for number in range(members)]
     async with network.clusters(*names) as (writer, *others):
         await trio.sleep(10)
@@ -73,19 +83,21 @@ def measure(scope: str, options: argparse.Namespace) -> list[harness.Measure]:
         harness.Measure(f"{scope}: CPU for a write", "us", [run.write_us for run in runs]),
         harness.Measure(f"{scope}: CPU for an arrival", "us", [run.arrival_us for run in runs]),
         harness.Measure(f"{scope}: arrival / write", "", ratios, aim=ARRIVAL_AIM),
-        harness.Measure(f"{scope}: until all have them", "s", [run.seconds for run in runs]),
+        harness.Measure(f"{scope}: until fully replicated", "s", [run.seconds for run in runs]),
         harness.Measure(f"{scope}: packets per member", "", [run.packets for run in runs]),
     ]
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="a short run, to see that it works")
-    parser.add_argument("--only", choices=["state", "shared"], help="own keys or shared keys only")
-    parser.add_argument("--members", type=int, help="in the cluster (default 32)")
-    parser.add_argument("--keys", type=int, help="that one member writes (default 1000)")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
+    parser.add_argument("--only", choices=["state", "shared"], help="run only this store")
+    parser.add_argument("--members", type=int, help="cluster size (default 32)")
+    parser.add_argument("--keys", type=int, help="keys in a burst (default 1000)")
     parser.add_argument("--runs", type=int, help="bursts, each with its own seed (default 5)")
-    parser.add_argument("--loss", type=float, default=0.0, help="share of lost packets (default 0)")
+    parser.add_argument("--loss", type=float, default=0.0, help="packet loss, 0 to 1 (default 0)")
     options = parser.parse_args()
     defaults = {"members": (4, 32), "keys": (100, 1000), "runs": (1, 5)}
     for name, (quick, normal) in defaults.items():

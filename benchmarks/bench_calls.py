@@ -1,8 +1,19 @@
-"""RPC between two processes on loopback, beside grpc.aio and ZeroMQ: ``python bench_calls.py``.
+"""Measure RPC latency and throughput, compared with grpc.aio and ZeroMQ.
 
-Each contender echoes 100 bytes, one call at a time and then 64 at once. All processes stay alive,
-and the contenders take turns in short rounds, so a change of load affects all of them alike. Ratios
-are taken within each round. The default run takes about a minute.
+Each contender has two processes on loopback that echo 100 bytes: first one
+call at a time (median latency), then 64 concurrent calls (calls per second).
+CPU time is that of both processes for one call.
+
+trio-gossip runs ask and ask_any on trio, asyncio and threads, without
+encryption and with a keyring ("+keys"). grpc.aio uses a unary method without
+protobuf. ZeroMQ uses a DEALER and a ROUTER under asyncio.
+
+All processes stay alive, and the contenders alternate in short rounds, so a
+change of load affects all of them alike. Each ratio is the median of the
+ratios within a round. The default run takes about a minute.
+
+Install the other contenders with "pip install --group bench". The script names
+those that are missing and runs without them.
 """
 
 from __future__ import annotations
@@ -28,20 +39,20 @@ import trio
 from trio_gossip_transports import Keyring, open_member, start_member
 
 PAYLOAD = b"x" * 100
-AT_ONCE = 64
+CONCURRENCY = 64
 OURS = [loop + keys for loop in ("trio", "asyncio", "threads") for keys in ("", "+keys")]
 PEERS = {"grpc.aio": "grpc", "zeromq": "zmq"}
 
 
-# -- the calling and the serving process ------------------------------------------------
+# -- client and server processes --------------------------------------------------------
 
 
 def report(value):
     print(json.dumps(value), flush=True)
 
 
-def orders():
-    """Yield the method, the number of callers and the seconds of each measurement."""
+def commands():
+    """Yield the method, the number of callers and the duration of each measurement."""
     report("ready")
     for line in sys.stdin:
         yield json.loads(line)
@@ -59,9 +70,9 @@ def summary(times, began):
 
 
 async def drive_asyncio(calls):
-    pending = orders()
-    while order := await asyncio.to_thread(next, pending, None):
-        method, callers, seconds = order
+    pending = commands()
+    while command := await asyncio.to_thread(next, pending, None):
+        method, callers, seconds = command
         times, began = [], time.perf_counter()
         loops = (repeat(calls[method], began + seconds, times) for _ in range(callers))
         await asyncio.gather(*loops)
@@ -69,9 +80,9 @@ async def drive_asyncio(calls):
 
 
 async def drive_trio(calls):
-    pending = orders()
-    while order := await trio.to_thread.run_sync(next, pending, None):
-        method, callers, seconds = order
+    pending = commands()
+    while command := await trio.to_thread.run_sync(next, pending, None):
+        method, callers, seconds = command
         times, began = [], time.perf_counter()
         async with trio.open_nursery() as nursery:
             for _ in range(callers):
@@ -86,8 +97,8 @@ def drive_threads(calls):
                 raise AssertionError("the response differs from the request")
             times.append(time.perf_counter() - began)
 
-    with ThreadPoolExecutor(AT_ONCE) as pool:
-        for method, callers, seconds in orders():
+    with ThreadPoolExecutor(CONCURRENCY) as pool:
+        for method, callers, seconds in commands():
             times, began = [], time.perf_counter()
             run = partial(loop, calls[method], began + seconds, times)
             for future in [pool.submit(run) for _ in range(callers)]:
@@ -158,7 +169,7 @@ async def with_grpc(address):
 
 
 async def with_zeromq(address):
-    """Use a DEALER and a ROUTER under asyncio, with a number that matches each response."""
+    """Run a DEALER or a ROUTER under asyncio, matching responses by request id."""
     import zmq.asyncio
 
     socket = zmq.asyncio.Context.instance().socket(zmq.DEALER if address else zmq.ROUTER)
@@ -192,7 +203,7 @@ async def with_zeromq(address):
 
 
 def run_side(kind, address=None):
-    """Call the server at an address, or be the server."""
+    """Run the client against ``address``, or run the server if there is no address."""
     if kind.startswith("trio"):
         trio.run(ours_async, kind, address, trio.to_thread.run_sync, drive_trio)
     elif kind.startswith("asyncio"):
@@ -228,7 +239,7 @@ class Pair:
         return sum(time.clock_gettime((~each.pid << 3) | 2) for each in self.processes)
 
     def measure(self, method, callers, seconds):
-        """Return the median microseconds of a call, calls a second, and CPU microseconds a call."""
+        """Return the median latency (us), calls per second, and CPU time per call (us)."""
         caller, before = self.processes[1], self._cpu_seconds()
         print(json.dumps([method, callers, seconds]), file=caller.stdin, flush=True)
         count, took, median = json.loads(caller.stdout.readline())
@@ -253,7 +264,8 @@ def targets():
 
 def print_results(rows):
     print(
-        f"{'':21}{'one call, us':>24}{'CPU us':>8}{f'{AT_ONCE} at once, calls/s':>30}{'CPU us':>8}"
+        f"{'':21}{'one call, us':>24}{'CPU us':>8}"
+        f"{f'{CONCURRENCY} concurrent, calls/s':>30}{'CPU us':>8}"
     )
     for (kind, method), row in rows.items():
         cpu, cpu_many = (statistics.median(row[each]) for each in ("cpu", "cpu_many"))
@@ -283,13 +295,13 @@ def compare(kinds, rounds, seconds):
                 print(f"{kind} is not installed, and is left out: pip install --group bench")
                 continue
             pairs[kind] = Pair(kind, stack)
-            pairs[kind].measure("ask", AT_ONCE, seconds / 2)  # warms up
+            pairs[kind].measure("ask", CONCURRENCY, seconds / 2)  # warm-up
             for method in ("ask",) if kind in PEERS else ("ask", "ask_any"):
                 rows[kind, method] = defaultdict(list)
         for number in range(rounds):
             for kind, method in reversed(rows) if number % 2 else rows:
                 latency, _, cpu = pairs[kind].measure(method, 1, seconds)
-                _, rate, cpu_many = pairs[kind].measure(method, AT_ONCE, seconds)
+                _, rate, cpu_many = pairs[kind].measure(method, CONCURRENCY, seconds)
                 figures = {"latency": latency, "cpu": cpu, "rate": rate, "cpu_many": cpu_many}
                 for name, value in figures.items():
                     rows[kind, method][name].append(value)
@@ -298,11 +310,20 @@ def compare(kinds, rounds, seconds):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--kinds", nargs="+", choices=[*OURS, *PEERS], default=[*OURS, *PEERS])
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=0.35, help="of each measurement")
-    parser.add_argument("--quick", action="store_true", help="one short round")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--kinds",
+        nargs="+",
+        choices=[*OURS, *PEERS],
+        default=[*OURS, *PEERS],
+        metavar="KIND",
+        help="contenders to run (default all): %(choices)s",
+    )
+    parser.add_argument("--rounds", type=int, default=5, help="number of rounds (default 5)")
+    parser.add_argument("--seconds", type=float, default=0.35, help="duration of each measurement")
+    parser.add_argument("--quick", action="store_true", help="run one short round")
     parser.add_argument("--side", nargs="+", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.side:

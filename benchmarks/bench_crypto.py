@@ -1,9 +1,30 @@
-"""What sealing costs: packets, junk, streams, and clusters of processes at rest and in a flood.
+"""Measure the cost of encryption, in the native and memberlist formats.
 
-    python benchmarks/bench_crypto.py [--quick] [--only PART] [--json FILE]
+In the tables, "seal" means encrypt, "open" means decrypt, and "plain" means
+unencrypted.
 
-Packets and junk are CPU time of one call of the sealer, as the transport makes it; AES-GCM alone is
-measured beside it in the same rounds.
+Parts (--only):
+  packets: CPU time of one call to encrypt or decrypt a packet, as the
+      transport makes it. Bare AES-GCM with a 256-bit key is measured in the
+      same run, and the last rows are the ratios to it.
+  junk: CPU time to drop an invalid packet in a flood of 100,000 per second,
+      after the rate limits on replies are exhausted. memberlist's format has
+      no key id, so a packet "sealed with another" key is tried with every key
+      of the keyring; with more than one key, the target is missed by design.
+      "such a hello" is a forged handshake with a valid key id; at most 4,000
+      of those per second are checked in full.
+  streams: Throughput of one stream over loopback, with both ends in one
+      process.
+  idle: CPU time of three idle clusters of four processes that run side by
+      side, one unencrypted and two encrypted. The target applies to the mean.
+      On a busy machine one cluster may get better cores, so take several runs
+      with --idle-seconds 60. The difference comes from the four packets that an
+      idle member sends or receives per second, since each finds the CPU caches
+      cold. After 48 MB of other memory traffic, bare AES-GCM took 40 us,
+      encrypting 66 us, decrypting 84 us and decoding a ping 70 us (AMD EPYC).
+  send: The message flood of bench_loopback.py, unencrypted and encrypted in
+      turn. The two processes and the kernel share the cores; if other programs
+      are running, read the CPU time per message instead of the rate.
 """
 
 from __future__ import annotations
@@ -31,23 +52,25 @@ SIZES = (100, 1400)
 ONE_PACKET_AIM = 4.0
 JUNK_AIM = 3.0
 FLOOD_INTERVAL = 1e-5
-"""Seconds between two packets of junk: 100,000 a second. The budgets of answers depend on it."""
+"""Seconds between junk packets (100,000 per second). The rate limits on replies depend on it."""
 
 BURST = 5000
-"""More than any budget has at the start: a flood is measured when it is under way."""
+"""Number of warm-up packets. It exceeds every initial budget, so a flood is in its steady state."""
 
 US, PEER = Address("10.0.0.1", 7946), Address("10.0.0.2", 7946)
 LABEL = b"bench"
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--quick", action="store_true", help="a short run, to see that it works")
-    parser.add_argument("--only", choices=[name for name, _ in PARTS], help="one part only")
-    parser.add_argument("--rounds", type=int, default=None, help="samples of each measure")
-    parser.add_argument("--turns", type=int, default=None, help="packets in each sample")
-    parser.add_argument("--seconds", type=float, default=None, help="of each round of a flood")
-    parser.add_argument("--idle-seconds", type=float, default=None, help="of rest (default 40)")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
+    parser.add_argument("--only", choices=[name for name, _ in PARTS], help="run only this part")
+    parser.add_argument("--rounds", type=int, default=None, help="samples per measurement")
+    parser.add_argument("--turns", type=int, default=None, help="packets per sample")
+    parser.add_argument("--seconds", type=float, default=None, help="duration of each flood")
+    parser.add_argument("--idle-seconds", type=float, default=None, help="idle time (default 40)")
     parser.add_argument("--json", type=Path, help="also write the samples to this file")
     options = parser.parse_args()
     quick = options.quick
@@ -56,7 +79,7 @@ def main() -> None:
     options.seconds = options.seconds or (0.5 if quick else 2.0)
     options.idle_seconds = options.idle_seconds or (3.0 if quick else 40.0)
     shown = {key: value for key, value in vars(options).items() if value is not None}
-    harness.describe_run("Sealing", shown)
+    harness.describe_run("Encryption", shown)
     written: dict[str, list[dict[str, object]]] = {}
     for name, part in PARTS:
         if options.only in (None, name):
@@ -74,7 +97,7 @@ def main() -> None:
 
 
 def native_pair() -> tuple[NativeSealer, NativeSealer]:
-    """Two sealers with a session in which the first one sends."""
+    """Return two sealers with an established session, in which the first is the sender."""
     ring = Keyring([Key.generate()])
     one, other = NativeSealer(ring, LABEL), NativeSealer(ring, LABEL)
     outgoing, ends = one.seal(b"first", PEER, 0.0), (other, one)
@@ -87,13 +110,13 @@ def native_pair() -> tuple[NativeSealer, NativeSealer]:
 
 
 def memberlist_pair() -> tuple[MemberlistSealer, MemberlistSealer]:
-    """Two sealers of memberlist's format with one key."""
+    """Return two sealers for memberlist's format that share a key."""
     ring = Keyring([Key.generate()])
     return MemberlistSealer(ring, LABEL), MemberlistSealer(ring, LABEL)
 
 
 def packets(options: argparse.Namespace) -> list[tuple[str, list[Measure]]]:
-    """Sealing and opening good packets, and AES-GCM alone."""
+    """Measure encrypting and decrypting valid packets, and bare AES-GCM."""
     tables = []
     for size in SIZES:
         measures, ratios = [], []
@@ -103,7 +126,7 @@ def packets(options: argparse.Namespace) -> list[tuple[str, list[Measure]]]:
             "memberlist": memberlist_pair(),
         }
         for name, (one, other) in pairs.items():
-            seal, opening = through(one, other, size, options.rounds, options.turns)
+            seal, opening = time_sealers(one, other, size, options.rounds, options.turns)
             for what, samples, alone in (("seal", seal, bare[0]), ("open", opening, bare[1])):
                 measures.append(Measure(f"{name}: {what}", "us", samples, ONE_PACKET_AIM))
                 ratio = [each / base for each, base in zip(samples, alone, strict=True)]
@@ -114,10 +137,10 @@ def packets(options: argparse.Namespace) -> list[tuple[str, list[Measure]]]:
     return tables
 
 
-def through(
+def time_sealers(
     one: PacketSealer, other: PacketSealer, size: int, rounds: int, turns: int
 ) -> tuple[list[float], list[float]]:
-    """Microseconds to seal and to open: samples of ``turns`` packets each."""
+    """Return the microseconds to encrypt and to decrypt, in samples of ``turns`` packets."""
     data = random.Random(1).randbytes(size)
     seal_times, open_times = [], []
     sealed: list[bytes] = []
@@ -140,7 +163,7 @@ def through(
 
 
 def bare_cipher(size: int, rounds: int, turns: int) -> tuple[list[float], list[float]]:
-    """The same with nothing but the cipher: one nonce, the native header as associated data."""
+    """Time the bare cipher, with a fixed nonce and a native header's worth of associated data."""
     data, cipher = random.Random(1).randbytes(size), AESGCM(bytes(32))
     nonce, bound = bytes(12), bytes(32)
     sealed = cipher.encrypt(nonce, data, bound)
@@ -165,7 +188,7 @@ def bare_cipher(size: int, rounds: int, turns: int) -> tuple[list[float], list[f
 
 
 def junk(options: argparse.Namespace) -> list[tuple[str, list[Measure]]]:
-    """What is dropped, each kind in a flood of 100,000 a second."""
+    """Measure dropping each kind of invalid packet, in a flood of 100,000 per second."""
     turns, rng = options.turns, random.Random(2)
     one, other = native_pair()
     good = [one.seal(bytes(100), PEER, 0.0)[0][0] for _ in range(turns)]
@@ -176,7 +199,7 @@ def junk(options: argparse.Namespace) -> list[tuple[str, list[Measure]]]:
     def tail() -> bytes:
         return rng.randbytes(len(good[0]) - len(head))
 
-    def begun(kept: int) -> list[bytes]:
+    def with_prefix(kept: int) -> list[bytes]:
         return [head[:kept] + rng.randbytes(13 - kept) + tail() for _ in range(turns)]
 
     hello = bytes((HELLO,)) + head[1:5]
@@ -185,8 +208,8 @@ def junk(options: argparse.Namespace) -> list[tuple[str, list[Measure]]]:
     kinds: dict[str, list[bytes]] = {
         "random bytes": [rng.randbytes(135) for _ in range(turns)],
         "random bytes of 1,400": [rng.randbytes(1400) for _ in range(turns)],
-        "first byte of a packet, unknown key": begun(1),
-        "right key, unknown token": begun(5),
+        "first byte of a packet, unknown key": with_prefix(1),
+        "right key, unknown token": with_prefix(5),
         "right key and token, forged": newer,
         "right key and token, forged, 1,400": long_newer,
         "replayed": good,
@@ -194,10 +217,10 @@ def junk(options: argparse.Namespace) -> list[tuple[str, list[Measure]]]:
     }
     assert head[0] == DATA
     measures = [
-        Measure(f"native: {name}", "us", dropped(other, data, options.rounds), JUNK_AIM)
+        Measure(f"native: {name}", "us", time_drops(other, data, options.rounds), JUNK_AIM)
         for name, data in kinds.items()
     ]
-    slow = dropped(other, kinds["hello with the right key, forged"], options.rounds, 1e-3)
+    slow = time_drops(other, kinds["hello with the right key, forged"], options.rounds, 1e-3)
     measures.append(Measure("native: such a hello, if one of the 4,000 a second", "us", slow))
     sealed = [b"\xf4\x05bench\x01" + rng.randbytes(128) for _ in range(turns)]
     for number in (1, 8):
@@ -207,7 +230,7 @@ def junk(options: argparse.Namespace) -> list[tuple[str, list[Measure]]]:
             ("random bytes", kinds["random bytes"]),
             ("sealed with another", sealed),
         ):
-            times = dropped(sealer, data, options.rounds)
+            times = time_drops(sealer, data, options.rounds)
             measures.append(Measure(f"memberlist, {words}: {name}", "us", times, JUNK_AIM))
     rates = [
         Measure(each.what, "1/s", [1e6 / sample for sample in each.samples]) for each in measures
@@ -218,10 +241,10 @@ def junk(options: argparse.Namespace) -> list[tuple[str, list[Measure]]]:
     ]
 
 
-def dropped(
+def time_drops(
     sealer: PacketSealer, datagrams: list[bytes], rounds: int, interval: float = FLOOD_INTERVAL
 ) -> list[float]:
-    """Microseconds for each; what is answered is made and thrown away."""
+    """Return the microseconds per dropped datagram. Replies are built and then discarded."""
     times, now = [], 1.0
 
     def flood() -> None:

@@ -1,9 +1,91 @@
-"""How long a death goes unnoticed, and who is declared dead without being so.
+r"""Measure failure detection: its latency, false positives and idle cost.
 
-By default real processes on loopback: each member is one, a victim gets SIGKILL, and what the
-others say about it, with readings of one clock, is the measurement. hashicorp/memberlist runs
-beside it, where Go and its sources are there. Other parts stop processes, starve them, let them
-rest, put them into network namespaces, or simulate them (``--sim``).
+Each member is a separate process, and each name in --profile is a separate
+cluster: a profile of this library, "memberlist" for this engine with
+memberlist's rules, or "go" for hashicorp/memberlist itself (peers/memberlist,
+built on demand). All clusters run at the same time and get the same faults at
+the same time, so all figures of a table come from one machine under one load.
+"go" needs the Debian packages golang-go and
+golang-github-hashicorp-memberlist-dev; without them, the script reports that
+it is skipped.
+
+Suspicions and failures are events, counted at each observer. Events about a
+victim do not count as false while the victim is down.
+
+Real processes on loopback:
+  - Default (five minutes): Send SIGKILL to one of 30 members, 20 times. The
+    times come from the events that the other members print, on one monotonic
+    clock. The first suspicion may be local to the prober; memberlist does not
+    report those to the application, so they are read from its log. With 20
+    kills, p99 is the maximum. "restarted" is the time from relaunching the
+    process on the same port until all members see its new metadata, including
+    Python's start-up.
+  - --stop (five minutes): Pause a member with SIGSTOP for 2, 5 and 9 s, ten
+    times each. "declared failed" counts the pauses after which at least one
+    member had declared the paused member failed.
+  - --returns: Kill a member and restart it immediately.
+  - --starve: Run --hogs busy loops per core for a minute. --member-nice 10
+    makes the starvation worse. "worst wake-up" is the longest timer delay of
+    any member since its start.
+  - --idle: Count packets, bytes and CPU time of idle members, after 25 s in
+    which gossip about the joins dies down. Bytes exclude UDP and IP headers.
+    CPU time comes from the kernel.
+
+Network namespaces (--netns; needs root and nftables; half an hour):
+  Each host is a network namespace with one member of each cluster. The hosts
+  share a bridge in a namespace of its own. All namespaces are removed at the
+  end, also after Ctrl-C. Packet loss and partitions are nftables rules on the
+  bridge, since few small kernels have netem.
+
+  - "cable out" takes a host's link down. Nothing comes back, and after some
+    seconds its neighbours cannot even resolve its address.
+  - "one cannot reach half" drops what one host sends to half of the others. No
+    member has failed.
+  - A "deaf" host receives nothing. It may be declared failed, but no other
+    host may.
+  - "recovered" counts from the end of the fault. A cluster that has not
+    converged 45 s later counts as "never", and its lost members are restarted.
+
+Simulation (--sim; all cases together take hours):
+  Real engines and the real codec run in virtual time, with the same seeds for
+  all profiles, so machine load does not change the results. Links take 0.1 to
+  1 ms; one packet in a hundred takes longer, with a heavy tail. Loss also
+  affects streams. A connection is established in time only if neither the SYN
+  nor its reply is lost.
+
+  - "false deaths" counts declarations of healthy members as failed, at each
+    observer. The number in brackets counts only healthy observers.
+    "distinct" is the number of members affected.
+  - "impaired failed" counts the fault episodes in which a healthy member
+    declared the impaired member failed.
+
+Cases (--case, repeatable):
+  - killed, killed-128, killed-1000: A process is killed, and its host refuses
+    traffic.
+  - host-gone, host-gone-128, host-gone-1000: A host vanishes, and nothing
+    comes back.
+  - small, mass, hung, killed-in-loss: Clusters of 2, 3 and 5; 30 % and 60 % of
+    the members fail together; a process hangs forever; a failure under 25 %
+    loss.
+  - grid-io, grid-pause: The experiment of the Lifeguard paper, in which C
+    members are repeatedly blocked together for D seconds.
+  - rest, loss, bursts: 0 to 5 % loss; 25 % loss for ten minutes; brief total
+    loss at one host, or at eight together.
+  - pause, silence, stalls, no-streams: A process pauses; a machine pauses;
+    short stalls everywhere; a pause while streams are blocked.
+  - one-way, bad-link, deaf, slow, rejected: Faults local to a member;
+    firewalls that refuse connections on behalf of live hosts.
+  - distances, lone: Three sites across an ocean; one distant member.
+  - liar: A member keeps accusing a healthy, a paused and a vanished member,
+    with forged confirmations.
+  - churn, restarts: Joins and leaves while eight members are blocked; a
+    process that restarts quickly.
+
+To simulate a case and plot the distribution of its detection times:
+
+  bench_detection.py --sim --case killed --runs 100 \
+      --profile lan,memberlist --json samples.json
+  bench_detection.py --draw samples.json --svg plot.svg
 """
 
 from __future__ import annotations
@@ -35,40 +117,50 @@ HOSTS = 10
 
 
 def parse() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="a short run, to see that it works")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
     part = parser.add_mutually_exclusive_group()
-    part.add_argument("--stop", action="store_true", help="SIGSTOP instead of SIGKILL")
-    part.add_argument("--returns", action="store_true", help="killed and started again at once")
-    part.add_argument("--starve", action="store_true", help="other programs take the CPU")
-    part.add_argument("--idle", action="store_true", help="what a resting member costs")
-    part.add_argument("--netns", action="store_true", help="losses and cuts in namespaces; root")
-    part.add_argument("--sim", action="store_true", help="simulated clusters")
-    part.add_argument("--draw", metavar="JSON", help="draw what --sim --json has written")
+    part.add_argument("--stop", action="store_true", help="pause members with SIGSTOP")
+    part.add_argument("--returns", action="store_true", help="kill and restart immediately")
+    part.add_argument("--starve", action="store_true", help="starve the members of CPU time")
+    part.add_argument("--idle", action="store_true", help="measure the cost of idle members")
+    part.add_argument("--netns", action="store_true", help="inject network faults (needs root)")
+    part.add_argument("--sim", action="store_true", help="run simulated clusters")
+    part.add_argument("--draw", metavar="JSON", help="plot the samples from --sim --json")
     parser.add_argument(
         "--profile",
         default=None,
-        help=f"who is measured (default lan,{GO}; --sim: lan,fast,memberlist)",
+        help=f"comma-separated profiles to measure (default lan,{GO}; --sim: lan,fast,memberlist)",
     )
     parser.add_argument("--nodes", type=int, help=f"members (default {NODES}; --netns {HOSTS})")
-    parser.add_argument("--seed", type=int, default=1, help="of victims, pauses and simulations")
-    parser.add_argument("--kills", type=int, help="default 20")
-    parser.add_argument("--times", type=int, help="of each pause or cut (default 10; --netns 5)")
-    parser.add_argument("--seconds", type=float, help="how long to starve, or to rest (60)")
-    parser.add_argument("--hogs", type=int, default=2, help="programs on each core (--starve)")
-    parser.add_argument("--hog-nice", type=int, default=0, help="their niceness (--starve)")
-    parser.add_argument("--member-nice", type=int, default=0, help="of the members (--starve)")
-    parser.add_argument("--loss-seconds", type=float, help="of 5%% loss (--netns; default 600)")
-    parser.add_argument("--case", action="append", choices=CASES, help="of --sim; default all")
-    parser.add_argument("--runs", type=int, help="seeds of each case of --sim")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write all samples there")
-    parser.add_argument("--svg", type=Path, metavar="FILE", help="where --draw puts the picture")
+    parser.add_argument("--seed", type=int, default=1, help="seed for all random choices")
+    parser.add_argument("--kills", type=int, help="number of kills (default 20)")
+    parser.add_argument("--times", type=int, help="repeats per fault (default 10; --netns 5)")
+    parser.add_argument("--seconds", type=float, help="duration of --starve or --idle (default 60)")
+    parser.add_argument("--hogs", type=int, default=2, help="busy loops per core (--starve)")
+    parser.add_argument("--hog-nice", type=int, default=0, help="niceness of the busy loops")
+    parser.add_argument("--member-nice", type=int, default=0, help="niceness of members (--starve)")
+    parser.add_argument(
+        "--loss-seconds", type=float, help="duration of 5%% loss (--netns; default 600)"
+    )
+    parser.add_argument(
+        "--case",
+        action="append",
+        choices=CASES,
+        metavar="CASE",
+        help="case for --sim (default all)",
+    )
+    parser.add_argument("--runs", type=int, help="seeds per case of --sim")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write all samples to this file")
+    parser.add_argument("--svg", type=Path, metavar="FILE", help="output file for --draw")
     return parser.parse_args()
 
 
 def main() -> None:
     options = parse()
-    # So that processes and namespaces are cleaned up then as well.
+    # Turn SIGTERM into an exception, so that processes and namespaces are cleaned up.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     if options.draw:
         assert options.svg, "--draw needs --svg"
@@ -95,8 +187,8 @@ def simulate(options: argparse.Namespace) -> None:
     cases = options.case or list(CASES)
     parameters = {"profiles": ",".join(profiles), "seed": options.seed, "runs": options.runs}
     harness.describe_run("Failure detection, simulated (times are virtual)", parameters)
-    print("Times: mean/p50/p99. False deaths: of healthy members, each observer counted;")
-    print("in brackets those whose observer was healthy as well.")
+    print("Times: mean/p50/p99. False deaths: healthy members declared failed, counted at")
+    print("each observer; in brackets, only those by healthy observers.")
     runs = 1 if options.quick and not options.runs else options.runs
     found = {}
     for name in cases:
@@ -115,7 +207,7 @@ def on_loopback(options: argparse.Namespace) -> None:
     found: dict[str, Any] = {}
     prefix = ("nice", "-n", str(options.member_nice)) if options.starve else ()
     parameters = {"nodes": n, "seed": options.seed}
-    harness.describe_run("Failure detection: each member a process, on loopback", parameters)
+    harness.describe_run("Failure detection: one process per member, on loopback", parameters)
     with clusters(options, n, prefix=prefix) as arenas:
         if options.stop:
             lengths = (1.0,) if options.quick else stops.STOPS
@@ -171,16 +263,16 @@ def in_namespaces(options: argparse.Namespace) -> None:
 def clusters(
     options: argparse.Namespace, n: int, hosts: Sequence[Host] = (), prefix: Sequence[str] = ()
 ) -> Iterator[list[Arena]]:
-    """A cluster of each side that is to be measured, formed; none outlives the block."""
+    """Start a converged cluster for each contender, and kill all of them on exit."""
     arenas: list[Arena] = []
     with tempfile.TemporaryDirectory(prefix="bench-detection-") as folder:
         try:
             for side in sides(options.profile or f"lan,{GO}", Path(folder)):
                 arenas.append(Arena(side, n, options.seed, hosts, prefix))
                 arenas[-1].form()
-                harness.print_note(f"{side.name}: {n} members are one cluster")
+                harness.print_note(f"{side.name}: {n} members have converged")
             if not arenas:
-                raise RuntimeError("there is nobody to measure")
+                raise RuntimeError("no cluster to measure; check --profile")
             yield arenas
         finally:
             for arena in arenas:
@@ -188,7 +280,7 @@ def clusters(
 
 
 def sides(text: str, folder: Path) -> Iterator[Side]:
-    """What is measured. memberlist is left out with a line when it cannot be built."""
+    """Yield the contenders. If memberlist cannot be built, print the reason and skip it."""
     names = [name.strip() for name in text.split(",")]
     for profile in split_profiles(",".join(name for name in names if name != GO)):
         yield ours(profile)
@@ -200,7 +292,7 @@ def sides(text: str, folder: Path) -> Iterator[Side]:
 
 
 def finish(options: argparse.Namespace, found: dict[str, Any]) -> None:
-    """Print the load again, and write what was found."""
+    """Print the load again, and write the results if ``--json`` was given."""
     harness.finish()
     if options.json:
         options.json.write_text(json.dumps(found, indent=1, default=str) + "\n")

@@ -1,15 +1,24 @@
-"""Push, pull and push/pull: how fast one changed record spreads by exchanges alone, and for what.
+"""Compare how fast push, pull and push/pull spread one changed record.
 
-Real engines in the simulator, all packets lost, so that neither probes nor gossip help. All begin
-their exchanges at the same moments and links are equally slow: what a member hears in a round it
-passes on in the next, as in the theory. Beside the measured residue, the share of members that
-have not heard, stand the curves of Demers et al. 1987 and Karp et al. 2000:
+Real engines run in the simulator, so machine load does not change the results.
+All datagrams are dropped, so only anti-entropy exchanges over streams spread
+the record. Members open their exchanges in lockstep over links of equal
+latency: what a member learns in one round, it passes on in the next, as in the
+theory. Frames and bytes are those that a member has sent, as initiator and
+responder, in the native wire format.
 
-* push: s' = s * exp(s - 1)
-* pull: s' = s * s
-* push/pull: s' = s * s * exp(s - 1)
+The residue s is the fraction of members that lack the record. In theory, a
+round in which each member opens one exchange turns s into:
 
-Virtual time and counted bytes: the load of the machine does not matter.
+  push       s * exp(s - 1)      near the end it only divides by e
+  pull       s * s               slow at first, fast near the end
+  push/pull  s * s * exp(s - 1)  about log3(N) rounds in total
+
+The first two are from Demers et al., "Epidemic Algorithms for Replicated
+Database Maintenance" (1987), and the third from Karp et al., "Randomized Rumor
+Spreading" (2000). In theory, all members have the record when the residue is
+less than half a member. Small clusters are a round faster, because both sides
+always send their own record, which here is the changed one.
 """
 
 from __future__ import annotations
@@ -33,7 +42,7 @@ from trio_gossip.testing import Simulation
 MODES = ("push", "pull", "push-pull")
 LEGS = {"push": 1, "pull": 2, "push-pull": 2}
 SIZES = ((10, 40), (100, 8), (1000, 1))
-"""Members, and runs of each mode."""
+"""Pairs of cluster size and number of runs per mode."""
 
 INTERVAL = 1.0
 ROUNDS_MAX = 60
@@ -42,7 +51,7 @@ NEVER = 1e6
 
 
 class CountingCodec(ByReferenceCodec):
-    """Counts frames and their real bytes. Records of one size are encoded once."""
+    """Codec that counts frames and their encoded size. Each record's size is cached."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -72,25 +81,25 @@ class CountingCodec(ByReferenceCodec):
 
 @attrs.frozen
 class Spread:
-    """One run. After round ``i``: the residue, and bytes and frames that a member has sent."""
+    """Results of one run: per round, the residue and the bytes and frames sent per member."""
 
     residues: list[float]
     bytes: list[float]
     frames: list[float]
 
     def rounds_to(self, share: float) -> float:
-        """Rounds until so large a share has heard."""
+        """Return the number of rounds until the fraction ``share`` of members has the record."""
         left = 1.0 - share + 1e-9
         return float(next(at for at, residue in enumerate(self.residues) if residue <= left))
 
     def residue_at(self, size: float) -> float:
-        """The residue when a member had sent so many bytes, or would have sent more."""
+        """Return the residue after the last round in which at most ``size`` bytes were sent."""
         reached = [r for r, sent in zip(self.residues, self.bytes, strict=True) if sent <= size]
         return reached[-1]
 
 
 def spread(n: int, mode: str, seed: int) -> Spread:
-    """Change one record and count rounds until all have it."""
+    """Change one record, and count the rounds until all members have it."""
     codec = CountingCodec()
     simulation = Simulation(seed, codec=codec, loss=1.0, latency=(HOP_SECONDS, HOP_SECONDS))
     names = [f"member-{number:04}" for number in range(n)]
@@ -104,7 +113,7 @@ def spread(n: int, mode: str, seed: int) -> Spread:
     )
     step = INTERVAL
     for process in simulation.processes.values():
-        # All in step: the first exchange was to come at a random moment before this one.
+        # Put the members in lockstep. The first exchange was due at a random earlier time.
         process.engine._context.timers.set(("push_pull", 0), simulation.now + step)
     simulation.run(step / 2)
     changed = names[n // 2]
@@ -123,7 +132,7 @@ def spread(n: int, mode: str, seed: int) -> Spread:
 
 
 def theory(mode: str, n: int, rounds: int) -> list[float]:
-    """The expected residue after each round."""
+    """Return the expected residue after each round."""
     residues = [1.0 - 1.0 / n]
     for _ in range(rounds):
         s = residues[-1]
@@ -133,7 +142,7 @@ def theory(mode: str, n: int, rounds: int) -> list[float]:
 
 
 def mean_residues(found: list[Spread]) -> list[float]:
-    """The mean over runs after each round; a run that has finished stays at zero."""
+    """Return the mean residue after each round. A finished run counts as zero."""
     rounds = max(len(each.residues) for each in found)
     return [
         statistics.fmean(each.residues[at] if at < len(each.residues) else 0.0 for each in found)
@@ -142,12 +151,14 @@ def mean_residues(found: list[Spread]) -> list[float]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="a short run, to see that it works")
-    parser.add_argument("--runs", type=int, default=None, help="of each mode and size")
-    parser.add_argument("--nodes", type=int, default=None, help="this size only")
-    parser.add_argument("--seed", type=int, default=1, help="of the first run")
-    parser.add_argument("--svg", type=Path, default=None, help="draw the largest size there")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
+    parser.add_argument("--runs", type=int, default=None, help="runs per mode and size")
+    parser.add_argument("--nodes", type=int, default=None, help="run only this cluster size")
+    parser.add_argument("--seed", type=int, default=1, help="seed of the first run")
+    parser.add_argument("--svg", type=Path, default=None, help="plot the largest size to this file")
     options = parser.parse_args()
     sizes = SIZES[:2] if options.quick else SIZES
     if options.nodes:
@@ -181,9 +192,9 @@ def main() -> None:
                 at_most = [each.residue_at(tables * one_table) for each in these]
                 residues.append(Measure(f"{label}: after {tables} tables", "", at_most))
             curves.append(Curve(n, mode, mean_residues(these), expected))
-    print_measures("Rounds until so many members have it", rounds)
-    print_measures("Sent by each member until all have it", traffic)
-    print_measures("Residue when each member has sent the bytes of so many tables", residues)
+    print_measures("Rounds until a fraction of the members has the record", rounds)
+    print_measures("Sent per member until all have the record", traffic)
+    print_measures("Residue by bytes sent per member, in multiples of a full table", residues)
     if options.svg:
         largest = max(curve.members for curve in curves)
         options.svg.write_text(draw([each for each in curves if each.members == largest]))

@@ -1,11 +1,39 @@
-"""Floods from a second process: what they cost a member, and that nobody is accused for them.
+"""Measure how a member copes with floods, and check for false suspicions.
 
-For each kind of flood a cluster of its own is started on loopback: the flooded member in a process
-of its own, three others in another. A calm while, in which all datagrams are recorded, is followed
-by the flood and by a moment of rest. On two cores and more the flooder and its victim have one
-core each; with one core they share it.
+For each kind of flood, a new cluster of four members starts on loopback, first
+encrypted ("sealed") and then unencrypted ("plain"). The flooded member has its
+own process, and the other three share one. In each process, the members send
+500 messages per second, which are recorded below the encryption layer during a
+calm period. Then a third process floods the member, and a short idle period
+follows.
 
-    python benchmarks/bench_floods.py [--quick] [--only KIND] [--plain | --sealed]
+The flooder sends from its own loopback addresses (127.1.0.1 and up), because
+each host has its own share of the stream slots. Flooder and victim are pinned
+to one core each, or share the core if there is only one.
+
+Columns:
+  - sent/s, read/s, dropped/s: Datagrams that the flooder sent, that the victim
+    read, and that the kernel dropped because the receive buffer was full. The
+    flooder is faster than any member, so only its core limits the flood.
+  - read/CPU s: Datagrams read per second of the victim's CPU time. Compare
+    this figure, since other programs do not affect it.
+  - to engine: Datagrams from the flooder that the transport accepted as
+    genuine, such as accepted replays. With encryption there should be none.
+  - streams/s, held: Streams that the flooder opened, and that the victim held
+    at the end.
+  - MB: Resident memory of the victim before, during and shortly after the
+    flood.
+  - tick ms, p99: Maximum and p99 delay of a 10 ms periodic task in the
+    victim's process. "engine ms" is the engine's own figure, lateness_max.
+  - pings, lost: Answered and lost pings from another member's application,
+    over datagrams only. Probes also use intermediaries and a stream.
+  - susp, failed: Suspicions and failures that any member reported, all of them
+    false. Without encryption, a victim whose application gets more replayed
+    messages than it reads misses some events (events_lagged). The events of
+    the other three members are complete.
+  - invented: Members that exist only in the victim's table.
+
+The victim's counters and the outcomes of all probes follow the table.
 """
 
 from __future__ import annotations
@@ -28,13 +56,13 @@ from processes import Child, Children
 
 KINDS = {
     "random": "random bytes",
-    "headed": "random bytes behind a true first byte and key id",
-    "altered": "recorded datagrams with a changed byte and a new number",
+    "headed": "random bytes after a valid type byte and key id",
+    "altered": "recorded datagrams with a changed byte and a new sequence number",
     "replayed": "recorded datagrams, in order",
     "shuffled": "recorded datagrams, out of order",
     "to-others": "datagrams recorded on the way to and from others",
-    "half-open": "streams that say nothing",
-    "slow": "streams that say one byte a second",
+    "half-open": "streams that send nothing",
+    "slow": "streams that send one byte per second",
     "joins": "joins under random names, by stream",
     "names": "alive messages of random names, by datagram",
     "mix": "all of these at once, from four hosts",
@@ -45,23 +73,31 @@ FOLDER = Path(__file__).resolve().parent
 
 
 class FloodChildren(Children):
-    """Processes of this benchmark's own programs."""
+    """Child processes that run this benchmark's own scripts."""
 
     def program(self, script: str, name: str, *arguments: str) -> Child:
-        """Start one of the scripts beside this one."""
+        """Start a script from this directory."""
         return self.start(name, [sys.executable, str(FOLDER / script), *arguments])
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--quick", action="store_true", help="a short run, to see that it works")
-    parser.add_argument("--only", choices=KINDS, action="append", help="one kind, or several")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
+    parser.add_argument(
+        "--only",
+        choices=KINDS,
+        action="append",
+        metavar="KIND",
+        help="run only this flood (repeatable): %(choices)s",
+    )
     which = parser.add_mutually_exclusive_group()
-    which.add_argument("--plain", action="store_true", help="only the cluster in plain")
-    which.add_argument("--sealed", action="store_true", help="only the sealed cluster")
-    parser.add_argument("--seconds", type=float, help="of each flood (default 8)")
-    parser.add_argument("--calm", type=float, help="seconds before it (default 3)")
-    parser.add_argument("--rate", type=float, default=500.0, help="messages a second to record")
+    which.add_argument("--plain", action="store_true", help="run only the unencrypted cluster")
+    which.add_argument("--sealed", action="store_true", help="run only the encrypted cluster")
+    parser.add_argument("--seconds", type=float, help="duration of each flood (default 8)")
+    parser.add_argument("--calm", type=float, help="seconds before each flood (default 3)")
+    parser.add_argument("--rate", type=float, default=500.0, help="recorded messages per second")
     parser.add_argument("--held", type=int, default=1000, help="streams the flooder tries to hold")
     options = parser.parse_args()
     options.seconds = options.seconds or (1.0 if options.quick else 8.0)
@@ -91,7 +127,7 @@ def main() -> None:
 
 
 def flood(kind: str, is_sealed: bool, cores: list[int], options: argparse.Namespace) -> Result:
-    """Start a cluster, let it talk, flood one member, and compare before with after."""
+    """Start a cluster, record its traffic, flood one member, and compare before and after."""
     names = [VICTIM, *OTHERS]
     with FloodChildren() as children, tempfile.TemporaryDirectory() as folder:
         victim = children.program("flood_member.py", VICTIM)
@@ -99,41 +135,41 @@ def flood(kind: str, is_sealed: bool, cores: list[int], options: argparse.Namesp
         os.sched_setaffinity(victim.process.pid, cores[:1])
         hosts = {name: f"127.0.0.{number + 2}" for number, name in enumerate(OTHERS)}
         key = secrets.token_hex(32) if is_sealed else ""
-        opened = children.ask(victim, "open", hosts={VICTIM: "127.0.0.1"}, key=key)
+        opened = children.request(victim, "open", hosts={VICTIM: "127.0.0.1"}, key=key)
         target = opened["addresses"][VICTIM]
-        children.ask(others, "open", hosts=hosts, key=key)
-        children.ask(others, "join", seed=target, expect=names)
-        children.ask(victim, "join", seed=target, expect=names)
-        children.ask(victim, "talk", names=names, rate=options.rate, ping="")
-        children.ask(others, "talk", names=names, rate=options.rate, ping=VICTIM)
+        children.request(others, "open", hosts=hosts, key=key)
+        children.request(others, "join", seed=target, expect=names)
+        children.request(victim, "join", seed=target, expect=names)
+        children.request(victim, "start_traffic", names=names, rate=options.rate, ping="")
+        children.request(others, "start_traffic", names=names, rate=options.rate, ping=VICTIM)
         time.sleep(options.calm)
         recorded = [f"{folder}/{child.name}" for child in (victim, others)]
         for child, path in zip((victim, others), recorded, strict=True):
-            children.ask(child, "save", path=path)
+            children.request(child, "save", path=path)
         plan = {"kind": kind, "to": target, "seconds": options.seconds, "recorded": recorded}
         plan |= {"held": options.held, "hosts": 4 if kind == "mix" else 1}
         plan |= {"sealed": is_sealed, "seed": 1}
         flooder = children.program("flooder.py", "flooder", json.dumps(plan))
         os.sched_setaffinity(flooder.process.pid, cores[-1:])
         children.collect(lambda who, line: who is flooder and line["done"] == "ready", 1)
-        before = _look(children, victim, others, target)
-        flooder.tell("go")
+        before = _snapshot(children, victim, others, target)
+        flooder.send_command("go")
         time.sleep(options.seconds / 2)
         half = victim.resident_megabytes()
         ((_, sent),) = children.collect(
             lambda who, line: who is flooder and line["done"] == "flood", 1
         )
-        flooded = _look(children, victim, others, target)
-        flooder.tell("close")
+        flooded = _snapshot(children, victim, others, target)
+        flooder.send_command("close")
         time.sleep(options.calm / 2)
-        after = _look(children, victim, others, target)
+        after = _snapshot(children, victim, others, target)
     return _compared(kind, sent, before, half, flooded, after)
 
 
-def _look(children: Children, victim: Child, others: Child, target: str) -> dict[str, Any]:
-    """What everybody has counted, and what the kernel says of the victim."""
-    here = children.ask(victim, "look")
-    there = children.ask(others, "look")
+def _snapshot(children: Children, victim: Child, others: Child, target: str) -> dict[str, Any]:
+    """Return the counters of all members and the victim's kernel statistics."""
+    here = children.request(victim, "snapshot")
+    there = children.request(others, "snapshot")
     return {
         "victim": here["members"][VICTIM],
         "all": {**here["members"], **there["members"]},
@@ -143,12 +179,12 @@ def _look(children: Children, victim: Child, others: Child, target: str) -> dict
         "at": here["at"],
         "cpu": victim.cpu_seconds(),
         "memory": victim.resident_megabytes(),
-        "unheard": _dropped_by_kernel(target),
+        "kernel_drops": _dropped_by_kernel(target),
     }
 
 
 def _dropped_by_kernel(target: str) -> int:
-    """Datagrams to an IPv4 address of this host that found its socket's buffer full."""
+    """Return the number of datagrams dropped because the local IPv4 socket's buffer was full."""
     host, _, port = target.rpartition(":")
     wanted = "".join(f"{int(part):02X}" for part in reversed(host.split(".")))
     for line in Path("/proc/net/udp").read_text().splitlines()[1:]:
@@ -170,17 +206,17 @@ def _compared(
     cpu = flooded["cpu"] - before["cpu"]
     was, now = before["victim"], flooded["victim"]
     received = now["received"] - was["received"]
-    told: Counter[str] = Counter()
+    counters: Counter[str] = Counter()
     probes: Counter[str] = Counter()
     for part in ("counters", "sealed"):
         for name, count in after["victim"][part].items():
-            told[name] += count - was[part].get(name, 0)
+            counters[name] += count - was[part].get(name, 0)
     for name, seen in after["all"].items():
         for counter, count in seen["counters"].items():
             if counter.startswith("probe_"):
                 probes[counter] += count - before["all"][name]["counters"].get(counter, 0)
-    told["events_lagged"] = after["victim"]["lagged"] - was["lagged"]
-    told["streams_rejected"] = after["victim"]["rejected"] - was["rejected"]
+    counters["events_lagged"] = after["victim"]["lagged"] - was["lagged"]
+    counters["streams_rejected"] = after["victim"]["rejected"] - was["rejected"]
     ours = {VICTIM, *OTHERS}
     accused = [each for seen in after["all"].values() for each in seen["accused"]]
     return Result(
@@ -188,7 +224,7 @@ def _compared(
         sent=sent["sent"] / sent["seconds"],
         arrived=received,
         received=received / passed,
-        unheard=(flooded["unheard"] - before["unheard"]) / passed,
+        kernel_drops=(flooded["kernel_drops"] - before["kernel_drops"]) / passed,
         per_core=received / cpu,
         streams=sent["opened"] / sent["seconds"],
         held=now["streams"],
@@ -211,7 +247,7 @@ def _compared(
         suspected=[gone for name, gone in accused if name in ours].count(False),
         failed=[gone for name, gone in accused if name in ours].count(True),
         invented=after["victim"]["members"] - len(ours),
-        told=+told,
+        counters=+counters,
     )
 
 

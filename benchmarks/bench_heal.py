@@ -1,9 +1,17 @@
-"""How long a healed partition takes to be one view again, in the simulator.
+"""Measure how fast a cluster converges after a partition heals (simulated).
 
-A cluster at rest is cut in two for ten minutes: each side holds the other failed and has reaped it.
-Then the cut ends. What is measured is virtual time and traffic from that moment on, so the load
-of the machine does not matter. Bytes are those of datagrams; exchanges over streams are counted
-apart.
+An idle cluster is split into two halves for ten minutes, so each half declares
+the other failed and reaps it. Then the partition ends. Times are virtual, so
+machine load does not change the results.
+
+"converged" is the time from the end of the partition until every member sees
+all members at the same incarnation. Traffic is counted until then, but for at
+least 12 seconds, and includes probes. Bytes are those of datagrams; push/pull
+exchanges over streams are counted separately.
+
+Checking the target takes about ten minutes:
+
+  bench_heal.py --runs 100 --nodes 100
 """
 
 from __future__ import annotations
@@ -26,25 +34,25 @@ AIM_SECONDS = 10.0
 LOSS = 0.05
 CUT_SECONDS = 600.0
 WATCHED_SECONDS = 12.0
-"""For how long traffic is counted, also when one view came sooner: what follows costs, too."""
+"""Minimum seconds of counted traffic, since the traffic after convergence is a cost too."""
 
 GIVE_UP_SECONDS = 300.0
 GONE_PAUSE = 3.0
-"""Between two members that come and go: a thousand take fifty minutes."""
+"""Seconds between two transient members. A thousand of them take fifty minutes."""
 
-LOOK_SECONDS = 0.05
+POLL_SECONDS = 0.05
 BURST_SECONDS = 0.1
 
 
 class Traffic(Observer):
-    """Packets and bytes that each member sends, and how many in one tenth of a second."""
+    """Observer that counts each member's packets and bytes, in total and per 0.1 s."""
 
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
         self.reset()
 
     def reset(self) -> None:
-        """Count from now on."""
+        """Reset the counters."""
         self.packets: Counter[str] = Counter()
         self.bytes: Counter[str] = Counter()
         self.bursts: Counter[tuple[str, int]] = Counter()
@@ -57,7 +65,7 @@ class Traffic(Observer):
 
 @attrs.frozen
 class Heal:
-    """One run. ``seconds`` is infinite when there was no one view in time."""
+    """Results of one run. ``seconds`` is infinite if the cluster did not converge in time."""
 
     seconds: float
     contact: float
@@ -68,14 +76,14 @@ class Heal:
 
 
 def heal(n: int, seed: int, loss: float, cut: float, gone: int) -> Heal:
-    """Cut a cluster in two halves, mend it and watch."""
+    """Partition a cluster into halves, heal the partition, and measure the convergence."""
     simulation = Simulation(seed, loss=loss)
     names = [f"n{number:04}" for number in range(n)]
     simulation.start_converged(names)
     ours, theirs = names[: n // 2], names[n // 2 :]
     pairs = [pair for one in ours for other in theirs for pair in ((one, other), (other, one))]
     simulation.run(2.0)
-    come_and_go(simulation, gone)
+    add_failed_members(simulation, gone)
     simulation.links.cut(pairs)
     simulation.run(cut)
     for process in simulation.processes.values():
@@ -90,7 +98,7 @@ def heal(n: int, seed: int, loss: float, cut: float, gone: int) -> Heal:
     while simulation.now - began < (
         GIVE_UP_SECONDS if seconds == float("inf") else WATCHED_SECONDS
     ):
-        simulation.run(LOOK_SECONDS)
+        simulation.run(POLL_SECONDS)
         passed = simulation.now - began
         if contact == float("inf") and any(
             len(process.engine.members()) > (n + 1) // 2
@@ -109,23 +117,23 @@ def heal(n: int, seed: int, loss: float, cut: float, gone: int) -> Heal:
     )
 
 
-def come_and_go(simulation: Simulation, count: int) -> None:
-    """Have so many members appear and fail, each with a name and an address of its own."""
+def add_failed_members(simulation: Simulation, count: int) -> None:
+    """Make ``count`` members join and fail, each with its own name and address."""
     codec = NativeCodec()
     first, second, *_ = simulation.processes.values()
     for number in range(count):
         name, address = f"pod-{number}", Address(f"10.1.{number // 250}.{number % 250 + 1}", 7946)
         for process in simulation.processes.values():
-            teller = second if process is first else first
+            reporter = second if process is first else first
             alive = Alive(1, name, address, b"", process.engine.local.versions)
-            for message in (alive, Dead(1, name, teller.name)):
+            for message in (alive, Dead(1, name, reporter.name)):
                 packet = codec.pack([codec.encode(message)])
-                simulation.inject(process.name, packet, teller.address)
+                simulation.inject(process.name, packet, reporter.address)
         simulation.run(GONE_PAUSE)
 
 
 def exchanges(simulation: Simulation) -> int:
-    """Exchanges of tables that were opened and done until now."""
+    """Return the number of push/pull exchanges completed so far."""
     return sum(
         process.engine.statistics().counters.get("sync_done", 0)
         for process in simulation.processes.values()
@@ -133,14 +141,18 @@ def exchanges(simulation: Simulation) -> int:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="a short run, to see that it works")
-    parser.add_argument("--runs", type=int, default=None, help="of each size (default 8)")
-    parser.add_argument("--nodes", type=int, default=None, help="this size only")
-    parser.add_argument("--loss", type=float, default=LOSS, help=f"of packets (default {LOSS})")
-    parser.add_argument("--cut", type=float, default=CUT_SECONDS, help="seconds (default 600)")
-    parser.add_argument("--gone", type=int, default=0, help="members that failed before the cut")
-    parser.add_argument("--seed", type=int, default=1, help="of the first run")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
+    parser.add_argument("--runs", type=int, default=None, help="runs per size (default 8)")
+    parser.add_argument("--nodes", type=int, default=None, help="run only this cluster size")
+    parser.add_argument("--loss", type=float, default=LOSS, help=f"packet loss (default {LOSS})")
+    parser.add_argument(
+        "--cut", type=float, default=CUT_SECONDS, help="partition seconds (default 600)"
+    )
+    parser.add_argument("--gone", type=int, default=0, help="members that failed earlier")
+    parser.add_argument("--seed", type=int, default=1, help="seed of the first run")
     options = parser.parse_args()
     runs = options.runs or (2 if options.quick else 8)
     sizes = (options.nodes,) if options.nodes else SIZES[:2] if options.quick else SIZES
@@ -151,7 +163,7 @@ def main() -> None:
         "gone": options.gone,
         "seed": options.seed,
     }
-    harness.describe_run("One view again after a 50/50 partition (simulated)", parameters)
+    harness.describe_run("Convergence after a 50/50 partition (simulated)", parameters)
     times, costs = [], []
     for n in sizes:
         found = [
@@ -162,9 +174,9 @@ def main() -> None:
         print_note(f"{n} members: worst {worst.seconds:.2f} s, run {found.index(worst) + 1}")
         aim = AIM_SECONDS if n == AIM_N else None
         times += [
-            Measure(f"N={n}: first member of the other half", "s", [h.contact for h in found]),
+            Measure(f"N={n}: first contact between the halves", "s", [h.contact for h in found]),
             Measure(
-                f"N={n}: one view everywhere",
+                f"N={n}: converged",
                 "s",
                 [h.seconds for h in found],
                 memberlist="never",
@@ -175,9 +187,9 @@ def main() -> None:
             Measure(f"N={n}: packets per member", "", [h.packets for h in found]),
             Measure(f"N={n}: bytes of packets per member", "KB", [h.kilobytes for h in found]),
             Measure(f"N={n}: exchanges per member", "", [h.exchanges for h in found]),
-            Measure(f"N={n}: most packets of a member in 0.1 s", "", [h.burst for h in found]),
+            Measure(f"N={n}: peak packets per member in 0.1 s", "", [h.burst for h in found]),
         ]
-    print_measures("Time from the end of the cut", times)
+    print_measures("Time from the end of the partition", times)
     print_measures(f"Traffic in the first {WATCHED_SECONDS:g} s, probes included", costs)
     harness.finish()
 

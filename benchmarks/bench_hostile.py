@@ -1,13 +1,13 @@
-"""How long the worst packets that a stranger can send keep the decoder busy.
+"""Measure the decoder's worst case on packets from an unauthenticated peer.
 
-Each family makes the decoder do as much of one thing as fits a datagram of 65,507 bytes. The aim:
-no packet of any family takes more than 1 ms. The minimum of many repeats is compared with it, since
-everything above the minimum is this machine's other business.
+Each family of packets makes the decoder do as much of one kind of work as fits
+into a datagram of 65,507 bytes. The target is that no packet takes more than 1
+ms. The minimum of many repeats is compared with the target, since any time
+above the minimum comes from other load on the machine.
 
-    python benchmarks/bench_hostile.py [--repeats 30] [--bytes 65507] [--limit-ms 1.0]
-
-Exits with 1 when a family is over the limit. Frames of streams are measured for information: a
-stranger needs a connection for them, and each may be eight times as long.
+The exit status is 1 if a family exceeds the limit. Stream frames are measured
+for information only: a peer needs a connection to send them, and each may be
+eight times as long.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ codec = NativeCodec()
 
 
 def head(major: int, argument: int) -> bytes:
-    """A CBOR head in its shortest form."""
+    """Return a CBOR head in its shortest form."""
     if argument < 24:
         return bytes((major << 5 | argument,))
     width = next(size for size in (1, 2, 4, 8) if argument < 256**size)
@@ -44,13 +44,13 @@ def head(major: int, argument: int) -> bytes:
 
 
 def array(unit: bytes, size: int) -> bytes:
-    """As many ``unit`` as fit an array of ``size`` bytes."""
+    """Return an array of as many copies of ``unit`` as fit into ``size`` bytes."""
     count = (size - 5) // len(unit)
     return head(4, count) + unit * count
 
 
 def table(size: int, key: Callable[[int], bytes]) -> bytes:
-    """A map of as many different keys as fit."""
+    """Return a map with as many keys as fit into ``size`` bytes."""
     parts: list[bytes] = []
     used = 5
     for number in range(size):
@@ -63,7 +63,7 @@ def table(size: int, key: Callable[[int], bytes]) -> bytes:
 
 
 def messages(parts: Iterator[bytes], size: int) -> bytes:
-    """As many messages as fit a packet."""
+    """Return a packet with as many messages as fit into ``size`` bytes."""
     taken: list[bytes] = []
     room = codec.room(size)
     for part in parts:
@@ -74,7 +74,7 @@ def messages(parts: Iterator[bytes], size: int) -> bytes:
 
 
 def one(field: bytes) -> bytes:
-    """A packet of one message with a good code, and ``field`` in the place of its fields."""
+    """Return a packet of one message with a valid code, and ``field`` in place of its fields."""
     return b"\x82\x01\x82\x00" + field
 
 
@@ -98,7 +98,7 @@ def _ipv4(rng: random.Random) -> str:
 
 
 def families(size: int, rng: random.Random) -> dict[str, Callable[[], bytes]]:
-    """Makers of packets by family; each call may give another packet of its kind."""
+    """Return a packet factory for each family. Each call may return a different packet."""
     inner = size - 12
     spread = max(8, size // PARTS_MAX - 4)
 
@@ -204,7 +204,7 @@ def families(size: int, rng: random.Random) -> dict[str, Callable[[], bytes]]:
 
 
 def frames() -> dict[str, Callable[[], bytes]]:
-    """The same for frames of full length."""
+    """Return a frame factory for each family of maximum-length stream frames."""
 
     def frame(unit: bytes) -> Callable[[], bytes]:
         body = b"\x83\x01\x11" + array(unit, FRAME_BYTES_MAX - 3)
@@ -223,7 +223,7 @@ def frames() -> dict[str, Callable[[], bytes]]:
 def measure(
     decode: Callable[[bytes], object], make: Callable[[], bytes], repeats: int
 ) -> tuple[list[float], int, str]:
-    """Milliseconds of each repeat, sorted; the longest packet; the outcome."""
+    """Return the sorted times in milliseconds, the longest packet's size, and the outcome."""
     times: list[float] = []
     outcome, longest = "ok", 0
     for _ in range(repeats):
@@ -239,12 +239,14 @@ def measure(
 
 
 def main() -> int:
-    """Print the table; 1 when a family of packets is over the limit."""
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--repeats", type=int, default=30)
+    """Print the table, and return 1 if a family of packets exceeds the limit."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--repeats", type=int, default=30, help="repeats per family (default 30)")
     parser.add_argument("--bytes", type=int, default=65_507, help="length of the packets")
-    parser.add_argument("--limit-ms", type=float, default=1.0)
-    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--limit-ms", type=float, default=1.0, help="limit per packet (default 1)")
+    parser.add_argument("--seed", type=int, default=1, help="seed for the random packets")
     options = parser.parse_args()
     rng = random.Random(options.seed)
     packets = families(options.bytes, rng)

@@ -1,11 +1,16 @@
-"""What singleton jobs cost: handover gaps, packets and CPU time, for many jobs and many members.
+"""Measure singleton jobs: handover gaps, packets and CPU time.
 
-Real clusters in one process, on the test kit's network (0.2 to 1 ms each way) and virtual time.
-Every member offers every job. Each size runs twice, with and without jobs, through the same phases:
-all members offer their jobs; rest; one member leaves; it joins again. A gap is the virtual time
-between the end of a job at one member and its start at the next. CPU time includes trio and the
-network, so read the difference between the two runs. The garbage collector is off during a run: it
-would walk the objects of all members, which no real member has to.
+Real clusters run in one process, on the test kit's network (0.2 to 1 ms each
+way) with virtual time. Every member offers every job. Each size runs twice,
+with and without jobs, through the same phases of ten seconds each: all members
+offer their jobs (start); nothing happens (rest); one member leaves (leave);
+that member joins again (join).
+
+A handover gap is the virtual time between the end of a job on one member and
+its start on the next. Packets and CPU time are per member and phase. CPU time
+includes trio and the network, so read the difference between the two runs. The
+garbage collector is disabled during a run, because it would traverse the
+objects of all members, which no real member has to do.
 """
 
 from __future__ import annotations
@@ -29,13 +34,13 @@ PHASE_SECONDS = 10.0
 
 
 class Run:
-    """One cluster going through the phases, and the figures it yields."""
+    """One cluster's run through the phases, and its results."""
 
     def __init__(self, network: GossipNetwork, members: int, jobs: int, *, leases: bool) -> None:
         self.network, self.members, self.jobs = network, members, jobs
         self.majority_of = members if leases else None
         self.costs: dict[str, tuple[float, float]] = {}
-        """Packets and milliseconds of CPU time for each member, by phase."""
+        """Packets and milliseconds of CPU time per member, by phase."""
         self.gaps: list[float] = []
         self.overlaps = 0
         self._running = Counter[str]()
@@ -64,7 +69,7 @@ class Run:
             raise RuntimeError(f"{running} of {self.jobs} jobs run after the phase {name!r}")
 
     async def play(self) -> None:
-        """Go through the phases."""
+        """Run all phases."""
         names = [f"m{number:03}" for number in range(self.members)]
         async with self.network.clusters(*names) as clusters, trio.open_nursery() as nursery:
             await self.network.run_for(PHASE_SECONDS)
@@ -119,11 +124,20 @@ def measure(members: int, jobs: int, options: argparse.Namespace) -> list[harnes
 
 def main() -> None:
     """Parse the options and print a table for each size."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--size", nargs=2, type=int, action="append", metavar=("JOBS", "MEMBERS"))
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--size",
+        nargs=2,
+        type=int,
+        action="append",
+        metavar=("JOBS", "MEMBERS"),
+        help="size to run, repeatable (default 1000 30 and 100 300)",
+    )
     parser.add_argument("--runs", type=int, default=1, help="seeds for each size")
-    parser.add_argument("--leases", action="store_true", help="give every job majority_of")
-    parser.add_argument("--quick", action="store_true", help="only show that the script works")
+    parser.add_argument("--leases", action="store_true", help="run every job with majority_of")
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
     options = parser.parse_args()
     sizes = options.size or [(1000, 30), (100, 300)]
     if options.quick:

@@ -1,7 +1,9 @@
-"""What a call costs in programs that do not run on trio: ``python bench_outside.py``.
+"""Measure the cost of API calls from programs that do not run on trio.
 
-The member lives in a thread of its own. Beside it nothing runs, or threads that compute, which keep
-Python's lock for 5 ms at a time. The same calls in the member's own trio run stand beside them.
+The member runs in its own thread. The rest of the process is either idle or
+has CPU-bound threads, which hold the GIL for 5 ms at a time. The same calls
+made inside the member's own trio run are shown for comparison. The last rows
+compare the CPU time of an idle member under trio and under asyncio.
 """
 
 from __future__ import annotations
@@ -38,13 +40,13 @@ else:
 
 
 def time_calls(call, calls):
-    """Microseconds of each call."""
+    """Return the duration of each call in microseconds."""
     samples = []
     for number in range(calls):
         before = time.perf_counter()
         call(number)
         samples.append(1e6 * (time.perf_counter() - before))
-        time.sleep(0.0005)  # as a program that does something else between them
+        time.sleep(0.0005)  # like a program that does other work between calls
     return samples
 
 
@@ -60,7 +62,7 @@ async def time_in_trio(call, calls):
 
 @contextmanager
 def computing(threads):
-    """So many threads that never pause."""
+    """Run ``threads`` CPU-bound threads for the duration of the block."""
     over = False
 
     def compute():
@@ -76,8 +78,8 @@ def computing(threads):
 
 
 def measure_calls(cluster, threads, calls):
-    inside, thread = cluster._inside, cluster._thread  # what the calls come to
-    beside = f"{threads} threads compute" if threads else "idle"
+    inside, thread = cluster._inside, cluster._thread  # the targets of the proxy's calls
+    beside = f"{threads} busy threads" if threads else "idle"
 
     def write(state):
         return lambda number: state.set("key", str(number).encode())
@@ -100,7 +102,7 @@ def measure_calls(cluster, threads, calls):
 
 
 def measure_rest(seed, way, seconds):
-    """CPU time of a member at rest, in a process of its own."""
+    """Return the CPU milliseconds per second of an idle member in a separate process."""
     settings = {"path": sys.path, "here": HERE, "seed": seed, "way": way, "seconds": seconds}
     done = subprocess.run(
         [sys.executable, "-c", REST.format(**settings)], capture_output=True, text=True, check=True
@@ -109,19 +111,21 @@ def measure_rest(seed, way, seconds):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="see that it works")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
     quick = parser.parse_args().quick
     calls, rounds, seconds = (20, 1, 1) if quick else (500, 5, 20)
-    describe_run("calls from outside of trio", {"calls": calls, "rounds at rest": rounds})
+    describe_run("Calls from outside trio", {"calls": calls, "idle rounds": rounds})
     with start_member("bench", HERE, config=Config(name="bench", broadcast_rate=1e4)) as cluster:
         found = [each for threads in (0, 1, 2) for each in measure_calls(cluster, threads, calls)]
         rest = {"trio": [], "asyncio": []}
-        for _ in range(rounds):  # in turn: the machine may be busy for a while
+        for _ in range(rounds):  # alternate, because the machine may be busy for a while
             for way, samples in rest.items():
                 samples.append(measure_rest(str(cluster.local.address), way, seconds))
-    found += [Measure(f"CPU at rest, {way}", "ms/s", samples) for way, samples in rest.items()]
-    print_measures("a member beside another one", found)
+    found += [Measure(f"idle CPU, {way}", "ms/s", samples) for way, samples in rest.items()]
+    print_measures("Cost of calls, and of an idle member with one peer", found)
     finish()
 
 

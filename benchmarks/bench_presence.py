@@ -1,8 +1,13 @@
-"""How fast presence spreads: real asyncio processes on loopback, one member each.
+"""Measure how fast presence changes reach all members.
 
-One member enters many people into a room at once, and then one more into another room. A further
-member joins. At last the first one is killed. Each time is the one until the last member's
-``changes`` has yielded the complete list, by the host's monotonic clock.
+Each member is an asyncio process on loopback. The steps are:
+  - all entries: One member enters many users into a room at the same time.
+  - one more: That member enters one user into another room.
+  - at a new member: Another member joins, timed from the end of its join.
+  - gone after SIGKILL: The first member is killed, and its entries vanish.
+
+Each step lasts until presence.changes has yielded the complete list on the
+last member, measured on the host's monotonic clock.
 """
 
 from __future__ import annotations
@@ -34,7 +39,7 @@ async def follow(cluster: Cluster, room: str) -> None:
 
 
 async def work(name: str, seeds: list[str]) -> None:
-    """Run a member that follows two rooms and takes commands, until standard input ends."""
+    """Run a member that follows two rooms and executes commands until standard input closes."""
     async with open_member(name, "127.0.0.1:0", join=seeds) as cluster:
         report(address=str(cluster.local.address))
         tasks = [asyncio.create_task(follow(cluster, room)) for room in ("many", "one")]
@@ -50,14 +55,14 @@ async def work(name: str, seeds: list[str]) -> None:
 
 
 def start(children: Children, names: list[str], *seeds: str) -> list[tuple[Child, Line]]:
-    """Start members; return each process with the line that says where and when it had joined."""
+    """Start members, and return each process with the line that has its address and join time."""
     for name in names:
         children.start(name, [sys.executable, __file__, "--worker", name, *seeds])
     return children.collect(lambda _, line: "address" in line, len(names))
 
 
 def listed_at(children: Children, room: str, count: int, members: int) -> float:
-    """Wait until so many members report a list of this length; return when the last one did."""
+    """Wait until ``members`` members report ``count`` entries, and return the latest time."""
     wanted = {"room": room, "count": count}.items()
     lines = children.collect(lambda _, line: wanted <= line.items(), members)
     return max(float(line["at"]) for _, line in lines)
@@ -69,11 +74,11 @@ def play(members: int, entries: int, times: dict[str, list[float]]) -> None:
         ((first, started),) = start(children, ["m0"])
         seed, names = started["address"], [f"m{number}" for number in range(1, members)]
         everyone = [first, *(child for child, _ in start(children, names, seed))]
-        while any(line["members"] < members for line in children.ask_all(everyone, "members")):
+        while any(line["members"] < members for line in children.request_all(everyone, "members")):
             time.sleep(0.2)
         for what, room, count in (("all entries", "many", entries), ("one more", "one", 1)):
             began = time.monotonic()
-            first.tell("enter", room=room, count=count)
+            first.send_command("enter", room=room, count=count)
             times[what].append(listed_at(children, room, count, members) - began)
         ((_, started),) = start(children, ["late"], seed)
         times["at a new member"].append(listed_at(children, "many", entries, 1) - started["at"])
@@ -87,12 +92,19 @@ def play(members: int, entries: int, times: dict[str, list[float]]) -> None:
 
 def main() -> None:
     """Parse the options and print a table for each size."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument(
-        "--size", nargs=2, type=int, action="append", metavar=("ENTRIES", "MEMBERS")
+        "--size",
+        nargs=2,
+        type=int,
+        action="append",
+        metavar=("ENTRIES", "MEMBERS"),
+        help="size to run, repeatable (default 1000 32 and 10000 4)",
     )
     parser.add_argument("--runs", type=int, default=3, help="clusters for each size")
-    parser.add_argument("--quick", action="store_true", help="only show that the script works")
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
     parser.add_argument("--worker", nargs="+", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.worker:

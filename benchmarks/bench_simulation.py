@@ -1,8 +1,19 @@
-"""How fast the simulator runs, and how much memory it needs, on one core.
+"""Measure the simulator's speed and memory on one core.
 
-Idle clusters from a converged start: every packet goes through the codec unless the row says
-otherwise, every step is digested. Each size runs in a process of its own, so that memory is its
-own as well.
+Each cluster starts converged and stays idle. Each size runs in its own
+process, so that its memory is measured separately.
+
+Tables:
+  - Speed: Virtual seconds per second of CPU time, and the same multiplied by
+    the number of members. Every packet goes through the codec, and every step
+    into the digest. "by reference" passes messages without encoding them. With
+    "memberlist's rules", members have no lifelines and probe once per second.
+  - Peak memory of the process, and the time to build a converged cluster.
+  - Virtual time from a crash until all members know. It is the same on every
+    machine for the same options, and confirms that the cluster really works.
+
+--quick runs only 100 and 1,000 members. "--rounds 3" includes 5,000 members,
+with fewer samples than the default.
 """
 
 from __future__ import annotations
@@ -22,13 +33,13 @@ from tests.by_reference import ByReferenceCodec
 from trio_gossip.testing import Simulation
 
 RULES = "memberlist's rules"
-"""No lifelines and one probe a second, as in the clusters for which the aims were set."""
+"""Variant without lifelines and with one probe per second, for which the targets were set."""
 
 REFERENCE = "by reference"
-"""Messages are handed over as they are, without a codec."""
+"""Variant that passes messages as objects, without a codec."""
 
 SIZES = (
-    # nodes, how, virtual seconds of a round, aim in times real time
+    # members, variant, virtual seconds per round, target as a multiple of real time
     (100, "", 30.0, 200.0),
     (1000, "", 10.0, 8.0),
     (100, RULES, 30.0, 200.0),
@@ -42,9 +53,11 @@ CRASH_SECONDS = 30.0
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="a short run, to see that it works")
-    parser.add_argument("--rounds", type=int, default=None, help="samples of each measure")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
+    parser.add_argument("--rounds", type=int, default=None, help="samples per measurement")
     parser.add_argument("--one", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.one:
@@ -66,9 +79,9 @@ def main() -> None:
         if found["crash"]:
             crash.append(Measure(what, "s", [found["crash"]]))
     print_measures("Speed (CPU time)", speed)
-    print_measures("Memory of the process at its most", memory)
+    print_measures("Peak memory of the process", memory)
     print_measures("Building the cluster", build)
-    print_measures("Virtual time from a crash until all know", crash)
+    print_measures("Virtual time from a crash until all members know", crash)
     harness.finish()
 
 
@@ -88,7 +101,7 @@ def run_one(task: list) -> dict:
     build = time.process_time() - began
     simulation.run(WARM_UP_SECONDS)
     gc.collect()
-    gc.freeze()  # what lives for the whole run need not be looked at by the collector
+    gc.freeze()  # the collector need not traverse objects that live for the whole run
     speed = []
     for _ in range(rounds):
         began = time.process_time()

@@ -1,10 +1,20 @@
-"""What anti-entropy costs, and how soon it repairs a missed update: real engines, simulated links.
+"""Measure the cost and repair time of anti-entropy (simulated).
 
-Bytes: two engines with tables of 1,000 members that differ in some, from the ping until their
-sums are equal. All bytes of both that are not in a ping and an ack without summaries. State: one
-comparison of shared keys. Repair: one member of a resting cluster has missed one update that all
-others have, and gossip is over.
-Rest: bytes of a cluster in which nothing happens, packets and streams, without UDP, IP and TCP.
+Tables:
+  - Bytes of a sync: Two engines have tables of 1,000 members (records of about
+    100 bytes) that differ in some entries. Bytes are counted from the ping
+    until the digests are equal, excluding what a ping and an ack take without
+    summaries. With "log known", the engine that is ahead saw the changes
+    happen. With "log lost", it was started with them, so buckets must be
+    compared. "behind" and "ahead" describe the initiator.
+  - Bytes of a comparison of state: One reconciliation of shared keys.
+  - Seconds until a missed update is repaired: In an idle cluster, one member
+    lacks an update that all others have, and gossip about it has ended.
+    memberlist's figures are computed for its push/pull, as the interval / e
+    (mean) and 0.97 of the interval (p99).
+  - Idle traffic: Packets and streams are listed separately, without UDP, IP
+    and TCP headers. memberlist's figure covers only packets. "--only rest"
+    measures only this table.
 """
 
 from __future__ import annotations
@@ -33,7 +43,7 @@ CODEC = NativeCodec()
 MEMBERS = 1000
 META = b"m" * 64
 FULL_BYTES = 224_000.0
-"""Two whole tables of 1,000 members with records of 103 bytes, without compression."""
+"""Size of two full tables of 1,000 members with records of 103 bytes, without compression."""
 AIMS = {(0, True): 18, (0, False): 18, (1, True): 130, (10, True): 3000, (100, True): 17000} | {
     (1, False): 620
 }
@@ -42,16 +52,18 @@ WARM_SECONDS = 2.0
 REPAIR_MOST = 60.0
 SPREAD_SECONDS = 2.0
 MEMBERLIST_REPAIR = {30: "11 / 29", 100: "33 / 88", 1000: "66 / 175"}
-"""Mean and 99th percentile of repair by push/pull alone: its interval / e, and 0.97 of it."""
+"""Mean and p99 of repair by push/pull alone: the interval / e, and 0.97 of the interval."""
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="a short run, to see that it works")
-    parser.add_argument("--trials", type=int, default=None, help="missed updates for each row")
-    parser.add_argument("--rest", type=float, default=None, help="virtual seconds of rest")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
+    parser.add_argument("--trials", type=int, default=None, help="missed updates per row")
+    parser.add_argument("--rest", type=float, default=None, help="virtual seconds of idle time")
     parser.add_argument("--sizes", type=int, nargs="*", default=[30, 100], help="cluster sizes")
-    parser.add_argument("--only", choices=["rest"], help="one part only")
+    parser.add_argument("--only", choices=["rest"], help="run only this part")
     options = parser.parse_args()
     trials = options.trials or (10 if options.quick else 300)
     rest = options.rest or (60.0 if options.quick else 600.0)
@@ -61,7 +73,7 @@ def main() -> None:
         print_measures("Bytes of a comparison of state", list(state_measures()))
         repairs = repair_measures(options, trials)
         print_measures("Seconds until a missed update is repaired", repairs)
-    print_measures("What each member sends at rest", rest_measures(options, rest))
+    print_measures("Idle traffic per member", rest_measures(options, rest))
     harness.finish()
 
 
@@ -69,7 +81,7 @@ def main() -> None:
 
 
 class PairTable(SharedTable):
-    """A table whose owner probes one and the same member."""
+    """A table whose owner always probes the same member."""
 
     other = ""
 
@@ -79,7 +91,7 @@ class PairTable(SharedTable):
 
 
 class Pair:
-    """Two engines; what they send to others is lost, and what they send to each other counted."""
+    """Two engines whose traffic to each other is counted. Traffic to other members is dropped."""
 
     def __init__(self, mine: TableBase, theirs: TableBase, names: tuple[str, str]) -> None:
         self.now = 100.0
@@ -104,13 +116,13 @@ class Pair:
         self.at = {base.rows[name].member.address: name for name in names}
 
     def start(self, prober: str) -> None:
-        """Begin; only ``prober`` probes."""
+        """Start both engines. Only ``prober`` will probe."""
         for name, engine in self.engines.items():
             self.perform(name, engine.start(now=self.now, known=True))
         self.detector = prober
 
     def step(self) -> None:
-        """One probe, and all that follows from it at once."""
+        """Run one probe and all traffic that immediately follows from it."""
         engine = self.engines[self.detector]
         before = self.pings
         while self.pings == before:
@@ -162,7 +174,7 @@ class Pair:
 
 
 def plain_size(data: bytes) -> int:
-    """Bytes of a ping or ack without its summary, 0 for a packet of something else."""
+    """Return the size of a ping or ack without its summary, or 0 for any other packet."""
     first = CODEC.unpack_untrusted(data)[0]
     if not isinstance(first, Ping | Ack):
         return 0
@@ -176,7 +188,7 @@ def bytes_measures():
             for behind in (True, False):
                 found = [sync(differences, known, behind, seed) for seed in range(5)]
                 what = f"{differences} differ, log {'known' if known else 'lost'}"
-                what += ", asker behind" if behind else ", asker ahead"
+                what += ", initiator behind" if behind else ", initiator ahead"
                 yield Measure(
                     what,
                     "bytes",
@@ -186,11 +198,11 @@ def bytes_measures():
                     by_mean=True,
                 )
                 packets = [float(count) for _, count in found]
-                yield Measure(f"  further packets, {what}", "", packets)
+                yield Measure(f"  extra packets, {what}", "", packets)
 
 
 def sync(differences: int, known: bool, behind: bool, seed: int) -> tuple[float, float]:
-    """Bytes and further packets of one sync."""
+    """Return the bytes and additional packets of one sync."""
     rng = random.Random(seed)
     old = [
         Member(
@@ -208,8 +220,8 @@ def sync(differences: int, known: bool, behind: bool, seed: int) -> tuple[float,
     }
     names = (old[0].name, old[1].name)
     base = TableBase.of(old)
-    news = TableBase.of([changed.get(member.name, member) for member in old])
-    pair = Pair(base, base if known else news, names)
+    updated = TableBase.of([changed.get(member.name, member) for member in old])
+    pair = Pair(base, base if known else updated, names)
     pair.start(names[0] if behind else names[1])
     if known:
         table = pair.engines[names[1]]._context.table
@@ -225,7 +237,7 @@ def sync(differences: int, known: bool, behind: bool, seed: int) -> tuple[float,
 
 
 def state_measures():
-    """Both sides of one comparison, without frames, TCP and IP."""
+    """Yield the bytes that both sides send in a comparison, without framing, TCP and IP."""
     for count, writers in ((100, 10), (1000, 10), (1000, 1000), (60_000, 60)):
         for differences in (0, 1, 10):
             seeds = range(5 if count <= 1000 else 1)
@@ -235,7 +247,7 @@ def state_measures():
 
 
 def sync_state(count: int, writers: int, differences: int, seed: int) -> int:
-    """Bytes of one comparison."""
+    """Return the bytes of one comparison."""
     rng = random.Random(seed)
     now_ms = 1_700_000_000_000
     sides = [SharedStore(name, now_ms << 20, rng=rng, clock=HybridClock(60_000)) for name in "ab"]
@@ -276,7 +288,7 @@ def repair_measures(options: argparse.Namespace, trials: int) -> list[Measure]:
 
 
 def missed_updates(nodes: int, loss: float, trials: int) -> list[float]:
-    """Seconds until one member has what all others have, for each trial."""
+    """Return, for each trial, the seconds until a member has the update that it missed."""
     rng = random.Random(f"{nodes} {loss} {trials}")
     simulation = Simulation(1, latency=(0.0005, 0.0015), loss=loss)
     names = [f"n{number:04}" for number in range(nodes)]
@@ -312,11 +324,11 @@ def missed_updates(nodes: int, loss: float, trials: int) -> list[float]:
     return found
 
 
-# -- rest -----------------------------------------------------------------------------------------
+# -- idle traffic ---------------------------------------------------------------------------
 
 
 class Frames(Observer):
-    """Bytes of all frames."""
+    """Observer that counts the bytes of all stream frames."""
 
     def __init__(self) -> None:
         self.bytes = 0
@@ -337,12 +349,12 @@ def rest_measures(options: argparse.Namespace, seconds: float) -> list[Measure]:
             found.append(Measure(f"{what}: packets", "1/s", [number]))
             found.append(Measure("  bytes of packets", "bytes/s", [packets], aim, memberlist="106"))
             found.append(Measure("  streams (push/pull)", "bytes/s", [streams]))
-            found.append(Measure("  together", "bytes/s", [packets + streams]))
+            found.append(Measure("  total", "bytes/s", [packets + streams]))
     return found
 
 
 def traffic_at_rest(nodes: int, seconds: float, summaries: bool) -> tuple[float, float, float]:
-    """Packets a second that a member sends, their bytes, and those of streams."""
+    """Return the packets, packet bytes and stream bytes that a member sends per second."""
     simulation = Simulation(1, latency=(0.0005, 0.0015))
     frames = Frames()
     simulation.observe(frames)

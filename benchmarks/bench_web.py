@@ -1,8 +1,10 @@
-"""What it costs to look at a cluster: CPU of an agent whose web address nobody reads, and the time
-of a scrape by Prometheus.
+"""Measure the cost of monitoring: an idle web server, and a Prometheus scrape.
 
-CPU: agents of one cluster at rest, with and without ``--http``, at the same time on the same
-machine. Scrape: all metrics of a member that knows 1,000 others, as text.
+CPU: Idle agents of one cluster run side by side, with and without --http. No
+client connects to the web server.
+
+Scrape: The time to render all metrics as text, for a member that knows 1,000
+others.
 """
 
 from __future__ import annotations
@@ -23,22 +25,24 @@ from trio_gossip.testing.checkers.inside import context_of
 
 MEMBERS = 1000
 AGENTS = 3
-"""Of each kind."""
+"""Number of agents with a web server, and also without."""
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="a short run, to see that it works")
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
     options = parser.parse_args()
     rounds, seconds = (1, 2.0) if options.quick else (5, 20.0)
-    harness.describe_run("Looking at a cluster", {"rounds": rounds, "seconds": seconds})
+    harness.describe_run("Monitoring a cluster", {"rounds": rounds, "seconds": seconds})
     plain, shown = at_rest(rounds, seconds)
     more = [b - a for a, b in zip(plain, shown, strict=True)]
     print_measures(
-        "CPU of an agent at rest",
+        "CPU of an idle agent",
         [
-            Measure("without a web address", "ms/s", plain),
-            Measure("with one that nobody reads", "ms/s", shown),
+            Measure("without a web server", "ms/s", plain),
+            Measure("with an unused web server", "ms/s", shown),
             Measure("difference, round by round", "ms/s", more, aim=0.3),
         ],
     )
@@ -49,7 +53,7 @@ def main() -> None:
 
 
 def at_rest(rounds: int, seconds: float) -> tuple[list[float], list[float]]:
-    """Milliseconds of CPU a second of each agent: first of those without a web address."""
+    """Return each agent's CPU milliseconds per second, without and with a web server."""
     plain: list[float] = []
     shown: list[float] = []
     with Children() as children:
@@ -62,7 +66,7 @@ def at_rest(rounds: int, seconds: float) -> tuple[list[float], list[float]]:
             options = ("--no-control", "--join", seed, *web)
             agents.append(children.agent(f"agent-{number}", *options))
         children.collect(lambda _, line: line.get("event") == "join_result", len(agents) - 1)
-        time.sleep(5.0)  # until gossip about the joins is over
+        time.sleep(5.0)  # until gossip about the joins has ended
         for _ in range(rounds):
             began, before = time.monotonic(), [each.cpu_seconds() for each in agents]
             time.sleep(seconds)
@@ -77,7 +81,7 @@ def at_rest(rounds: int, seconds: float) -> tuple[list[float], list[float]]:
 
 
 async def scrapes(network: GossipNetwork, count: int) -> list[float]:
-    """Milliseconds of each of so many scrapes."""
+    """Return the duration of each of ``count`` scrapes in milliseconds."""
     async with network.clusters("a") as (cluster,):
         node = context_of(cluster._driver)
         rng = random.Random(1)

@@ -1,6 +1,6 @@
-"""The simulated parts of ``bench_broadcast``: large clusters, storms, and losses.
+"""The simulated parts of ``bench_broadcast``: large clusters, update storms and packet loss.
 
-Virtual time: nothing here depends on the speed of the machine, and each row can be repeated.
+Time is virtual, so the results are reproducible and independent of the machine's speed.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from trio_gossip.testing.simulation.process import Process
 
 MODES: dict[str, dict[str, Any]] = {"eager": {}, "rounds": {"eager_copies": 0}}
 LATENCY = (0.0005, 0.0015)
-"""Of all links, in seconds: 1 ms on average."""
+"""Range of the latency of all links, in seconds: 1 ms on average."""
 
 REFERENCE = {
     "single 99": "811 ms mean",
@@ -31,10 +31,10 @@ REFERENCE = {
     "joins KB": "1,652 KB",
     "loss": "4.9 %",
 }
-"""memberlist's shape, by an independent simulation."""
+"""Figures for memberlist's algorithm, from an independent simulation."""
 
 LOSS_BATCH = 200
-"""Broadcasts of one cluster; then a fresh one begins."""
+"""Number of broadcasts per cluster, after which a fresh cluster starts."""
 
 LOSS_MODES: dict[str, dict[str, Any]] = {
     "eager": {},
@@ -43,14 +43,14 @@ LOSS_MODES: dict[str, dict[str, Any]] = {
 }
 
 LOSS_PAUSE = 0.5
-"""Seconds from one of them being everywhere to the next: its last copies are still on their way."""
+"""Seconds from full delivery to the next broadcast, while the last copies are in flight."""
 
 WITHIN = 3.0
-"""Seconds within which a message should be everywhere in spite of losses."""
+"""Seconds within which a message should reach all members despite packet loss."""
 
 
 class Spread(Observer):
-    """When each rumour was news to each member, and how often it was sent."""
+    """Observer that records when each member first received each broadcast or update."""
 
     def __init__(self, simulation: Simulation) -> None:
         self.simulation = simulation
@@ -65,14 +65,14 @@ class Spread(Observer):
 
 
 class Copies(Spread):
-    """Counts the transmissions of broadcasts too."""
+    """Observer that also counts the transmissions of broadcasts."""
 
     def sent(self, process: Process, data: bytes, address: Address) -> None:
         messages = getattr(data, "messages", ())
         self.copies += sum(type(message) is Broadcast for message in messages)
 
 
-def _resting(
+def _start_idle(
     nodes: int, seed: int, observer: type[Spread], faults: dict[str, Any], **changes: Any
 ) -> tuple[Simulation, Any, list[str]]:
     simulation = Simulation(seed, codec=ByReferenceCodec(), latency=LATENCY, **faults)
@@ -88,12 +88,12 @@ def _resting(
 
 
 def single(options: argparse.Namespace) -> None:
-    """One broadcast at a time in a large cluster."""
+    """Measure one broadcast at a time in a large cluster."""
     nodes = options.nodes
     measures: list[Measure] = []
     for mode, changes in MODES.items():
         print_note(f"N={nodes} {mode}: {options.runs} broadcasts")
-        simulation, watch, names = _resting(nodes, 1, Copies, {}, **changes)
+        simulation, watch, names = _start_idle(nodes, 1, Copies, {}, **changes)
         most, whole, copies = [], [], []
         for run in range(options.runs):
             payload = (b"%d" % run).ljust(options.bytes, b".")
@@ -112,7 +112,7 @@ def single(options: argparse.Namespace) -> None:
             Measure(f"{mode}: to 99 %", "ms", most, aims[0], False, single_99, by_mean=True),
             Measure(f"{mode}: to all", "ms", whole, aims[1], False, single_100, by_mean=True),
             Measure(f"{mode}: to all, p99", "ms", [percentile(whole, 0.99)] if whole else []),
-            Measure(f"{mode}: sends a node", "1", copies, aims[2]),
+            Measure(f"{mode}: sends per member", "1", copies, aims[2]),
         ]
     title = f"Simulated, N={nodes}, links of 1 ms: one broadcast of {options.bytes} bytes"
     print_measures(title, measures)
@@ -122,26 +122,28 @@ def single(options: argparse.Namespace) -> None:
 
 
 def storm(options: argparse.Namespace) -> None:
-    """As many members as there are announce themselves within one second, as newcomers do."""
+    """Measure a storm in which all members announce themselves within a second, as on joining."""
     nodes = options.storm
     measures: list[Measure] = []
     for mode, changes in MODES.items():
         print_note(f"{nodes} announcements in one second, {mode}")
-        simulation, watch, names = _resting(nodes, 2, Spread, {}, **changes)
+        simulation, watch, names = _start_idle(nodes, 2, Spread, {}, **changes)
         began = simulation.now
-        born: dict[str, float] = {}
+        started_at: dict[str, float] = {}
         processes = list(simulation.processes.values())
         before = {each: (each.packets_sent, each.bytes_sent) for each in processes}
         for number, name in enumerate(names):
             delay = number / nodes
-            born[name] = began + delay
+            started_at[name] = began + delay
             simulation.at(delay, partial(simulation.do, name, "update_meta", b"x" * 60))
-        simulation.run_until(partial(_is_told, watch, born, nodes), options.storm_seconds)
+        simulation.run_until(
+            partial(_has_reached_all, watch, started_at, nodes), options.storm_seconds
+        )
         took = simulation.now - began
         packets = [each.packets_sent - before[each][0] for each in processes]
         sizes = [(each.bytes_sent - before[each][1]) / 1000 for each in processes]
         most, whole = [], []
-        for name, moment in born.items():
+        for name, moment in started_at.items():
             times = sorted(at - moment for at in watch.at.get(name, ()))
             if len(times) >= int(0.99 * (nodes - 1)):
                 most.append(times[int(0.99 * (nodes - 1)) - 1])
@@ -152,25 +154,29 @@ def storm(options: argparse.Namespace) -> None:
         measures += [
             Measure(f"{mode}: to 99 %", "s", most, aims[0], False, go["joins 99"], by_mean=True),
             Measure(f"{mode}: to all", "s", whole, aims[1], False, go["joins 100"], by_mean=True),
-            Measure(f"{mode}: told to all", "share", [len(whole) / nodes]),
-            Measure(f"{mode}: until all were told", "s", [took]),
-            Measure(f"{mode}: packets a node until then", "1", packets),
-            Measure(f"{mode}: kilobytes a node until then", "KB", sizes, memberlist=go["joins KB"]),
+            Measure(f"{mode}: reached all", "share", [len(whole) / nodes]),
+            Measure(f"{mode}: until all updates reached all", "s", [took]),
+            Measure(f"{mode}: packets per member until then", "1", packets),
+            Measure(
+                f"{mode}: kilobytes per member until then", "KB", sizes, memberlist=go["joins KB"]
+            ),
         ]
-    print_measures(f"Simulated, N={nodes}: each announces itself within one second", measures)
+    print_measures(
+        f"Simulated, N={nodes}: all members announce themselves within one second", measures
+    )
 
 
-def _is_told(watch: Spread, born: dict[str, float], nodes: int) -> bool:
+def _has_reached_all(watch: Spread, started_at: dict[str, float], nodes: int) -> bool:
     if len(watch.at) < nodes:
         return False
-    return all(len(watch.at[name]) >= nodes - 1 for name in born)
+    return all(len(watch.at[name]) >= nodes - 1 for name in started_at)
 
 
 # -- losses -----------------------------------------------------------------------------
 
 
 def losses(options: argparse.Namespace) -> None:
-    """One broadcast after another with a quarter of all packets lost."""
+    """Measure consecutive broadcasts with 25 % packet loss."""
     measures: list[Measure] = []
     for row in options.loss_modes:
         changes = LOSS_MODES[row]
@@ -180,23 +186,23 @@ def losses(options: argparse.Namespace) -> None:
         for batch in range(0, options.loss_runs, LOSS_BATCH):
             runs = min(LOSS_BATCH, options.loss_runs - batch)
             seed = options.first_seed + batch
-            for number, (is_whole, took) in enumerate(_lossy(30, seed, runs, changes)):
-                if not is_whole:
-                    print_note(f"seed {seed}, broadcast {number}: missed somebody")
-                missed.append(0.0 if is_whole else 100.0)
+            for number, (reached_all, took) in enumerate(_lossy(30, seed, runs, changes)):
+                if not reached_all:
+                    print_note(f"seed {seed}, broadcast {number}: missed a member")
+                missed.append(0.0 if reached_all else 100.0)
                 last.append(took)
         aim = 0.01 if row == "eager" else None
-        what = f"{row}: missed somebody"
+        what = f"{row}: missed a member"
         measures.append(Measure(what, "%", missed, aim, False, REFERENCE["loss"], by_mean=True))
-        measures.append(Measure(f"{row}: the last of those reached", "s", last))
+        measures.append(Measure(f"{row}: last arrival", "s", last))
     print_measures(f"Simulated, N=30, 25 % loss: to all within {WITHIN:g} s", measures)
 
 
 def _lossy(
     nodes: int, seed: int, runs: int, changes: dict[str, Any]
 ) -> Iterator[tuple[bool, float]]:
-    """For each broadcast whether it reached all in time, and seconds to the last it reached."""
-    simulation, watch, names = _resting(nodes, seed, Spread, {"loss": 0.25}, **changes)
+    """Yield whether each broadcast reached all in time, and the seconds to its last arrival."""
+    simulation, watch, names = _start_idle(nodes, seed, Spread, {"loss": 0.25}, **changes)
     for run in range(runs):
         payload = (b"%d" % run).ljust(100, b".")
         began = simulation.now

@@ -1,6 +1,7 @@
-"""The parts of ``bench_crypto`` with a network: streams, rest, and floods, plain and sealed.
+"""The parts of ``bench_crypto`` that use a network: streams, idle clusters and floods.
 
-Plain and sealed take turns, or run side by side: a busy machine then slows both.
+The unencrypted and encrypted variants alternate or run side by side, so that a busy machine slows
+both alike.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ from trio_gossip_transports import EncryptedTransport, Keyring, open_socket_tran
 FORMATS = ("plain", "native", "memberlist")
 IDLE_AIM_PERCENT = 10.0
 SEND_AIM_PERCENT = -30.0
-PIECE = bytes(65_536)
+CHUNK = bytes(65_536)
 MEMBERS = 4
-"""Processes of each cluster at rest."""
+"""Number of processes in each idle cluster."""
 
 SETTLE_SECONDS = 6.0
-"""After a join: until gossip is silent."""
+"""Seconds to wait after a join, until gossip has ended."""
 
 Tables = list[tuple[str, list[Measure]]]
 
@@ -33,14 +34,14 @@ Tables = list[tuple[str, list[Measure]]]
 
 
 def streams(options: argparse.Namespace) -> Tables:
-    """One stream over loopback sockets, both ends in one process."""
+    """Measure one stream over loopback sockets, with both ends in one process."""
     megabytes = 4 if options.quick else 64
     rates: dict[str, list[float]] = {name: [] for name in FORMATS}
     costs: dict[str, list[float]] = {name: [] for name in FORMATS}
     for at in range(max(options.rounds // 3, 1)):
         print_note(f"streams {at + 1}")
         for name in FORMATS:
-            seconds, cpu = trio.run(_pour, name, megabytes)
+            seconds, cpu = trio.run(_transfer, name, megabytes)
             rates[name].append(megabytes / seconds)
             costs[name].append(1000 * cpu / megabytes)
     measures = [Measure(f"{name}: throughput", "MB/s", rates[name]) for name in FORMATS]
@@ -59,8 +60,8 @@ async def _transport(name: str) -> Transport:
     return EncryptedTransport(inner, Keyring([bytes(32)]), b"bench", sealing)
 
 
-async def _pour(name: str, megabytes: int) -> tuple[float, float]:
-    """Seconds and CPU seconds until the reader has all."""
+async def _transfer(name: str, megabytes: int) -> tuple[float, float]:
+    """Return the wall and CPU seconds until the reader has received all data."""
     total = megabytes << 20
     async with await _transport(name) as one, await _transport(name) as other:
         began, cpu = 0.0, 0.0
@@ -69,15 +70,15 @@ async def _pour(name: str, megabytes: int) -> tuple[float, float]:
             nonlocal began, cpu
             stream = await one.open_stream(other.local_address)
             began, cpu = time.monotonic(), time.process_time()
-            for _ in range(total // len(PIECE)):
-                await stream.send_all(PIECE)
+            for _ in range(total // len(CHUNK)):
+                await stream.send_all(CHUNK)
             await stream.aclose()
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(write)
             stream, _ = await other.accept_stream()
             got = 0
-            while data := await stream.receive_some(len(PIECE)):
+            while data := await stream.receive_some(len(CHUNK)):
                 got += len(data)
             assert got == total
             await stream.aclose()
@@ -88,22 +89,22 @@ async def _pour(name: str, megabytes: int) -> tuple[float, float]:
 
 
 def _cluster(children: Children, sealing: str, count: int) -> list[Child]:
-    """Processes that are one cluster."""
+    """Start ``count`` processes and join them into a cluster."""
     names = [f"{sealing}-{at}-16-chars"[:16] for at in range(count)]
     members = [children.worker(name, sealing) for name in names]
     addresses = [
-        children.ask(child, "open", names=[child.name])["addresses"][child.name]
+        children.request(child, "open", names=[child.name])["addresses"][child.name]
         for child in members
     ]
-    children.ask_all(members, "join", seed=addresses[0], expect=count)
+    children.request_all(members, "join", seed=addresses[0], expect=count)
     return members
 
 
 def idle(options: argparse.Namespace) -> Tables:
-    """Three clusters at rest, side by side, one for each format."""
+    """Measure three idle clusters side by side, one for each format."""
     with Children() as children:
         clusters = {name: _cluster(children, name, MEMBERS) for name in FORMATS}
-        print_note(f"{options.idle_seconds:g} s of rest")
+        print_note(f"{options.idle_seconds:g} s of idle measurement")
         time.sleep(1.0 if options.quick else SETTLE_SECONDS)
         processes = [child for members in clusters.values() for child in members]
         before = {child.name: child.cpu_seconds() for child in processes}
@@ -123,7 +124,7 @@ def idle(options: argparse.Namespace) -> Tables:
 
 
 def send(options: argparse.Namespace) -> Tables:
-    """Floods of messages of 100 bytes from one process to another, the formats in turn."""
+    """Measure floods of 100-byte messages between two processes, in each format in turn."""
     rounds = max(options.rounds // 3, 1)
     delivered: dict[str, list[float]] = {name: [] for name in FORMATS}
     sent: dict[str, list[float]] = {name: [] for name in FORMATS}
@@ -132,14 +133,14 @@ def send(options: argparse.Namespace) -> Tables:
     with Children() as children:
         pairs = {name: _cluster(children, name, 2) for name in FORMATS}
         for _, receiver in pairs.values():
-            children.ask(receiver, "count")
+            children.request(receiver, "count")
         for at in range(rounds):
             print_note(f"flood {at + 1} of {rounds}")
             for name, (sender, receiver) in pairs.items():
                 values = {"to": receiver.name, "seconds": options.seconds, "size": 100, "rate": 0.0}
                 cpu = receiver.cpu_seconds()
-                flood = children.ask(sender, "flood", **values)
-                count, seconds = _settled(children, receiver)
+                flood = children.request(sender, "flood", **values)
+                count, seconds = _wait_for_delivery(children, receiver)
                 delivered[name].append(count / seconds)
                 sent[name].append(flood["sent"] / flood["seconds"])
                 costs[name].append(1e6 * flood["cpu"] / flood["sent"])
@@ -162,12 +163,12 @@ def send(options: argparse.Namespace) -> Tables:
     return [(f"send at full rate, {rounds} floods of {options.seconds:g} s", measures)]
 
 
-def _settled(children: Children, receiver: Child) -> tuple[int, float]:
-    """How many messages the application got, in how many seconds, once no more come."""
+def _wait_for_delivery(children: Children, receiver: Child) -> tuple[int, float]:
+    """Wait until no more messages arrive, and return their count and time span in seconds."""
     count, first, last = 0, float("inf"), 0.0
     while True:
         time.sleep(0.5)
-        counted = children.ask(receiver, "counted")
+        counted = children.request(receiver, "counted")
         if not counted["received"]:
             return count, max(last - first, 1e-9)
         count += counted["received"]

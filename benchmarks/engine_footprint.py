@@ -1,4 +1,4 @@
-"""What an engine and an import take: bytes for each member, seconds for each import."""
+"""The footprint measurements of ``bench_engine``: memory per member, and import time."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ _START = {"from trio_gossip import open_cluster": "Go: exec to ready 0.006-0.011
 
 
 def memory(*, quick: bool) -> list[Measure]:
-    """Bytes of Python objects for each member, by tracemalloc."""
-    resting, telling, caches = [], [], []
+    """Measure the bytes of Python objects per member, with tracemalloc."""
+    resting, queued, caches = [], [], []
     for members in (1000, 2000) if quick else (1000, 2000, 5000):
         _clear_caches()
         gc.collect()
@@ -41,19 +41,19 @@ def memory(*, quick: bool) -> list[Measure]:
         assert bench.engine.statistics().active == members + 1
         resting.append((bare - before) / members)
         caches.append((rest - bare) / members)
-        telling.append((full - rest) / members)
+        queued.append((full - rest) / members)
     sizes = "at 1,000 and 2,000" if quick else "at 1,000, 2,000 and 5,000"
     return [
         Measure(f"at rest, no metadata, {sizes} members", "B", resting, 600.0),
         Measure("address caches of the codec (4,096 entries at most)", "B", caches),
-        Measure("more while the news of it is queued", "B", telling),
+        Measure("extra while the member's update is queued", "B", queued),
     ]
 
 
 def _settle_fast(bench: Bench) -> None:
-    """Empty the queue by gossip, with tracemalloc's cost for each allocation in mind."""
+    """Drain the gossip queue in few steps, since tracemalloc slows every allocation."""
     bench.settle()
-    for _ in range(3):  # rounds of the probe, so that nothing of the gossip is left
+    for _ in range(3):  # a few probe rounds, so that no gossip state remains
         bench.answer(bench.step())
 
 
@@ -63,7 +63,7 @@ def _traced() -> int:
 
 
 def _clear_caches() -> None:
-    """Empty the bounded caches of the codec, which all engines of a process share."""
+    """Clear the codec's bounded caches, which all engines of a process share."""
     for name, module in list(sys.modules.items()):
         if name.startswith("trio_gossip"):
             for value in vars(module).values():
@@ -72,7 +72,7 @@ def _clear_caches() -> None:
 
 
 def imports(rounds: int) -> list[Measure]:
-    """Seconds that imports take in a fresh interpreter, byte code compiled before."""
+    """Measure import times in a fresh interpreter, with the bytecode already compiled."""
     statements = {
         "import trio_gossip": 0.35,
         "from trio_gossip import open_cluster": 0.35,

@@ -1,4 +1,4 @@
-"""Turns of an engine for one packet each: what ``bench_engine`` runs and profiles."""
+"""The single-packet engine turns that ``bench_engine`` measures and profiles."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from trio_gossip.engine import SendPacket
 SMALL_AIM = 12.0
 FULL_AIM = 60.0
 FULL = 13
-"""Alive messages in a full packet, with names of 16 and metadata of 64 bytes: 1.36 KB."""
+"""Number of alive messages in a full packet (16-byte names, 64 bytes of metadata: 1.36 KB)."""
 
 META = bytes(range(64))
 GO_PING = "Go codec alone: decode 3.1-4.5 + encode 2.6-4.3"
@@ -25,7 +25,7 @@ GO_FULL = "Go codec alone: 13 x decode 3.3-6.8 = 43-89"
 
 
 def packets(members: int, rounds: int, turns: int) -> list[Measure]:
-    """Turns for one packet each, in microseconds."""
+    """Measure each kind of single-packet turn, in microseconds."""
     bench = _ready(members)
     measures = [
         Measure(
@@ -38,8 +38,8 @@ def packets(members: int, rounds: int, turns: int) -> list[Measure]:
     ]
     ticks, acks = zip(*(probe_to_ack(bench, turns // 4) for _ in range(rounds)), strict=True)
     measures += [
-        Measure("ack in, probe has succeeded", "us", acks, SMALL_AIM),
-        Measure("probe begins, ping out", "us", ticks, SMALL_AIM),
+        Measure("ack in, probe succeeds", "us", acks, SMALL_AIM),
+        Measure("probe starts, ping out", "us", ticks, SMALL_AIM),
         Measure(
             f"full packet: {FULL} alive, all known",
             "us",
@@ -48,12 +48,12 @@ def packets(members: int, rounds: int, turns: int) -> list[Measure]:
             memberlist=GO_FULL,
         ),
     ]
-    believed, gossiped = zip(
+    accepted, gossiped = zip(
         *(newer_alive(bench, turns // 8, 2 + at * turns) for at in range(rounds)), strict=True
     )
     measures += [
         Measure(
-            f"full packet: {FULL} alive, all newer", "us", believed, FULL_AIM, memberlist=GO_FULL
+            f"full packet: {FULL} alive, all newer", "us", accepted, FULL_AIM, memberlist=GO_FULL
         ),
         Measure(
             f"full packet: {FULL} alive, all unknown",
@@ -68,7 +68,7 @@ def packets(members: int, rounds: int, turns: int) -> list[Measure]:
 
 
 def ping_to_ack(bench: Bench, turns: int) -> float:
-    """A member pings; the ack goes out in the same turn."""
+    """Time the turn that receives a ping and sends the ack."""
     engine, now = bench.engine, bench.now
     source = member_address(1)
     data = packet(Ping(123_456_789, bench.config.name, member_name(1)))
@@ -83,7 +83,7 @@ def ping_to_ack(bench: Bench, turns: int) -> float:
 
 
 def probe_to_ack(bench: Bench, turns: int) -> tuple[float, float]:
-    """A probe: the turn that sends the ping, and the turn that takes its ack."""
+    """Time the two turns of a probe: sending the ping, and handling its ack."""
     engine = bench.engine
     clock = time.thread_time_ns
     empty = _clock_cost()
@@ -96,8 +96,8 @@ def probe_to_ack(bench: Bench, turns: int) -> tuple[float, float]:
         output = outputs[0]
         data = ack_of(output)
         if data is None:
-            continue  # now and then it has others try how they reach it
-        assert len(outputs) == 1, "a turn that is more than the beginning of a probe"
+            continue  # occasionally the engine asks others to check that they can reach it
+        assert len(outputs) == 1, "the turn did more than start a probe"
         assert isinstance(output, SendPacket)
         probes += 1
         ticks += took
@@ -109,7 +109,7 @@ def probe_to_ack(bench: Bench, turns: int) -> tuple[float, float]:
 
 
 def known_alive(bench: Bench, turns: int) -> float:
-    """Gossip that is no news: most packets while a cluster forms."""
+    """Time gossip without new information, which is most packets while a cluster forms."""
     engine, now = bench.engine, bench.now
     data = packet(*(alive(number, 1, META) for number in range(1, FULL + 1)))
     source = member_address(FULL)
@@ -122,17 +122,17 @@ def known_alive(bench: Bench, turns: int) -> float:
 
 
 def newer_alive(bench: Bench, turns: int, incarnation: int) -> tuple[float, float]:
-    """Thirteen members have refuted: all is believed and queued. Also the gossip that follows."""
+    """Time accepting and queueing 13 refutations, and the gossip packets that follow."""
     engine = bench.engine
     clock = time.thread_time_ns
     empty = _clock_cost()
     source = member_address(FULL)
-    believing = gossiping = sent = 0
+    accepting = gossiping = sent = 0
     for turn in range(turns):
         data = packet(*(alive(n, incarnation + turn, META) for n in range(1, FULL + 1)))
         before = clock()
         engine.receive_packet(data, source, now=bench.now)
-        believing += clock() - before
+        accepting += clock() - before
         if turn % 8 == 7:
             bench.now = max(bench.now, engine.next_deadline)
             before = clock()
@@ -144,11 +144,11 @@ def newer_alive(bench: Bench, turns: int, incarnation: int) -> tuple[float, floa
                 sent += len(full)
             bench.answer(outputs)
     bench.settle()
-    return (believing / turns - empty) / 1000, gossiping / max(sent, 1) / 1000
+    return (accepting / turns - empty) / 1000, gossiping / max(sent, 1) / 1000
 
 
 def unknown_alive(turns: int) -> float:
-    """Thirteen members that nobody has heard of, in each packet."""
+    """Time packets that each announce 13 unknown members."""
     turns = max(turns, 8)
     bench = Bench()
     datas = [
@@ -166,7 +166,7 @@ def unknown_alive(turns: int) -> float:
 
 
 def _clock_cost() -> float:
-    """Nanoseconds between two readings of the clock with nothing between them."""
+    """Return the median nanoseconds between two consecutive clock readings."""
     clock = time.thread_time_ns
     costs = []
     for _ in range(200):
@@ -176,7 +176,7 @@ def _clock_cost() -> float:
 
 
 def _ready(members: int) -> Bench:
-    """An engine that knows so many members and has nothing to tell."""
+    """Return an engine that knows ``members`` members and has an empty gossip queue."""
     bench = Bench()
     bench.learn(range(1, members + 1), META)
     bench.settle()
@@ -184,7 +184,7 @@ def _ready(members: int) -> Bench:
 
 
 def profile(members: int, turns: int) -> None:
-    """Where the time of the packets goes."""
+    """Print a cProfile report for each kind of packet."""
     bench = _ready(members)
     cases: dict[str, Callable[[], object]] = {
         "ping in, ack out": lambda: ping_to_ack(bench, turns),

@@ -1,6 +1,6 @@
-"""Engines without a network, and ready-made packets for them: what ``bench_engine`` measures on.
+"""Fixtures for ``bench_engine``: engines without a network, and prebuilt packets.
 
-Everything here goes through the engine's public contract: bytes and time in, outputs out.
+Everything here uses the engine's public interface: bytes and time go in, and outputs come out.
 """
 
 from __future__ import annotations
@@ -29,40 +29,40 @@ from trio_gossip.engine import (
 CODEC = NativeCodec()
 PACKET_LIMIT = 1400
 NEVER = 1e6
-"""Seconds: further away than any benchmark lasts."""
+"""Interval in seconds that is longer than any benchmark."""
 
-TOLD_TOGETHER = 10
-"""Members in one packet of those that make an engine know them; with metadata they still fit."""
+ALIVES_PER_PACKET = 10
+"""Number of alive messages per packet in ``Bench.learn``. They fit even with metadata."""
 
 
 def member_name(number: int) -> str:
-    """A name of 16 characters."""
+    """Return a name of 16 characters."""
     return f"member-{number:09}"
 
 
 def member_address(number: int) -> Address:
-    """An address that no other member has."""
+    """Return a unique address for the member with this number."""
     return Address(f"10.{number >> 16 & 255}.{number >> 8 & 255}.{number & 255}", 7946)
 
 
 def alive(number: int, incarnation: int = 1, meta: bytes = b"") -> Alive:
-    """The alive message of a member."""
+    """Return the alive message of a member."""
     return Alive(incarnation, member_name(number), member_address(number), meta, VERSIONS_DEFAULT)
 
 
 def packet(*messages: Alive | Ping | Ack) -> bytes:
-    """Messages in one packet, as they come from the network."""
+    """Encode messages into one packet, as it would arrive from the network."""
     return CODEC.pack([CODEC.encode(message) for message in messages])
 
 
 class Bench:
-    """One engine, number 0, whose peers all answer its pings at once."""
+    """One engine, number 0 by default, whose peers all acknowledge its pings immediately."""
 
     def __init__(self, number: int = 0, **changes: object) -> None:
         settings: dict[str, object] = {
             "push_pull_interval": NEVER,
             "rejoin_interval": NEVER,
-            "ring_interval": None,  # one probe in a turn
+            "ring_interval": None,  # one probe per turn
         }
         self.config = Config.lan(name=member_name(number), **(settings | changes))
         self.address = member_address(number)
@@ -76,16 +76,18 @@ class Bench:
         self.engine.start(now=self.now)
 
     def learn(self, numbers: Sequence[int], meta: bytes = b"") -> None:
-        """Make members known by alive messages, several in a packet: of strangers an engine reads
-        a thousand packets a second, and here no time passes.
+        """Add members to the engine's table by alive messages.
+
+        Several messages share a packet, because an engine reads only a thousand packets per second
+        from unknown peers, and no time passes here.
         """
-        for start in range(0, len(numbers), TOLD_TOGETHER):
-            told = numbers[start : start + TOLD_TOGETHER]
-            data = packet(*(alive(number, 1, meta) for number in told))
-            self.engine.receive_packet(data, member_address(told[0]), now=self.now)
+        for start in range(0, len(numbers), ALIVES_PER_PACKET):
+            batch = numbers[start : start + ALIVES_PER_PACKET]
+            data = packet(*(alive(number, 1, meta) for number in batch))
+            self.engine.receive_packet(data, member_address(batch[0]), now=self.now)
 
     def step(self) -> list[Output]:
-        """Let time pass until the next deadline, and have the engine handle it."""
+        """Advance the clock to the engine's next deadline, and handle the timeout."""
         self.now = max(self.now, self.engine.next_deadline)
         return self.engine.handle_timeout(now=self.now)
 
@@ -98,13 +100,13 @@ class Bench:
                 self.engine.receive_packet(ack, output.address, now=self.now)
 
     def settle(self) -> None:
-        """Let time pass until there is nothing to gossip."""
+        """Advance the clock until the gossip queues are empty."""
         while (seen := self.engine.statistics()).membership_queue or seen.user_queue:
             self.answer(self.step())
 
 
 def ack_of(output: Output) -> bytes | None:
-    """The packet that answers a ping; None when the output is none."""
+    """Return the ack packet for a ping, or None if the output is not a ping."""
     if isinstance(output, SendPacket):
         for message in CODEC.unpack_untrusted(output.data):
             if isinstance(message, Ping):
@@ -113,18 +115,18 @@ def ack_of(output: Output) -> bytes | None:
 
 
 class Pipe:
-    """A stream between two engines, as the two drivers would move it: frame by frame."""
+    """A stream between two engines that moves frame by frame, as their drivers would."""
 
-    def __init__(self, asking: Bench, answering: Bench) -> None:
-        self._benches = (asking, answering)
+    def __init__(self, initiator: Bench, responder: Bench) -> None:
+        self._benches = (initiator, responder)
         self._token = 0
 
     def push_pull(self) -> int:
-        """Run one whole exchange of tables; returns the number of turns that it took."""
-        asking, answering = self._benches
+        """Run a complete push/pull exchange, and return the number of turns that it took."""
+        initiator, responder = self._benches
         self._token += 1
         turns = 1
-        outputs = asking.engine.join(answering.address, token=self._token, now=asking.now)
+        outputs = initiator.engine.join(responder.address, token=self._token, now=initiator.now)
         work: deque[tuple[int, Output]] = deque((0, output) for output in outputs)
         exchanges: dict[int, int] = {}
         while True:
@@ -133,7 +135,7 @@ class Pipe:
                 for moved in self._perform(side, output, exchanges):
                     turns += 1
                     work.extend(moved)
-            for side, bench in enumerate(self._benches):  # slices of the merge
+            for side, bench in enumerate(self._benches):  # the merge runs in slices
                 if bench.engine.next_deadline <= bench.now:
                     turns += 1
                     work.extend((side, out) for out in bench.engine.handle_timeout(now=bench.now))
@@ -143,7 +145,7 @@ class Pipe:
     def _perform(
         self, side: int, output: Output, exchanges: dict[int, int]
     ) -> list[list[tuple[int, Output]]]:
-        """Do what one engine wants; returns the outputs of each turn that this caused."""
+        """Perform one engine's output, and return the outputs of each turn that this caused."""
         here, there = self._benches[side], self._benches[1 - side]
         if isinstance(output, OpenExchange):
             exchanges[0] = output.exchange

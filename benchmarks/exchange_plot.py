@@ -1,4 +1,4 @@
-"""The plot of ``bench_exchange.py``: residue after each round, measured and expected, as SVG."""
+"""SVG plot for ``bench_exchange.py``: the measured and expected residue after each round."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ WIDTH, HEIGHT = 720, 420
 LEFT, TOP, RIGHT, BOTTOM = 70, 30, 150, 50
 ROUNDS = 20
 DECADES = 4
-"""Residues from 1 down to 0.0001; what is below is drawn at the lower edge."""
+"""Number of decades on the y axis (1 to 0.0001). Smaller residues are drawn at the lower edge."""
 
 COLOURS = {"push": "#b3541e", "pull": "#1f6f8b", "push-pull": "#5b8c2a"}
 
 
 @attrs.frozen
 class Curve:
-    """Residues after each round of one mode, as measured and as the theory has it."""
+    """Measured and theoretical residues of one mode after each round."""
 
     members: int
     mode: str
@@ -27,7 +27,7 @@ class Curve:
 
 
 def draw(curves: Sequence[Curve]) -> str:
-    """The picture of these curves, which are of one size of cluster."""
+    """Return an SVG of these curves, which must all be for the same cluster size."""
     parts = [
         (
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}"'
@@ -88,7 +88,7 @@ def _axes(members: int) -> list[str]:
 
 
 def _points(residues: Sequence[float]) -> str:
-    """The corners of a line, to the round in which nobody is left or the edge is reached."""
+    """Return the points of a curve, up to the round in which it reaches the edge of the plot."""
     points = []
     for at, residue in enumerate(residues[: ROUNDS + 1]):
         points.append(f"{_x(at)},{_y(residue)}")

@@ -1,6 +1,6 @@
-"""The datagrams of each kind of flood, and the plan that tells what to send where.
+"""The datagrams for each kind of flood, and the flood's parameters.
 
-All of them are made before the flood begins, so that the flooder's time goes into sending.
+All datagrams are built before the flood starts, so that the flooder spends its time on sending.
 """
 
 from __future__ import annotations
@@ -20,23 +20,23 @@ from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Alive
 
 VARIETY = 4096
-"""Different datagrams of a kind; they are made before the flood begins."""
+"""Number of distinct datagrams of each kind."""
 
 SEALED_KINDS = bytes((0xE1, 0xE2, 0xE3, 0xE4, 0xE5))
-"""First bytes of the native sealed format."""
+"""Type bytes of the native encrypted format."""
 
 SEALED_BYTES = {0xE1: 51, 0xE2: 51, 0xE3: 120, 0xE4: 51, 0xE5: 6}
-"""Their lengths: a wrong one is dropped before anything is computed."""
+"""Length of each type of packet. A wrong length is dropped before any cryptography runs."""
 
 PLAIN_KINDS = bytes((0x82, 0x83, 0x84, 0x85))
-"""First bytes of plain packets: arrays of CBOR."""
+"""First bytes of unencrypted packets, which are CBOR arrays."""
 
 codec = NativeCodec()
 Datagrams: TypeAlias = Iterator[bytes]
 
 
 class Plan:
-    """What the orchestrator told us: whom to flood, with what, for how long, from where."""
+    """Parameters from ``bench_floods.py``: target, kind, duration and source addresses."""
 
     def __init__(self, values: dict[str, Any]) -> None:
         self.kind: str = values["kind"]
@@ -50,83 +50,91 @@ class Plan:
         lines = "".join(Path(path).read_text() for path in values["recorded"])
         rows = map(json.loads, lines.splitlines())
         self.recorded = [(bytes.fromhex(data), source, to) for data, source, to in rows]
-        self.chance = random.Random(values["seed"])
+        self.rng = random.Random(values["seed"])
 
 
-def anything(plan: Plan) -> Datagrams:
-    """Random bytes of random length."""
-    chance = plan.chance
-    return itertools.cycle([chance.randbytes(chance.randrange(1, 1400)) for _ in range(VARIETY)])
+def random_bytes(plan: Plan) -> Datagrams:
+    """Return random datagrams of random length."""
+    rng = plan.rng
+    return itertools.cycle([rng.randbytes(rng.randrange(1, 1400)) for _ in range(VARIETY)])
 
 
-def headed(plan: Plan) -> Datagrams:
-    """Random bytes behind a true beginning: the kind, and the key's id, which anybody can read."""
-    chance = plan.chance
+def valid_header(plan: Plan) -> Datagrams:
+    """Return random bytes after a valid header: the type and the key id, which are not secret."""
+    rng = plan.rng
     ids = sorted({data[1:5] for data, _, _ in plan.recorded if data[0] in SEALED_KINDS})
     made = []
     for number in range(VARIETY):
         if plan.is_sealed:
             kind = SEALED_KINDS[number % len(SEALED_KINDS)]
-            head = bytes((kind,)) + chance.choice(ids)
-            made.append(head + chance.randbytes(SEALED_BYTES[kind] - len(head)))
+            head = bytes((kind,)) + rng.choice(ids)
+            made.append(head + rng.randbytes(SEALED_BYTES[kind] - len(head)))
         else:
             head = bytes((PLAIN_KINDS[number % len(PLAIN_KINDS)], 1))
-            made.append(head + chance.randbytes(chance.randrange(1, 1400)))
+            made.append(head + rng.randbytes(rng.randrange(1, 1400)))
     return itertools.cycle(made)
 
 
 def altered(plan: Plan) -> Datagrams:
-    """True datagrams to this member with one byte changed, and as new a number as can be."""
-    chance = plan.chance
-    taken = [data for data, _, to in plan.recorded if to == plan.target]
+    """Return recorded datagrams to the target, with one bit flipped and a high sequence number."""
+    rng = plan.rng
+    recorded = [data for data, _, to in plan.recorded if to == plan.target]
     made = []
     for _ in range(VARIETY):
-        data = bytearray(chance.choice(taken))
-        data[chance.randrange(len(data) // 2, len(data))] ^= 1 << chance.randrange(8)
+        data = bytearray(rng.choice(recorded))
+        data[rng.randrange(len(data) // 2, len(data))] ^= 1 << rng.randrange(8)
         if plan.is_sealed and data[0] == 0xE3:
-            data[13:19] = chance.randrange(1 << 30, 1 << 40).to_bytes(6, "big")
+            data[13:19] = rng.randrange(1 << 30, 1 << 40).to_bytes(6, "big")
         made.append(bytes(data))
     return itertools.cycle(made)
 
 
 def replayed(plan: Plan) -> Datagrams:
-    """Everything that was sent to this member, in order."""
+    """Return all recorded datagrams to the target, in order."""
     return itertools.cycle([data for data, _, to in plan.recorded if to == plan.target])
 
 
 def replayed_shuffled(plan: Plan) -> Datagrams:
-    """The same in another order each time round."""
-    taken = [data for data, _, to in plan.recorded if to == plan.target]
+    """Yield all recorded datagrams to the target, in a new order on each pass."""
+    recorded = [data for data, _, to in plan.recorded if to == plan.target]
     while True:
-        plan.chance.shuffle(taken)
-        yield from taken
+        plan.rng.shuffle(recorded)
+        yield from recorded
 
 
 def replayed_to_others(plan: Plan) -> Datagrams:
-    """Everything that was sent to others, also by this member itself."""
+    """Return all recorded datagrams to other members, including those that the target sent."""
     return itertools.cycle([data for data, _, to in plan.recorded if to != plan.target])
 
 
-def named(plan: Plan) -> Datagrams:
-    """Alive messages of members that nobody knows, twelve a packet, more than any table holds."""
+def invented_members(plan: Plan) -> Datagrams:
+    """Return alive messages of invented members, twelve per packet and more than a table holds."""
     made = []
     for number in range(VARIETY // 2):
         parts = []
         for part in range(12):
-            name = f"nobody-{plan.chance.getrandbits(40):x}-{number}-{part}"
-            at = Address(plan.sources[0], 1 + plan.chance.randrange(65535))
+            name = f"nobody-{plan.rng.getrandbits(40):x}-{number}-{part}"
+            at = Address(plan.sources[0], 1 + plan.rng.randrange(65535))
             parts.append(codec.encode(Alive(1, name, at, b"", VERSIONS_DEFAULT)))
         made.append(codec.pack(parts))
     return itertools.cycle(made)
 
 
 PACKETS: dict[str, list[Callable[[Plan], Datagrams]]] = {
-    "random": [anything],
-    "headed": [headed],
+    "random": [random_bytes],
+    "headed": [valid_header],
     "altered": [altered],
     "replayed": [replayed],
     "shuffled": [replayed_shuffled],
     "to-others": [replayed_to_others],
-    "names": [named],
-    "mix": [anything, headed, altered, replayed, replayed_shuffled, replayed_to_others, named],
+    "names": [invented_members],
+    "mix": [
+        random_bytes,
+        valid_header,
+        altered,
+        replayed,
+        replayed_shuffled,
+        replayed_to_others,
+        invented_members,
+    ],
 }

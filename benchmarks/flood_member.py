@@ -1,8 +1,8 @@
-"""A process that hosts members which a flood is aimed at, and tells how they bear it.
+"""Process that hosts the members of a flooded cluster and reports their statistics.
 
-Started by ``bench_floods.py``. It reads commands and answers them like ``worker.py``: a JSON object
-a line. Members send each other numbered messages all the while, so that there is something to
-record, and one of them may ping the flooded member as an application would.
+``bench_floods.py`` starts it. Like ``worker.py``, it reads commands and writes responses as JSON
+lines. The members keep sending each other numbered messages, so that there is traffic to record.
+One member may also ping the flooded member, as an application would.
 """
 
 from __future__ import annotations
@@ -35,20 +35,20 @@ from trio_gossip.transport import Packet, Refused
 from trio_gossip_transports import EncryptedTransport, Keyring, open_socket_transport
 
 RECORDED_MAX = 100_000
-"""Datagrams that one member's recording holds; what comes later is not recorded."""
+"""Maximum number of datagrams in a member's recording. Later datagrams are not recorded."""
 
 EVENTS_MAX = 8192
-"""Events that wait for the application; in plain it gets replayed messages again and again."""
+"""Maximum number of queued events. Without encryption, every replayed message is an event."""
 
 TICK_SECONDS = 0.01
-"""Pace of the task that measures how late the loop runs what is due."""
+"""Period of the task that measures the event loop's lag."""
 
 
 class Tap(Transport):
-    """Records what goes through and counts what comes, by the host that sent it.
+    """Transport wrapper that records outgoing packets and counts incoming packets by source host.
 
-    Below a sealed transport it sees what a listener on the network sees; above one it sees what
-    was accepted.
+    Below an encrypted transport it sees what an eavesdropper sees. Above one it sees the packets
+    that were accepted.
     """
 
     def __init__(self, inner: Transport) -> None:
@@ -103,7 +103,7 @@ class Tap(Transport):
 
 
 class Hosted:
-    """One member, with its two taps and what it complained of."""
+    """A member, its two taps, and the suspicions and failures that it reported."""
 
     def __init__(self, cluster: Cluster, wire: Tap, accepted: Tap) -> None:
         self.cluster = cluster
@@ -120,8 +120,8 @@ class Hosted:
                 elif isinstance(event, MemberSuspected | MemberFailed):
                     self.accused.append((event.member.name, type(event) is MemberFailed))
 
-    def look(self) -> dict[str, Any]:
-        """Everything that is counted, since the start."""
+    def snapshot(self) -> dict[str, Any]:
+        """Return all counters, accumulated since the start."""
         seen: Any = self.cluster.statistics()
         sockets = seen.transport
         sealed: dict[str, int] = {}
@@ -148,7 +148,7 @@ class Hosted:
 
 
 class Host:
-    """The members of this process, by name."""
+    """The members hosted by this process, by name."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self._nursery = nursery
@@ -160,14 +160,16 @@ class Host:
         nursery.start_soon(self._tick)
 
     async def open(self, hosts: dict[str, str], key: str) -> dict[str, Any]:
-        """Become these members, each on a loopback host of its own; sealed if there is a key."""
+        """Start these members, each on its own loopback address, encrypted if there is a key."""
         for name, host in hosts.items():
-            self._hosted[name] = await self._nursery.start(partial(self._live, name, host, key))
+            self._hosted[name] = await self._nursery.start(
+                partial(self._run_member, name, host, key)
+            )
         return {
             "addresses": {name: str(at.cluster.local.address) for name, at in self._hosted.items()}
         }
 
-    async def _live(
+    async def _run_member(
         self, name: str, host: str, key: str, *, task_status: trio.TaskStatus[Hosted]
     ) -> None:
         wire = Tap(await open_socket_transport(host, 0))
@@ -181,7 +183,7 @@ class Host:
             task_status.started(hosted)
 
     async def join(self, seed: str, expect: list[str]) -> dict[str, Any]:
-        """Join all members of this process; ends when each sees all of ``expect``."""
+        """Join all local members, and wait until each sees all members in ``expect``."""
         for hosted in self._hosted.values():
             if str(hosted.cluster.local.address) != seed:
                 await hosted.cluster.join([seed])
@@ -190,25 +192,25 @@ class Host:
                 await hosted.cluster.wait_member(name)
         return {}
 
-    async def talk(self, names: list[str], rate: float, ping: str) -> dict[str, Any]:
-        """From now on send numbered messages, so many a second; ping one member if it is named."""
+    async def start_traffic(self, names: list[str], rate: float, ping: str) -> dict[str, Any]:
+        """Start sending ``rate`` numbered messages per second, and pinging ``ping`` if given."""
         for hosted in self._hosted.values():
             hosted.wire.recorded = []
-        self._nursery.start_soon(self._talk, names, rate)
+        self._nursery.start_soon(self._send_messages, names, rate)
         if ping:
             cluster = next(iter(self._hosted.values())).cluster
             self._nursery.start_soon(self._ping, cluster, ping)
         return {}
 
-    async def _talk(self, names: list[str], rate: float) -> None:
-        chance = random.Random(1)
+    async def _send_messages(self, names: list[str], rate: float) -> None:
+        rng = random.Random(1)
         number = 0
         started = trio.current_time()
         while True:
             for name, hosted in self._hosted.items():
-                other = chance.choice([each for each in names if each != name])
+                other = rng.choice([each for each in names if each != name])
                 number += 1
-                # When it counts as failed there: that is told by the events.
+                # Sending fails if the peer has been declared failed, which the events report.
                 with suppress(LocalProtocolError):
                     hosted.cluster.send(other, b"message %012d of %s" % (number, name.encode()))
             await trio.sleep_until(started + number / rate)
@@ -222,7 +224,7 @@ class Host:
             await trio.sleep(0.05)
 
     async def save(self, path: str) -> dict[str, Any]:
-        """End the recording and write it to a file: bytes, from, to."""
+        """Stop recording, and write each datagram's bytes, source and destination to a file."""
         rows = []
         for hosted in self._hosted.values():
             rows += hosted.wire.recorded or []
@@ -230,10 +232,10 @@ class Host:
         await trio.Path(path).write_text("".join(json.dumps(row) + "\n" for row in rows))
         return {"datagrams": len(rows)}
 
-    async def look(self) -> dict[str, Any]:
-        """What every member has counted; lateness and pings are those since the last look."""
+    async def snapshot(self) -> dict[str, Any]:
+        """Return all members' counters, with the loop lag and pings since the last snapshot."""
         answer = {
-            "members": {name: hosted.look() for name, hosted in self._hosted.items()},
+            "members": {name: hosted.snapshot() for name, hosted in self._hosted.items()},
             "ticks": [*self._lateness, max(0.0, trio.current_time() - self._due)],
             "pings": self._pings,
             "pings_lost": self._pings_lost,

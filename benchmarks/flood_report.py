@@ -1,4 +1,4 @@
-"""What ``bench_floods.py`` found out about one kind of flood, and the tables of it."""
+"""The results of ``bench_floods.py``, and their tables."""
 
 from __future__ import annotations
 
@@ -8,61 +8,61 @@ import attrs
 from harness import Measure, percentile, print_measures
 
 REPLAYS = ("replayed", "shuffled", "to-others")
-"""Kinds that send what was recorded, as it was."""
+"""Kinds of flood that send recorded datagrams unchanged."""
 
 
 @attrs.frozen
 class Result:
-    """One kind of flood, against one kind of cluster."""
+    """Results of one kind of flood against one kind of cluster."""
 
     kind: str
     sent: float
-    """Datagrams a second that the flooder sent."""
+    """Datagrams per second that the flooder sent."""
     arrived: int
-    """Datagrams that the victim took from the kernel while the flood lasted."""
+    """Number of datagrams that the victim read during the flood."""
     received: float
-    """The same, a second."""
-    unheard: float
-    """Datagrams a second that the kernel dropped, because the victim's buffer was full."""
+    """Datagrams per second that the victim read."""
+    kernel_drops: float
+    """Datagrams per second that the kernel dropped because the victim's buffer was full."""
     per_core: float
-    """Datagrams that the victim took in each second of its own CPU time."""
+    """Datagrams that the victim read per second of its own CPU time."""
     streams: float
-    """Streams a second that the flooder opened."""
+    """Streams per second that the flooder opened."""
     held: int
-    """Streams that the victim had open in the end."""
+    """Number of streams that the victim had open at the end."""
     passed: int
-    """Datagrams of the flooder that the transport gave to the engine."""
+    """Number of the flooder's datagrams that the transport passed to the engine."""
     cpu: float
-    """Share of one core that the victim used, in percent."""
+    """CPU usage of the victim, in percent of one core."""
     memory_before: float
     memory_half: float
     memory_after: float
-    """Resident memory of the victim in MB: before, in the middle, and a moment after the end."""
+    """Resident memory of the victim in MB: before, during and shortly after the flood."""
     tick: float
     tick_p99: float
-    """How late the victim's loop ran a task that was due, in milliseconds: at most, and p99."""
+    """Maximum and p99 lag of the victim's event loop, in milliseconds."""
     lateness: float
-    """The same as the engine saw it, since the start of the process, in milliseconds."""
+    """Maximum lag that the engine measured since the process started, in milliseconds."""
     stalls: int
     probes: Counter[str]
-    """How the probes of all members ended, the victim's and of the victim."""
+    """Outcomes of all members' probes, including probes by and of the victim."""
     pings: list[float]
-    """Round trips of an application's pings to the victim, in milliseconds."""
+    """Round-trip times of an application's pings to the victim, in milliseconds."""
     pings_lost: int
     suspected: int
     failed: int
-    """Suspicions and failures of members of the cluster, seen by any of them; all are false."""
+    """Suspicions and failures of real members, reported by any member. All of them are false."""
     invented: int
-    """Members that the victim knows beside those of the cluster."""
-    told: Counter[str]
-    """What the victim's counters say of it."""
+    """Number of members in the victim's table that do not exist."""
+    counters: Counter[str]
+    """Increase of the victim's counters during the flood."""
 
 
 def report(title: str, results: list[Result], *, is_sealed: bool) -> None:
-    """A line for each kind, what the counters say, and the aims."""
+    """Print a row for each kind of flood, then the counters, then the targets."""
     rows = [
         (
-            ("flood", "sent/s", "taken/s", "full/s", "taken/core s", "to engine", "streams/s"),
+            ("flood", "sent/s", "read/s", "dropped/s", "read/CPU s", "to engine", "streams/s"),
             ("held", "CPU %", "MB", "MB half", "MB after", "tick ms", "p99", "engine ms"),
             ("stalls", "pings", "lost", "p90 ms", "susp", "failed", "invented"),
         ),
@@ -75,29 +75,36 @@ def report(title: str, results: list[Result], *, is_sealed: bool) -> None:
         print("  ".join(cell.rjust(width) for cell, width in zip(row, widths, strict=True)))
     print()
     for each in results:
-        print(f"{each.kind}: {_words(each.told)}")
-        print(f"{' ' * len(each.kind)}  probes of all members: {_words(each.probes)}")
+        print(f"{each.kind}: {_format_counts(each.counters)}")
+        print(f"{' ' * len(each.kind)}  probes of all members: {_format_counts(each.probes)}")
     replays = [each for each in results if each.kind in REPLAYS]
-    # Members that were made up answer no probe; they are no members of this cluster.
+    # Skip runs with invented members, since probes of those members always fail.
     probed = [_probed(each) for each in results if not each.invented]
     aims = [
         Measure("false suspicions, seen by any member", "", [sum(e.suspected for e in results)], 0),
         Measure("false failures, seen by any member", "", [sum(e.failed for e in results)], 0),
         Measure("pings to the flooded member, answered", "%", [_answered(e) for e in results]),
-        Measure("probes answered, by whatever way", "%", probed, 100, at_least=True),
-        Measure("latest tick of its loop", "ms", [each.tick for each in results], 100),
-        Measure("its memory, growth", "MB", [e.memory_after - e.memory_before for e in results]),
+        Measure("probes answered, by any route", "%", probed, 100, at_least=True),
+        Measure("maximum event loop lag", "ms", [each.tick for each in results], 100),
+        Measure("memory growth", "MB", [e.memory_after - e.memory_before for e in results]),
     ]
     if is_sealed and replays:
         aims += [
             Measure("replays accepted", "", [sum(each.passed for each in replays)], 0),
-            Measure("datagrams that came meanwhile", "", [float(e.arrived) for e in replays]),
+            Measure("datagrams read during the replays", "", [float(e.arrived) for e in replays]),
         ]
-    print_measures(f"The {title} cluster, samples are kinds of flood", aims)
+    print_measures(f"The {title} cluster, one sample per kind of flood", aims)
 
 
 def _traffic(each: Result) -> tuple[str, ...]:
-    figures = (each.sent, each.received, each.unheard, each.per_core, each.passed, each.streams)
+    figures = (
+        each.sent,
+        each.received,
+        each.kernel_drops,
+        each.per_core,
+        each.passed,
+        each.streams,
+    )
     return (each.kind, *(f"{figure:,.0f}" for figure in figures))
 
 
@@ -127,5 +134,5 @@ def _probed(each: Result) -> float:
     return 100 * good / max(1, good + each.probes["probe_failed"])
 
 
-def _words(counts: Counter[str]) -> str:
+def _format_counts(counts: Counter[str]) -> str:
     return ", ".join(f"{name} {count:,}" for name, count in counts.most_common()) or "nothing"

@@ -1,8 +1,8 @@
-"""The second process of ``bench_floods.py``: sends one kind of flood to one member, and counts.
+"""The flooding process of ``bench_floods.py``, which sends one kind of flood to one member.
 
-Plain sockets and no trio, so that what is measured is the member and not the sender. It binds to
-loopback hosts of its own (127.1.0.1 and up) and to nothing else. Its one argument is an object of
-JSON, the answer one line.
+It uses plain sockets without trio, so that the member is the bottleneck and not the sender. It
+binds only to its own loopback addresses (127.1.0.1 and up). Its only argument is a JSON object, and
+it reports its counters as one JSON line.
 """
 
 from __future__ import annotations
@@ -23,25 +23,25 @@ from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec.messages import Record, SyncEnd, SyncMembers, SyncOpen
 
 BURST = 64
-"""Datagrams between two looks at the clock and at the streams."""
+"""Number of datagrams to send between checks of the clock and the streams."""
 
 TRICKLE_SECONDS = 1.0
-"""A slow sender sends one byte in so long."""
+"""Seconds between two bytes on a slow stream."""
 
 STEP_SECONDS = 0.01
-"""Pace at which streams are looked after, so that a flood of both goes on with both."""
+"""Interval for servicing the streams, so that a mixed flood keeps up both kinds of traffic."""
 
 STREAMS_PER_STEP = 32
-"""Streams opened at once."""
+"""Maximum number of streams to open in one step."""
 
 # -- streams ----------------------------------------------------------------------------
 
 
 class Streams:
-    """As many streams as may be held, each opened again as soon as the member closes it.
+    """A pool of up to ``held`` streams, each reopened as soon as the member closes it.
 
-    ``content`` makes what one stream says; None says nothing. ``is_slow``: a byte each second,
-    else all at once.
+    ``content`` builds the data for one stream; with None, the streams stay silent. With ``is_slow``
+    the data is sent at one byte per second, and otherwise in one piece.
     """
 
     def __init__(
@@ -57,31 +57,31 @@ class Streams:
         self._next_trickle = 0.0
         self.opened = self.closed = self.failed = self.most = 0
 
-    def step(self, patience: float) -> None:
-        """Open what is missing, drop what was closed, say what is due."""
+    def step(self, timeout: float) -> None:
+        """Open missing streams, drop closed streams, and send the bytes that are due."""
         for _ in range(min(STREAMS_PER_STEP, self._held - len(self._open))):
             if not self._dial():
                 break
-        for key, _ in self._selector.select(patience):
-            self._heard(key.fileobj)  # type: ignore[arg-type]  # only sockets are registered
+        for key, _ in self._selector.select(timeout):
+            self._on_readable(key.fileobj)  # type: ignore[arg-type]  # only sockets are registered
         now = time.monotonic()
         if self._is_slow and now >= self._next_trickle:
             self._next_trickle = now + TRICKLE_SECONDS
             for stream, left in list(self._open.items()):
                 if left:
                     self._open[stream] = left[1:]
-                    self._say(stream, left[:1])
+                    self._send(stream, left[:1])
         self.most = max(self.most, len(self._open))
 
     def _dial(self) -> bool:
         stream = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
-        # A reset at the end, so that no port is held for a minute.
+        # Close with a reset, so that no port stays in TIME_WAIT for a minute.
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         try:
             stream.bind((next(self._hosts), 0))
             stream.setblocking(False)
             stream.connect_ex(self._plan.to)
-            stream.getpeername()  # on loopback it is there at once, unless the queue is full
+            stream.getpeername()  # loopback connects immediately, unless the backlog is full
         except OSError:
             self.failed += 1
             stream.close()
@@ -91,16 +91,16 @@ class Streams:
         self._open[stream] = content if self._is_slow else b""
         self._selector.register(stream, selectors.EVENT_READ)
         if content and not self._is_slow:
-            self._say(stream, content)
+            self._send(stream, content)
         return True
 
-    def _say(self, stream: socket.socket, data: bytes) -> None:
+    def _send(self, stream: socket.socket, data: bytes) -> None:
         try:
             stream.send(data)
         except OSError:
             self._drop(stream)
 
-    def _heard(self, stream: socket.socket) -> None:
+    def _on_readable(self, stream: socket.socket) -> None:
         try:
             if stream.recv(65536):
                 return
@@ -117,22 +117,22 @@ class Streams:
             stream.close()
 
     def close(self) -> None:
-        """Reset all."""
+        """Reset all streams."""
         for stream in list(self._open):
             self._drop(stream)
 
 
 def long_frame(plan: Plan) -> bytes:
-    """A beginning that promises more: a sealed preface, or a frame."""
+    """Return an incomplete message: an encrypted preface, or the start of a frame."""
     if plan.is_sealed:
-        return b"\xe8" + plan.recorded[0][0][1:5] + plan.chance.randbytes(16) + bytes(200)
-    return (1000).to_bytes(4, "big") + plan.chance.randbytes(200)
+        return b"\xe8" + plan.recorded[0][0][1:5] + plan.rng.randbytes(16) + bytes(200)
+    return (1000).to_bytes(4, "big") + plan.rng.randbytes(200)
 
 
 def join(plan: Plan) -> bytes:
-    """A whole join in plain, under a name of its own."""
-    name = f"nobody-{plan.chance.getrandbits(60):x}"
-    at = Address(plan.sources[0], 1 + plan.chance.randrange(65535))
+    """Return a complete unencrypted join under a random name."""
+    name = f"nobody-{plan.rng.getrandbits(60):x}"
+    at = Address(plan.sources[0], 1 + plan.rng.randrange(65535))
     frames = [
         SyncOpen(name, at, True),
         SyncMembers([Record(name, at, b"", VERSIONS_DEFAULT, 1, 0)]),
@@ -145,7 +145,7 @@ def join(plan: Plan) -> bytes:
 
 
 def streams_of(plan: Plan) -> list[Streams]:
-    """The streams of a kind of flood."""
+    """Return the stream pools for the plan's kind of flood."""
     silent = Streams(plan, plan.held, None, is_slow=False)
     slow = Streams(plan, plan.held, long_frame, is_slow=True)
     joins = Streams(plan, min(plan.held, 32), join, is_slow=False)
@@ -190,10 +190,10 @@ def main() -> None:
         "most": sum(each.most for each in streams),
     }
     print(json.dumps(answer), flush=True)
-    sys.stdin.readline()  # until the members have been looked at
+    sys.stdin.readline()  # wait until the members' statistics have been read
     for each in streams:
         each.close()
-    sys.stdin.readline()  # an end of ours would be taken for a failure
+    sys.stdin.readline()  # exiting now would be reported as a failure
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""What every benchmark shares: samples, their spread, and one kind of table.
+"""Shared support for the benchmarks: samples, summary statistics and the result table.
 
-A measure is a list of samples of one quantity. Its verdict compares the median (where it says so
-the mean) with the aim: single samples on a busy machine say more about the machine.
+A measure is a list of samples of one quantity. Its verdict compares the median (or the mean, with
+``by_mean``) with the target, because a single sample on a busy machine mostly reflects the load.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import attrs
 
 ROOT = Path(__file__).resolve().parent.parent
 
-# A clone in which nothing is installed, only the dependencies, is enough to measure.
+# Make the checkout importable, so that only the dependencies need to be installed.
 for folder in (ROOT / "transports", ROOT):
     if str(folder) not in sys.path:
         sys.path.insert(0, str(folder))
@@ -27,16 +27,16 @@ for folder in (ROOT / "transports", ROOT):
 
 @attrs.frozen
 class Measure:
-    """Samples of one quantity, and what they are held against.
+    """Samples of one quantity, and the figures to compare them with.
 
     Attributes:
-        what: the quantity, with how it was taken where that matters.
-        unit: of samples and aim.
-        samples: one for each round, member or event; empty when nothing was observed.
-        aim: the project's own aim; None for figures that explain others.
-        at_least: True when more is better.
-        memberlist: the figure of hashicorp/memberlist, as text, with its circumstances.
-        by_mean: judge the mean, where memberlist's own figure is a mean.
+        what: Name of the quantity, with the method where that matters.
+        unit: Unit of the samples and the target.
+        samples: One value per round, member or event; empty if nothing was observed.
+        aim: The project's own target, or None for a figure that only explains others.
+        at_least: Whether higher values are better.
+        memberlist: The figure of hashicorp/memberlist and its conditions, as text.
+        by_mean: Whether to judge the mean, used where memberlist's own figure is a mean.
     """
 
     what: str
@@ -49,7 +49,7 @@ class Measure:
 
     @property
     def verdict(self) -> str:
-        """``ok``, ``MISSED`` or nothing."""
+        """Return ``ok``, ``MISSED``, ``NO DATA``, or an empty string if there is no target."""
         if self.aim is None:
             return ""
         if not self.samples:
@@ -59,7 +59,7 @@ class Measure:
 
 
 def describe_run(title: str, parameters: dict[str, object]) -> None:
-    """Print what is run, with what and where."""
+    """Print the benchmark's title, the machine, its load and the parameters."""
     print(f"\n=== {title} ===")
     print(f"{datetime.now(UTC):%Y-%m-%d %H:%M} UTC, {platform.python_implementation()}", end=" ")
     print(f"{platform.python_version()}, {platform.system()} {platform.release()}", end=", ")
@@ -70,8 +70,8 @@ def describe_run(title: str, parameters: dict[str, object]) -> None:
 
 
 def print_measures(title: str, measures: Sequence[Measure]) -> None:
-    """Print a table: median and spread, the aim and memberlist beside them."""
-    head = ("", "unit", "min", "median", "mean", "p90", "max", "n", "aim", "", "memberlist")
+    """Print a table with the statistics, target and memberlist figure of each measure."""
+    head = ("", "unit", "min", "median", "mean", "p90", "max", "n", "target", "", "memberlist")
     rows = [head, *(_row(measure) for measure in measures)]
     widths = [max(len(row[at]) for row in rows) for at in range(len(head))]
     print(f"\n{title}")
@@ -88,7 +88,10 @@ def print_measures(title: str, measures: Sequence[Measure]) -> None:
 
 
 def as_rates(measures: Sequence[Measure]) -> list[Measure]:
-    """Microseconds for each turn, told as turns a second; without what a short run never did."""
+    """Convert microseconds per turn into turns per second.
+
+    Measures with a zero sample are omitted: a short run never exercised them.
+    """
     return [
         Measure(measure.what, "1/s", [1e6 / sample for sample in measure.samples])
         for measure in measures
@@ -97,19 +100,19 @@ def as_rates(measures: Sequence[Measure]) -> list[Measure]:
 
 
 def finish() -> None:
-    """Print the machine's load again: a busy machine explains a bad figure."""
+    """Print the load average again, since a busy machine explains a bad figure."""
     print(f"\nload after: {_load()}\n")
 
 
 def print_note(text: str) -> None:
-    """Print one line of progress on standard error, so that a table can be piped away."""
+    """Print a progress line to standard error, so that the tables can be piped separately."""
     print(f"... {text}", file=sys.stderr, flush=True)
 
 
 def cpu_microseconds(work: Callable[[], object], turns: int) -> float:
-    """CPU time of one of ``turns`` turns that ``work`` does, in microseconds.
+    """Run ``work``, which does ``turns`` iterations, and return CPU microseconds per iteration.
 
-    CPU time, not wall time: what other programs on the machine take does not count.
+    Unlike wall time, CPU time excludes the time that other programs use.
     """
     before = time.thread_time_ns()
     work()
@@ -117,7 +120,7 @@ def cpu_microseconds(work: Callable[[], object], turns: int) -> float:
 
 
 def percentile(samples: Sequence[float], share: float) -> float:
-    """The sample below which ``share`` of all lie, the nearest one that was observed."""
+    """Return the observed sample nearest to the quantile ``share`` (0 to 1)."""
     ordered = sorted(samples)
     return ordered[min(len(ordered) - 1, round(share * (len(ordered) - 1)))]
 
@@ -146,7 +149,7 @@ def _row(measure: Measure) -> tuple[str, ...]:
 
 
 def _number(value: float) -> str:
-    """Three digits that count, without an exponent."""
+    """Format a number with about three significant digits and no exponent."""
     if value == 0:
         return "0"
     size = abs(value)

@@ -1,8 +1,8 @@
-"""Child processes that end with the benchmark, and what the kernel says of each.
+"""Child processes that end with the benchmark, and their kernel statistics.
 
-Children speak lines of JSON on standard output: the agents of ``trio-gossip agent --json`` and
-the workers of ``worker.py`` alike. Each one's lines are read by a thread, so that no child ever
-waits for us, and land in one queue.
+Children write JSON lines to standard output, both ``trio-gossip agent --json`` and the workers of
+``worker.py``. One thread per child reads the lines into a shared queue, so a child never blocks on
+a full pipe.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ import harness
 Line: TypeAlias = dict[str, Any]
 
 ENDED = "ended"
-"""The key of the last line of a child, put there by its reader."""
+"""Key of the line that the reader thread appends when a child's output ends."""
 
-PATIENCE = 60.0
-"""Seconds after which a child that should have spoken is a failure of the benchmark."""
+TIMEOUT_SECONDS = 60.0
+"""Seconds to wait for a child's output before the benchmark fails."""
 
 _PATH = os.pathsep.join([str(harness.ROOT), str(harness.ROOT / "transports")])
 
 
 class Child:
-    """One process. ``name`` is ours; the process need not know it."""
+    """A child process. ``name`` is the benchmark's label; the process need not know it."""
 
     def __init__(
         self, name: str, command: list[str], lines: queue.Queue[tuple[Child, Line]]
@@ -56,38 +56,38 @@ class Child:
             self._lines.put((self, json.loads(line)))
         self._lines.put((self, {ENDED: self.name}))
 
-    def tell(self, do: str, **values: object) -> None:
-        """Write one command to the child's standard input."""
+    def send_command(self, do: str, **values: object) -> None:
+        """Write a command to the child's standard input."""
         assert self.process.stdin is not None
         self.process.stdin.write(json.dumps({"do": do, **values}) + "\n")
         self.process.stdin.flush()
 
     def kill(self) -> None:
-        """End it with SIGKILL; returns when it is gone."""
+        """Send SIGKILL and wait for the process to exit."""
         self.process.kill()
         self.process.wait()
 
-    # -- what the kernel says -----------------------------------------------------------
+    # -- kernel statistics --------------------------------------------------------------
 
     def cpu_seconds(self) -> float:
-        """CPU time of all its threads since it was started, in seconds, to the nanosecond."""
-        # The clock that clock_getcpuclockid(3) names; /proc/PID/stat counts in steps of 10 ms.
+        """Return the CPU seconds that all threads have used, with nanosecond resolution."""
+        # This is the clock id from clock_getcpuclockid(3). /proc/PID/stat only has 10 ms steps.
         return time.clock_gettime((~self.process.pid << 3) | 2)
 
     def resident_megabytes(self) -> float:
-        """Resident memory (RSS) now, shared pages included."""
+        """Return the current resident memory (RSS) in MB, including shared pages."""
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         kilobytes = status.partition("VmRSS:")[2].split()[0]
         return int(kilobytes) * 1024 / 1e6
 
     def wake_ups(self) -> int:
-        """How often its main thread has gone to sleep by itself."""
+        """Return the number of voluntary context switches of the main thread."""
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(status.partition("\nvoluntary_ctxt_switches:")[2].split()[0])
 
 
 class Children:
-    """All processes of a benchmark. A context manager: none outlives its block."""
+    """The child processes of a benchmark, as a context manager that kills them on exit."""
 
     def __init__(self) -> None:
         self.lines: queue.Queue[tuple[Child, Line]] = queue.Queue()
@@ -105,7 +105,7 @@ class Children:
         self.kill_all()
 
     def kill_all(self) -> None:
-        """End every process at once."""
+        """Kill all processes and wait for them to exit."""
         for child in self._open:
             child.process.kill()
         for child in self._open:
@@ -113,29 +113,29 @@ class Children:
         self._open.clear()
 
     def worker(self, name: str, sealing: str = "plain") -> Child:
-        """Start a process that hosts clusters and does what it is told; see ``worker.py``.
+        """Start a ``worker.py`` process, which hosts members and executes commands.
 
-        It ends by itself when its standard input does, should this process be killed.
+        The worker exits when its standard input closes, so it ends even if this process is killed.
         """
         path = Path(__file__).resolve().parent / "worker.py"
         return self.start(name, [sys.executable, str(path), sealing])
 
     def agent(self, name: str, *options: str, port: int = 0) -> Child:
-        """Start ``trio-gossip agent``; it leaves when this process is gone."""
+        """Start ``trio-gossip agent``, which leaves the cluster when this process exits."""
         command = [sys.executable, "-m", "trio_gossip", "--log-level", "error", "agent", "--json"]
         command += ["--leave-at-eof", "--name", name, "--bind", f"127.0.0.1:{port}", *options]
         return self.start(name, command)
 
     def start(self, name: str, command: list[str]) -> Child:
-        """Start any program that speaks lines of JSON."""
+        """Start any program that writes JSON lines."""
         child = Child(name, command, self.lines)
         self._open.append(child)
         return child
 
-    # -- what they say ------------------------------------------------------------------
+    # -- output of the children ---------------------------------------------------------
 
     def read(self, seconds: float) -> Iterator[tuple[Child, Line]]:
-        """Lines as they come, for so many seconds."""
+        """Yield lines as they arrive, for ``seconds``."""
         end = time.monotonic() + seconds
         while (left := end - time.monotonic()) > 0:
             try:
@@ -146,31 +146,33 @@ class Children:
     def collect(
         self, wanted: Callable[[Child, Line], bool], count: int
     ) -> list[tuple[Child, Line]]:
-        """Wait for ``count`` lines of one kind; others are thrown away.
+        """Wait for ``count`` lines that satisfy ``wanted``, and discard the others.
 
         Raises:
-            RuntimeError: they did not come in time, or a process has ended.
+            RuntimeError: The lines did not arrive in time, or a process exited.
         """
         found: list[tuple[Child, Line]] = []
-        for child, line in self.read(PATIENCE):
+        for child, line in self.read(TIMEOUT_SECONDS):
             if ENDED in line:
-                raise RuntimeError(f"{child.name} ended with code {child.process.wait()}")
+                raise RuntimeError(f"{child.name} exited with code {child.process.wait()}")
             if wanted(child, line):
                 found.append((child, line))
                 if len(found) == count:
                     return found
-        raise RuntimeError(f"{len(found)} of {count} answers within {PATIENCE:g} s")
+        raise RuntimeError(
+            f"only {len(found)} of {count} responses arrived within {TIMEOUT_SECONDS:g} s"
+        )
 
-    def ask(self, child: Child, do: str, **values: object) -> Line:
-        """Give a worker a command and wait for its answer."""
-        child.tell(do, **values)
+    def request(self, child: Child, do: str, **values: object) -> Line:
+        """Send a command to a worker and wait for its response."""
+        child.send_command(do, **values)
         ((_, line),) = self.collect(lambda who, line: who is child and line.get("done") == do, 1)
         return line
 
-    def ask_all(self, workers: list[Child], do: str, **values: object) -> list[Line]:
-        """Give several workers one command at once and wait for all answers."""
+    def request_all(self, workers: list[Child], do: str, **values: object) -> list[Line]:
+        """Send the same command to several workers and wait for all responses."""
         for worker in workers:
-            worker.tell(do, **values)
+            worker.send_command(do, **values)
         answers = self.collect(
             lambda who, line: who in workers and line.get("done") == do, len(workers)
         )

@@ -1,4 +1,4 @@
-"""A publisher or a subscriber of ``bench_topics.py``, which sends it orders as lines of JSON.
+"""A publisher or subscriber process, which ``bench_topics.py`` controls with JSON lines.
 
 Each payload starts with the time of its publication, on a clock that all processes share.
 """
@@ -20,9 +20,9 @@ from trio_gossip_transports import Keyring, open_member
 TOPICS = [f"topic-{number}" for number in range(1000)]
 PAYLOAD = struct.Struct("d92x")
 BATCH = 100
-"""Messages of a burst after which the publisher lets its loop run, or executes its pipeline."""
+"""Number of messages after which the publisher yields to its loop, or executes its pipeline."""
 
-PATIENCE_SECONDS = 10
+TIMEOUT_SECONDS = 10
 """Seconds without a message after which a subscriber counts the rest as lost."""
 
 
@@ -49,7 +49,7 @@ class Tally:
         while count < len(self._times) < self._expected:
             count = len(self._times)
             waiting = asyncio.create_task(self._complete.wait())
-            await asyncio.wait([waiting], timeout=PATIENCE_SECONDS)
+            await asyncio.wait([waiting], timeout=TIMEOUT_SECONDS)
             waiting.cancel()
         latest = zip(self._times[-1000:], self._payloads[-1000:], strict=True)
         return {
@@ -102,7 +102,7 @@ class Redis:
         pubsub = self._client.pubsub()
         await pubsub.subscribe(*TOPICS)
         messages = pubsub.listen()
-        for _ in TOPICS:  # the confirmations
+        for _ in TOPICS:  # subscription confirmations
             await anext(messages)
         self._reader = asyncio.create_task(read(messages))
 
@@ -138,7 +138,7 @@ class Nats:
 
 
 async def publish(client, case, count, interval):
-    """Publish the messages of a case, and return the time at which that began."""
+    """Publish the messages of a case, and return the start time."""
     names = TOPICS if case == "many" else TOPICS[:1]
     topics = [names[number % len(names)] for number in range(count)]
     size, pause = (1, interval) if case == "single" else (BATCH, 0)
@@ -162,15 +162,15 @@ async def main(kind, name, address):
             await client.subscribe(tally)
         report(address)
         while line := await asyncio.to_thread(sys.stdin.readline):
-            order, *arguments = json.loads(line)
-            if order == "suspicions":
+            command, *arguments = json.loads(line)
+            if command == "suspicions":
                 report(client.count_suspicions())
-            elif order == "expect":
+            elif command == "expect":
                 tally.start(*arguments)
                 report("ready")
                 report(await tally.finish())
             else:
-                report(await publish(client, order, *arguments))
+                report(await publish(client, command, *arguments))
 
 
 if __name__ == "__main__":

@@ -1,11 +1,11 @@
-"""A process that hosts members and does what it is told on standard input, a JSON object a line.
+"""Worker process that hosts members and executes JSON-line commands from standard input.
 
-Started by ``processes.Children.worker``. For each command ``{"do": NAME, ...}`` one line
-``{"done": NAME, "at": BEGIN, ...}`` comes back when it is done. Times are ``time.monotonic()``,
-which all processes of one host share.
+``processes.Children.worker`` starts it. When a command ``{"do": NAME, ...}`` completes, the worker
+writes the line ``{"done": NAME, "at": START_TIME, ...}``. Times come from ``time.monotonic()``,
+which all processes of a host share.
 
-An argument ``native`` or ``memberlist`` has the members seal what they send in that format. The key
-is a known one: everything stays on the loopback interface.
+With the argument ``native`` or ``memberlist``, the members encrypt their traffic in that format. A
+fixed key suffices because all traffic stays on the loopback interface.
 """
 
 from __future__ import annotations
@@ -25,32 +25,32 @@ from trio_gossip.transport import Transport
 from trio_gossip_transports import EncryptedTransport, Keyring, open_socket_transport
 
 CHECKPOINT_EVERY = 32
-"""Datagrams sent between two checkpoints: the sender's only pace."""
+"""Number of datagrams between two checkpoints, which are the sender's only pacing."""
 
 
 class Worker:
-    """The members of this process, by name."""
+    """The members hosted by this process, by name."""
 
     def __init__(self, nursery: trio.Nursery, sealing: str = "plain") -> None:
         self._sealing = sealing
         self._nursery = nursery
         self._clusters: dict[str, Cluster] = {}
-        self._living: dict[trio.CancelScope, trio.Event] = {}
+        self._running: dict[trio.CancelScope, trio.Event] = {}
         self._received = 0
         self._first = self._last = 0.0
         self._arrivals: dict[str, list[float]] = {}
 
     async def open(self, names: list[str], **changes: Any) -> dict[str, Any]:
-        """Become members under these names, each alone for now; ``changes`` are settings."""
+        """Start a member for each name, without joining. ``changes`` overrides the config."""
         for name in names:
-            self._clusters[name] = await self._nursery.start(self._live, name, changes)
+            self._clusters[name] = await self._nursery.start(self._run_member, name, changes)
         return {"addresses": {name: str(self._clusters[name].local.address) for name in names}}
 
-    async def _live(
+    async def _run_member(
         self, name: str, changes: dict[str, Any], *, task_status: trio.TaskStatus[Cluster]
     ) -> None:
         with trio.CancelScope() as scope:
-            ended = self._living[scope] = trio.Event()
+            ended = self._running[scope] = trio.Event()
             async with await self._open_transport() as transport:
                 config = Config.lan(name=name, **changes)
                 await serve_cluster(config, transport, task_status=task_status)
@@ -63,23 +63,23 @@ class Worker:
         return EncryptedTransport(transport, Keyring([bytes(32)]), b"bench", self._sealing)
 
     async def close(self) -> dict[str, Any]:
-        """Stop at once, without a goodbye."""
-        for scope, ended in self._living.items():
+        """Stop all members immediately, without a leave message."""
+        for scope, ended in self._running.items():
             scope.cancel()
             await ended.wait()
-        self._living.clear()
+        self._running.clear()
         self._clusters.clear()
         return {}
 
     async def join(self, seed: str, expect: int) -> dict[str, Any]:
-        """Join all members of this process at once; ends when each of them sees ``expect``."""
+        """Join all local members concurrently, and wait until each sees ``expect`` members."""
         times: dict[str, float] = {}
         failed: list[str] = []
 
         async def join(cluster: Cluster) -> None:
             try:
                 await cluster.join([seed])
-            except JoinError as error:  # the seed is remembered, and tried again
+            except JoinError as error:  # the member remembers the seed and retries
                 failed.append(str(error))
 
         async with trio.open_nursery() as nursery:
@@ -97,7 +97,7 @@ class Worker:
         times[name] = time.monotonic()
 
     async def statistics(self) -> dict[str, Any]:
-        """What each member's transport has counted."""
+        """Return the transport counters of each member."""
         counted = {}
         for name, cluster in self._clusters.items():
             seen: Any = cluster.statistics().transport
@@ -114,7 +114,7 @@ class Worker:
     # -- broadcasts ---------------------------------------------------------------------
 
     async def listen(self) -> dict[str, Any]:
-        """Note from now on when each broadcast reaches each member of this process."""
+        """Start recording the time at which each broadcast reaches each local member."""
         for cluster in self._clusters.values():
             await self._nursery.start(self._listen, cluster)
         return {}
@@ -128,19 +128,19 @@ class Worker:
                     self._arrivals.setdefault(label, []).append(time.monotonic())
 
     async def broadcast(self, name: str, label: str, size: int) -> dict[str, Any]:
-        """Have a member broadcast ``size`` bytes that begin with ``label``; returns the time."""
+        """Broadcast ``size`` bytes that start with ``label``, and return the start time."""
         began = time.monotonic()
         self._clusters[name].broadcast(label.encode().ljust(size, b"."))
         return {"began": began}
 
     async def arrived(self, label: str) -> dict[str, Any]:
-        """When a broadcast reached members of this process."""
+        """Return the times at which a broadcast reached the local members."""
         return {"times": self._arrivals.pop(label, [])}
 
     # -- messages -----------------------------------------------------------------------
 
     async def count(self) -> dict[str, Any]:
-        """Count messages from now on, in the only member of this process."""
+        """Start counting the messages that the only local member receives."""
         (cluster,) = self._clusters.values()
         await self._nursery.start(self._count, cluster)
         return {}
@@ -156,13 +156,13 @@ class Worker:
                     self._received += 1
 
     async def counted(self) -> dict[str, Any]:
-        """Messages since the last time, and the moments of the first and last of them."""
+        """Return and reset the message count, with the first and last arrival times."""
         answer = {"received": self._received, "first": self._first, "last": self._last}
         self._received = 0
         return answer
 
     async def flood(self, to: str, seconds: float, size: int, rate: float) -> dict[str, Any]:
-        """Send datagrams as fast as possible, or at ``rate`` a second when that is not 0."""
+        """Send ``rate`` datagrams per second, or as many as possible if ``rate`` is 0."""
         (cluster,) = self._clusters.values()
         payload = os.urandom(size)
         started = time.monotonic()
@@ -179,7 +179,7 @@ class Worker:
         return {"sent": sent, "seconds": passed, "cpu": time.process_time() - cpu}
 
     async def reliably(self, to: str, seconds: float, size: int, at_once: int) -> dict[str, Any]:
-        """Send acknowledged messages, so many at a time."""
+        """Send acknowledged messages from ``at_once`` concurrent tasks."""
         (cluster,) = self._clusters.values()
         payload = os.urandom(size)
         started = time.monotonic()
@@ -198,7 +198,7 @@ class Worker:
 
 
 async def serve(make_worker: Callable[[trio.Nursery], object]) -> None:
-    """Call a method of the worker for each command, until standard input ends."""
+    """Call the worker's method for each command, until standard input closes."""
     async with trio.open_nursery() as nursery:
         worker = make_worker(nursery)
         rest = b""

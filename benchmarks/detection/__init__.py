@@ -1,1 +1,1 @@
-"""The parts of ``bench_detection.py``: how deaths are noticed, and what is mistaken for one."""
+"""The parts of ``bench_detection.py``: detection latency and false positives."""

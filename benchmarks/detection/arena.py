@@ -1,4 +1,4 @@
-"""A cluster of real processes, one for each member, and all that they have said."""
+"""A cluster with one real process per member, and a log of the members' events."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from detection.sides import Side
 
 START_SECONDS = 60.0
 START_SECONDS_EACH = 10.0
-"""More for every member: on a busy machine an interpreter takes seconds to start."""
+"""Additional start-up time per member: on a busy machine an interpreter takes seconds to start."""
 
 STEP_SECONDS = 0.05
 
-ODD_CHARACTERS = 500
-"""Of what an error says of who sees whom."""
+DIVERGENCE_CHARACTERS = 500
+"""Maximum length of the description of diverging views in an error message."""
 
 SUSPECTED, FAILED = "member_suspected", "member_failed"
 BACK = ("member_joined", "member_updated", "member_recovered")
@@ -29,15 +29,15 @@ BACK = ("member_joined", "member_updated", "member_recovered")
 
 @attrs.frozen
 class Host:
-    """Where a member lives: its address, and what starts a program there."""
+    """A member's host: its IP address, and the command prefix that runs a program there."""
 
     address: str = "127.0.0.1"
     prefix: tuple[str, ...] = ()
 
 
 @attrs.frozen
-class Said:
-    """One event, by ``time.monotonic()``."""
+class MemberEvent:
+    """An event that a member reported, timed by ``time.monotonic()``."""
 
     at: float
     observer: str
@@ -47,8 +47,8 @@ class Said:
 
 
 @attrs.define
-class Excuse:
-    """Verdicts that are not false, because of what was done. Empty names stand for all."""
+class Exemption:
+    """Suspicions or failures that an injected fault justifies. An empty name matches any member."""
 
     kinds: tuple[str, ...]
     subject: str
@@ -56,24 +56,24 @@ class Excuse:
     since: float
     until: float = math.inf
 
-    def covers(self, said: Said) -> bool:
+    def covers(self, event: MemberEvent) -> bool:
         return (
-            said.kind in self.kinds
-            and self.since <= said.at <= self.until
-            and self.subject in ("", said.subject)
-            and self.observer in ("", said.observer)
+            event.kind in self.kinds
+            and self.since <= event.at <= self.until
+            and self.subject in ("", event.subject)
+            and self.observer in ("", event.observer)
         )
 
 
 class Arena:
-    """The members of one side.
+    """The cluster of one contender.
 
     Args:
-        side: what runs.
-        n: how many.
-        seed: of victims and pauses.
-        hosts: where they live, one for each; all on loopback if there are none.
-        prefix: put before every command, like ``nice``.
+        side: The implementation and profile to run.
+        n: Number of members.
+        seed: Seed for the choice of victims and delays.
+        hosts: One host per member. If empty, all members run on loopback.
+        prefix: Prefix for every command, such as ``nice``.
     """
 
     def __init__(
@@ -90,22 +90,22 @@ class Arena:
         self.children = Children()
         self.agents: dict[str, Child] = {}
         self.addresses: dict[str, str] = {}
-        self.log: list[Said] = []
-        self.excuses: list[Excuse] = []
+        self.log: list[MemberEvent] = []
+        self.exemptions: list[Exemption] = []
         self.views: dict[str, dict[str, str]] = {}
-        """By observer, the members that it counts, with the metadata of that life."""
-        self.answers: dict[str, Line] = {}
+        """For each observer, the members that it sees and the metadata of their current process."""
+        self.responses: dict[str, Line] = {}
         self._hosts = dict(zip(self.names, hosts, strict=True)) if hosts else {}
         self._prefix = tuple(prefix)
-        self._lives: Counter[str] = Counter()
+        self._launches: Counter[str] = Counter()
 
-    # -- life ---------------------------------------------------------------------------
+    # -- starting and stopping ----------------------------------------------------------
 
     def form(self) -> None:
-        """Start everybody, and wait until all see all.
+        """Start all members, and wait until the cluster has converged.
 
         Raises:
-            RuntimeError: they do not.
+            RuntimeError: The cluster did not converge in time.
         """
         first, *others = self.names
         self.launch(first)
@@ -114,57 +114,57 @@ class Arena:
             self.launch(name)
         n = len(self.names)
         limit = START_SECONDS + n * START_SECONDS_EACH
-        self.wait(self.is_whole, f"all {n} members see all", limit)
+        self.wait(self.is_converged, f"all {n} members see each other", limit)
 
     def launch(self, name: str, *, same_port: bool = True) -> str:
-        """Start a member, where it was before if it was; returns the metadata of its life."""
-        self._lives[name] += 1
-        life = f"life-{self._lives[name]}"
+        """Start or restart a member, and return the metadata that identifies this process."""
+        self._launches[name] += 1
+        lifetime = f"life-{self._launches[name]}"
         known = [self.addresses[other] for other in self.agents if other in self.addresses]
         seeds = self.rng.sample(known, min(2, len(known)))
         host = self._hosts.get(name, Host())
         old = int(self.addresses.pop(name, ":0").rpartition(":")[2])
         port = old if same_port else 0
-        command = self.side.command(name, host.address, port, seeds, life)
-        self.views[name] = {name: life}
+        command = self.side.command(name, host.address, port, seeds, lifetime)
+        self.views[name] = {name: lifetime}
         self.agents[name] = self.children.start(name, [*host.prefix, *self._prefix, *command])
-        return life
+        return lifetime
 
     def kill(self, name: str) -> float:
-        """SIGKILL; returns the moment."""
+        """Kill a member with SIGKILL, and return the time of the signal."""
         at = time.monotonic()
         self.agents.pop(name).kill()
         self.views.pop(name)
         return at
 
     def signal(self, name: str, number: signal.Signals) -> float:
-        """Send a signal; returns the moment."""
+        """Send a signal to a member, and return the time of the signal."""
         at = time.monotonic()
         self.agents[name].process.send_signal(number)
         return at
 
     def close(self) -> None:
-        """End all processes."""
+        """Kill all processes."""
         self.children.kill_all()
 
-    # -- what they say ------------------------------------------------------------------
+    # -- events -------------------------------------------------------------------------
 
     def pump(self, seconds: float) -> None:
-        """Take what members say for so long.
+        """Process the members' output for ``seconds``.
 
         Raises:
-            RuntimeError: one has ended that was not killed.
+            RuntimeError: A member exited without being killed.
         """
         for child, line in self.children.read(seconds):
             if self.agents.get(child.name) is not child:
-                continue  # last words of a victim
+                continue  # remaining output of a killed process
             if ENDED in line:
-                raise RuntimeError(f"{child.name} ended with code {child.process.wait()}")
-            self._take(child.name, line)
+                raise RuntimeError(f"{child.name} exited with code {child.process.wait()}")
+            self._handle_line(child.name, line)
 
-    def _take(self, name: str, line: Line) -> None:
+    def _handle_line(self, name: str, line: Line) -> None:
         if "done" in line:
-            self.answers[name] = line
+            self.responses[name] = line
             return
         kind = line["event"]
         if kind == "started":
@@ -172,89 +172,90 @@ class Arena:
             return
         if kind == "lagged":
             raise RuntimeError(f"{name} missed {line['missed']} of its own events")
-        said = Said(line["time"], name, kind, line["member"], line.get("meta", ""))
-        self.log.append(said)
+        event = MemberEvent(line["time"], name, kind, line["member"], line.get("meta", ""))
+        self.log.append(event)
         view = self.views[name]
         if kind in BACK:
-            view[said.subject] = said.meta
+            view[event.subject] = event.meta
         elif kind != SUSPECTED:
-            view.pop(said.subject, None)
+            view.pop(event.subject, None)
 
     def wait(self, done: Callable[[], bool], what: str, seconds: float = START_SECONDS) -> None:
-        """Take what members say until something is so.
+        """Process the members' output until ``done`` returns true.
 
         Raises:
-            RuntimeError: it is not, in time.
+            RuntimeError: The condition was not met in time.
         """
         end = time.monotonic() + seconds
         while not done():
             if time.monotonic() > end:
                 raise RuntimeError(
-                    f"{self.side.name}: not within {seconds:g} s: {what}{self._odd()}"
+                    f"{self.side.name}: timed out after {seconds:g} s"
+                    f" waiting until {what}{self._describe_divergence()}"
                 )
             self.pump(STEP_SECONDS)
 
-    def _odd(self) -> str:
-        """For an error: which views differ from the members that are up, and how."""
+    def _describe_divergence(self) -> str:
+        """Describe how the views differ from the set of running members, for an error message."""
         up = set(self.agents)
         found = ""
         for name, view in self.views.items():
             lacks, more = sorted(up - set(view)), sorted(set(view) - up)
             if lacks or more:
                 found += f"; {name} lacks {', '.join(lacks) or 'nobody'}"
-                found += f" and counts {', '.join(more)}" if more else ""
-        return found[:ODD_CHARACTERS]
+                found += f" and still sees {', '.join(more)}" if more else ""
+        return found[:DIVERGENCE_CHARACTERS]
 
-    def is_whole(self) -> bool:
-        """True when everybody who is up counts exactly those who are up."""
+    def is_converged(self) -> bool:
+        """Return whether every running member sees exactly the running members."""
         up = set(self.agents)
         return all(set(self.views[name]) == up for name in up)
 
-    def ask(self) -> dict[str, Line]:
-        """The statistics of all members.
+    def fetch_statistics(self) -> dict[str, Line]:
+        """Return the statistics of all members.
 
         Raises:
-            RuntimeError: somebody does not answer.
+            RuntimeError: A member did not respond in time.
         """
-        self.answers.clear()
+        self.responses.clear()
         for child in self.agents.values():
-            child.tell("statistics")
-        self.wait(lambda: len(self.answers) == len(self.agents), "all answer")
-        return dict(self.answers)
+            child.send_command("statistics")
+        self.wait(lambda: len(self.responses) == len(self.agents), "all members respond")
+        return dict(self.responses)
 
-    # -- verdicts -----------------------------------------------------------------------
+    # -- suspicions and failures --------------------------------------------------------
 
-    def excuse(
+    def exempt(
         self, subject: str = "", observer: str = "", *, since: float, failures: bool = True
-    ) -> Excuse:
-        """From now on these verdicts are no mistakes; give it an end when it is over."""
+    ) -> Exemption:
+        """Stop counting matching events as false positives. Set ``until`` when the fault ends."""
         kinds = (SUSPECTED, FAILED) if failures else (SUSPECTED,)
-        found = Excuse(kinds, subject, observer, since)
-        self.excuses.append(found)
+        found = Exemption(kinds, subject, observer, since)
+        self.exemptions.append(found)
         return found
 
-    def wrong(self, kind: str, since: float = 0.0) -> list[Said]:
-        """Verdicts of this kind on members that were up."""
+    def false_positives(self, kind: str, since: float = 0.0) -> list[MemberEvent]:
+        """Return the events of this kind that concern healthy members."""
         return [
-            said
-            for said in self.log
-            if said.kind == kind
-            and said.at >= since
-            and said.subject != said.observer
-            and not any(excuse.covers(said) for excuse in self.excuses)
+            event
+            for event in self.log
+            if event.kind == kind
+            and event.at >= since
+            and event.subject != event.observer
+            and not any(exemption.covers(event) for exemption in self.exemptions)
         ]
 
-    def heard(self, subject: str, kind: str, since: float) -> dict[str, float]:
-        """By observer the first time since a moment that it said this of a member."""
+    def first_reports(self, subject: str, kind: str, since: float) -> dict[str, float]:
+        """Return the time at which each observer first reported ``kind`` for ``subject``."""
         found: dict[str, float] = {}
-        for said in self.log:
-            if said.kind == kind and said.subject == subject and said.at >= since:
-                found.setdefault(said.observer, said.at)
+        for event in self.log:
+            if event.kind == kind and event.subject == subject and event.at >= since:
+                found.setdefault(event.observer, event.at)
         return found
 
 
 def pump_all(arenas: Sequence[Arena], seconds: float) -> None:
-    """Let all clusters live for so long, and take what they say."""
+    """Process the output of all clusters for ``seconds``."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         for arena in arenas:
@@ -264,15 +265,15 @@ def pump_all(arenas: Sequence[Arena], seconds: float) -> None:
 def wait_all(
     arenas: Sequence[Arena], done: Callable[[Arena], bool], what: str, seconds: float
 ) -> None:
-    """Take what all say until it is so in every cluster.
+    """Process the output of all clusters until ``done`` returns true for each.
 
     Raises:
-        RuntimeError: it is not, in time.
+        RuntimeError: The condition was not met in time.
     """
     end = time.monotonic() + seconds
     while late := [arena for arena in arenas if not done(arena)]:
         if time.monotonic() > end:
             names = ", ".join(arena.side.name for arena in late)
-            raise RuntimeError(f"{names}: not within {seconds:g} s: {what}")
+            raise RuntimeError(f"{names}: timed out after {seconds:g} s waiting until {what}")
         for arena in arenas:
             arena.pump(STEP_SECONDS)

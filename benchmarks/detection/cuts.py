@@ -1,6 +1,6 @@
-"""Losses, cuts and blackouts between hosts: who is declared failed, how soon, and who wrongly.
+"""Detection times and false positives under packet loss, partitions and blackouts.
 
-Every host has one member of each side, so that all meet the same network at the same time.
+Every host runs one member of each contender, so all face the same network at the same time.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ ONE_WAY_SECONDS = 30.0
 GONE_LIMIT = 60.0
 BACK_LIMIT = 45.0
 AFTER_SECONDS = 8.0
-"""After a fault has ended: until what was said because of it is over."""
+"""Seconds to wait after a fault, until the suspicions that it caused have been resolved."""
 
-HEAD = ("", "", "times", "suspicions", "false deaths", "all know (s)", "all back (s)", "")
+HEAD = ("", "", "times", "suspicions", "false deaths", "all know (s)", "recovered (s)", "")
 
 
 class Cuts:
-    """Runs cases one after another on the same clusters; ``rows`` are what they found.
+    """Runner for consecutive network faults on the same clusters. ``rows`` holds the results.
 
     Args:
-        network: the hosts.
-        arenas: one cluster for each side, on all of them.
+        network: The hosts.
+        arenas: One cluster per contender, each spanning all hosts.
     """
 
     def __init__(self, network: Network, arenas: Sequence[Arena]) -> None:
@@ -41,7 +41,7 @@ class Cuts:
         self.samples: dict[str, dict[str, dict[str, list[float]]]] = {}
 
     def rest(self, seconds: float) -> None:
-        """Count all frames of hosts on which nothing happens."""
+        """Count all Ethernet frames that idle hosts send."""
         pump_all(self._arenas, SETTLE_SECONDS)
         before, began = self._network.sent(), time.monotonic()
         pump_all(self._arenas, seconds)
@@ -54,15 +54,15 @@ class Cuts:
         print_note(f"{sides} at rest: each host sends {frames:.2f} frames/s, {size:.0f} bytes/s")
 
     def lose(self, share: float, seconds: float) -> None:
-        """Some packets vanish, for long."""
+        """Drop the fraction ``share`` of all packets for ``seconds``."""
         began = time.monotonic()
         self._network.lose(share)
         pump_all(self._arenas, seconds)
-        self._mend()
-        self._note(f"{share:.0%} loss for {seconds:g} s", began, 1)
+        self._heal()
+        self._record(f"{share:.0%} loss for {seconds:g} s", began, 1)
 
     def one_way(self, times: int) -> None:
-        """Nothing of one host reaches half of the others: nobody is dead."""
+        """Drop the traffic from one host to half of the others. No member should fail."""
         began = time.monotonic()
         n = len(self._network.hosts)
         for number in range(times):
@@ -70,21 +70,21 @@ class Cuts:
             others = [host for host in range(n) if host != source]
             self._network.cut_one_way(source, others[: len(others) // 2])
             pump_all(self._arenas, ONE_WAY_SECONDS)
-            self._mend()
-        self._note(f"one cannot reach half, {ONE_WAY_SECONDS:g} s", began, times)
+            self._heal()
+        self._record(f"one cannot reach half, {ONE_WAY_SECONDS:g} s", began, times)
 
     def deaf(self, times: int) -> None:
-        """Nothing reaches one host: it alone is declared failed."""
+        """Drop all traffic to one host. Only that host should be declared failed."""
         began = time.monotonic()
         for number in range(times):
             self._network.deafen(number)
-            self._suffer(number, ONE_WAY_SECONDS)
+            self._wait_during_fault(number, ONE_WAY_SECONDS)
             self._network.drop([])
             self._recover()
-        self._note(f"one is deaf, {ONE_WAY_SECONDS:g} s", began, times)
+        self._record(f"one is deaf, {ONE_WAY_SECONDS:g} s", began, times)
 
     def blackout(self, times: int, *, everybody: bool) -> None:
-        """A silence of three seconds, of one host or of the whole network."""
+        """Cut off one host, or the whole network, for three seconds."""
         began = time.monotonic()
         for number in range(times):
             if everybody:
@@ -94,12 +94,12 @@ class Cuts:
                 self._network.plug(number, connected=False)
                 pump_all(self._arenas, BLACKOUT_SECONDS)
                 self._network.plug(number, connected=True)
-            self._mend()
+            self._heal()
         whom = "of all" if everybody else "of one host"
-        self._note(f"blackout {whom}, {BLACKOUT_SECONDS:g} s", began, times)
+        self._record(f"blackout {whom}, {BLACKOUT_SECONDS:g} s", began, times)
 
     def gone(self, times: int) -> None:
-        """The cable of a host is taken away; later it is put back."""
+        """Take a host's link down until all members detect the failure, then restore it."""
         began = time.monotonic()
         known: dict[str, list[float]] = {arena.side.name: [] for arena in self._arenas}
         back: dict[str, list[float]] = {arena.side.name: [] for arena in self._arenas}
@@ -108,85 +108,94 @@ class Cuts:
             at = time.monotonic()
             self._network.plug(number, connected=False)
             victim = self._arenas[0].names[number]
-            excuses = [
-                (arena.excuse(victim, since=at), arena.excuse(observer=victim, since=at))
+            exemptions = [
+                (arena.exempt(victim, since=at), arena.exempt(observer=victim, since=at))
                 for arena in self._arenas
             ]
 
-            def heard(arena: Arena, victim: str = victim, at: float = at) -> dict[str, float]:
+            def first_reports(
+                arena: Arena, victim: str = victim, at: float = at
+            ) -> dict[str, float]:
                 return {
                     observer: moment
-                    for observer, moment in arena.heard(victim, FAILED, at).items()
+                    for observer, moment in arena.first_reports(victim, FAILED, at).items()
                     if observer != victim
                 }
 
-            wait_all(self._arenas, lambda arena: len(heard(arena)) == n - 1, "all know", GONE_LIMIT)
+            wait_all(
+                self._arenas,
+                lambda arena: len(first_reports(arena)) == n - 1,
+                "all members know",
+                GONE_LIMIT,
+            )
             for arena in self._arenas:
-                known[arena.side.name].append(max(heard(arena).values()) - at)
+                known[arena.side.name].append(max(first_reports(arena).values()) - at)
             self._network.plug(number, connected=True)
             mended = time.monotonic()
             for arena, seconds in self._recover().items():
                 back[arena.side.name].append(seconds)
-            for pair in excuses:
-                for excuse in pair:
-                    excuse.until = mended + BACK_LIMIT
-            self._end_excuses(time.monotonic())
+            for pair in exemptions:
+                for exemption in pair:
+                    exemption.until = mended + BACK_LIMIT
+            self._end_exemptions(time.monotonic())
             print_note(f"host gone {number + 1} of {times}: {_text(known)}")
-        self._note("host gone, cable out", began, times, known, back)
+        self._record("host gone, cable out", began, times, known, back)
 
-    # -- inside -------------------------------------------------------------------------
+    # -- internals ----------------------------------------------------------------------
 
-    def _suffer(self, host: int, seconds: float) -> None:
-        """Let a fault of one host last; its own verdicts, and those on it, are no mistakes."""
+    def _wait_during_fault(self, host: int, seconds: float) -> None:
+        """Wait during a host's fault. Events from or about that host are not false positives."""
         at = time.monotonic()
         for arena in self._arenas:
-            arena.excuse(arena.names[host], since=at)
-            arena.excuse(observer=arena.names[host], since=at)
+            arena.exempt(arena.names[host], since=at)
+            arena.exempt(observer=arena.names[host], since=at)
         pump_all(self._arenas, seconds)
 
-    def _mend(self) -> None:
+    def _heal(self) -> None:
         self._network.drop([])
         pump_all(self._arenas, AFTER_SECONDS)
         self._recover()
 
     def _recover(self) -> dict[Arena, float]:
-        """Wait until all see all; a member that stays out is restarted. Seconds by cluster."""
+        """Wait for convergence, and return the seconds by cluster. Restart members that stay
+        out.
+        """
         began = time.monotonic()
         seconds: dict[Arena, float] = {}
         while len(seconds) < len(self._arenas) and time.monotonic() < began + BACK_LIMIT:
             for arena in self._arenas:
                 arena.pump(0.05)
-                if arena not in seconds and arena.is_whole():
+                if arena not in seconds and arena.is_converged():
                     seconds[arena] = time.monotonic() - began
         for arena in self._arenas:
             if arena not in seconds:
                 seconds[arena] = math.inf
-                self._start_again(arena)
-        self._end_excuses(time.monotonic())
+                self._restart_lost(arena)
+        self._end_exemptions(time.monotonic())
         return seconds
 
-    def _start_again(self, arena: Arena) -> None:
-        """The members that are not seen by all, or do not see all."""
+    def _restart_lost(self, arena: Arena) -> None:
+        """Restart the members that most others have lost, or else those with an incomplete view."""
         up = set(arena.names)
         lost = [
             name
             for name in arena.names
             if sum(name in view for view in arena.views.values()) <= len(up) // 2
         ] or [name for name in arena.names if set(arena.views[name]) != up]
-        print_note(f"{arena.side.name}: started again by hand: {', '.join(lost)}")
+        print_note(f"{arena.side.name}: restarting members that did not recover: {', '.join(lost)}")
         for name in lost:
-            arena.excuse(name, since=arena.kill(name))
+            arena.exempt(name, since=arena.kill(name))
         pump_all([arena], 1.0)
         for name in lost:
             arena.launch(name)
-        arena.wait(arena.is_whole, "all see all again", GONE_LIMIT)
+        arena.wait(arena.is_converged, "the cluster converges again", GONE_LIMIT)
 
-    def _end_excuses(self, at: float) -> None:
+    def _end_exemptions(self, at: float) -> None:
         for arena in self._arenas:
-            for excuse in arena.excuses:
-                excuse.until = min(excuse.until, at)
+            for exemption in arena.exemptions:
+                exemption.until = min(exemption.until, at)
 
-    def _note(
+    def _record(
         self,
         what: str,
         began: float,
@@ -197,7 +206,10 @@ class Cuts:
         self.samples[what] = {"known": known or {}, "back": back or {}}
         for arena in self._arenas:
             name = arena.side.name
-            suspected, failed = arena.wrong(SUSPECTED, began), arena.wrong(FAILED, began)
+            suspected, failed = (
+                arena.false_positives(SUSPECTED, began),
+                arena.false_positives(FAILED, began),
+            )
             verdict = ("MISSED" if failed else "ok") if name == "lan" else ""
             self.rows.append(
                 (
@@ -209,8 +221,8 @@ class Cuts:
 
 
 def report_cuts(rows: Sequence[tuple[str, ...]], hosts: int) -> None:
-    """Print what was found; suspicions and deaths are events, counted at each observer."""
-    title = f"{hosts} hosts in namespaces (times: mean/p50/max; suspicions of the healthy)"
+    """Print the results. Suspicions and deaths are events, counted at each observer."""
+    title = f"{hosts} hosts in namespaces (times: mean/p50/max; only false suspicions count)"
     print_table(title, HEAD, rows, left=(0, 1, len(HEAD) - 1))
 
 

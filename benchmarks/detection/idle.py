@@ -1,4 +1,4 @@
-"""What a member costs while nothing happens: packets, bytes and CPU time."""
+"""The cost of an idle member: packets, bytes and CPU time."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from harness import Measure, print_measures, print_note
 from detection.arena import Arena, pump_all
 
 SETTLE_SECONDS = 25.0
-"""Until nobody has news to tell any more; the first exchanges of tables are over, too."""
+"""Seconds to wait until all updates have been gossiped and the first push/pulls are over."""
 
 AIM_PACKETS, AIM_BYTES, AIM_CPU = 1.5, 45.0, 1.4
 
 
 def rest(arenas: Sequence[Arena], seconds: float, settle: float = SETTLE_SECONDS) -> list[Measure]:
-    """Measure for so long; samples are members."""
+    """Measure for ``seconds``, with one sample per member."""
     print_note(f"settling for {settle:g} s, then measuring for {seconds:g} s")
     pump_all(arenas, settle)
-    before = [_look(arena) for arena in arenas]
+    before = [_snapshot(arena) for arena in arenas]
     pump_all(arenas, seconds)
-    after = [_look(arena) for arena in arenas]
+    after = [_snapshot(arena) for arena in arenas]
     measures = []
     for arena, first, last in zip(arenas, before, after, strict=True):
         name = arena.side.name
@@ -42,18 +42,18 @@ def rest(arenas: Sequence[Arena], seconds: float, settle: float = SETTLE_SECONDS
     return measures
 
 
-def _look(arena: Arena) -> dict[str, tuple[float, ...]]:
-    """By member the time, packets, bytes, streams and CPU seconds until now."""
-    answers = arena.ask()
+def _snapshot(arena: Arena) -> dict[str, tuple[float, ...]]:
+    """Return the current time, packets, bytes, streams and CPU seconds of each member."""
+    responses = arena.fetch_statistics()
     return {
         name: (
-            *(answer["time"], answer["packets"], answer["bytes"], answer["streams"]),
+            *(response["time"], response["packets"], response["bytes"], response["streams"]),
             arena.agents[name].cpu_seconds(),
         )
-        for name, answer in answers.items()
+        for name, response in responses.items()
     }
 
 
 def report_rest(n: int, measures: Sequence[Measure]) -> None:
-    """Print what each member costs."""
-    print_measures(f"A member of a cluster of {n} at rest (aims hold for the mean)", measures)
+    """Print the idle cost per member."""
+    print_measures(f"Idle cost per member, N={n} (targets apply to the mean)", measures)

@@ -1,4 +1,4 @@
-"""SIGKILL to one member after another, in all clusters at once; each comes back afterwards."""
+"""Detection time after SIGKILL. Each round kills and restarts one member in every cluster."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from detection.arena import FAILED, SUSPECTED, Arena, pump_all, wait_all
 
 GONE_SECONDS = 60.0
 BACK_SECONDS = 60.0
-"""Longer than the interval of push/pull: a member that gossip missed hears of it then."""
+"""Timeout for a restart. It exceeds the push/pull interval, which repairs missed gossip."""
 
 IN_FLIGHT_SECONDS = 2.0
-"""A probe of the former life may still be under way when the next one is there."""
+"""Seconds for which a probe of the old process may still be in flight after the restart."""
 
 AIM_N = 30
 AIM_KNOWN = 0.1
@@ -23,21 +23,22 @@ AIM_BACK = 2.0
 
 @attrs.define
 class Deaths:
-    """Seconds from SIGKILL, of all victims of one side."""
+    """Seconds from SIGKILL to each stage of detection, for all victims of one contender."""
 
     suspected: list[float] = attrs.Factory(list)
     first: list[float] = attrs.Factory(list)
     known: list[float] = attrs.Factory(list)
     back: list[float] = attrs.Factory(list)
-    """From the launch of the process again until all see it."""
+    """Seconds from the relaunch of the process until all members see it."""
 
 
 def kill_all(arenas: Sequence[Arena], kills: int) -> dict[str, Deaths]:
-    """One victim in each cluster, so many times. What was found before an error is kept by the
-    clusters' own logs.
+    """Kill one member of each cluster, ``kills`` times.
+
+    After an error, the events observed so far remain in the clusters' own logs.
 
     Raises:
-        RuntimeError: somebody never heard of a death or of a return.
+        RuntimeError: A member never learned of a failure or a restart.
     """
     found = {arena.side.name: Deaths() for arena in arenas}
     for number in range(kills):
@@ -51,54 +52,55 @@ def kill_all(arenas: Sequence[Arena], kills: int) -> dict[str, Deaths]:
 
 
 def _one_round(arenas: Sequence[Arena], found: dict[str, Deaths]) -> None:
-    # Kills at the same phase of every probe round would be no sample of anything.
+    # Wait a random time: kills at a fixed phase of the probe interval would bias the sample.
     pump_all(arenas, 1.0 + arenas[0].rng.random())
     killed: dict[Arena, tuple[str, float]] = {}
-    excuses = []
+    exemptions = []
     for arena in arenas:
         victim = arena.rng.choice(arena.names)
         killed[arena] = (victim, arena.kill(victim))
-        excuses.append(arena.excuse(victim, since=killed[arena][1]))
+        exemptions.append(arena.exempt(victim, since=killed[arena][1]))
     wait_all(
         arenas,
         lambda arena: (
-            len(arena.heard(killed[arena][0], FAILED, killed[arena][1])) == len(arena.agents)
+            len(arena.first_reports(killed[arena][0], FAILED, killed[arena][1]))
+            == len(arena.agents)
         ),
-        "all know of a death",
+        "all members know of the failure",
         GONE_SECONDS,
     )
-    lives: dict[Arena, str] = {}
+    lifetimes: dict[Arena, str] = {}
     for arena, (victim, at) in killed.items():
         deaths = found[arena.side.name]
-        failed = arena.heard(victim, FAILED, at).values()
-        suspected = arena.heard(victim, SUSPECTED, at).values()
+        failed = arena.first_reports(victim, FAILED, at).values()
+        suspected = arena.first_reports(victim, SUSPECTED, at).values()
         deaths.first.append(min(failed) - at)
         deaths.known.append(max(failed) - at)
         deaths.suspected.append(min((*suspected, min(failed))) - at)
-        lives[arena] = arena.launch(victim)
+        lifetimes[arena] = arena.launch(victim)
     wait_all(
         arenas,
         lambda arena: (
-            arena.is_whole()
-            and all(view[killed[arena][0]] == lives[arena] for view in arena.views.values())
+            arena.is_converged()
+            and all(view[killed[arena][0]] == lifetimes[arena] for view in arena.views.values())
         ),
-        "all see it again",
+        "all members see the restart",
         BACK_SECONDS,
     )
-    for arena, excuse in zip(arenas, excuses, strict=True):
+    for arena, exemption in zip(arenas, exemptions, strict=True):
         victim = killed[arena][0]
         launched = arena.agents[victim].launched
         seen = [
-            said.at
-            for said in arena.log
-            if said.at >= launched and said.subject == victim and said.meta == lives[arena]
+            event.at
+            for event in arena.log
+            if event.at >= launched and event.subject == victim and event.meta == lifetimes[arena]
         ]
         found[arena.side.name].back.append(max(seen) - launched)
-        excuse.until = max(seen) + IN_FLIGHT_SECONDS
+        exemption.until = max(seen) + IN_FLIGHT_SECONDS
 
 
 def report_kills(n: int, found: dict[str, Deaths], arenas: Sequence[Arena]) -> None:
-    """Print the table, and how often members that were up were accused."""
+    """Print the detection times and the false positives."""
     measures = []
     for name, deaths in found.items():
         aim = AIM_KNOWN if name == "lan" and n == AIM_N else None
@@ -106,18 +108,21 @@ def report_kills(n: int, found: dict[str, Deaths], arenas: Sequence[Arena]) -> N
             Measure(f"{name}: first suspicion anywhere", "s", deaths.suspected),
             Measure(f"{name}: first declares it failed", "s", deaths.first),
             Measure(f"{name}: all others know", "s", deaths.known, aim, by_mean=True),
-            Measure(f"{name}: back, all see it again", "s", deaths.back, AIM_BACK),
+            Measure(f"{name}: restarted, seen by all", "s", deaths.back, AIM_BACK),
         ]
-    print_measures(f"Death of one of {n} members, from SIGKILL; p99 of so few is the max", measures)
-    report_wrong(arenas)
+    print_measures(f"Time from SIGKILL to one of {n} members (few samples: p99 = max)", measures)
+    report_false_positives(arenas)
 
 
-def report_wrong(arenas: Sequence[Arena], since: float = 0.0) -> None:
-    """Print accusations of members that were up."""
+def report_false_positives(arenas: Sequence[Arena], since: float = 0.0) -> None:
+    """Print the number of suspicions and failures of healthy members."""
     print()
     for arena in arenas:
-        suspected, failed = arena.wrong(SUSPECTED, since), arena.wrong(FAILED, since)
+        suspected, failed = (
+            arena.false_positives(SUSPECTED, since),
+            arena.false_positives(FAILED, since),
+        )
         print(
-            f"{arena.side.name}: accusations of members that were up: {len(suspected)} suspicions,"
+            f"{arena.side.name}: false positives: {len(suspected)} suspicions,"
             f" {len(failed)} failures (events, counted at each observer)"
         )

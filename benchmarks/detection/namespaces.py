@@ -1,9 +1,9 @@
-"""Hosts with a network between them: namespaces of this kernel, a bridge, and what it drops.
+"""A virtual network of hosts: network namespaces on a bridge, with fault injection.
 
-Each host is a network namespace; the bridge has one of its own, so that nothing of this machine's
-own network is touched, and no more than deleting the namespaces is needed in the end. Losses and
-cuts are rules of the bridge (nftables): they work where a kernel has no netem, and a packet that
-is dropped there is dropped in the middle of the network, without an error for whoever sent it.
+Each host is a network namespace. The bridge has its own namespace too, so the machine's network is
+untouched, and deleting the namespaces is the only cleanup. Packet loss and partitions are nftables
+rules on the bridge. They work on kernels without netem, and they drop packets in transit, so the
+sender gets no error.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ from typing import Self
 from detection.arena import Host
 
 NETWORK = "10.77.0"
-"""A /24 that exists inside of the namespaces only."""
+"""Prefix of a /24 that exists only inside the namespaces."""
 
 HOSTS_MAX = 200
 
 
 class NoNamespacesError(Exception):
-    """Its text says in one line why there are none here."""
+    """Network namespaces are unavailable. The message gives the reason in one line."""
 
 
 class Network:
-    """Namespaces on one bridge. A context manager: nothing of it is left after its block.
+    """Namespaces on one bridge, as a context manager that removes them on exit.
 
     Args:
-        n: hosts, at most ``HOSTS_MAX``.
+        n: Number of hosts, at most ``HOSTS_MAX``.
     """
 
     def __init__(self, n: int) -> None:
@@ -80,40 +80,41 @@ class Network:
 
     def _remove(self) -> None:
         while self._made:
-            # A process that still runs inside keeps it until it ends; its name is gone at once.
+            # The name disappears immediately; the namespace lasts until its last process exits.
             subprocess.run(["ip", "netns", "del", self._made.pop()], check=False)
 
     # -- faults -------------------------------------------------------------------------
 
     def drop(self, rules: Iterable[str]) -> None:
-        """From now on the bridge drops what matches one of these rules, and nothing else."""
+        """Replace the bridge's rules, so that it drops exactly the packets that match ``rules``."""
         lines = "".join(f"    {rule} drop\n" for rule in rules)
         chain = f"  chain forward {{\n    type filter hook forward priority 0;\n{lines}  }}\n"
-        # One transaction: the old rules hold until the new ones do.
+        # Use one transaction, so that the old rules apply until the new rules do.
         text = "table bridge faults {}\ndelete table bridge faults\n"
         text += f"table bridge faults {{\n{chain}}}\n"
         _run("ip", "netns", "exec", self._hub, "nft", "-f", "-", text=text)
 
     def lose(self, share: float) -> None:
-        """Drop this share of all packets, each way."""
+        """Drop the fraction ``share`` of all packets, in each direction."""
         self.drop([f"ether type ip numgen random mod 1000 < {round(1000 * share)}"])
 
     def cut_one_way(self, source: int, targets: Iterable[int]) -> None:
-        """Nothing of one host reaches these others."""
+        """Drop all packets from host ``source`` to the hosts ``targets``."""
         listed = ", ".join(self.hosts[target].address for target in targets)
         self.drop([f"ip saddr {self.hosts[source].address} ip daddr {{ {listed} }}"])
 
     def deafen(self, target: int) -> None:
-        """Nothing reaches one host."""
+        """Drop all packets to host ``target``."""
         self.drop([f"ip daddr {self.hosts[target].address}"])
 
     def black_out(self) -> None:
-        """Nothing reaches anybody."""
+        """Drop all packets between all hosts."""
         self.drop(["ether type ip", "ether type arp"])
 
     def sent(self) -> tuple[int, int]:
-        """Frames and bytes that all hosts together have sent: also what their kernels say by
-        themselves, for keepalive, ARP and IPv6.
+        """Return the total frames and bytes that all hosts have sent.
+
+        The totals include the kernels' own traffic for TCP keepalive, ARP and IPv6.
         """
         totals = [0, 0]
         for space in self._spaces:
@@ -125,29 +126,29 @@ class Network:
         return totals[0], totals[1]
 
     def plug(self, host: int, *, connected: bool) -> None:
-        """Take the cable of a host away, or put it back."""
+        """Set a host's link up or down."""
         state = "up" if connected else "down"
         _run("ip", "-n", self._hub, "link", "set", f"port{host}", state)
 
 
 def check_namespaces() -> None:
-    """See if this machine can do it at all.
+    """Check that this machine can create the namespaces and rules.
 
     Raises:
-        NoNamespacesError: it cannot.
+        NoNamespacesError: Root, a tool or kernel support is missing.
     """
     missing = [tool for tool in ("ip", "nft") if shutil.which(tool) is None]
     if os.geteuid() != 0:
         raise NoNamespacesError("--netns is skipped: it needs root")
     if missing:
-        raise NoNamespacesError(f"--netns is skipped: there is no {' and no '.join(missing)}")
+        raise NoNamespacesError(f"--netns is skipped: please install {' and '.join(missing)}")
     try:
         with Network(2) as network:
             network.lose(0.5)
     except (OSError, subprocess.SubprocessError) as error:
-        said = getattr(error, "stderr", "") or str(error)
-        line = said.strip().splitlines()[0] if said.strip() else "no word why"
-        raise NoNamespacesError(f"--netns is skipped: this kernel refuses: {line}") from error
+        message = getattr(error, "stderr", "") or str(error)
+        line = message.strip().splitlines()[0] if message.strip() else "no error message"
+        raise NoNamespacesError(f"--netns is skipped: the kernel refused: {line}") from error
 
 
 def _run(*command: str, text: str | None = None) -> None:

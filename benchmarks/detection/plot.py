@@ -1,4 +1,4 @@
-"""Distributions out of ``bench_detection.py --sim --json``: how many deaths are known by when."""
+"""SVG plot of the distribution of detection times from ``bench_detection.py --sim --json``."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ LEFT, TOP, RIGHT, BOTTOM = 60, 40, 20, 50
 COLOURS = {"lan": "#1f6f8b", "fast": "#5b8c2a", "safe": "#8b6f1f", "memberlist": "#b3541e"}
 OTHER = "#555555"
 DASHES = ("", "7 4", "2 3", "9 3 2 3")
-"""By line of the case, in order: a killed process, a host that is gone, and so on."""
+"""Dash patterns for the scenarios of a case, in order: killed process, vanished host, and so on."""
 
 
 def draw_file(source: Path, target: Path) -> None:
-    """Draw all times until all know that are in a file of samples."""
+    """Plot all times to full detection in a file of samples."""
     cases: Mapping[str, Any] = json.loads(source.read_text())["cases"]
     curves = {
         (label, profile): [math.inf if sample is None else sample for sample in tally["known"]]
@@ -30,10 +30,10 @@ def draw_file(source: Path, target: Path) -> None:
 
 
 def draw(curves: Mapping[tuple[str, str], Sequence[float]]) -> str:
-    """The picture: the share of deaths that all know, over the seconds since.
+    """Return an SVG of the fraction of failures known to all members, by seconds since the failure.
 
     Args:
-        curves: by label of the case and profile the seconds until all knew; at least one.
+        curves: Seconds until all members knew, by scenario label and profile. Must not be empty.
     """
     finite = [value for samples in curves.values() for value in samples if math.isfinite(value)]
     end = max(2.0, math.ceil(max(finite)))
@@ -84,7 +84,7 @@ def _axes(end: float) -> list[str]:
 
 
 def _steps(samples: Sequence[float], end: float) -> str:
-    """The corners of the line, from nobody to everybody."""
+    """Return the points of the cumulative step curve."""
     points = [f"{_x(0.0, end)},{_y(0.0)}"]
     seen = sorted(sample for sample in samples if math.isfinite(sample))
     for number, sample in enumerate(seen):

@@ -1,4 +1,4 @@
-"""The settings that are compared, by the name that ``--profile`` takes."""
+"""The configurations to compare, by their name in ``--profile``."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from trio_gossip import Config
 PRESETS = ("lan", "fast", "safe", "wan", "local")
 
 MEMBERLIST = "memberlist"
-"""The rules of memberlist on our engine, with the gossip of memberlist as well."""
+"""Profile that runs this engine with memberlist's detection rules and gossip."""
 
 MEMBERLIST_CHANGES: dict[str, Any] = {"detector": "memberlist", "eager_copies": 0}
 
 
 class NoProfileError(Exception):
-    """Its text says in one line which profile this version does not have."""
+    """This version lacks the requested profile. The message names the profile in one line."""
 
 
 def config_of(profile: str, *, name: str, **changes: Any) -> Config:
-    """The settings of one member.
+    """Return the configuration of one member.
 
     Raises:
-        NoProfileError: this version has no such profile.
+        NoProfileError: This version has no such profile.
     """
     if profile == MEMBERLIST:
         fields = {field.name for field in attrs.fields(Config)}
@@ -37,10 +37,10 @@ def config_of(profile: str, *, name: str, **changes: Any) -> Config:
 
 
 def changes_of(profile: str) -> dict[str, Any]:
-    """What a profile changes of the LAN profile: :class:`Simulation` takes it so.
+    """Return a profile's differences from the LAN profile, as :class:`Simulation` expects them.
 
     Raises:
-        NoProfileError: this version has no such profile.
+        NoProfileError: This version has no such profile.
     """
     wanted, base = config_of(profile, name="x"), Config.lan(name="x")
     return {
@@ -51,10 +51,10 @@ def changes_of(profile: str) -> dict[str, Any]:
 
 
 def split_profiles(text: str) -> list[str]:
-    """The profiles of ``lan,fast``, each checked.
+    """Split and validate a list of profiles such as ``lan,fast``.
 
     Raises:
-        NoProfileError: this version lacks one of them.
+        NoProfileError: This version lacks one of the profiles.
     """
     names = [name.strip() for name in text.split(",") if name.strip()]
     for name in names:

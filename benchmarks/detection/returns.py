@@ -1,4 +1,4 @@
-"""A member is killed and restarted at once, or on another port: when all see the new life."""
+"""Time until all members see a member that was killed and immediately restarted."""
 
 from __future__ import annotations
 
@@ -13,15 +13,17 @@ from detection.sides import GO
 BACK_SECONDS = 60.0
 AIM_SECONDS = 2.0
 IN_FLIGHT_SECONDS = 12.0
-"""Suspicions of the former life may still be on their way."""
+"""Seconds for which suspicions of the old process may still be in flight."""
 
 
 def return_all(arenas: Sequence[Arena], times: int) -> dict[str, list[float]]:
-    """Kill and start a member at once, so often at its old port and at another one. Seconds from
-    the launch, by cluster and way. memberlist takes a name back at its old address only.
+    """Kill and restart a member, ``times`` times on its old port and as often on a new port.
+
+    Return the seconds from the launch, by cluster and port. memberlist is only restarted on its old
+    port, because it accepts a known name only at the old address.
 
     Raises:
-        RuntimeError: somebody never saw the new life.
+        RuntimeError: A member never saw the new process.
     """
     found: dict[str, list[float]] = {}
     for number in range(times):
@@ -31,33 +33,35 @@ def return_all(arenas: Sequence[Arena], times: int) -> dict[str, list[float]]:
                     continue
                 where = "same port" if same_port else "other port"
                 found.setdefault(f"{arena.side.name}: at once, {where}", []).append(
-                    _return(arena, same_port=same_port)
+                    _restart(arena, same_port=same_port)
                 )
             pump_all(arenas, 2.0)
-        print_note(f"return {number + 1} of {times}")
+        print_note(f"restart {number + 1} of {times}")
     return found
 
 
-def _return(arena: Arena, *, same_port: bool) -> float:
+def _restart(arena: Arena, *, same_port: bool) -> float:
     victim = arena.rng.choice(arena.names)
-    excuse = arena.excuse(victim, since=arena.kill(victim))
-    life = arena.launch(victim, same_port=same_port)
+    exemption = arena.exempt(victim, since=arena.kill(victim))
+    lifetime = arena.launch(victim, same_port=same_port)
     arena.wait(
-        lambda: arena.is_whole() and all(view[victim] == life for view in arena.views.values()),
+        lambda: (
+            arena.is_converged() and all(view[victim] == lifetime for view in arena.views.values())
+        ),
         f"all see {victim} again",
         BACK_SECONDS,
     )
     launched = arena.agents[victim].launched
     seen = max(
-        said.at
-        for said in arena.log
-        if said.at >= launched and said.subject == victim and said.meta == life
+        event.at
+        for event in arena.log
+        if event.at >= launched and event.subject == victim and event.meta == lifetime
     )
-    excuse.until = time.monotonic() + IN_FLIGHT_SECONDS
+    exemption.until = time.monotonic() + IN_FLIGHT_SECONDS
     return seen - launched
 
 
 def report_returns(found: dict[str, list[float]]) -> None:
-    """Print the seconds; Python's own start is in them."""
+    """Print the restart times, which include Python's start-up."""
     measures = [Measure(how, "s", seconds, AIM_SECONDS) for how, seconds in found.items()]
-    print_measures("Return under the same name, from the launch of its process", measures)
+    print_measures("Restart under the same name, from the launch of the process", measures)

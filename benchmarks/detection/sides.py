@@ -1,4 +1,4 @@
-"""What is measured: this library with one profile, or hashicorp/memberlist in Go."""
+"""The contenders: this library with a given profile, or hashicorp/memberlist in Go."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from pathlib import Path
 import attrs
 
 GO = "go"
-"""The name of memberlist's own program on the command line and in tables."""
+"""Name of the Go memberlist contender on the command line and in tables."""
 
 MEMBER = Path(__file__).resolve().parent.parent / "peers" / "member.py"
 
 
 @attrs.frozen
 class Side:
-    """One kind of member.
+    """A contender: an implementation and its profile.
 
     Attributes:
-        name: as tables have it.
-        program: what every command begins with.
-        profile: its settings.
+        name: Name in the tables.
+        program: Start of the command line that runs a member.
+        profile: Name of the configuration.
     """
 
     name: str
@@ -31,16 +31,16 @@ class Side:
     def command(
         self, name: str, host: str, port: int, seeds: Sequence[str], meta: str
     ) -> list[str]:
-        """What starts one member. Both programs take the same options."""
+        """Return the command that starts one member. Both programs accept the same options."""
         options = ["--name", name, "--host", host, "--port", str(port), "--meta", meta]
         return [*self.program, *options, "--profile", self.profile, "--join", ",".join(seeds)]
 
 
 def ours(profile: str) -> Side:
-    """This library."""
+    """Return the contender for this library with ``profile``."""
     return Side(profile, (sys.executable, str(MEMBER)), profile)
 
 
 def memberlist(program: Path) -> Side:
-    """memberlist's own, at its LAN settings."""
+    """Return the contender for Go memberlist with its LAN configuration."""
     return Side(GO, (str(program),), "lan")

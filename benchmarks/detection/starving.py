@@ -1,4 +1,4 @@
-"""Other programs take the CPU: nobody is to be declared failed for being slow."""
+"""CPU starvation by other programs. No member should be declared failed for being slow."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ HOG = "while True: pass"
 
 @contextmanager
 def hogs(count: int, nice: int) -> Iterator[None]:
-    """So many programs that compute without end."""
+    """Run ``count`` busy-looping processes for the duration of the block."""
     command = ["nice", "-n", str(nice), sys.executable, "-c", HOG]
     running = []
     try:
@@ -33,15 +33,20 @@ def hogs(count: int, nice: int) -> Iterator[None]:
 def starve(
     arenas: Sequence[Arena], seconds: float, per_core: int, nice: int
 ) -> list[tuple[str, ...]]:
-    """Let hogs run for a while; one row for each cluster."""
+    """Run busy loops for ``seconds``, and return one table row per cluster."""
     began = time.monotonic()
     with hogs(per_core * (os.cpu_count() or 1), nice):
         pump_all(arenas, seconds)
     pump_all(arenas, 3.0)
     rows = []
     for arena in arenas:
-        suspected, failed = arena.wrong(SUSPECTED, began), arena.wrong(FAILED, began)
-        late = [line["lateness"] for line in arena.ask().values() if "lateness" in line]
+        suspected, failed = (
+            arena.false_positives(SUSPECTED, began),
+            arena.false_positives(FAILED, began),
+        )
+        late = [
+            line["lateness"] for line in arena.fetch_statistics().values() if "lateness" in line
+        ]
         rows.append(
             (
                 arena.side.name,
@@ -56,7 +61,7 @@ def starve(
 
 
 def report_starving(rows: Sequence[tuple[str, ...]], seconds: float) -> None:
-    """Print false verdicts by cluster and strength."""
+    """Print the false suspicions and failures of each cluster."""
     head = ("", "hogs", "suspicions", "declared failed", "worst wake-up so far", "")
-    title = f"Members that get no CPU for {seconds:g} s (events, counted at each observer)"
+    title = f"Members starved of CPU for {seconds:g} s (events, counted at each observer)"
     print_table(title, head, rows, left=(0, 1, 5))

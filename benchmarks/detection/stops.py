@@ -1,4 +1,4 @@
-"""SIGSTOP to one member after another, for a while each: nobody is to be declared failed."""
+"""Pauses by SIGSTOP, of one member at a time. No member should be declared failed."""
 
 from __future__ import annotations
 
@@ -12,50 +12,54 @@ from detection.tables import print_table
 
 STOPS = (2.0, 5.0, 9.0)
 AFTER_SECONDS = 4.0
-"""Until what was said about the stopped member is over."""
+"""Seconds to wait after a pause, until suspicions of the paused member have been resolved."""
 
 
 def stop_all(
     arenas: Sequence[Arena], times: int, stops: Sequence[float] = STOPS
 ) -> dict[float, dict[str, list[tuple[int, int, int]]]]:
-    """Stop a member of each cluster, so often for each length. By length and side: observers that
-    suspected it, that declared it failed, and failures of anybody else.
+    """Pause a member of each cluster, ``times`` times for each length.
+
+    Return, by length and contender, three counts per pause: observers that suspected the member,
+    observers that declared it failed, and failures of other members.
     """
     found: dict[float, dict[str, list[tuple[int, int, int]]]] = {}
     for seconds in stops:
         results = found[seconds] = {arena.side.name: [] for arena in arenas}
         for number in range(times):
             stopped: dict[Arena, tuple[str, float]] = {}
-            excuses = []
+            exemptions = []
             for arena in arenas:
                 victim = arena.rng.choice(arena.names)
                 at = arena.signal(victim, signal.SIGSTOP)
                 stopped[arena] = (victim, at)
-                excuses.append(arena.excuse(victim, since=at))
+                exemptions.append(arena.exempt(victim, since=at))
             try:
                 pump_all(arenas, seconds)
             finally:
                 for arena, (victim, _) in stopped.items():
                     arena.signal(victim, signal.SIGCONT)
             pump_all(arenas, AFTER_SECONDS + arenas[0].rng.random())
-            for arena, excuse in zip(arenas, excuses, strict=True):
+            for arena, exemption in zip(arenas, exemptions, strict=True):
                 victim, at = stopped[arena]
-                excuse.until = at + seconds + AFTER_SECONDS
-                others = [said for said in arena.wrong(FAILED, at) if said.subject != victim]
+                exemption.until = at + seconds + AFTER_SECONDS
+                others = [
+                    event for event in arena.false_positives(FAILED, at) if event.subject != victim
+                ]
                 results[arena.side.name].append(
                     (
-                        len(arena.heard(victim, SUSPECTED, at)),
-                        len(arena.heard(victim, FAILED, at)),
+                        len(arena.first_reports(victim, SUSPECTED, at)),
+                        len(arena.first_reports(victim, FAILED, at)),
                         len(others),
                     )
                 )
-                arena.wait(arena.is_whole, "all see all again")
+                arena.wait(arena.is_converged, "the cluster converges again")
             print_note(f"stopped {seconds:g} s, {number + 1} of {times}")
     return found
 
 
 def report_stops(found: dict[float, dict[str, list[tuple[int, int, int]]]]) -> None:
-    """Print how often a stopped member was suspected and declared failed."""
+    """Print how often a paused member was suspected and declared failed."""
     rows = [
         (
             f"{seconds:g} s",
@@ -70,4 +74,4 @@ def report_stops(found: dict[float, dict[str, list[tuple[int, int, int]]]]) -> N
         for name, results in sides.items()
     ]
     head = ("SIGSTOP for", "", "times", "suspected", "declared failed", "others failed", "")
-    print_table("A stopped process, and who was declared failed for it", head, rows, left=(0, 1))
+    print_table("Suspicions and failures caused by a paused process", head, rows, left=(0, 1))

@@ -1,4 +1,4 @@
-"""One kind of table for what is not a list of samples against an aim."""
+"""A plain text table, for results that are not samples with a target."""
 
 from __future__ import annotations
 
@@ -13,9 +13,7 @@ def print_table(
     *,
     left: Collection[int] = (0,),
 ) -> None:
-    """Print rows below a head; columns in ``left`` are set to the left. Empty columns are not
-    printed.
-    """
+    """Print rows under a heading, omitting empty columns. Columns in ``left`` are left-aligned."""
     used = [at for at in range(len(head)) if any(row[at] for row in rows)]
     lines = [[line[at] for at in used] for line in (head, *rows)]
     flush = [at in left for at in used]

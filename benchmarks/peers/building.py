@@ -1,4 +1,4 @@
-"""Builds the member that runs hashicorp/memberlist, where Go and the package are there."""
+"""Build step for the Go member that runs hashicorp/memberlist."""
 
 from __future__ import annotations
 
@@ -9,25 +9,25 @@ from pathlib import Path
 
 SOURCE = Path(__file__).resolve().parent / "memberlist"
 GOPATH = Path("/usr/share/gocode")
-"""Where Debian puts the sources of Go packages; there is no module for them."""
+"""Directory of Debian's Go package sources, which are used without Go modules."""
 
 PACKAGE = "src/github.com/hashicorp/memberlist"
 BUILD_SECONDS = 300.0
 
 
 class NoPeerError(Exception):
-    """Its text says in one line why there is no memberlist here."""
+    """The Go member is unavailable. The message gives the reason in one line."""
 
 
 def build_memberlist(folder: Path) -> Path:
-    """Build the program into ``folder``, which is not part of the repository.
+    """Build the program into ``folder``, which must be outside the repository.
 
     Raises:
-        NoPeerError: Go or the package is missing, or it does not build.
+        NoPeerError: Go or the memberlist package is missing, or the build failed.
     """
     go = shutil.which("go")
     if go is None:
-        raise NoPeerError("memberlist is skipped: there is no Go (Debian: golang-go)")
+        raise NoPeerError("memberlist is skipped: Go is not installed (Debian: golang-go)")
     if not (GOPATH / PACKAGE).is_dir():
         raise NoPeerError(
             "memberlist is skipped: its sources are missing"
@@ -49,6 +49,6 @@ def build_memberlist(folder: Path) -> Path:
         check=False,
     )
     if done.returncode:
-        first = (done.stderr.strip() or "no word why").splitlines()[-1]
-        raise NoPeerError(f"memberlist is skipped: it does not build: {first}")
+        first = (done.stderr.strip() or "no error message").splitlines()[-1]
+        raise NoPeerError(f"memberlist is skipped: the build failed: {first}")
     return program

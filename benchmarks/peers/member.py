@@ -1,8 +1,9 @@
-"""One member of this library in a process of its own, for ``bench_detection.py``.
+"""One trio-gossip member in its own process, for ``bench_detection.py``.
 
-A line of JSON on standard output for each event, with the time of ``time.monotonic()``, which all
-processes of one host share. On standard input it takes ``{"do": "statistics"}``. It ends at once,
-without a goodbye, when standard input does. ``memberlist/main.go`` speaks the same.
+It writes a JSON line to standard output for each event, timed by ``time.monotonic()``, which all
+processes of a host share. It accepts ``{"do": "statistics"}`` on standard input. When standard
+input closes, it exits immediately without a leave message. ``memberlist/main.go`` implements the
+same protocol.
 """
 
 from __future__ import annotations
@@ -39,67 +40,67 @@ KINDS = {
 }
 
 
-def say(**values: Any) -> None:
-    """Print one line now."""
+def write_line(**values: Any) -> None:
+    """Write one JSON line, unbuffered."""
     os.write(1, (json.dumps({"time": time.monotonic(), **values}) + "\n").encode())
 
 
 async def main() -> None:
-    options = argparse.ArgumentParser(description=__doc__)
-    options.add_argument("--name", required=True)
-    options.add_argument("--host", default="127.0.0.1")
-    options.add_argument("--port", type=int, default=0)
-    options.add_argument("--join", default="")
-    options.add_argument("--meta", default="")
-    options.add_argument("--profile", default="lan")
-    asked = options.parse_args()
-    # The end of standard input ends us; Ctrl-C is for whoever started us.
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--name", required=True)
+    parser.add_argument("--host", default="127.0.0.1")
+    parser.add_argument("--port", type=int, default=0)
+    parser.add_argument("--join", default="")
+    parser.add_argument("--meta", default="")
+    parser.add_argument("--profile", default="lan")
+    options = parser.parse_args()
+    # Exit when standard input closes, and leave Ctrl-C to the parent process.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     logging.getLogger("trio_gossip").setLevel(logging.ERROR)
-    config = config_of(asked.profile, name=asked.name, meta=asked.meta.encode())
+    config = config_of(options.profile, name=options.name, meta=options.meta.encode())
     async with (
-        await open_socket_transport(asked.host, asked.port) as transport,
+        await open_socket_transport(options.host, options.port) as transport,
         trio.open_nursery() as nursery,
     ):
         cluster = await nursery.start(serve_cluster, config, transport)
         with cluster.events() as seen:
-            say(event="started", member=asked.name, address=str(transport.local_address))
-            # A member that comes back at its port is pinged at once, and may know others before
-            # this line.
+            write_line(event="started", member=options.name, address=str(transport.local_address))
+            # A member that restarts on its old port is pinged immediately, so it may already know
+            # other members here.
             for member in seen.members:
-                if member.name != asked.name:
-                    say(event="member_joined", member=member.name, meta=member.meta.decode())
-            nursery.start_soon(listen, cluster, transport, nursery.cancel_scope)
-            if asked.join:
-                nursery.start_soon(enter, cluster, asked.join.split(","))
+                if member.name != options.name:
+                    write_line(event="member_joined", member=member.name, meta=member.meta.decode())
+            nursery.start_soon(serve_commands, cluster, transport, nursery.cancel_scope)
+            if options.join:
+                nursery.start_soon(join_seeds, cluster, options.join.split(","))
             async for event in seen:
-                tell(event)
+                print_event(event)
 
 
-async def enter(cluster: Cluster, seeds: list[str]) -> None:
-    """Join; the engine tries seeds that do not answer again and again."""
+async def join_seeds(cluster: Cluster, seeds: list[str]) -> None:
+    """Join the cluster. The engine keeps retrying seeds that do not respond."""
     with suppress(JoinError):
         await cluster.join(seeds)
 
 
-def tell(event: Any) -> None:
-    """Print an event; what a failure was seen by goes with it."""
+def print_event(event: Any) -> None:
+    """Print an event, with the evidence for a suspicion or failure."""
     kind = KINDS.get(type(event))
     if kind is None:
         return
     if kind == "lagged":
-        say(event=kind, missed=event.missed)
+        write_line(event=kind, missed=event.missed)
         return
     more: dict[str, Any] = {}
     if kind in ("member_suspected", "member_failed"):
         more = {"class": str(getattr(event, "evidence", None)), "accusers": event.accusers}
-    say(event=kind, member=event.member.name, meta=event.member.meta.decode(), **more)
+    write_line(event=kind, member=event.member.name, meta=event.member.meta.decode(), **more)
 
 
-async def listen(
-    cluster: Cluster, transport: SocketTransport, everything: trio.CancelScope
+async def serve_commands(
+    cluster: Cluster, transport: SocketTransport, cancel_scope: trio.CancelScope
 ) -> None:
-    """Do what standard input says, until it ends."""
+    """Execute commands from standard input until it closes."""
     rest = b""
     async with trio.lowlevel.FdStream(os.dup(0)) as commands:
         async for data in commands:
@@ -107,7 +108,7 @@ async def listen(
             for line in lines:
                 assert json.loads(line) == {"do": "statistics"}, line
                 counted = transport.statistics()
-                say(
+                write_line(
                     done="statistics",
                     packets=counted.packets_sent,
                     bytes=counted.bytes_sent,
@@ -116,7 +117,7 @@ async def listen(
                     health=cluster.health_score,
                     lateness=cluster.statistics().engine.lateness_max,
                 )
-    everything.cancel()
+    cancel_scope.cancel()
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The benchmark of sealing runs, and says what it found. Its figures are for people to judge."""
+"""Smoke tests of the encryption benchmark. They check its output, not its figures."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ BENCHMARKS = Path(__file__).resolve().parents[2] / "benchmarks"
 
 
 def run(part: str, tmp_path: Path, *options: str) -> tuple[str, dict]:
-    """One part, as short as possible; its table and what it wrote."""
+    """Run one part as briefly as possible, and return its output and its JSON."""
     written = tmp_path / "figures.json"
     command = [sys.executable, str(BENCHMARKS / "bench_crypto.py"), "--quick", "--only", part]
     done = subprocess.run(

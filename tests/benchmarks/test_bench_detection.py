@@ -1,4 +1,4 @@
-"""The benchmark of failure detection runs with real processes, and says what it measured."""
+"""Smoke tests of the failure detection benchmark with real processes."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 SCRIPT = ROOT / "benchmarks" / "bench_detection.py"
-PATIENCE = 300
-"""Seconds; a run takes some twenty on a quiet machine. Never part of a result."""
+TIMEOUT_SECONDS = 300
+"""Timeout that only catches hangs. A run takes about twenty seconds on a quiet machine."""
 
 HAS_MEMBERLIST = (
     shutil.which("go") is not None
@@ -25,18 +25,18 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.sockets,
     pytest.mark.skipif(
-        not Path("/proc/self/status").exists(), reason="the benchmarks read what Linux tells"
+        not Path("/proc/self/status").exists(), reason="the benchmarks need Linux's /proc"
     ),
 ]
 
 
 def run(*options: str, check: bool = True) -> subprocess.CompletedProcess[str]:
-    """One part with few members."""
+    """Run one part with four members."""
     done = subprocess.run(
         [sys.executable, str(SCRIPT), "--quick", "--nodes", "4", *options],
         capture_output=True,
         text=True,
-        timeout=PATIENCE,
+        timeout=TIMEOUT_SECONDS,
         check=False,
     )
     assert not check or done.returncode == 0, done.stderr
@@ -44,7 +44,7 @@ def run(*options: str, check: bool = True) -> subprocess.CompletedProcess[str]:
 
 
 def figures(text: str, line: str) -> list[float]:
-    """The numbers in a line of a table, from the least to the most."""
+    """Return the numbers in a table row, starting with the minimum."""
     (found,) = re.findall(rf"^{re.escape(line)} (.*)$", text, re.MULTILINE)
     return [float(number) for number in re.findall(r"(?<![\w.])\d+(?:\.\d+)?", found)]
 
@@ -56,19 +56,19 @@ def test_a_killed_process_is_timed_from_the_first_suspicion_until_all_know(tmp_p
     first = figures(shown, "lan: first declares it failed")[0]
     known = figures(shown, "lan: all others know")[0]
     assert 0.0 < suspected <= first <= known
-    assert figures(shown, "lan: back, all see it again")[0] > 0.0
-    assert "lan: accusations of members that were up: " in shown
+    assert figures(shown, "lan: restarted, seen by all")[0] > 0.0
+    assert "lan: false positives: " in shown
     assert "load before" in shown
     assert "load after" in shown
     assert len(json.loads(written.read_text())["kills"]["lan"]["known"]) == 1
 
 
-@pytest.mark.skipif(not HAS_MEMBERLIST, reason="there is no Go or no memberlist")
-def test_memberlist_itself_is_measured_beside_us() -> None:
+@pytest.mark.skipif(not HAS_MEMBERLIST, reason="Go or memberlist is not installed")
+def test_memberlist_itself_is_measured_side_by_side() -> None:
     shown = run("--profile", "lan,go", "--kills", "1").stdout
     for side in ("lan", "go"):
         assert figures(shown, f"{side}: all others know")[0] > 0.0
-        assert f"{side}: accusations of members that were up: " in shown
+        assert f"{side}: false positives: " in shown
 
 
 def test_without_go_memberlist_is_left_out_with_a_line(tmp_path: Path) -> None:
@@ -76,12 +76,12 @@ def test_without_go_memberlist_is_left_out_with_a_line(tmp_path: Path) -> None:
         [sys.executable, str(SCRIPT), "--quick", "--nodes", "3", "--returns"],
         capture_output=True,
         text=True,
-        timeout=PATIENCE,
+        timeout=TIMEOUT_SECONDS,
         check=False,
         env={"PATH": str(tmp_path)},
     )
     assert done.returncode == 0, done.stderr
-    assert "memberlist is skipped: there is no Go (Debian: golang-go)" in done.stdout
+    assert "memberlist is skipped: Go is not installed (Debian: golang-go)" in done.stdout
     assert "go: " not in done.stdout
     assert figures(done.stdout, "lan: at once, other port")[0] > 0.0
 
@@ -99,7 +99,7 @@ def test_starved_members_are_watched_for_false_verdicts() -> None:
     assert line.split()[-1] in ("ok", "MISSED")
 
 
-def test_members_at_rest_are_weighed() -> None:
+def test_idle_cost_is_measured() -> None:
     shown = run("--profile", "lan", "--idle", "--seconds", "3").stdout
     for what in ("packets", "bytes of packets", "CPU"):
         assert figures(shown, f"lan: {what}")[0] > 0.0

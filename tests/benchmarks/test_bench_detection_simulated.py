@@ -1,4 +1,4 @@
-"""The simulated part of the benchmark of failure detection: every case runs, and counts right."""
+"""Tests of the simulated failure detection benchmark: every case runs and counts correctly."""
 
 from __future__ import annotations
 
@@ -18,27 +18,31 @@ pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).resolve().parents[2]
 SCRIPT = ROOT / "benchmarks" / "bench_detection.py"
-PATIENCE = 300
-"""Seconds; a case takes up to four on a quiet machine. Never part of a result."""
+TIMEOUT_SECONDS = 300
+"""Timeout that only catches hangs. A case takes up to four seconds on a quiet machine."""
 
 TIMED = ("killed", "host-gone", "killed-in-loss", "hung", "mass", "small", "distances", "liar")
-"""Cases with deaths."""
+"""Cases in which members fail."""
 
 QUIET = (
     *("loss", "rest", "pause", "silence", "stalls", "no-streams", "one-way", "bad-link", "deaf"),
     *("slow", "rejected", "restarts", "bursts", "lone", "churn", "grid-io", "grid-pause"),
 )
-"""Cases in which nobody dies, or not for long."""
+"""Cases in which no member fails, or only briefly."""
 
 SIZED = ("killed-128", "host-gone-128", "killed-1000", "host-gone-1000")
-"""The same as others, with more members."""
+"""Larger variants of other cases."""
 
 
 def run(case: str, *options: str) -> str:
-    """What one case prints, with few members."""
+    """Run one case with six members, and return its output."""
     command = [sys.executable, str(SCRIPT), "--sim", "--case", case, "--runs", "1", *options]
     done = subprocess.run(
-        [*command, "--nodes", "6"], capture_output=True, text=True, timeout=PATIENCE, check=False
+        [*command, "--nodes", "6"],
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_SECONDS,
+        check=False,
     )
     assert done.returncode == 0, done.stderr
     return done.stdout
@@ -46,7 +50,7 @@ def run(case: str, *options: str) -> str:
 
 @pytest.fixture
 def running(monkeypatch: pytest.MonkeyPatch) -> Iterator[ModuleType]:
-    """The module that runs cases."""
+    """Import the module that runs the cases, and unload it afterwards."""
     monkeypatch.syspath_prepend(str(ROOT / "benchmarks"))
     from detection.simulated import running
 
@@ -71,14 +75,14 @@ def test_a_death_is_suspected_declared_and_known_in_this_order(case: str, tmp_pa
         for suspicion, dead, known in zip(
             found["suspicion"], found["dead"], found["known"], strict=True
         ):
-            # A liar accuses in the very moment of the death.
+            # A forged suspicion arrives at the very moment of the failure.
             assert 0.0 <= suspicion <= dead
             assert case == "liar" or suspicion > 0.0
             assert known is None or dead <= known
 
 
 @pytest.mark.parametrize("case", QUIET)
-def test_a_case_without_deaths_weighs_traffic_and_counts_verdicts(case: str) -> None:
+def test_a_case_without_failures_reports_traffic_and_false_positives(case: str) -> None:
     shown = run(case, "--profile", "lan")
     assert "false deaths" in shown
     assert "packets/s" in shown
@@ -103,32 +107,32 @@ def test_samples_are_drawn_as_distributions(tmp_path: Path) -> None:
     written, picture = tmp_path / "samples.json", tmp_path / "plot.svg"
     run("small", "--profile", "lan,memberlist", "--json", str(written))
     command = [sys.executable, str(SCRIPT), "--draw", str(written), "--svg", str(picture)]
-    subprocess.run(command, check=True, timeout=PATIENCE)
+    subprocess.run(command, check=True, timeout=TIMEOUT_SECONDS)
     drawn = ET.parse(picture).getroot()
     curves = drawn.findall("{http://www.w3.org/2000/svg}polyline")
-    assert len(curves) == 12  # three sizes, two ways to die, two profiles
+    assert len(curves) == 12  # three sizes, two kinds of failure, two profiles
     for curve in curves:
         corners = [tuple(map(float, point.split(","))) for point in curve.get("points").split()]
         assert corners == sorted(corners, key=lambda corner: (corner[0], -corner[1]))
 
 
-def test_a_verdict_of_a_sick_member_on_a_healthy_one_is_false_and_told_apart(
+def test_false_positives_by_impaired_observers_are_counted_separately(
     running: ModuleType,
 ) -> None:
     from detection.simulated.world import Verdict, World
 
     world = World("lan", 1, 4)
-    healthy, other, sick, _ = world.names
-    world.sick.add(sick)
-    for observer, subject in ((healthy, other), (sick, other), (healthy, sick)):
+    healthy, other, impaired, _ = world.names
+    world.impaired.add(impaired)
+    for observer, subject in ((healthy, other), (impaired, other), (healthy, impaired)):
         world.watch.failed.append(Verdict(world.now, observer, subject))
     found = world.tally()
     assert (found.false_deaths, found.false_both, found.false_subjects) == (2, 1, 1)
-    assert world.was_declared(sick, world.now)
+    assert world.was_declared(impaired, world.now)
     assert not world.was_declared(healthy, world.now)
 
 
-def test_who_is_taken_away_answers_nothing_and_who_is_killed_is_refused(
+def test_a_removed_host_is_cut_off_and_a_killed_process_is_not(
     running: ModuleType,
 ) -> None:
     from detection.simulated.world import World
@@ -136,7 +140,7 @@ def test_who_is_taken_away_answers_nothing_and_who_is_killed_is_refused(
     world = World("lan", 1, 4)
     first, second = world.names[:2]
     world.kill(first)
-    world.take_away(second)
+    world.remove_host(second)
     assert first not in world.simulation.processes
     assert world.simulation.links.is_severed(world.names[2], second)
     assert not world.simulation.links.is_severed(world.names[2], first)
@@ -160,14 +164,14 @@ def test_a_blocked_member_neither_sends_nor_receives_until_the_end(running: Modu
     [
         ([0.02, 0.06] * 50, 0, "ok"),
         ([0.02, 0.06], 0, "ok, only 2 deaths"),
-        ([0.02, 9.0], 0, "MISSED aim 0.05/0.1"),
-        ([0.02] * 50 + [0.5] * 2, 0, "MISSED aim 0.05/0.1"),
-        ([0.08] * 100, 0, "MISSED aim 0.05/0.1"),
+        ([0.02, 9.0], 0, "MISSED target 0.05/0.1"),
+        ([0.02] * 50 + [0.5] * 2, 0, "MISSED target 0.05/0.1"),
+        ([0.08] * 100, 0, "MISSED target 0.05/0.1"),
         ([0.02, 0.06], 1, "MISSED false deaths"),
-        ([0.02, math.inf], 0, "MISSED aim 0.05/0.1"),
+        ([0.02, math.inf], 0, "MISSED target 0.05/0.1"),
     ],
 )
-def test_an_aim_is_missed_by_mean_by_tail_and_by_any_false_death(
+def test_a_target_is_missed_by_mean_by_tail_and_by_any_false_death(
     running: ModuleType, known: list[float], deaths: int, expected: str
 ) -> None:
     found = tally(running, known=known, false_deaths=deaths)
@@ -185,6 +189,6 @@ def test_tallies_of_several_seeds_add_up(running: ModuleType) -> None:
     assert total.runs == 2
 
 
-def test_who_never_heard_of_a_death_is_told_apart_and_not_averaged(running: ModuleType) -> None:
+def test_undetected_failures_are_listed_separately_and_not_averaged(running: ModuleType) -> None:
     assert running.spread([1.0, math.inf, 3.0]) == "2.00/2.00/3.00, never 1"
     assert running.spread([math.inf]) == "never (1)"

@@ -1,4 +1,4 @@
-"""The benchmarks that run in the simulator: they end, and what they print is what they measured."""
+"""Smoke tests of the benchmarks that run in virtual time."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ import pytest
 pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).resolve().parents[2]
-PATIENCE = 300
-"""Seconds; a run takes two on a quiet machine. Never part of a result."""
+TIMEOUT_SECONDS = 300
+"""Timeout that only catches hangs. A run takes two seconds on a quiet machine."""
 
 
 def run(script: str, *options: str) -> str:
-    """What a benchmark prints."""
+    """Run a benchmark and return its output."""
     done = subprocess.run(
         [sys.executable, str(ROOT / "benchmarks" / script), *options],
         capture_output=True,
         text=True,
-        timeout=PATIENCE,
+        timeout=TIMEOUT_SECONDS,
         check=False,
     )
     assert done.returncode == 0, done.stderr
@@ -31,15 +31,15 @@ def run(script: str, *options: str) -> str:
 
 
 def figures(text: str, line: str) -> list[float]:
-    """The numbers in a line of a table, from the least to the most."""
+    """Return the numbers in a table row, starting with the minimum."""
     (found,) = re.findall(rf"^{re.escape(line)} (.*)$", text, re.MULTILINE)
     return [float(number) for number in re.findall(r"(?<![\w.])\d+(?:\.\d+)?", found)]
 
 
-def test_a_healed_partition_is_measured_until_there_is_one_view() -> None:
+def test_a_healed_partition_is_measured_until_convergence() -> None:
     printed = run("bench_heal.py", "--runs", "1", "--nodes", "6", "--cut", "90")
-    contact = figures(printed, "N=6: first member of the other half")[0]
-    whole = figures(printed, "N=6: one view everywhere")[0]
+    contact = figures(printed, "N=6: first contact between the halves")[0]
+    whole = figures(printed, "N=6: converged")[0]
     assert 0.0 < contact <= whole < 300.0
     assert figures(printed, "N=6: packets per member")[0] > 10.0
 

@@ -1,4 +1,4 @@
-"""The benchmark of topics runs, delivers every message, and names a broker that is missing."""
+"""Smoke test of the topics benchmark: it delivers every message and names missing brokers."""
 
 import importlib
 import sys

@@ -1,1 +1,1 @@
-"""The part of ``bench_detection.py`` that runs in the simulator: real engines, virtual time."""
+"""The simulated part of ``bench_detection.py``: real engines in virtual time."""

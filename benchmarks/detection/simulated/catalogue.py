@@ -1,4 +1,4 @@
-"""All cases by name: what runs them, with how many members and how often."""
+"""All simulated cases by name, with their functions, cluster sizes and numbers of runs."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from detection.simulated import churn, crashes, distances, grid, liars, losses, 
 from detection.simulated.tally import Tally
 
 Run: TypeAlias = Callable[[str, int, int], Iterator[tuple[str, Tally]]]
-"""Profile, seed and members; yields what was done and what came of it."""
+"""Function of profile, seed and cluster size that yields each scenario's label and results."""
 
 
 @attrs.frozen
 class Aim:
-    """Seconds until all know."""
+    """Target for the seconds until all members know of a failure."""
 
     mean: float
     p99: float
@@ -24,14 +24,14 @@ class Aim:
 
 @attrs.frozen
 class Case:
-    """One case.
+    """A simulated case.
 
     Attributes:
-        run: what does it.
-        nodes: members, unless ``--nodes`` says otherwise.
-        runs: seeds, unless ``--runs`` does.
-        aims: until all know, by profile.
-        must_be_clean: the default profile may declare no healthy member failed.
+        run: Function that runs the case.
+        nodes: Number of members, unless ``--nodes`` overrides it.
+        runs: Number of seeds, unless ``--runs`` overrides it.
+        aims: Targets for the time to full detection, by profile.
+        must_be_clean: Whether the default profile must declare no healthy member failed.
     """
 
     run: Run
@@ -42,7 +42,7 @@ class Case:
 
     @property
     def about(self) -> str:
-        """The first line of what the function says of itself."""
+        """Return the first line of the function's docstring, for the title of the table."""
         return (self.run.__doc__ or "").strip().splitlines()[0]
 
 

@@ -1,4 +1,4 @@
-"""Members that come, go and come back while others are in trouble."""
+"""Churn: members join, leave and restart, also while others are impaired."""
 
 from __future__ import annotations
 
@@ -10,63 +10,63 @@ from detection.simulated.world import World
 
 CHURN_SECONDS = 120.0
 CHURN_EVERY = 3.0
-SPELL_SECONDS = 2.048
-SPELL_GAP = 2.048
-SPELL_MEMBERS = 8
+EPISODE_SECONDS = 2.048
+EPISODE_GAP = 2.048
+EPISODE_MEMBERS = 8
 DOWN_SECONDS = (0.2, 0.5, 1.0, 2.0, 4.0)
 
 
 def churn(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """Joins and goodbyes all the time, while eight members are blocked or paused in turn."""
+    """Simulate constant joins and leaves while eight members are repeatedly blocked or paused."""
     for mode in ("io", "pause"):
         world = World(profile, seed, nodes)
-        sick = world.rng.sample(world.names[1:], min(SPELL_MEMBERS, nodes // 4))
-        world.sick.update(sick)
-        comings: Counter[str] = Counter()
-        _keep_churning(world, sick, comings)
+        impaired = world.rng.sample(world.names[1:], min(EPISODE_MEMBERS, nodes // 4))
+        world.impaired.update(impaired)
+        churn_counts: Counter[str] = Counter()
+        _keep_churning(world, impaired, churn_counts)
         ends = world.now + CHURN_SECONDS
-        spells = deaths = 0
+        episodes = deaths = 0
         while world.now < ends:
             began = world.now
             if mode == "io":
-                world.block(sick, SPELL_SECONDS)
+                world.block(impaired, EPISODE_SECONDS)
             else:
-                world.pause(sick, SPELL_SECONDS)
-            world.run(SPELL_SECONDS + SPELL_GAP)
-            spells += len(sick)
-            deaths += sum(world.was_declared(name, began) for name in sick)
+                world.pause(impaired, EPISODE_SECONDS)
+            world.run(EPISODE_SECONDS + EPISODE_GAP)
+            episodes += len(impaired)
+            deaths += sum(world.was_declared(name, began) for name in impaired)
         found = world.tally()
-        found.sick_episodes, found.sick_deaths = spells, deaths
-        found.counts += comings
-        yield f"N={nodes} joins and goodbyes, {len(sick)} under {mode}", found
+        found.sick_episodes, found.sick_deaths = episodes, deaths
+        found.counts += churn_counts
+        yield f"N={nodes} joins and goodbyes, {len(impaired)} under {mode}", found
 
 
-def _keep_churning(world: World, sick: list[str], comings: Counter[str]) -> None:
-    """Somebody new joins, or somebody who joined so leaves, each few seconds."""
+def _keep_churning(world: World, impaired: list[str], churn_counts: Counter[str]) -> None:
+    """Every few seconds, add a new member or make a previously added member leave."""
     simulation, guests = world.simulation, []
     names = iter(f"guest{number:04}" for number in range(10_000))
 
     def step() -> None:
         if guests and world.rng.random() < 0.5:
             name = guests.pop(0)
-            # It leaves of itself: to declare it failed is wrong.
+            # The member leaves gracefully, so declaring it failed is a false positive.
             simulation.leave(name)
-            comings["goodbyes"] += 1
+            churn_counts["goodbyes"] += 1
         else:
             name = next(names)
             simulation.start(name, **world.changes)
-            seeds = [other for other in world.names if other not in sick]
+            seeds = [other for other in world.names if other not in impaired]
             simulation.join(name, world.rng.choice(seeds))
             world.names.append(name)
             guests.append(name)
-            comings["joins"] += 1
+            churn_counts["joins"] += 1
         simulation.at(world.rng.expovariate(1 / CHURN_EVERY), step)
 
     simulation.at(world.rng.expovariate(1 / CHURN_EVERY), step)
 
 
 def restarts(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """A process is killed and soon there again, at the same port: seen as dead or not at all."""
+    """Kill a process and soon restart it on the same port, whether or not that is detected."""
     for seconds in DOWN_SECONDS:
         world = World(profile, seed, nodes)
         simulation = world.simulation

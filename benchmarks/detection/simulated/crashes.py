@@ -1,4 +1,4 @@
-"""Deaths: of a process, of a host, of many at once, and of one that hangs for ever."""
+"""Crash failures: a killed process, a vanished host, mass failures, and a hung process."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from detection.simulated.world import World
 MASS_SHARES = (0.3, 0.6)
 SMALL = (2, 3, 5)
 AFTERMATH_SECONDS = 5.0
-"""What a death costs in false deaths is counted for a while after it is known."""
+"""Seconds for which false positives are still counted after all members know of a failure."""
 
 
 def killed(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """A process is killed; its host lives and refuses what comes."""
+    """Kill a process. Its host stays up and refuses traffic to the port."""
     world = World(profile, seed, nodes)
     victim = world.rng.choice(world.names)
     world.kill(victim)
@@ -22,29 +22,29 @@ def killed(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
 
 
 def host_gone(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """A host is gone: nothing comes back."""
+    """Remove a host, so that traffic to it gets no reply."""
     world = World(profile, seed, nodes)
     victim = world.rng.choice(world.names)
-    world.take_away(victim)
+    world.remove_host(victim)
     yield f"N={nodes} host gone", _watched(world, [victim])
 
 
 def small(profile: str, seed: int, _: int) -> Iterator[tuple[str, Tally]]:
-    """Clusters of two, three and five, in which there are few or no helpers."""
+    """Fail a member in clusters of two, three and five, which have few or no intermediaries."""
     for size in SMALL:
         yield from killed(profile, seed, size)
         yield from host_gone(profile, seed, size)
 
 
 def mass(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """Many die in the same moment."""
+    """Fail many members at the same moment."""
     for share in MASS_SHARES:
         for gone in (False, True):
             world = World(profile, seed, nodes)
             victims = world.rng.sample(world.names, round(share * nodes))
             for victim in victims:
                 if gone:
-                    world.take_away(victim)
+                    world.remove_host(victim)
                 else:
                     world.kill(victim)
             how = "hosts gone" if gone else "processes killed"
@@ -52,7 +52,7 @@ def mass(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
 
 
 def hung(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """A process hangs for ever; its kernel goes on accepting connections."""
+    """Hang a process forever, while its kernel keeps accepting connections."""
     world = World(profile, seed, nodes)
     victim = world.rng.choice(world.names)
     world.pause([victim], 1e6)

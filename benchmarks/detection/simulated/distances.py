@@ -1,4 +1,4 @@
-"""Members near and far: some links take a hundred times longer than others."""
+"""Wide-area clusters, in which some links are a hundred times slower than others."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from detection.simulated.tally import Tally
 from detection.simulated.world import World
 
 FAR = (0.09, 0.12)
-"""Seconds one way between sites: across an ocean, with some jitter."""
+"""Range of the one-way latency between sites, in seconds: across an ocean, with some jitter."""
 
 SITES = 3
 REST_SECONDS = 180.0
@@ -17,16 +17,16 @@ LOSS = 0.02
 
 
 def distances(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """Three sites far apart: at rest, then with a death in one of them."""
+    """Simulate three distant sites, first idle and then with a failure in one site."""
     world = _sites(profile, seed, nodes)
     world.run(REST_SECONDS)
     yield f"N={nodes} in {SITES} sites, {LOSS:.0%} loss, {REST_SECONDS:g} s", world.tally()
     for gone in (False, True):
         world = _sites(profile, seed, nodes)
         world.run(REST_SECONDS / 6)
-        world.begin()
+        world.start_measuring()
         victim = world.rng.choice(world.names)
-        (world.take_away if gone else world.kill)(victim)
+        (world.remove_host if gone else world.kill)(victim)
         deaths = Tally()
         world.watch_deaths([victim], deaths)
         deaths += world.tally()
@@ -35,7 +35,7 @@ def distances(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]
 
 
 def lone(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """One member far from all others."""
+    """Simulate one member that is far from all others."""
     world = World(profile, seed, nodes, **lossy(LOSS))
     for source, target in world.pairs(world.names[:1]):
         world.simulation.links.change_one(source, target, latency=FAR)

@@ -1,4 +1,4 @@
-"""One member lies: it accuses others with invented accusers, of the strongest class and age."""
+"""A member that forges suspicions, with invented confirmations and maximum evidence and age."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Suspect
 
 EVERY_SECONDS = 0.5
-LIVING_SECONDS = 120.0
+HEALTHY_SECONDS = 120.0
 PAUSE_SECONDS = 8.0
 OLD_MILLISECONDS = 600_000
-"""The greatest age that is well-formed."""
+"""Maximum age that a well-formed suspicion can have."""
 
 REFUSED = 2
-"""The class with the shortest time to refute, as a number."""
+"""Number of the evidence class that leaves the least time to refute."""
 
 
 def liar(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """One accuses a living, a paused and a vanished member, to everybody and all the time."""
+    """Keep sending all members forged suspicions of a healthy, a paused and a vanished member."""
     world = World(profile, seed, nodes)
     _accuse(world, None)
-    world.run(LIVING_SECONDS)
-    yield f"N={nodes} a liar accuses the living, {LIVING_SECONDS:g} s", world.tally()
+    world.run(HEALTHY_SECONDS)
+    yield f"N={nodes} a liar accuses the living, {HEALTHY_SECONDS:g} s", world.tally()
 
     world = World(profile, seed, nodes)
     victim = world.names[1]
@@ -42,7 +42,7 @@ def liar(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
     world = World(profile, seed, nodes)
     victim = world.names[1]
     _accuse(world, victim)
-    world.take_away(victim)
+    world.remove_host(victim)
     deaths = Tally()
     world.watch_deaths([victim], deaths)
     deaths += world.tally()
@@ -50,7 +50,7 @@ def liar(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
 
 
 def _accuse(world: World, victim: str | None) -> None:
-    """Send accusations to all others from now on, of one member or of others in turn."""
+    """Start sending forged suspicions of ``victim``, or of random members if it is None."""
     codec, simulation, first = NativeCodec(), world.simulation, world.names[0]
     source = simulation.processes[first].address
 
@@ -58,11 +58,11 @@ def _accuse(world: World, victim: str | None) -> None:
         for name in world.names[1:]:
             subject = victim or world.rng.choice(world.names[1:])
             process = simulation.processes[name]
-            row = process.engine.member(subject)
-            if row is None or subject == name:
+            member = process.engine.member(subject)
+            if member is None or subject == name:
                 continue
             others = [other for other in world.names if other not in (first, name, subject)]
-            claim = _claim(row.incarnation, subject, first, world.rng.sample(others, 3))
+            claim = _claim(member.incarnation, subject, first, world.rng.sample(others, 3))
             simulation.inject(name, codec.pack([codec.encode(claim)]), source)
         simulation.at(EVERY_SECONDS, step)
 

@@ -1,4 +1,4 @@
-"""Lossy links: at rest, a quarter of all packets, and losses that come in bursts."""
+"""Packet loss: light loss in an idle cluster, 25 % loss, and bursts of loss."""
 
 from __future__ import annotations
 
@@ -15,35 +15,39 @@ REST_SECONDS = 120.0
 
 BURST_EVERY = 5.0
 BURST_MEAN = 0.3
-"""Seconds, both exponential: a host hears and says nothing in 6 % of the time."""
+"""Mean burst length in seconds. Bursts and gaps are exponential; a host is cut off 6 % of the
+time.
+"""
 
 RACK_EVERY = 20.0
 RACK_SIZE = 8
-"""Hosts behind one switch, whose bursts come together."""
+"""Number of hosts behind one switch, whose bursts coincide."""
 
 BURST_SECONDS = 300.0
 
 
 def lossy(loss: float) -> dict[str, Any]:
-    """Faults of links that lose packets of streams as well: a connection is there in time only if
-    neither SYN nor its answer is lost, since the kernel tries again after a second at the soonest.
+    """Return link faults that apply the packet loss to streams as well.
+
+    A connection is established in time only if neither the SYN nor its reply is lost, since the
+    kernel retransmits after one second at the earliest.
     """
     return {"loss": loss, "dial_hang": 1.0 - (1.0 - loss) ** 2}
 
 
 def loss(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """A quarter of all packets vanish, for ten minutes."""
+    """Drop a quarter of all packets for ten minutes."""
     world = World(profile, seed, nodes, **lossy(HEAVY_LOSS))
     world.run(HEAVY_SECONDS)
     yield f"N={nodes} {HEAVY_LOSS:.0%} loss, {HEAVY_SECONDS:g} s", world.tally()
 
 
 def killed_in_loss(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """A death while a quarter of all packets vanish."""
+    """Fail a member while a quarter of all packets are dropped."""
     for gone in (False, True):
         world = World(profile, seed, nodes, **lossy(HEAVY_LOSS))
         victim = world.rng.choice(world.names)
-        (world.take_away if gone else world.kill)(victim)
+        (world.remove_host if gone else world.kill)(victim)
         deaths = Tally()
         world.watch_deaths([victim], deaths)
         deaths += world.tally()
@@ -52,7 +56,7 @@ def killed_in_loss(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, T
 
 
 def rest(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """Nothing happens, with little or no loss: what it costs, and what is suspected for nothing."""
+    """Measure the traffic and false suspicions of an idle cluster with little or no loss."""
     for share in REST_LOSSES:
         world = World(profile, seed, nodes, **lossy(share))
         world.run(REST_SECONDS)
@@ -60,7 +64,7 @@ def rest(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
 
 
 def bursts(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """Hosts lose all packets for a moment, each by itself or a whole rack together."""
+    """Briefly drop all packets of single hosts, or of whole racks."""
     world = World(profile, seed, nodes)
     for name in world.names:
         _next_burst(world, [name], BURST_EVERY, BURST_MEAN)
@@ -75,19 +79,19 @@ def bursts(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
 
 
 def _next_burst(world: World, names: list[str], every: float, mean: float) -> None:
-    """Cut these hosts off after a while, mend it after a moment, and so on."""
+    """Schedule recurring short outages of these hosts."""
     inside = set(names)
     pairs = [
         pair for pair in world.pairs(names) if not (len(names) > 1 and inside.issuperset(pair))
     ]
     links, rng = world.simulation.links, world.rng
 
-    def begin() -> None:
+    def start() -> None:
         links.cut(pairs)
         world.simulation.at(min(rng.expovariate(1 / mean), 2.5), end)
 
     def end() -> None:
         links.mend(pairs)
-        world.simulation.at(rng.expovariate(1 / every), begin)
+        world.simulation.at(rng.expovariate(1 / every), start)
 
-    world.simulation.at(rng.expovariate(1 / every), begin)
+    world.simulation.at(rng.expovariate(1 / every), start)

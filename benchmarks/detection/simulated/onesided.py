@@ -1,4 +1,4 @@
-"""One member's own trouble: what it cannot hear or say must not become the death of others."""
+"""Asymmetric faults. One member's network trouble must not make other members fail."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ DEAF_SECONDS = (60.0, 180.0)
 BAD_LOSS = 0.6
 SLOW_MEMBERS = 3
 SLOW_LATENCY = (0.05, 0.8)
-"""Seconds until such a member sees what was sent to it, 0.4 in the mean."""
+"""Range of the delay of traffic to a slow member, in seconds: 0.4 on average."""
 
 
 def one_way(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """Nothing of one member reaches half of the others; they reach it."""
+    """Drop the traffic from one member to half of the others, but not in the other direction."""
     world = World(profile, seed, nodes)
     first, *others = world.names
     world.simulation.links.cut([(first, other) for other in others[: len(others) // 2]])
@@ -26,12 +26,12 @@ def one_way(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
 
 
 def bad_link(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """One member loses most packets, both ways."""
+    """Drop most packets to and from one member."""
     world = World(profile, seed, nodes)
     first = world.names[0]
     for source, target in world.pairs([first]):
         world.simulation.links.change_one(source, target, **lossy(BAD_LOSS))
-    world.sick.add(first)
+    world.impaired.add(first)
     world.run(LONG_SECONDS)
     found = world.tally()
     found.sick_episodes = 1
@@ -40,12 +40,12 @@ def bad_link(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]
 
 
 def deaf(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """One member is heard and hears nothing: it is as good as dead, and alone in that."""
+    """Drop all traffic to one member. That member is effectively dead, but no other is."""
     for seconds in DEAF_SECONDS:
         world = World(profile, seed, nodes)
         first = world.names[0]
         world.simulation.links.cut(world.pairs([first], out=False))
-        world.sick.add(first)
+        world.impaired.add(first)
         world.run(seconds)
         found = world.tally()
         found.sick_episodes = 1
@@ -54,7 +54,7 @@ def deaf(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
 
 
 def slow(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """Some members see everything late; nobody stands still."""
+    """Delay all traffic to some members, without pausing any process."""
     world = World(profile, seed, nodes)
     these = world.names[:SLOW_MEMBERS]
     for source, target in world.pairs(these, out=False):
@@ -64,7 +64,7 @@ def slow(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
 
 
 def rejected(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """Some firewalls refuse all streams in the name of living hosts, while packets get lost."""
+    """Make firewalls refuse streams on behalf of live hosts, while packets are being lost."""
     for share, what in ((0.3, "a third of the links"), (1.0, "all links")):
         world = World(profile, seed, nodes, **lossy(0.05))
         for source in world.names:

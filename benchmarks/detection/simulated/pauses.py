@@ -1,4 +1,4 @@
-"""Processes that stop for a while: how long is forgiven, with a living host and without."""
+"""Process pauses: the tolerated length, with and without a responsive host."""
 
 from __future__ import annotations
 
@@ -10,36 +10,36 @@ from detection.simulated.world import World
 PAUSES = (1.5, 2.0, 2.5, 3.0, 5.0, 6.0, 8.0, 10.0, 12.0, 20.0)
 SILENCES = (1.5, 2.0, 2.5, 4.0, 5.0, 6.0, 8.0, 10.0)
 AFTER_SECONDS = 15.0
-"""Until the last deadline of a suspicion is over, had it not been refuted."""
+"""Seconds to wait after a pause, until any unrefuted suspicion would have expired."""
 
 STALLS = ((0.02, 0.15, 10.0), (0.1, 0.6, 20.0))
-"""From, to, and mean seconds between two at each member."""
+"""Minimum length, maximum length and mean interval of each member's stalls, in seconds."""
 
 STALL_SECONDS = 120.0
 
 
 def pause(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """One process stops, its host answers for it; then goes on."""
+    """Pause and resume one process, while its kernel keeps responding."""
     for seconds in PAUSES:
-        yield f"N={nodes} process paused {seconds:g} s", _spell(profile, seed, nodes, seconds)
+        yield f"N={nodes} process paused {seconds:g} s", _episode(profile, seed, nodes, seconds)
 
 
 def silence(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """One whole machine is silent, as in a live migration; then goes on."""
+    """Silence and resume a whole machine, as in a live migration."""
     for seconds in SILENCES:
-        found = _spell(profile, seed, nodes, seconds, silent=True)
+        found = _episode(profile, seed, nodes, seconds, silent=True)
         yield f"N={nodes} machine silent {seconds:g} s", found
 
 
 def no_streams(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """A firewall drops all streams, so that no kernel can speak for a paused process."""
+    """Pause a process while a firewall drops all streams, so that its kernel cannot respond."""
     for seconds in (2.0, 4.0, 5.0, 8.0):
-        found = _spell(profile, seed, nodes, seconds, dial_hang=1.0)
+        found = _episode(profile, seed, nodes, seconds, dial_hang=1.0)
         yield f"N={nodes} no streams, process paused {seconds:g} s", found
 
 
 def stalls(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
-    """Short stalls everywhere and all the time: a loaded machine, a collector of garbage."""
+    """Stall all members briefly and often, as machine load or garbage collection would."""
     for low, high, every in STALLS:
         world = World(profile, seed, nodes)
         for name in world.names:
@@ -48,7 +48,7 @@ def stalls(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
         yield f"N={nodes} stalls of {low:g} to {high:g} s each {every:g} s", world.tally()
 
 
-def _spell(
+def _episode(
     profile: str,
     seed: int,
     nodes: int,

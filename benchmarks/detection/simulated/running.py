@@ -1,4 +1,4 @@
-"""Runs cases with several profiles on the same seeds, and prints and writes what they found."""
+"""Runner for the simulated cases, which prints and saves the results of each profile."""
 
 from __future__ import annotations
 
@@ -18,19 +18,22 @@ from detection.tables import print_table
 
 HEAD = (
     *("", "profile", "first suspicion", "first dead", "all know", "false deaths"),
-    *("of whom", "sick buried", "susp./min", "packets/s", "bytes/s", "runs", ""),
+    *("distinct", "impaired failed", "susp./min", "packets/s", "bytes/s", "runs", ""),
 )
-"""Of the table of a case. Times are ``mean/p50/p99`` in seconds."""
+"""Column headings of a case's table. Times are ``mean/p50/p99`` in seconds."""
 
 
 RUNS_FOR_P99 = 100
-"""With fewer deaths p99 is the worst of them, and a mean may be off by luck: a verdict says so."""
+"""Minimum number of failures for an unqualified verdict.
+
+With fewer failures, p99 is the maximum and the mean may be off by chance.
+"""
 
 
 def run_case(
     name: str, profiles: Sequence[str], runs: int | None, nodes: int | None, seed: int
 ) -> dict[str, dict[str, Tally]]:
-    """Tallies of one case, by line and profile. Every profile gets the same seeds."""
+    """Return the tallies of a case, by scenario and profile. All profiles get the same seeds."""
     case = CASES[name]
     found: dict[str, dict[str, Tally]] = {}
     for profile in profiles:
@@ -47,7 +50,7 @@ def run_case(
 
 
 def print_case(name: str, found: dict[str, dict[str, Tally]]) -> None:
-    """The table of one case, with what else it counted below."""
+    """Print the table of a case, followed by its additional counters and times."""
     case = CASES[name]
     rows = [
         row(case, label if not number else "", profile, tally)
@@ -64,19 +67,19 @@ def print_case(name: str, found: dict[str, dict[str, Tally]]) -> None:
 
 
 def row(case: Case, label: str, profile: str, tally: Tally) -> tuple[str, ...]:
-    """One line: a case, what was done in it, and one profile."""
-    sick = f"{tally.sick_deaths}/{tally.sick_episodes}" if tally.sick_episodes else ""
+    """Return the table row for one scenario and profile."""
+    impaired = f"{tally.sick_deaths}/{tally.sick_episodes}" if tally.sick_episodes else ""
     return (
         *(label, profile, spread(tally.suspicion), spread(tally.dead), spread(tally.known)),
         f"{tally.false_deaths:,}" + (f" ({tally.false_both:,})" if tally.false_deaths else ""),
         f"{tally.false_subjects:,}" if tally.false_deaths else "",
-        *(sick, f"{tally.suspicion_rate:.2f}", f"{tally.packet_rate:.2f}"),
+        *(impaired, f"{tally.suspicion_rate:.2f}", f"{tally.packet_rate:.2f}"),
         *(f"{tally.byte_rate:.0f}", str(tally.runs), verdict(case, profile, tally)),
     )
 
 
 def spread(samples: Sequence[float]) -> str:
-    """``mean/p50/p99``; members that never heard of it are counted apart."""
+    """Format samples as ``mean/p50/p99``. Failures that never reached all are counted apart."""
     if not samples:
         return ""
     seen = [sample for sample in samples if math.isfinite(sample)]
@@ -89,14 +92,17 @@ def spread(samples: Sequence[float]) -> str:
 
 
 def verdict(case: Case, profile: str, tally: Tally) -> str:
-    """``ok`` where all aims are met, ``clean`` where the only aim is not to bury the healthy."""
+    """Return ``ok`` if all targets are met, or ``MISSED`` with the reasons.
+
+    Return ``clean`` instead of ``ok`` if the only target is to have no false positives.
+    """
     problems = []
     aim = case.aims.get(profile)
     if aim is not None and tally.known:
         mean = statistics.fmean(tally.known)
         p99 = harness.percentile(tally.known, 0.99)
         if mean > aim.mean or p99 > aim.p99:
-            problems.append(f"aim {aim.mean:g}/{aim.p99:g}")
+            problems.append(f"target {aim.mean:g}/{aim.p99:g}")
     if profile == "lan" and case.must_be_clean and tally.false_deaths:
         problems.append("false deaths")
     if problems:
@@ -109,7 +115,7 @@ def verdict(case: Case, profile: str, tally: Tally) -> str:
 def write_json(
     path: Path, found: dict[str, dict[str, dict[str, Tally]]], parameters: dict[str, Any]
 ) -> None:
-    """All samples, by case, line and profile; ``bench_detection.py --svg`` can draw them."""
+    """Write all samples by case, scenario and profile, for ``bench_detection.py --draw``."""
     cases = {
         name: {
             label: {profile: tally.as_json() for profile, tally in lines.items()}

@@ -1,4 +1,4 @@
-"""What a case found: times of deaths, verdicts on the healthy, traffic. Tallies add up."""
+"""Results of a simulated case: detection times, false positives and traffic."""
 
 from __future__ import annotations
 
@@ -11,23 +11,24 @@ import attrs
 
 @attrs.define
 class Tally:
-    """What runs of one case with one profile found.
+    """Results of one case with one profile. Tallies of several runs can be added.
 
     Attributes:
-        suspicion: seconds from each death to the first suspicion anywhere, a private one counts.
-        dead: to the first member that declares it failed.
-        known: to the last one; infinite when somebody never did.
-        false_deaths: declarations of healthy members, each observer counted.
-        false_both: those of them whose observer was healthy as well.
-        false_subjects: healthy members that somebody declared failed, summed over runs.
-        sick_episodes: spells in which a member was stopped, slow or cut off, and lived.
-        sick_deaths: those of them in which a healthy member declared it failed.
-        suspicions: events of suspicion, each observer counted; of the dead as well.
-        packets, bytes: datagrams that all members sent.
-        node_seconds: what to divide them by.
-        runs: how many seeds are in it.
-        counts: whatever else a case counts, by name.
-        seconds: whatever else a case times, by name.
+        suspicion: Seconds from each failure to the first suspicion, even one local to the prober.
+        dead: Seconds until the first member declares the victim failed.
+        known: Seconds until the last member does; infinite if a member never did.
+        false_deaths: Declarations of healthy members as failed, counted at each observer.
+        false_both: The false deaths whose observer was healthy too.
+        false_subjects: Healthy members that any member declared failed, summed over runs.
+        sick_episodes: Episodes in which a live member was paused, slow or cut off.
+        sick_deaths: The episodes in which a healthy member declared that member failed.
+        suspicions: Suspicion events, counted at each observer, including those of dead members.
+        packets: Number of datagrams that all members sent.
+        bytes: Total size of those datagrams.
+        node_seconds: Members multiplied by seconds, the divisor for rates.
+        runs: Number of seeds included.
+        counts: Additional counters of the case, by name.
+        seconds: Additional times of the case, by name.
     """
 
     suspicion: list[float] = attrs.Factory(list)
@@ -58,21 +59,21 @@ class Tally:
 
     @property
     def packet_rate(self) -> float:
-        """Datagrams a second that each member sends."""
+        """Return the datagrams sent per member and second."""
         return self.packets / self.node_seconds if self.node_seconds else math.nan
 
     @property
     def byte_rate(self) -> float:
-        """Their bytes."""
+        """Return the datagram bytes sent per member and second."""
         return self.bytes / self.node_seconds if self.node_seconds else math.nan
 
     @property
     def suspicion_rate(self) -> float:
-        """Suspicions of a member in a minute."""
+        """Return the suspicion events per member and minute."""
         return 60.0 * self.suspicions / self.node_seconds if self.node_seconds else math.nan
 
     def as_json(self) -> dict[str, Any]:
-        """All of it; what never happened is null, since JSON knows no infinity."""
+        """Return all fields for JSON, which has no infinity: infinite times become null."""
         found = attrs.asdict(self)
         for key in ("suspicion", "dead", "known"):
             found[key] = [finite(value) for value in found[key]]
@@ -83,5 +84,5 @@ class Tally:
 
 
 def finite(value: float) -> float | None:
-    """Rounded to microseconds; None for what never happened."""
+    """Return ``value`` rounded to microseconds, or None if it is infinite."""
     return round(value, 6) if math.isfinite(value) else None

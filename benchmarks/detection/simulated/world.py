@@ -1,4 +1,4 @@
-"""A simulated cluster under watch: what befalls its members, and who is declared dead for it."""
+"""A simulated cluster with fault injection and a record of suspicions and failures."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from trio_gossip._model.events import Event
 from trio_gossip.testing import Observer, Process, Simulation
 
 LATENCY = (0.0001, 0.001)
-"""Seconds one way."""
+"""Range of the one-way latency, in seconds."""
 
 TAIL = 0.01
-"""Share of packets that take longer, by a heavy tail: 5 ms at least, one in 17 over 50 ms."""
+"""Fraction of packets with a heavy-tailed delay: at least 5 ms, and over 50 ms for one in 17."""
 
 WARM_UP_SECONDS = 3.0
-PATIENCE = 90.0
-"""Virtual seconds after which a death that somebody has not heard of never will be."""
+TIMEOUT_SECONDS = 90.0
+"""Virtual seconds after which a failure that has not reached all members counts as never known."""
 
 
 @attrs.frozen
 class Verdict:
-    """One member's word on another."""
+    """One member's report that another member is suspected or has failed."""
 
     at: float
     observer: str
@@ -36,7 +36,7 @@ class Verdict:
 
 
 class Watch(Observer):
-    """Notes verdicts. The case says which members are sick, and when."""
+    """Observer that records suspicions and failures. The case decides which of them are false."""
 
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
@@ -51,14 +51,14 @@ class Watch(Observer):
 
 
 class World:
-    """A cluster at rest that knows itself.
+    """A converged, idle cluster.
 
     Args:
-        profile: of all members.
-        seed: of all chance.
-        nodes: how many members.
-        changes: of the settings.
-        faults: of all links; latency and tail have our own defaults.
+        profile: Profile of all members.
+        seed: Seed of all randomness.
+        nodes: Number of members.
+        changes: Config overrides.
+        faults: Faults of all links. ``latency`` and ``tail`` default to this module's constants.
     """
 
     def __init__(
@@ -78,15 +78,15 @@ class World:
         self.watch = Watch(self.simulation)
         self.simulation.observe(self.watch)
         self.simulation.start_converged(self.names, **self.changes)
-        self.sick: set[str] = set()
-        """Members that were ever stopped, slow or cut off: no verdict on these is a false one."""
+        self.impaired: set[str] = set()
+        """Members that were ever paused, slow or cut off. Verdicts on them are not false."""
         self.simulation.run(WARM_UP_SECONDS + self.rng.random())
-        self.begin()
+        self.start_measuring()
 
     # -- measuring ----------------------------------------------------------------------
 
-    def begin(self) -> None:
-        """Measure from now on; verdicts before were those of a cluster that starts."""
+    def start_measuring(self) -> None:
+        """Start measuring, and discard the verdicts from the cluster's start-up."""
         self._began = self.simulation.now
         self._before = self._traffic()
         self._node_seconds = 0.0
@@ -98,14 +98,14 @@ class World:
         return self.simulation.now
 
     def run(self, seconds: float) -> None:
-        """Let time pass."""
+        """Advance virtual time by ``seconds``."""
         began, members = self.now, len(self.simulation.processes)
         self.simulation.run(seconds)
         self._node_seconds += members * (self.now - began)
 
     def tally(self) -> Tally:
-        """What was seen since :meth:`begin`, without times of deaths."""
-        healthy = set(self.names) - self.sick
+        """Return the results since :meth:`start_measuring`, without detection times."""
+        healthy = set(self.names) - self.impaired
         false = [verdict for verdict in self.watch.failed if verdict.subject in healthy]
         packets, size = self._traffic()
         return Tally(
@@ -123,21 +123,21 @@ class World:
         everybody = [*self.simulation.processes.values(), *self.simulation.graves]
         return sum(p.packets_sent for p in everybody), sum(p.bytes_sent for p in everybody)
 
-    # -- deaths -------------------------------------------------------------------------
+    # -- failures -----------------------------------------------------------------------
 
     def kill(self, name: str) -> None:
-        """The process is gone; its host refuses what comes."""
-        self.sick.add(name)
+        """Kill a process. Its host refuses traffic to the port."""
+        self.impaired.add(name)
         self.simulation.crash(name)
 
-    def take_away(self, name: str) -> None:
-        """The whole host is gone: nothing comes back from it, not even a refusal."""
-        self.sick.add(name)
+    def remove_host(self, name: str) -> None:
+        """Remove a whole host, so that it sends nothing, not even a refusal."""
+        self.impaired.add(name)
         self.simulation.links.cut(self.pairs([name]))
         self.simulation.pause(name)
 
     def watch_deaths(self, victims: Iterable[str], tally: Tally) -> None:
-        """Run until all others know of deaths that have happened just now, and note the times."""
+        """Run until all others know that ``victims`` have just failed, and record the times."""
         died, victims = self.now, list(victims)
         gone = set(victims)
         others = [name for name in self.names if name not in gone and self._is_up(name)]
@@ -145,7 +145,7 @@ class World:
         seen = len(self.watch.failed)
         last = dict.fromkeys(victims, 0.0)
         first: dict[str, float] = {}
-        end = died + PATIENCE
+        end = died + TIMEOUT_SECONDS
         while any(waiting.values()) and self.now < end:
             self.run(0.05)
             for verdict in self.watch.failed[seen:]:
@@ -169,12 +169,12 @@ class World:
         process = self.simulation.processes.get(name)
         return process is not None and not process.paused
 
-    # -- sickness -----------------------------------------------------------------------
+    # -- impairments --------------------------------------------------------------------
 
     def pairs(
         self, names: Iterable[str], *, to: bool = True, out: bool = True
     ) -> list[tuple[str, str]]:
-        """The directions of links that begin (``out``) or end (``to``) at these members."""
+        """Return the directed links that start (``out``) or end (``to``) at these members."""
         these = list(dict.fromkeys(names))
         found: dict[tuple[str, str], None] = {}
         for name in these:
@@ -187,16 +187,18 @@ class World:
         return list(found)
 
     def block(self, names: Iterable[str], seconds: float) -> None:
-        """Hold back all that these members send and all that is sent to them; timers run on."""
+        """Delay all traffic from and to these members for ``seconds``. Their timers keep
+        running.
+        """
         these = list(names)
-        self.sick.update(these)
+        self.impaired.update(these)
         self.simulation.links.clog(self.pairs(these), self.now + seconds)
         self.simulation.links.forget_clogs(self.now)
 
     def pause(self, names: Iterable[str], seconds: float) -> None:
-        """Stop these processes, timers as well, and let them go on later."""
+        """Pause these processes, including their timers, for ``seconds``."""
         for name in names:
-            self.sick.add(name)
+            self.impaired.add(name)
             self.simulation.pause(name)
             self.simulation.at(seconds, lambda name=name: self._resume(name))
 
@@ -205,8 +207,10 @@ class World:
             self.simulation.resume(name)
 
     def was_declared(self, name: str, since: float) -> bool:
-        """True when a healthy member has declared this one failed since a time."""
+        """Return whether a healthy member has declared ``name`` failed since the time ``since``."""
         return any(
-            verdict.subject == name and verdict.at >= since and verdict.observer not in self.sick
+            verdict.subject == name
+            and verdict.at >= since
+            and verdict.observer not in self.impaired
             for verdict in reversed(self.watch.failed)
         )

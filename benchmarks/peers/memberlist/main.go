@@ -1,8 +1,8 @@
-// One member of hashicorp/memberlist in a process of its own, for bench_detection.py.
+// One hashicorp/memberlist member in its own process, for bench_detection.py.
 //
-// It speaks as peers/member.py does: a line of JSON on standard output for each thing that it was
-// told, with the time of CLOCK_MONOTONIC, which all processes of one host share. On standard input
-// it takes {"do": "statistics"}; it ends when standard input does.
+// It implements the protocol of peers/member.py: a JSON line on standard output for each event,
+// timed by CLOCK_MONOTONIC, which all processes of a host share. It accepts {"do": "statistics"}
+// on standard input, and exits when standard input closes.
 package main
 
 import (
@@ -26,7 +26,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// monotonic is time.monotonic() of Python; Go does not tell its own reading of that clock.
+// monotonic returns Python's time.monotonic(). Go does not expose its own reading of that clock.
 func monotonic() float64 {
 	const clockMonotonic = 1
 	var at syscall.Timespec
@@ -38,7 +38,7 @@ type line map[string]interface{}
 
 var printing sync.Mutex
 
-func say(values line) {
+func writeLine(values line) {
 	if _, known := values["time"]; !known {
 		values["time"] = monotonic()
 	}
@@ -51,31 +51,31 @@ func say(values line) {
 	os.Stdout.Write(append(text, '\n'))
 }
 
-// events prints what memberlist tells its application.
+// events prints the membership events that memberlist delivers to the application.
 type events struct{}
 
-func (events) tell(event string, node *memberlist.Node) {
-	say(line{"event": event, "member": node.Name, "meta": string(node.Meta)})
+func (events) printEvent(event string, node *memberlist.Node) {
+	writeLine(line{"event": event, "member": node.Name, "meta": string(node.Meta)})
 }
 
-func (it events) NotifyJoin(node *memberlist.Node)   { it.tell("member_joined", node) }
-func (it events) NotifyUpdate(node *memberlist.Node) { it.tell("member_updated", node) }
+func (it events) NotifyJoin(node *memberlist.Node)   { it.printEvent("member_joined", node) }
+func (it events) NotifyUpdate(node *memberlist.Node) { it.printEvent("member_updated", node) }
 
-// NotifyLeave is called for the dead as well; nobody leaves in these benchmarks.
-func (it events) NotifyLeave(node *memberlist.Node) { it.tell("member_failed", node) }
+// NotifyLeave is also called for failed members, and no member leaves in these benchmarks.
+func (it events) NotifyLeave(node *memberlist.Node) { it.printEvent("member_failed", node) }
 
-// logged looks for suspicions in the log: no delegate is told of them. The log has those of the
-// prober itself, before anybody else knows.
+// logged finds suspicions in the log, because no delegate receives them. The log has the
+// prober's own suspicions, before any other member knows of them.
 type logged struct{ suspect *regexp.Regexp }
 
 func (it logged) Write(text []byte) (int, error) {
 	if found := it.suspect.FindSubmatch(text); found != nil {
-		say(line{"event": "member_suspected", "member": string(found[1])})
+		writeLine(line{"event": "member_suspected", "member": string(found[1])})
 	}
 	return len(text), nil
 }
 
-// delegate gives the metadata by which the others tell one life of a member from the next.
+// delegate provides the metadata that distinguishes a restarted member from its old process.
 type delegate struct{ meta []byte }
 
 func (it delegate) NodeMeta(limit int) []byte                  { return it.meta }
@@ -84,7 +84,7 @@ func (it delegate) GetBroadcasts(overhead, limit int) [][]byte { return nil }
 func (it delegate) LocalState(join bool) []byte                { return nil }
 func (it delegate) MergeRemoteState(buf []byte, join bool)     {}
 
-// counting counts what leaves in datagrams, and the streams that are opened.
+// counting is a transport that counts outgoing datagrams, their bytes, and opened streams.
 type counting struct {
 	*memberlist.NetTransport
 	packets, bytes, streams uint64
@@ -107,14 +107,14 @@ func fail(err error) {
 }
 
 func main() {
-	name := flag.String("name", "", "of this member")
+	name := flag.String("name", "", "name of this member")
 	host := flag.String("host", "127.0.0.1", "address to listen on")
 	port := flag.Int("port", 0, "port to listen on; 0 lets the system choose")
-	join := flag.String("join", "", "HOST:PORT of members, with commas between them")
+	join := flag.String("join", "", "comma-separated HOST:PORT of seed members")
 	meta := flag.String("meta", "", "metadata")
 	flag.String("profile", "lan", "ignored: always memberlist's DefaultLANConfig")
 	flag.Parse()
-	// The end of standard input ends us; Ctrl-C is for whoever started us.
+	// Exit when standard input closes, and leave Ctrl-C to the parent process.
 	signal.Ignore(os.Interrupt)
 
 	config := memberlist.DefaultLANConfig()
@@ -126,8 +126,8 @@ func main() {
 
 	transport := &counting{}
 	listening := &memberlist.NetTransportConfig{BindAddrs: []string{*host}, BindPort: *port}
-	listening.Logger = log.New(io.Discard, "", 0) // words about packets to the dead
-	// The system chooses a port for one protocol; the other may have it already.
+	listening.Logger = log.New(io.Discard, "", 0) // hides errors about packets to dead members
+	// The system chooses a free TCP port, but the same UDP port may be in use, so retry.
 	for try := 0; ; try++ {
 		inner, err := memberlist.NewNetTransport(listening)
 		if err == nil {
@@ -148,15 +148,15 @@ func main() {
 		fail(err)
 	}
 	address := fmt.Sprintf("%s:%d", *host, config.BindPort)
-	say(line{"event": "started", "member": *name, "address": address})
+	writeLine(line{"event": "started", "member": *name, "address": address})
 	if *join != "" {
-		go enter(members, strings.Split(*join, ","))
+		go joinSeeds(members, strings.Split(*join, ","))
 	}
-	listen(members, transport)
+	serveCommands(members, transport)
 }
 
-// enter joins, again and again while no seed answers.
-func enter(members *memberlist.Memberlist, seeds []string) {
+// joinSeeds joins the cluster, and retries until a seed responds.
+func joinSeeds(members *memberlist.Memberlist, seeds []string) {
 	for {
 		if _, err := members.Join(seeds); err == nil {
 			return
@@ -165,15 +165,15 @@ func enter(members *memberlist.Memberlist, seeds []string) {
 	}
 }
 
-// listen does what standard input says until it ends.
-func listen(members *memberlist.Memberlist, transport *counting) {
+// serveCommands executes commands from standard input until it closes.
+func serveCommands(members *memberlist.Memberlist, transport *counting) {
 	commands := bufio.NewScanner(os.Stdin)
 	for commands.Scan() {
-		var asked struct{ Do string }
-		if err := json.Unmarshal(commands.Bytes(), &asked); err != nil || asked.Do != "statistics" {
+		var command struct{ Do string }
+		if err := json.Unmarshal(commands.Bytes(), &command); err != nil || command.Do != "statistics" {
 			fail(fmt.Errorf("no such command: %s", commands.Text()))
 		}
-		say(line{
+		writeLine(line{
 			"done":    "statistics",
 			"packets": atomic.LoadUint64(&transport.packets),
 			"bytes":   atomic.LoadUint64(&transport.bytes),
