@@ -1,8 +1,8 @@
-"""The table of docs/security.rst, cell by cell: what others really can do in each mode.
+"""The threat table of docs/security.rst holds, cell by cell.
 
-Each attack is tried on two members that talk. Flooding and dropping are elsewhere: anybody on a
-path can drop, and ``tests/transports/test_floods.py`` floods. What is *not* protected beyond the
-table is shown in ``tests/transports/test_weaknesses.py``.
+Each attack runs against two members on an in-memory network. Dropping needs no test, since anybody
+on the path can drop traffic. ``tests/transports/test_floods.py`` covers floods, and
+``tests/transports/test_weaknesses.py`` covers the weaknesses that the page lists outside the table.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ ROWS = [
 CELLS = {mode: cells for mode, *cells in ROWS}
 
 SAID, FORGED = b"\x81what-a-member-says", b"\x81what-nobody-says"
-"""They begin as packets in plain do."""
+"""Payloads whose first byte is that of an unencrypted packet."""
 
 
 class Tap(WrappedTransport):
-    """Keeps a copy of each datagram that is sent, and of the bytes of each stream."""
+    """Transport that records every datagram and stream byte that it sends."""
 
     def __init__(self, inner: Transport) -> None:
         super().__init__(inner)
@@ -81,7 +81,7 @@ def secured(inner: Transport, name: str, packets: str = "datagrams", **issued) -
 
 
 Layers = Callable[[Transport, str], Transport]
-"""What somebody puts over a bare transport, given a name."""
+"""Function that wraps a bare transport in security layers, given a member name."""
 
 MODES: dict[str, Layers] = {
     "plain": lambda inner, _: inner,
@@ -121,8 +121,8 @@ CERTIFICATE_THIEVES: list[Layers] = [
 
 
 @attrs.define(eq=False)
-class Talk:
-    """A member ``b`` that notes all that reaches it, and what ``a`` sent to it was on the wire."""
+class Pair:
+    """Two members: ``b`` records what it receives, and a tap records what ``a`` sends."""
 
     nursery: trio.Nursery
     network: MemoryNetwork = attrs.Factory(MemoryNetwork)
@@ -131,12 +131,12 @@ class Talk:
     streams: list[bytearray] = attrs.Factory(list)
 
     def start(self, transport: Transport) -> Transport:
-        """Receive and accept, as every member does."""
-        self.nursery.start_soon(self._hear, transport)
+        """Start receiving packets and accepting streams, as every member does."""
+        self.nursery.start_soon(self._receive, transport)
         self.nursery.start_soon(self._accept, transport)
         return transport
 
-    async def _hear(self, transport: Transport) -> None:
+    async def _receive(self, transport: Transport) -> None:
         while True:
             heard = [packet.data for packet in await transport.receive_packets()]
             if transport.local_address.host == "b":
@@ -154,16 +154,16 @@ class Talk:
             while data := await stream.receive_some(65_536):
                 content += data
         except (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
-            """Whatever came before it counts."""
+            """The bytes received before the error still count."""
 
-    async def begin(self, layers: Layers) -> None:
+    async def connect(self, layers: Layers) -> None:
         self.start(layers(self.network.transport("b"), "b"))
         self.tap = Tap(self.network.transport("a"))
-        await say(self.start(layers(self.tap, "a")), SAID)
+        await send_both_ways(self.start(layers(self.tap, "a")), SAID)
         assert self.heard(SAID) == {"packets", "streams"}, "members do not hear each other"
 
     def heard(self, what: bytes) -> set[str]:
-        """By which ways this has come to ``b``."""
+        """Return the channels over which ``b`` received this payload."""
         ways = {"packets"} if what in self.packets else set[str]()
         return ways | ({"streams"} if any(what in each for each in self.streams) else set())
 
@@ -172,19 +172,19 @@ class Talk:
         self.streams.clear()
 
     def seen(self) -> set[str]:
-        """By which ways ``a`` can be read on the path; the packet and the stream say the same."""
+        """Return the channels on which an on-path observer can read the payload of ``a``."""
         ways = {"packets"} if any(SAID in each for each in self.tap.datagrams) else set[str]()
         return ways | ({"streams"} if any(SAID in each for each in self.tap.streams) else set())
 
     async def attack(self, layers: Layers) -> set[str]:
-        """Say something as somebody who has only these layers; returns how it was heard."""
+        """Send a forgery through these layers; return the channels on which ``b`` accepted it."""
         self.forget()
         stranger = layers(self.network.transport("z", 0), "z")
-        await say(self.start(stranger), FORGED)
+        await send_both_ways(self.start(stranger), FORGED)
         return self.heard(FORGED)
 
     async def replay(self) -> set[str]:
-        """Send ``b`` all that ``a`` has sent to it, byte by byte."""
+        """Replay to ``b`` the exact bytes that ``a`` sent."""
         self.forget()
         stranger = self.network.transport("z", 0)
         for data in self.tap.datagrams:
@@ -196,15 +196,15 @@ class Talk:
         return self.heard(SAID)
 
 
-async def say(transport: Transport, what: bytes) -> None:
-    """A packet and a stream to ``b``, as far as it lets us."""
+async def send_both_ways(transport: Transport, what: bytes) -> None:
+    """Send the payload to ``b`` as a packet and over a stream."""
     transport.send_packet(what, Address("b", 7946))
     with trio.move_on_after(5):
         try:
             stream = await transport.open_stream(Address("b", 7946))
             await stream.send_all(what)
         except (OSError, trio.BrokenResourceError):
-            """It does not."""
+            """``b`` rejected the stream."""
     await trio.sleep(1)
 
 
@@ -213,13 +213,13 @@ async def say(transport: Transport, what: bytes) -> None:
 async def test_the_table_says_what_each_can_do(mode, autojump_clock: trio.testing.MockClock):
     on_path, off_path, _, key_thief, certificate_thief = CELLS[mode]
     async with trio.open_nursery() as nursery:
-        talk = Talk(nursery)
-        await talk.begin(MODES[mode])
-        read = talk.seen()
-        replayed = await talk.replay()
-        forged = set().union(*[await talk.attack(layers) for layers in STRANGERS])
-        by_key = [await talk.attack(layers) for layers in KEY_THIEVES]
-        by_certificate = [await talk.attack(layers) for layers in CERTIFICATE_THIEVES]
+        pair = Pair(nursery)
+        await pair.connect(MODES[mode])
+        read = pair.seen()
+        replayed = await pair.replay()
+        forged = set().union(*[await pair.attack(layers) for layers in STRANGERS])
+        by_key = [await pair.attack(layers) for layers in KEY_THIEVES]
+        by_certificate = [await pair.attack(layers) for layers in CERTIFICATE_THIEVES]
         nursery.cancel_scope.cancel()
 
     both = {"packets", "streams"}
@@ -230,12 +230,12 @@ async def test_the_table_says_what_each_can_do(mode, autojump_clock: trio.testin
     assert ("forge" in off_path) == bool(forged)
     assert "deny" in on_path, "whoever carries the packets can drop them"
     if key_thief != "\\-":
-        told = {"as a member": both, "packets as a member; streams not at all": {"packets"}}
-        told["nothing without a certificate"] = set()
-        assert set().union(*by_key) == told[key_thief.partition(", and reads")[0]]
+        expected = {"as a member": both, "packets as a member; streams not at all": {"packets"}}
+        expected["nothing without a certificate"] = set()
+        assert set().union(*by_key) == expected[key_thief.partition(", and reads")[0]]
     if certificate_thief != "\\-":
-        told = {"as the member that was robbed": both, "nothing without a key": set()}
-        assert set().union(*by_certificate) == told[certificate_thief.partition(";")[0]]
+        expected = {"as the certificate's owner": both, "nothing without a key": set()}
+        assert set().union(*by_certificate) == expected[certificate_thief.partition(";")[0]]
 
 
 def test_the_table_has_every_mode():
