@@ -1,10 +1,10 @@
 # docker build --build-arg SOURCE=git+https://HOST/PATH -t trio-gossip docs/deploy
-# Leave it time to drain and say goodbye: docker run --stop-timeout 30 trio-gossip
+# Allow time to drain and leave the cluster: docker run --stop-timeout 30 trio-gossip
 FROM python:3.13 AS build
 ARG SOURCE
 RUN python -m venv /opt/trio-gossip \
     && /opt/trio-gossip/bin/pip install --no-cache-dir \
-    "${SOURCE:?say --build-arg SOURCE=git+https://HOST/PATH}" "trio-gossip[cli,web]"
+    "${SOURCE:?pass --build-arg SOURCE=git+https://HOST/PATH}" "trio-gossip[cli,web]"
 
 FROM python:3.13-slim
 COPY --from=build /opt/trio-gossip /opt/trio-gossip

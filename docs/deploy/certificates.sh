@@ -1,6 +1,6 @@
 #!/bin/sh
-# certificates.sh NAME...: makes NAME.pem and NAME.key for each member, in this folder. The CA,
-# ca.pem and ca.key, is made by the first call and used by later ones.
+# certificates.sh NAME...: create NAME.pem and NAME.key for each member in the current directory.
+# The first call also creates the CA (ca.pem and ca.key), which later calls reuse.
 set -eu
 umask 077
 settings=$(mktemp)

@@ -1,18 +1,18 @@
-# Three members on one host. Packets are not sealed: only these containers are on their network.
+# Three members on one host. Traffic is unencrypted, since only these containers share the network.
 name: gossip
 
 x-member: &member
   image: trio-gossip
-  pull_policy: never  # it is your own image
+  pull_policy: never  # the image is built locally
   restart: unless-stopped
-  stop_grace_period: 30s  # time to drain and say goodbye
+  stop_grace_period: 30s  # time to drain and leave the cluster
   environment:
     TRIO_GOSSIP_BIND: 0.0.0.0:7946
     TRIO_GOSSIP_JOIN: a:7946 b:7946 c:7946
     TRIO_GOSSIP_HTTP: 0.0.0.0:7980
     TRIO_GOSSIP_HTTP_TOKEN: ${TRIO_GOSSIP_HTTP_TOKEN:?a secret of 16 characters or more}
   healthcheck:
-    test:  # past the proxy that Docker's settings may name
+    test:  # bypass any HTTP proxy from Docker's configuration
       - CMD
       - python
       - -c
@@ -25,7 +25,7 @@ x-member: &member
 services:
   a:
     <<: *member
-    hostname: a  # also the name of the member
+    hostname: a  # also the member name
     ports: ["127.0.0.1:7980:7980"]
   b:
     <<: *member

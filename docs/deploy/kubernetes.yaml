@@ -3,7 +3,7 @@ kind: Service
 metadata:
   name: gossip
 spec:
-  clusterIP: None  # its name leads to every member
+  clusterIP: None  # headless: the name resolves to every pod
   publishNotReadyAddresses: true  # members find each other before they are ready
   selector:
     app: gossip
@@ -28,20 +28,20 @@ spec:
     metadata:
       labels:
         app: gossip
-      annotations:  # Istio and Linkerd leave this port alone
+      annotations:  # exclude the cluster port from Istio and Linkerd
         traffic.sidecar.istio.io/excludeInboundPorts: "7946"
         traffic.sidecar.istio.io/excludeOutboundPorts: "7946"
         config.linkerd.io/skip-inbound-ports: "7946"
         config.linkerd.io/skip-outbound-ports: "7946"
     spec:
-      terminationGracePeriodSeconds: 30  # time to drain and say goodbye
-      enableServiceLinks: false  # their variables could be taken for options
+      terminationGracePeriodSeconds: 30  # time to drain and leave the cluster
+      enableServiceLinks: false  # their variables could be mistaken for agent options
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
-        fsGroup: 10001  # may read the keys
+        fsGroup: 10001  # lets the process read the key file
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -57,7 +57,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
-            - name: TRIO_GOSSIP_BIND  # IPv6 needs the brackets, IPv4 may have them
+            - name: TRIO_GOSSIP_BIND  # the brackets are required for IPv6 and allowed for IPv4
               value: "[$(POD_IP)]:7946"
             - name: TRIO_GOSSIP_JOIN
               value: gossip:7946

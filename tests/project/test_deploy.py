@@ -1,4 +1,4 @@
-"""The files of docs/deploy: read by their own tools where those are, and held against the agent."""
+"""The files in docs/deploy work with the agent, and with their own tools where installed."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def needs(tool: str) -> pytest.MarkDecorator:
 
 
 def tool(*words: object, **more: object) -> str:
-    """Run a program that must succeed; returns what it printed."""
+    """Run a program that must succeed, and return its output."""
     done = subprocess.run(list(map(str, words)), capture_output=True, text=True, **more)
     assert done.returncode == 0, done.stderr + done.stdout
     return done.stdout
@@ -71,13 +71,13 @@ def pod() -> dict:
 
 
 def variables_of_the_pod(address: str = "10.0.0.7") -> dict[str, str]:
-    """As the container gets them."""
+    """Return the environment variables as the container receives them."""
     known = {"metadata.name": "gossip-0", "status.podIP": address, "http-token": SECRET}
     found: dict[str, str] = {}
     for each in pod()["containers"][0]["env"]:
         for source in each.get("valueFrom", {}).values():
             each["value"] = known[source.get("fieldPath") or source["key"]]
-        # Kubernetes puts in what was named before.
+        # Kubernetes expands references to variables that were defined earlier.
         found[each["name"]] = re.sub(r"\$\((\w+)\)", lambda it: found[it[1]], each["value"])
     del found["POD_IP"]
     return found
@@ -92,7 +92,7 @@ def variables_of_compose(name: str) -> dict[str, str]:
 
 @pytest.fixture
 def secrets(tmp_path: Path) -> Path:
-    """A folder with the files that an agent has on its host."""
+    """Return a directory with the key and certificate files of an agent's host."""
     files = write_member(tmp_path, "a.example")
     for made, name in (
         (files.certificate, "member.pem"),
@@ -105,7 +105,7 @@ def secrets(tmp_path: Path) -> Path:
 
 
 def certificates(folder: Path, *names: str) -> None:
-    """Run the script. Its settings see no variables, as with LibreSSL, which knows none in them."""
+    """Run the script with no environment for openssl: LibreSSL's config files cannot use one."""
     (folder / "bin").mkdir(mode=0o700, exist_ok=True)
     program = folder / "bin" / "openssl"
     program.write_text(f'#!/bin/sh\nexec env -i {shutil.which("openssl")} "$@"\n')
@@ -158,7 +158,7 @@ def test_the_agent_takes_the_options_of_the_unit(monkeypatch, secrets):
 
 
 def told_commands() -> list[str]:
-    """What follows the program's name in the page and in comments of the files."""
+    """Return the arguments of each trio-gossip command in the page and in the files."""
     found = []
     for path in (DOCS / "deploy.rst", *project_files(FILES)):
         lines = path.read_text().replace("\\\n", " ").splitlines()
@@ -218,6 +218,7 @@ def test_ports_agree():
     [
         ("Dockerfile", "--stop-timeout "),
         ("program/Dockerfile", "--stop-timeout "),
+        ("web/Dockerfile", "--stop-timeout "),
         ("compose.yaml", "stop_grace_period: "),
         ("kubernetes.yaml", "terminationGracePeriodSeconds: "),
         ("trio-gossip.service", "TimeoutStopSec="),
@@ -249,7 +250,7 @@ def test_names_agree():
 
 
 def probes() -> set[str]:
-    """What is asked of an agent by the files."""
+    """Return the HTTP paths that the recipes' health checks request."""
     (container,) = pod()["containers"]
     asked = {container[f"{name}Probe"]["httpGet"]["path"] for name in ("readiness", "liveness")}
     services = yaml.safe_load(text("compose.yaml"))["services"].values()
@@ -261,7 +262,7 @@ def probes() -> set[str]:
 
 
 def read(address: str, token: str = "") -> str:
-    """What the agent answers."""
+    """Return the body of the response to a GET request."""
     request = Request(address, headers={"Authorization": f"Bearer {token}"} if token else {})
     with urlopen(request, timeout=PATIENCE) as answer:
         return answer.read().decode()
@@ -281,7 +282,7 @@ async def test_the_agent_answers_the_probes_without_a_token(monkeypatch, tmp_pat
 
 
 def queries() -> Iterator[tuple[str, str]]:
-    """Those of the alerts and of the dashboard, each with the text that shows what is found."""
+    """Yield each query of the alerts and the dashboard, with its summary or legend."""
     (group,) = yaml.safe_load(text("alerts.yaml"))["groups"]
     for rule in group["rules"]:
         yield rule["expr"], rule["annotations"]["summary"]
@@ -291,7 +292,7 @@ def queries() -> Iterator[tuple[str, str]]:
 
 
 def exposed(metrics: str) -> dict[str, dict[str, set[str]]]:
-    """The values of each label of each metric."""
+    """Return the values of each label of each metric."""
     found: dict[str, dict[str, set[str]]] = {}
     for family in text_string_to_metric_families(metrics):
         for sample in family.samples:
@@ -405,14 +406,24 @@ async def test_members_with_certificates_of_the_script_are_a_cluster(tmp_path):
         await b.member_event("member_joined", "a.example")
 
 
+@pytest.mark.long
+@needs("openssl")
+@pytest.mark.sockets
+def test_the_tls_example_prints_the_documented_output(tmp_path):
+    certificates(tmp_path, "a.example", "b.example")
+    example = DOCS / "examples" / "encryption_tls.py"
+    printed = tool(sys.executable, example, cwd=tmp_path, timeout=PATIENCE)
+    assert f"$ python {example.name}\n   {printed}" in (DOCS / "encryption.rst").read_text()
+
+
 # -- a program of one's own -----------------------------------------------------------------------
 
 
-def command_of_the_image(folder: Path) -> list[str]:
-    """What the container runs, in a folder with the files that the image has."""
-    steps = dict(re.findall(r"^([A-Z]+) (.+)$", text("program/Dockerfile"), re.MULTILINE))
+def command_of_the_image(folder: Path, recipe: str = "program") -> list[str]:
+    """Copy the image's files into ``folder``, and return the container's command."""
+    steps = dict(re.findall(r"^([A-Z]+) (.+)$", text(f"{recipe}/Dockerfile"), re.MULTILINE))
     source, target = steps["COPY"].split()
-    shutil.copy(FILES / "program" / source, folder / target)
+    shutil.copy(FILES / recipe / source, folder / target)
     program, *arguments = json.loads(steps["ENTRYPOINT"])  # no JSON would mean a shell
     assert program == "python"
     return [sys.executable, *arguments]
@@ -458,6 +469,31 @@ async def test_the_program_joins_answers_the_probes_and_leaves_when_it_is_stoppe
                 process.terminate()
                 await seed.wait_member(name, state="left")
     assert process.returncode == -signal.SIGTERM
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+async def test_each_uvicorn_worker_joins_and_leaves_when_the_server_is_stopped(secrets):
+    keyring, http = secrets / "cluster.keys", unused_address()
+    command = [*command_of_the_image(secrets, "web"), "--port", http.partition(":")[2]]
+    with trio.fail_after(PATIENCE):
+        async with open_member("seed", ANY_PORT, keyring=keyring) as seed:
+            variables = environment() | {
+                "TRIO_GOSSIP_BIND": ANY_PORT,
+                "TRIO_GOSSIP_JOIN": str(seed.local.address),
+                "TRIO_GOSSIP_KEYRING": str(keyring),
+            }
+            start = partial(trio.run_process, command, cwd=secrets, env=variables, check=False)
+            async with trio.open_nursery() as nursery:
+                with seed.events() as events:
+                    process = await nursery.start(start)
+                    while len(seed.members()) < 3:
+                        await anext(events)
+                workers = {member.name for member in seed.members()} - {"seed"}
+                assert "seed" in json.loads(await in_thread(read, f"http://{http}/members"))
+                process.terminate()
+                for name in workers:
+                    await seed.wait_member(name, state="left")
 
 
 # -- their own tools ------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""A program of your own in a container. It reads the variables that an agent would."""
+"""A containerized program that reads the same environment variables as an agent."""
 
 import asyncio
 import os
