@@ -1,11 +1,11 @@
-"""A hundred members, and one of them crashes: how long until all others know?"""
+"""Measure how long a hundred members take to detect that one of them has crashed."""
 
 from trio_gossip import MemberFailed
 from trio_gossip.testing import Simulation
 
 
 def main() -> list[str]:
-    """Run it, and return what was measured."""
+    """Run the simulation, and return the results as lines of text."""
     simulation = Simulation(seed=1, loss=0.05)
     simulation.start_converged([f"n{number:02}" for number in range(100)])
     simulation.run(10)

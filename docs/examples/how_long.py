@@ -1,4 +1,4 @@
-"""How much later than the others does a member that is cut off know that it is?"""
+"""Measure when an isolated member notices, relative to when the others declare it failed."""
 
 import random
 
@@ -9,11 +9,11 @@ SEEDS = 25
 
 
 def lateness(size: int, seed: int) -> float:
-    """Seconds from when the first of the others gives ``n0`` up until ``n0`` misses a majority."""
+    """Return the seconds from the first verdict on ``n0`` until ``n0`` sees no majority."""
     simulation = Simulation(seed)
     names = [f"n{number}" for number in range(size)]
     lost, *others = simulation.start_converged(names)
-    simulation.run(10 + random.Random(seed).random())  # not always at the same point of a probe
+    simulation.run(10 + random.Random(seed).random())  # vary the phase of the probe cycle
 
     pairs = [pair for other in names[1:] for pair in (("n0", other), (other, "n0"))]
     simulation.links.cut(pairs)
@@ -37,7 +37,7 @@ def lateness(size: int, seed: int) -> float:
 
 
 def main() -> list[str]:
-    """Measure two sizes of clusters."""
+    """Measure two cluster sizes."""
     lines = []
     for size in (3, 5):
         seconds = sorted(lateness(size, seed) for seed in range(SEEDS))

@@ -1,4 +1,4 @@
-"""The visible member with the lowest name leads. Hypothesis finds out when two do."""
+"""A naive leader election, for which Hypothesis finds a schedule with two leaders."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from trio_gossip.testing import ClusterMachine
 
 
 class OneLeader(ClusterMachine):
-    """Every member takes the lowest name among those that it counts for the leader."""
+    """An election in which each member picks the lowest name among its active members."""
 
     nodes = 5
     kinds = ("crash", "restart", "pause", "isolated", "halves")
 
     def leaders(self) -> set[str]:
-        """The members that take themselves for the leader."""
+        """Return the members that consider themselves the leader."""
         running = self.simulation.processes
         return {name for name, process in running.items() if name == min(process.active_names())}
 
     @invariant()
     def there_is_one(self) -> None:
-        """Looked at between any two steps."""
+        """Check after every step that there is at most one leader."""
         if self.simulation.processes:
             leaders = self.leaders()
             assert len(leaders) <= 1, f"{sorted(leaders)} lead"

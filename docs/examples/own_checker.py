@@ -1,18 +1,18 @@
-"""A rule of one's own beside those of the library, on a cluster in which one member hesitates."""
+"""Run a custom checker beside the built-in ones, on a cluster in which one member pauses."""
 
 from trio_gossip import Event, MemberRecovered, MemberSuspected
 from trio_gossip.testing import ALL_CHECKERS, Checker, Findings, Process, Simulation, attach
 
 
 class QuickRefutation(Checker):
-    """A suspect that lives has refuted everywhere within a second."""
+    """The rule that a live suspect's refutation reaches every member within a second."""
 
     def __init__(self, simulation: Simulation, findings: Findings) -> None:
         super().__init__(simulation, findings)
         self.suspected: dict[tuple[str, str], float] = {}
 
     def event(self, process: Process, event: Event) -> None:
-        """An application is told something: look at how a suspicion ends."""
+        """Record when each suspicion starts, and check its duration when it ends."""
         if isinstance(event, MemberSuspected):
             self.suspected[process.name, event.member.name] = self.simulation.now
         elif isinstance(event, MemberRecovered):
@@ -24,7 +24,7 @@ class QuickRefutation(Checker):
 
 
 def main() -> list[str]:
-    """Ten members; one of them stands still for four seconds."""
+    """Run ten members, and pause one of them for four seconds."""
     simulation = Simulation(seed=4)
     findings = Findings()
     checkers = attach(simulation, findings, [*ALL_CHECKERS, QuickRefutation])

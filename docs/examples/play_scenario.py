@@ -1,9 +1,9 @@
-"""A run as data: what happens to a cluster and when. Played with every rule watching."""
+"""Describe a run as a scenario, and play it with all checkers attached."""
 
 from trio_gossip.testing import LinkFaults, Scenario, Step, play
 
 SCENARIO = Scenario(
-    about="cut off for a while, and one that does not come back",
+    about="one member is isolated for a while, and another crashes",
     seed=1,
     nodes=8,
     seconds=40.0,
@@ -17,7 +17,7 @@ SCENARIO = Scenario(
 
 
 def main() -> list[str]:
-    """Play it, and return what is worth knowing."""
+    """Play the scenario, and return a summary of the report."""
     report = play(SCENARIO)
     return [
         *report.lines(),

@@ -15,7 +15,7 @@ CAREFUL = partial(CarefulDistributor, size=3, hand_over=60.0)
 
 
 class Ledger:
-    """Knows from outside who works on what, and writes it into the trace of the test."""
+    """A record of which member works on which key, also written to the test's trace."""
 
     def __init__(self, network, distributor):
         self.network = network
@@ -25,12 +25,12 @@ class Ledger:
         self.clashed = trio.Event()
 
     async def follow(self, cluster):
-        """Run a distributor at this member, until it stops."""
+        """Run a distributor on this member until the member stops."""
         work = partial(self.work, cluster.local.name)
         await self.distributor(cluster, KEYS, work).run()
 
     async def work(self, name, key):
-        """Stands for the work: reading a camera, writing a file, sending mails."""
+        """Stand in for real work, such as reading a camera or sending mail."""
         self.network.trace.add(self.network.now, "note", name, "", f"begins {key}")
         if self.workers[key]:
             self.clashes.append(f"{name} begins {key} while {self.workers[key][0]} works on it")
@@ -42,7 +42,7 @@ class Ledger:
             self.workers[key].remove(name)
 
     async def watch(self, seconds):
-        """Let time pass, and fail in the moment in which two members work on one key."""
+        """Advance time, and fail as soon as two members work on the same key."""
         with trio.move_on_after(seconds):
             await self.clashed.wait()
         assert not self.clashes
@@ -55,7 +55,7 @@ def distributor():
 
 @pytest.fixture
 async def ledger(gossip_network, distributor, nursery):
-    """Three members, each with its distributor, when every key has found its worker."""
+    """Start three members with distributors, and wait until every key has a worker."""
     ledger = Ledger(gossip_network, distributor)
     async with gossip_network.clusters("a", "b", "c") as clusters:
         for cluster in clusters:

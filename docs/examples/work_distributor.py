@@ -1,4 +1,4 @@
-"""Gives each key to one member of a cluster, and moves keys when members come and go."""
+"""Assign each key to one cluster member, and reassign keys when the membership changes."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from trio_gossip import Cluster, MemberState
 
 
 def owner(key: str, names: Sequence[str]) -> str | None:
-    """The member that a key belongs to (rendezvous hashing); None when there are no members.
+    """Return the member that owns ``key`` by rendezvous hashing, or None if there are no members.
 
-    Members that see the same members name the same owner. When a member goes, only its keys move.
+    Equal member lists give the same owner. When a member is removed, only its keys move.
     """
     return max(names, key=lambda name: blake2b(f"{key} {name}".encode()).digest(), default=None)
 
 
 class Distributor:
-    """Works on those keys that belong to this member.
+    """A worker that processes the keys that this member owns.
 
     Args:
         cluster: this member.
-        keys: all keys there are; the same for every member.
-        work: works on one key until it is cancelled.
+        keys: all keys; the same on every member.
+        work: a function that processes one key until it is cancelled.
     """
 
     def __init__(
@@ -45,12 +45,12 @@ class Distributor:
                 nursery.cancel_scope.cancel()
 
     def owned(self) -> list[str]:
-        """The keys that belong to this member, as far as it knows."""
+        """Return the keys that this member owns, according to its own member list."""
         names = [member.name for member in self.cluster.members()]
         return [key for key in self.keys if owner(key, names) == self.cluster.local.name]
 
     def _review(self, nursery: trio.Nursery) -> None:
-        """Begin work on the keys that have become ours, and end it on those that we have lost."""
+        """Start work on the keys that this member has gained, and cancel it on those it lost."""
         owned = self.owned()
         for key in self.keys:
             if key in owned and key not in self._scopes:
@@ -62,23 +62,23 @@ class Distributor:
     async def _hold(self, key: str, nursery: trio.Nursery) -> None:
         with self._scopes[key]:
             await self.begin(key)
-        # Forgotten only now, so that a key that comes back quickly waits for the old work to end.
+        # Remove the scope only now, so that a regained key waits for the old work to end.
         del self._scopes[key]
         self._review(nursery)
 
     async def begin(self, key: str) -> None:
-        """Work on a key that has become ours."""
+        """Work on a key that this member has gained."""
         await self.work(key)
 
 
 class MajorityDistributor(Distributor):
-    """Works only while it sees more than half of all members.
+    """A distributor that works only while it sees more than half of all members.
 
     Args:
         cluster: this member.
-        keys: all keys there are; the same for every member.
-        work: works on one key until it is cancelled.
-        size: how many members the cluster is meant to have. There must never be more.
+        keys: all keys; the same on every member.
+        work: a function that processes one key until it is cancelled.
+        size: the intended number of members. The cluster must never have more.
     """
 
     def __init__(
@@ -93,21 +93,21 @@ class MajorityDistributor(Distributor):
         self.size = size
 
     def owned(self) -> list[str]:
-        """Nothing, unless more than half of all members are alive: only one side can say so."""
+        """Return no keys unless a majority is alive, which at most one side can observe."""
         alive = [each for each in self.cluster.members() if each.state is MemberState.ALIVE]
         return super().owned() if len(alive) * 2 > self.size else []
 
 
 class CarefulDistributor(MajorityDistributor):
-    """Rather leaves a key without work for a while than lets two members work on it.
+    """A distributor that leaves a key idle for a while rather than risk two workers on it.
 
     Args:
         cluster: this member.
-        keys: all keys there are; the same for every member.
-        work: works on one key until it is cancelled.
-        size: how many members the cluster is meant to have. There must never be more.
-        hand_over: seconds that a key rests before its new owner begins. A member that is cut
-            off from the others must notice it within this time.
+        keys: all keys; the same on every member.
+        work: a function that processes one key until it is cancelled.
+        size: the intended number of members. The cluster must never have more.
+        hand_over: seconds that a new owner waits before it starts. An isolated member must
+            notice its isolation within this time.
     """
 
     def __init__(
@@ -123,10 +123,10 @@ class CarefulDistributor(MajorityDistributor):
         self.hand_over = hand_over
 
     def owned(self) -> list[str]:
-        """Nothing either while nobody answers us: others may have given us up."""
+        """Return no keys while isolated, since the others may have declared this member failed."""
         return [] if self.cluster.is_isolated else super().owned()
 
     async def begin(self, key: str) -> None:
-        """Give the previous owner time to notice; then work."""
+        """Give the previous owner time to stop, then work on the key."""
         await trio.sleep(self.hand_over)
         await self.work(key)
