@@ -93,6 +93,8 @@ def probe_to_ack(bench: Bench, turns: int) -> tuple[float, float]:
         before = clock()
         outputs = engine.handle_timeout(now=bench.now)
         took = clock() - before
+        if not outputs:
+            continue  # a timer that sends nothing
         output = outputs[0]
         data = ack_of(output)
         if data is None:

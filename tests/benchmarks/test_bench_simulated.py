@@ -67,3 +67,9 @@ def test_jobs_are_handed_over_without_overlap_and_send_nothing_at_rest() -> None
     assert figures(printed, "overlaps")[0] == 0
     idle = figures(printed, "rest: packets per member, without jobs")[0]
     assert figures(printed, "rest: packets per member, with jobs")[0] < 1.2 * idle
+
+
+def test_the_engine_benchmark_runs_to_its_last_table() -> None:
+    printed = run("bench_engine.py", "--quick")
+    assert "full packet: 13 alive, all known" in printed
+    assert "Import, in a new process" in printed
