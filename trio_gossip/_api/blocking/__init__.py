@@ -1,1 +1,1 @@
-"""A cluster for threads and for asyncio: proxies to a trio run in a thread of its own."""
+"""The API for threads and asyncio: proxies to a member that runs under trio in its own thread."""
