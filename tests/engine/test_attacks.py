@@ -30,7 +30,7 @@ from trio_gossip.codec.messages import (
     SyncOpen,
 )
 from trio_gossip.engine._context import ANSWERS_MAX
-from trio_gossip.engine._core import STRANGER_PACKETS_PER_SECOND
+from trio_gossip.engine._core import UNKNOWN_PACKETS_PER_SECOND
 from trio_gossip.engine._messaging.gaps import MISSED_SERVICE
 from trio_gossip.engine._messaging.sequence import JUMP_MAX
 
@@ -293,7 +293,7 @@ def test_a_flood_of_packets_from_strangers_is_dropped_unread_and_members_are_hea
     lived were suspected."""
     bench = Bench()
     bench.know("a")
-    taken = int(STRANGER_PACKETS_PER_SECOND)
+    taken = int(UNKNOWN_PACKETS_PER_SECOND)
     for _ in range(taken + 4):  # `a` was one before it was known
         bench.receive(STRANGER, Ping(1, "nobody", "who"))
     assert bench.count("packet_over_rate") == 5

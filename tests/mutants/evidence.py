@@ -137,4 +137,4 @@ def a_broken_lifeline_is_a_verdict(patch):
 @mutant("memberlist: a restart before anybody noticed is no event, and its state is taken for held")
 def a_new_life_is_a_refutation(patch):
     """A process that is back before the end of the former one was noticed is taken for that one."""
-    patch.returns(writer, "is_another_life", False)
+    patch.returns(writer, "is_different_process", False)

@@ -95,7 +95,7 @@ def a_refused_command_has_an_effect(patch):
             return original(self, meta, now=now)
         except LocalProtocolError:
             self._start(now)
-            self._presence.update_meta(meta[:512])
+            self._lifecycle.update_meta(meta[:512])
             raise
 
     patch.wrap(Engine, "update_meta", update)

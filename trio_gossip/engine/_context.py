@@ -19,7 +19,7 @@ from trio_gossip.engine._turn.outbox import Outbox
 from trio_gossip.engine._turn.rtt import RoundTrips
 from trio_gossip.engine._turn.statistics import Counters
 from trio_gossip.engine._turn.timers import Timers
-from trio_gossip.engine.membership._digest import Unsummed
+from trio_gossip.engine.membership._digest import DigestlessTally
 from trio_gossip.engine.membership._records import claim_of
 from trio_gossip.engine.membership._ring import Successors
 from trio_gossip.engine.membership._table import Membership
@@ -45,11 +45,11 @@ LIFELINE_PAUSE: Final = 0.25
 """Seconds between two looks at who is next, while members come and go or a lifeline is missing: so
 long a member has to be next before it is dialled."""
 
-VOICES_MAX: Final = 4096
+SOURCE_ALIASES_MAX: Final = 4096
 """Addresses from which members speak without being reached there. Beyond it the one not heard for
 longest is forgotten: until its next answer that member is treated like a stranger."""
 
-TOLD_AT_ONCE: Final = 32
+DIRECT_NOTIFY_MAX: Final = 32
 """Members that hear directly that a process has ended, beside the gossip: one step for all."""
 
 
@@ -90,8 +90,7 @@ class Context:
         "gossip_not_before",
         "guard",
         "has_answered",
-        "heard_at",
-        "is_twin",
+        "is_duplicate",
         "leaving",
         "losses",
         "me",
@@ -100,20 +99,21 @@ class Context:
         "packet_limit",
         "paths",
         "queue",
+        "raw_source",
         "rng",
         "round_trips",
         "sealed_peer",
         "source",
+        "source_aliases",
         "successors",
         "table",
         "timers",
         "traits",
-        "voices",
     )
 
     me: Entry
     source: Address | None
-    heard_at: Address | None
+    raw_source: Address | None
 
     def __init__(
         self,
@@ -133,7 +133,7 @@ class Context:
         self.now = 0.0
         self.epoch = me.incarnation
         self.leaving = False
-        self.is_twin = False
+        self.is_duplicate = False
         self.allowance = 0
         self.cluster = cluster_mark(config.cluster)
         self.answers = ANSWERS_MAX
@@ -142,18 +142,18 @@ class Context:
         self.eager_not_before = 0.0
         self.source = None
         self.sealed_peer: Address | None = None
-        self.heard_at = None
-        self.voices: LRUDict[Address, Address] = LRUDict()
+        self.raw_source = None
+        self.source_aliases: LRUDict[Address, Address] = LRUDict()
         self.table = Membership() if table is None else table
         if not self.traits.has_services:  # nor are tables compared there
-            self.table.tally = Unsummed()
+            self.table.tally = DigestlessTally()
         self.timers = Timers()
         self.counters = Counters()
         self.changes: Changes[str] = Changes(config.members_max)
         self.losses = Losses()
         self.paths = Paths()
         self.awareness = Awareness(config.awareness_max)
-        self.guard = Guard(config, self._contact)
+        self.guard = Guard(config, self._notify_contact)
         self.round_trips = RoundTrips(config)
         self.answer_times = Durations()
         self.queue = BroadcastQueue(
@@ -169,7 +169,7 @@ class Context:
         self.me = self.table.adopt(me, now=0.0, rng=rng)
         self.members_changed()
 
-    def _contact(self, is_lost: bool) -> None:
+    def _notify_contact(self, is_lost: bool) -> None:
         self.outbox.notify(ContactLost() if is_lost else ContactRegained())
 
     @property
@@ -177,7 +177,7 @@ class Context:
         """This member's name."""
         return self.config.name
 
-    def belong(self, cluster: bytes, peer: str) -> None:
+    def adopt_cluster(self, cluster: bytes, peer: str) -> None:
         """Take the name of a cluster for ours, if we have none: else this member would lead into
         each other what must stay apart.
         """
@@ -191,12 +191,12 @@ class Context:
         )
 
     @property
-    def called(self) -> str:
+    def cluster_phrase(self) -> str:
         """Our cluster, as a person calls it."""
         name = self.config.cluster
         return f"the cluster {name!r}" if name else "the cluster that it met first"
 
-    def remark_on(self, reason: str, peer: Address) -> None:
+    def log_mismatch(self, reason: str, peer: Address) -> None:
         """Say in the log why this node and a peer will never understand each other."""
         if reason == "sealed":
             self.sealed_peer = peer
@@ -207,7 +207,7 @@ class Context:
             )
             self.outbox.remark(reason, text)
         elif reason == "cluster":
-            text = f"{peer} does not belong to {self.called}: what it sends is dropped"
+            text = f"dropping traffic from {peer}: it does not belong to {self.cluster_phrase}"
             self.outbox.remark(reason, text)
 
     def members_changed(self) -> None:
@@ -218,12 +218,12 @@ class Context:
         if self.queue:
             self.wake_gossip()  # there may be somebody to tell now
 
-    def probed(self, *, lost: bool) -> None:
+    def record_probe(self, *, lost: bool) -> None:
         """A direct probe was answered in time or not: where much is lost, more is told."""
         if self.losses.record(lost=lost):
             self._set_pace()
 
-    def weighed(self, evidence: Evidence) -> Evidence:
+    def effective_evidence(self, evidence: Evidence) -> Evidence:
         """What a finding counts for: mere silence, if the word of kernels is not taken."""
         return evidence if self.config.kernel_evidence else Evidence.SILENT
 
@@ -232,7 +232,7 @@ class Context:
 
     def enqueue_broadcast(self, claim: Claim) -> None:
         """Queue news of a member for everybody; it replaces queued older news of that member."""
-        if self.guard.isolated and type(claim) is not Alive and not _is_goodbye(claim):
+        if self.guard.isolated and type(claim) is not Alive and not _is_leave(claim):
             # If this member hears nobody, it reports no silence of others: the fault is its own.
             self.counters.increment("gossip_withheld")
             return
@@ -243,29 +243,29 @@ class Context:
         is_pushed = self.config.exchange == "push"
         if is_pushed and not self.changes.record(claim.name, self.table.active):
             self.counters.increment("changes_dropped")
-        news = self.queue.membership
+        lane = self.queue.membership
         subject = claim.name if type(claim) is Alive else None
         # A verdict does not replace the accusation that it rests on: a member that has not heard of
         # that one would not know why.
         accusation = (claim.name, "accusation")
         if type(claim) is Suspect:
-            news.discard(claim.name)
-        elif type(claim) is Alive or _is_goodbye(claim):
-            news.discard(accusation)
+            lane.discard(claim.name)
+        elif type(claim) is Alive or _is_leave(claim):
+            lane.discard(accusation)
         key = accusation if type(claim) is Suspect else claim.name
-        news.put(key, data, subject, self.told_by())
+        lane.put(key, data, subject, self.sender_name())
         self.wake_gossip()
 
-    def is_told_to_all(self, name: str) -> None:
+    def skip_eager_copies(self, name: str) -> None:
         """The member that found out how another ended tells so many others itself. If that is
         everybody, only the later copies are left to gossip, for those that were deaf for that
         moment.
         """
-        if self.table.active <= TOLD_AT_ONCE + 1:
+        if self.table.active <= DIRECT_NOTIFY_MAX + 1:
             for key in (name, (name, "accusation")):
                 self.queue.membership.cool(key, self.queue.pace.eager, self.now)
 
-    def told_by(self) -> str | None:
+    def sender_name(self) -> str | None:
         """The member from which the present packet came."""
         return None if self.source is None else self.table.name_at(self.source)
 
@@ -281,35 +281,36 @@ class Context:
             wait = self.queue.pace.interval if self.queue.pace.eager else 0.0
             timers.set(("gossip", 0), max(self.now + wait, self.gossip_not_before))
 
-    def home(self, source: Address) -> Address:
+    def advertised_address(self, source: Address) -> Address:
         """Where the member is reached whose packets come from ``source``: a host with several
         addresses, or behind a translation, may speak from another one. Everything else knows
         members by the address that they tell.
         """
-        home = self.voices.get(source) if self.voices else None
+        home = self.source_aliases.get(source) if self.source_aliases else None
         if home is None or self.table.knows_address(source) or not self.table.knows_address(home):
             return source
         return home
 
-    def recognise(self, source: Address, asked: Address) -> Address:
+    def learn_source(self, source: Address, asked: Address) -> Address:
         """An answer has come to a question that only the member at ``asked`` was given. So that is
         who speaks from ``source``: a stranger would have to guess the number.
         """
         table = self.table
         if asked == source or table.knows_address(source) or not table.knows_address(asked):
             return source
-        self.voices.put(source, asked, VOICES_MAX)
+        self.source_aliases.put(source, asked, SOURCE_ALIASES_MAX)
         return asked
 
-    def speaks_from(self, member: Member, host: str) -> bool:
+    def sends_from(self, member: Member, host: str) -> bool:
         """True when a member is reached at this host, or has answered from it."""
         if member.address.host == host:
             return True
         return any(
-            source.host == host and home == member.address for source, home in self.voices.items()
+            source.host == host and home == member.address
+            for source, home in self.source_aliases.items()
         )
 
-    def only_at(self, host: str) -> str:
+    def sole_member_at(self, host: str) -> str:
         """The name of the one other active member at a host; empty if there are none or more."""
         here = [
             entry.member.name
@@ -318,7 +319,7 @@ class Context:
         ]
         return here[0] if len(here) == 1 else ""
 
-    def is_afar(self, where: Address) -> bool:
+    def is_remote(self, where: Address) -> bool:
         """Whether another host is there: on our own, no firewall is between."""
         return where.host != self.me.member.address.host
 
@@ -333,7 +334,7 @@ class Context:
             and entry.member.address == source
         )
 
-    def answer(
+    def reply(
         self,
         source: Address,
         peer_name: str | None,
@@ -411,5 +412,5 @@ class Context:
         return picked
 
 
-def _is_goodbye(claim: Claim) -> bool:
+def _is_leave(claim: Claim) -> bool:
     return type(claim) is Dead and claim.is_goodbye

@@ -101,17 +101,17 @@ class Gossiper:
         context.gossip_not_before = context.now + queue.pace.interval
         if not queue:
             return
-        told = self._send_to_successors() if queue.pace.eager else []
+        receivers = self._send_to_successors() if queue.pace.eager else []
         targets = context.table.pick(queue.pace.packets, self._wanted, context.rng)
         for entry in targets:
-            if len(told) >= queue.pace.packets or queue.next_due() > context.now:
+            if len(receivers) >= queue.pace.packets or queue.next_due() > context.now:
                 break
-            if entry not in told:
-                left = queue.pace.packets - len(told)
-                told += [entry] * self._send_updates(entry.member, queue.pace, left)
+            if entry not in receivers:
+                left = queue.pace.packets - len(receivers)
+                receivers += [entry] * self._send_updates(entry.member, queue.pace, left)
         # Of two members, neither tells the other what that one said itself: such news waits
         # for a third, without waking us up.
-        is_for_others = told or context.table.active > 2
+        is_for_others = receivers or context.table.active > 2
         again = queue.next_due(-math.inf if is_for_others else context.now)
         if targets and again < math.inf:
             context.timers.set(("gossip", 0), max(context.gossip_not_before, again))
@@ -122,7 +122,7 @@ class Gossiper:
         A batch has one packet unless service news fills several and nothing else is queued.
         """
         context = self._context
-        if not pace.eager or not context.queue.has_only_news:
+        if not pace.eager or not context.queue.has_only_service_updates:
             return 0, 1
         sent, size = context.queue.news.backlog(pace, context.now)
         return sent, max(1, min(BATCH_PACKETS, int(size / context.packet_limit + 1 - FULL_SHARE)))
@@ -136,7 +136,7 @@ class Gossiper:
             if count == 1:
                 # A message leaves its level when it is sent, so the member gets none of them twice.
                 pace = pace.at_level(sent)
-            packet = context.outbox.news_for(member.name, pace)
+            packet = context.outbox.gossip_packet(member.name, pace)
             if packet is None:
                 return count
             if not context.paths.may_lack_datagrams(member.name) or not self._carry(member, packet):
@@ -151,17 +151,17 @@ class Gossiper:
         context = self._context
         pace = context.queue.pace
         after = context.successors(context.now, self._wanted, pace.copies - pace.eager + 1)
-        told: list[Entry] = []
+        receivers: list[Entry] = []
         for turn in range(min(len(after), pace.copies - pace.eager)):
-            if len(told) == pace.packets or context.queue.next_due() > context.now:
+            if len(receivers) == pace.packets or context.queue.next_due() > context.now:
                 break
             entry = after[(turn + 1) % len(after)]
             # Where they are few, it is the turn of each of them again and again.
             levels = range(pace.eager + turn, pace.copies, len(after))
-            told += [entry] * self._send_updates(
-                entry.member, pace.only(levels), pace.packets - len(told)
+            receivers += [entry] * self._send_updates(
+                entry.member, pace.only(levels), pace.packets - len(receivers)
             )
-        return told
+        return receivers
 
     def _wanted(self, entry: Entry) -> bool:
         """Alive and suspect members, and failed ones for a while: they may refute."""

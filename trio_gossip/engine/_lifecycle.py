@@ -118,7 +118,7 @@ class Lifecycle:
         if token in self._farewells:
             self._farewells.remove(token)
         components = self._components
-        news = not self._context.leaving
+        is_first_leave = not self._context.leaving
         components.detector.stop()
         components.push_pull.stop()
         components.rejoin.stop()
@@ -126,7 +126,7 @@ class Lifecycle:
         components.takeover.clear()
         components.revival.clear()
         components.leaving.start(token)
-        if news:
+        if is_first_leave:
             self._announce_change(MemberLeft, Reason.GOODBYE)
 
     def come_back(self) -> None:

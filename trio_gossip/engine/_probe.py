@@ -35,7 +35,7 @@ probe or relay does not happen, and ``ping`` raises ``PeerUnreachableError``."""
 RESERVED: Final = 1024
 """Places among them that the search for thousands of missing members leaves to others."""
 
-OVER_MAX: Final = 256
+FINISHED_MAX: Final = 256
 """Ended questions to helpers that are remembered: what they still say counts as late and not
 as forged; the one that ended first is forgotten."""
 
@@ -74,7 +74,7 @@ class Probe(ABC):
         self._probes = probes
         self._context = probes.context
         self._reserved = reserved
-        probes.made = self.id = probes.made + 1
+        probes.last_id = self.id = probes.last_id + 1
         self.name = name
         self.address = address
         self.began = self._context.now
@@ -231,12 +231,12 @@ class ProbeTable:
     def __init__(self, context: Context, streams: Streams) -> None:
         self.context = context
         self.streams = streams
-        self.made = 0
+        self.last_id = 0
         """How many askings there have been."""
         self.waiting: dict[int, Probe] = {}
         """Those that have a timer, by their ids."""
         self._numbers: dict[int, Probe] = {}
-        self._over: LRUDict[int, None] = LRUDict()
+        self._finished: LRUDict[int, None] = LRUDict()
 
     def __len__(self) -> int:
         """How many numbers wait for an answer."""
@@ -244,27 +244,27 @@ class ProbeTable:
 
     def time(self, member: Member, token: Token) -> None:
         """Ping a member once for the application; completes with seconds or with an error."""
-        context, call = self.context, SimpleProbe(self, member.name, member.address)
+        context, probe = self.context, SimpleProbe(self, member.name, member.address)
 
         def done(has_answered: bool) -> None:
             if has_answered:
-                context.outbox.complete(token, context.now - call.began)
+                context.outbox.complete(token, context.now - probe.began)
             else:
                 text = f"{member.name} did not answer within {context.config.probe_timeout} s"
                 context.outbox.complete(token, error=PeerUnreachableError(text))
 
-        if call.number() is None:
+        if probe.number() is None:
             context.outbox.complete(
                 token, error=PeerUnreachableError("too many questions are open")
             )
         else:
-            call.start(done, context.config.probe_timeout, 1)
+            probe.start(done, context.config.probe_timeout, 1)
 
     def look_for(self, member: Member, token: Token) -> None:
         """Ask for a member that need not be in the table; completes with whether it answered."""
-        context, call = self.context, SimpleProbe(self, member.name, member.address)
-        call.dial(member, LOOK_FOR_SECONDS)
-        call.start(partial(context.outbox.complete, token), LOOK_FOR_SECONDS, LOOK_FOR_PINGS)
+        context, probe = self.context, SimpleProbe(self, member.name, member.address)
+        probe.dial(member, LOOK_FOR_SECONDS)
+        probe.start(partial(context.outbox.complete, token), LOOK_FOR_SECONDS, LOOK_FOR_PINGS)
 
     def draw(self, probe: Probe, reserved: int = 0) -> int | None:
         """A new number; None when no more than ``reserved`` places are left."""
@@ -286,7 +286,7 @@ class ProbeTable:
         if sequence == probe.sequence:
             probe.sequence = None
         else:
-            self._over.put(sequence, None, OVER_MAX)
+            self._finished.put(sequence, None, FINISHED_MAX)
 
     def on_ack(self, ack: Ack, source: Address) -> tuple[Address, bool] | None:
         """An ack arrived. Returns where its sender is reached and whether that member had our
@@ -300,11 +300,11 @@ class ProbeTable:
         self.release(ack.sequence)
         helper = probe.helpers.get(ack.sequence)
         if helper is not None:
-            source = context.recognise(source, helper.address)
+            source = context.learn_source(source, helper.address)
             probe.helper_answered(helper.name, ack)
             return source, False
         if probe.compares:  # other pings go where members may not be, to find that out
-            source = context.recognise(source, probe.address)
+            source = context.learn_source(source, probe.address)
         probe.answered(Way.DIRECT)
         return source, probe.compares and source == probe.address
 
@@ -315,12 +315,12 @@ class ProbeTable:
         context = self.context
         probe = self._numbers.get(nack.sequence)
         helper = None if probe is None else probe.helpers.get(nack.sequence)
-        if probe is None and nack.sequence in self._over:
+        if probe is None and nack.sequence in self._finished:
             context.counters.increment("nack_late")
         elif probe is None or helper is None or helper.name in probe.nacks:
             context.counters.increment("nack_unexpected")
         else:
-            probe.nacks[helper.name] = context.weighed(Evidence(nack.evidence))
+            probe.nacks[helper.name] = context.effective_evidence(Evidence(nack.evidence))
             probe.helper_failed(helper.name)
 
     def port_closed(self, address: Address) -> None:

@@ -7,7 +7,7 @@ from trio_gossip._model.events import MemberFailed
 from trio_gossip.codec.messages import Alive, BucketSums
 from trio_gossip.engine import OpenExchange
 from trio_gossip.engine._anti_entropy.join_batch import COMPARE_SECONDS, TOLD_SINGLY
-from trio_gossip.engine._turn.health import CERTAIN
+from trio_gossip.engine._turn.health import MEMBER_STREAK
 from trio_gossip.testing import Simulation
 from trio_gossip.testing.checkers.inside import context_of
 
@@ -43,7 +43,7 @@ def test_whom_no_datagrams_reach_is_told_by_stream():
     made = settled("a")
     learn(made, 40)
     for entry in made.engine._context.table:
-        for _ in range(CERTAIN):
+        for _ in range(MEMBER_STREAK):
             made.engine._context.paths.answered(entry.member.name, by_stream=True)
     made.clear()
     made.wait(2 * COMPARE_SECONDS)

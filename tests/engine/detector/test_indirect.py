@@ -26,7 +26,7 @@ from tests.engine.exchanging import record
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.failures import DialFailure
 from trio_gossip.codec.messages import Ack, Dead, IndirectPing, Nack, Ping, StreamAck, Suspect
-from trio_gossip.engine._probe import OVER_MAX
+from trio_gossip.engine._probe import FINISHED_MAX
 
 # -- doubts -----------------------------------------------------------------------------
 
@@ -154,7 +154,7 @@ def test_nacks_to_questions_that_nobody_is_to_answer_with_one_are_unexpected():
 def test_so_many_ended_questions_are_remembered():
     bench = watching("x", "a")
     sequences = []
-    for _ in range(OVER_MAX + 1):
+    for _ in range(FINISHED_MAX + 1):
         ping = look(bench)
         sequences.append(number_of(helpers_of(bench, ping.sequence)[0]))
         bench.receive("x", Ack(ping.sequence))

@@ -29,7 +29,7 @@ from trio_gossip.codec.messages import (
 )
 from trio_gossip.engine._detector.reachability import TRIALS_MAX
 from trio_gossip.engine._detector.responder import RELAYS_EACH_MAX
-from trio_gossip.engine._turn.health import USUAL, Paths
+from trio_gossip.engine._turn.health import CLUSTER_STREAK, Paths
 from trio_gossip.engine.outputs import Remark
 
 ELSEWHERE = Address("h-elsewhere", 7)
@@ -318,11 +318,11 @@ def test_an_answer_shows_from_where_a_member_speaks_and_no_stranger_can_say_so()
     context = bench.engine._context
     ping = look(bench)
     bench.receive(ELSEWHERE, Ack(ping.sequence ^ 1))
-    assert context.home(ELSEWHERE) == ELSEWHERE
+    assert context.advertised_address(ELSEWHERE) == ELSEWHERE
     bench.receive(ELSEWHERE, Ack(ping.sequence))
-    assert context.home(ELSEWHERE) == address_of("x")
+    assert context.advertised_address(ELSEWHERE) == address_of("x")
     bench.receive("a", alive("c", address=ELSEWHERE))
-    assert context.home(ELSEWHERE) == ELSEWHERE, "whoever tells an address has it"
+    assert context.advertised_address(ELSEWHERE) == ELSEWHERE, "whoever tells an address has it"
 
 
 def test_a_failed_member_is_back_once_it_answers_wherever_it_speaks_from():
@@ -409,7 +409,7 @@ def test_carried_gossip_counts_as_much_as_a_datagram_from_there(host):
 def test_where_all_have_answered_by_stream_datagrams_are_taken_to_reach_nobody():
     """In a large cluster it took minutes until each member had been asked twice."""
     paths = Paths()
-    for number in range(USUAL):
+    for number in range(CLUSTER_STREAK):
         assert not paths.may_lack_datagrams("unasked")
         paths.answered(f"m{number}", by_stream=True)
     assert paths.lacks_datagrams("unasked")

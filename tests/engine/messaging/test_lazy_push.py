@@ -185,7 +185,7 @@ def test_who_gives_nothing_leaves_places_and_requests_to_others():
     bench.receive("b", *(Announce("b", 1, number + 1, 10) for number in range(64)))
     bench.wait(5 * fetching.FETCH_SECONDS)
     assert {each.address for each in bench.opened()} == {address_of("b")}
-    assert bench.engine._components.requests.asked == fetching.WANTED_EACH_MAX
+    assert bench.engine._components.requests.in_flight == fetching.WANTED_EACH_MAX
     bench.receive("b", NEWS)
     assert bench.count("parcel_not_fetched") == 1
     bench.receive("c", NEWS)

@@ -162,7 +162,7 @@ def strangers_are_told_more(monkeypatch):
         for _ in range(5):
             self.outbox.packet(source, peer_name, message, piggyback=False)
 
-    monkeypatch.setattr(Context, "answer", more)
+    monkeypatch.setattr(Context, "reply", more)
     return "form stranger"
 
 

@@ -11,7 +11,7 @@ from trio_gossip._model.events import Reason
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Dead, Suspect
 from trio_gossip.engine._claims.origin import Origin
-from trio_gossip.engine.membership._records import STATE_BY_NUMBER, claim_of, says_the_same
+from trio_gossip.engine.membership._records import STATE_BY_NUMBER, claim_of, describes_same_process
 
 if TYPE_CHECKING:
     from trio_gossip._model.members import Member
@@ -94,7 +94,7 @@ class Merge:
             entry is not None
             and entry.proven == record.incarnation
             and entry.member.state is MemberState.ALIVE
-            and says_the_same(record, entry.member)
+            and describes_same_process(record, entry.member)
             and (entry.member.life != 0 or not record.life)
             and STATE_BY_NUMBER[record.state] is MemberState.ALIVE
             and entry is not context.me

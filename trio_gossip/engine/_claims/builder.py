@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Alive, Dead, Suspect
-from trio_gossip.engine.membership._records import claim_of, end_of
+from trio_gossip.engine.membership._records import claim_of, dead_claim
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -40,13 +40,13 @@ class ClaimBuilder:
             stone = context.table.tombstone(name, now=context.now)
             if stone is None:
                 return None
-            return end_of(name, stone.incarnation, stone.state, context.name)
+            return dead_claim(name, stone.incarnation, stone.state, context.name)
         state = entry.member.state
         if state is MemberState.ALIVE:
             return claim_of(entry.member)
         if state is MemberState.SUSPECT:
             return Suspect(entry.proven, name, context.name)
-        return end_of(name, entry.proven, state, context.name)
+        return dead_claim(name, entry.proven, state, context.name)
 
     def current_claim(self, name: str) -> Alive | Suspect | Dead | None:
         """The claim about a member; None when nothing is remembered of it."""
@@ -73,5 +73,5 @@ class ClaimBuilder:
         self, name: str, incarnation: int, state: MemberState, *, recent: bool
     ) -> Suspect | Dead:
         if recent or state is MemberState.LEFT:
-            return end_of(name, incarnation, state, self._context.name)
+            return dead_claim(name, incarnation, state, self._context.name)
         return Suspect(incarnation, name, self._context.name)

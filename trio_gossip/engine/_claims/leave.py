@@ -83,7 +83,7 @@ class Leaving:
         context.leaving = True
         self._tokens = [token]
         # The others would take the goodbye of a twin for that of the member that has the name.
-        peers = [] if context.is_twin else context.peers(TOLD_MAX)
+        peers = [] if context.is_duplicate else context.peers(TOLD_MAX)
         self._goodbyes = [Goodbye(self._probes, each.member, self._changed) for each in peers]
         mine = context.me.member
         context.table.replace(
@@ -91,7 +91,7 @@ class Leaving:
         )
         context.members_changed()
         context.queue.membership.discard(mine.name)
-        if not context.is_twin:
+        if not context.is_duplicate:
             goodbye = Dead(mine.incarnation, mine.name, mine.name)
             context.queue.urgent.put(mine.name, context.codec.encode(goodbye))
             context.wake_gossip()
@@ -128,4 +128,4 @@ class Leaving:
         """Another member tells us that it leaves."""
         goodbye = Dead(message.incarnation, message.name, message.name)
         self._claims.accusation(goodbye, Origin(Reason.GOODBYE, source))
-        self._context.answer(source, message.name, Ack(message.sequence))
+        self._context.reply(source, message.name, Ack(message.sequence))

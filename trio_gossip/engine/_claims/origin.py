@@ -48,7 +48,7 @@ class Origin:
     def answer(self, context: Context, peer_name: str | None, message: Message) -> None:
         """Send a message back to the source of the packet, if there is one."""
         if self.address is not None:
-            context.answer(self.address, peer_name, message)
+            context.reply(self.address, peer_name, message)
 
 
 OWN: Final = Origin(Reason.PROBE_FAILED)

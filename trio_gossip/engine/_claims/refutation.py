@@ -9,7 +9,11 @@ from typing import TYPE_CHECKING, Final
 from trio_gossip._model.events import NameConflict
 from trio_gossip._model.members import Member, MemberState
 from trio_gossip._util.lru import LRUDict
-from trio_gossip.engine.membership._records import is_another_life, says_the_same, with_state
+from trio_gossip.engine.membership._records import (
+    describes_same_process,
+    is_different_process,
+    with_state,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -98,7 +102,7 @@ class Refutation:
             or claim.incarnation < mine.incarnation
         ):
             return
-        if claim.incarnation == mine.incarnation and says_the_same(claim, mine):
+        if claim.incarnation == mine.incarnation and describes_same_process(claim, mine):
             return
         # A former life of this name with as high an incarnation must be outbid, or nobody believes
         # this one. The members that hold the other address find out whether it was a former life or
@@ -107,7 +111,7 @@ class Refutation:
         if context.now >= self._next_bid and self.bid(claim.incarnation + 1):
             self._next_bid = context.now + context.config.gossip_interval
             context.counters.increment("refuted")
-            if is_another_life(claim, mine):  # which may have numbered its broadcasts further
+            if is_different_process(claim, mine):  # which may have numbered its broadcasts further
                 context.epoch = context.me.member.incarnation
 
     def bid(self, incarnation: int) -> bool:
@@ -144,7 +148,7 @@ class Refutation:
             return
         other = message.other if message.holder == mine.address else message.holder
         if other != mine.address:
-            context.is_twin = message.holder != mine.address
+            context.is_duplicate = message.holder != mine.address
             self.report(mine, other, message.holder)
 
     def met(self, address: Address) -> None:

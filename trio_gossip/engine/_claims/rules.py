@@ -19,8 +19,8 @@ from trio_gossip.engine._claims.revival import RevivalCheck
 from trio_gossip.engine.membership._records import (
     claim_of,
     claimed_member,
-    is_another_life,
-    says_the_same,
+    describes_same_process,
+    is_different_process,
     with_state,
 )
 from trio_gossip.engine.membership._transitions import Verdict, verdict_on
@@ -147,10 +147,12 @@ class Claims:
         news = entry.proven > claim.incarnation or held.state is not MemberState.ALIVE
         if held.state is MemberState.FAILED or (news and origin.address == claim.address):
             self.revival.on_stale_claim(claim, held.address, origin)
-        contradicts = claim.incarnation == held.incarnation and not says_the_same(claim, held)
+        contradicts = claim.incarnation == held.incarnation and not describes_same_process(
+            claim, held
+        )
         if contradicts and held.is_active and context.spend_answer():
             # After a restart at once it may be ours that is of the life before.
-            ours = (claim_of(held),) if is_another_life(claim, held) else ()
+            ours = (claim_of(held),) if is_different_process(claim, held) else ()
             context.outbox.packet(held.address, held.name, claim, *ours, piggyback=False)
 
     def _newcomer(self, claim: Alive, origin: Origin) -> None:
@@ -272,7 +274,7 @@ class Claims:
         accuser = context.table.get(claim.accuser)
         self.fail(claim, Reason.REPORTED)
         if is_sudden and accuser is not None and accuser.member.address == origin.address:
-            context.is_told_to_all(claim.name)
+            context.skip_eager_copies(claim.name)
 
     def fail(self, claim: Dead, reason: Reason) -> None:
         """A member has failed: others say so, or the time of a suspect is over."""

@@ -16,7 +16,7 @@ from trio_gossip._model.events import (
 )
 from trio_gossip._model.members import MemberState
 from trio_gossip.engine._claims.policy import Grounds
-from trio_gossip.engine.membership._records import is_another_life, with_state
+from trio_gossip.engine.membership._records import is_different_process, with_state
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -144,7 +144,7 @@ class TableWriter:
 
     def _goes_on(self, before: Member, member: Member, reason: Reason, grounds: Grounds) -> None:
         """Tell the application what is new of a member that was active and is alive."""
-        if is_another_life(member, before):
+        if is_different_process(member, before):
             ended = with_state(before, MemberState.FAILED, before.incarnation)
             self._notify(MemberFailed, ended, Reason.RESTARTED, grounds)
             self._notify(MemberJoined, member, reason)

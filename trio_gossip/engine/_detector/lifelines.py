@@ -249,7 +249,7 @@ class Lifelines:
         elif (
             entry is None
             or not entry.member.is_active
-            or not (exchange.names or context.speaks_from(entry.member, exchange.address.host))
+            or not (exchange.names or context.sends_from(entry.member, exchange.address.host))
         ):
             self._streams.refuse(exchange, RefusalReason.NOT_ADMITTED, "not known here")
         elif not self._has_room(frame.source):
@@ -264,7 +264,7 @@ class Lifelines:
             exchange.session = line
             exchange.peer_name = frame.source
             self._streams.send(exchange, LineHeld())
-            self._streams.rest(exchange, CLEANING_IDLE)
+            self._streams.keep_idle(exchange, CLEANING_IDLE)
 
     def _has_room(self, name: str) -> bool:
         """Whether there is a place for a member. Where all are taken, a member that is nearer
@@ -293,7 +293,7 @@ class Lifelines:
         """The other end is held, and from now on nothing is sent; or it is let go on purpose."""
         if isinstance(frame, LineHeld) and not line.is_held:
             line.since = self._context.now
-            self._streams.rest(exchange, self._context.config.lifeline_idle)
+            self._streams.keep_idle(exchange, self._context.config.lifeline_idle)
         elif isinstance(frame, LineReleased) and line.is_held:
             self._streams.close(exchange)
             self.over(line, PAUSE_MIN)

@@ -79,7 +79,7 @@ class Probing(Probe):
     def judge_network(self, *, lost: bool) -> None:
         """Of a suspect there may be no answer at all: its silence says nothing of the network."""
         if self.target.state is MemberState.ALIVE:
-            self._context.probed(lost=lost)
+            self._context.record_probe(lost=lost)
 
 
 class ProbeRound(Probing):
@@ -204,7 +204,7 @@ class ProbeRound(Probing):
             self._policy()
 
     def stream_failed(self, found: Evidence) -> None:
-        self.own = max(self.own, self._context.weighed(found))
+        self.own = max(self.own, self._context.effective_evidence(found))
         if self.is_clear:
             self._policy()
 
@@ -241,7 +241,7 @@ class ProbeRound(Probing):
         """
         context = self._context
         if self.is_stalled:
-            self.own = context.weighed(Evidence.STALLED)
+            self.own = context.effective_evidence(Evidence.STALLED)
         if self.nacks:
             context.guard.heard()
             if self._have_all_failed:

@@ -163,8 +163,8 @@ class Reach:
     @property
     def _wanted(self) -> int:
         """Members that have to find the same."""
-        table, is_afar = self._context.table, self._context.is_afar
-        afar = (each for each in table if each.member.is_active and is_afar(each.member.address))
+        table, is_remote = self._context.table, self._context.is_remote
+        afar = (each for each in table if each.member.is_active and is_remote(each.member.address))
         return len([*islice(afar, WITNESSES)]) or min(WITNESSES, table.active - 1)
 
     def _afar(self, count: int) -> Sequence[Entry]:
@@ -173,7 +173,7 @@ class Reach:
 
         def wanted(entry: Entry) -> bool:
             member = entry.member
-            return member.state is MemberState.ALIVE and context.is_afar(member.address)
+            return member.state is MemberState.ALIVE and context.is_remote(member.address)
 
         return context.table.pick(count, wanted, context.rng)
 
@@ -213,13 +213,13 @@ class Reach:
 
     def _do_streams_come(self, wanted: int) -> bool | None:
         """Whether others can open streams to us; None if that is not known."""
-        is_called = self._streams.is_called(self._recent)
+        is_called = self._streams.had_inbound(self._recent)
         found = [trial.streams is not False for trial in self._round.found.values()]
         if is_called or found or self._was_held:  # else nothing is new
             tried = _agreed(found, wanted)
             # A call may come to another address of ours than the one that was tried.
             self._streams_come = (is_called or None) if tried is None else tried
-        self._was_held = self._streams.is_held or (self._was_held and not found)
+        self._was_held = self._streams.has_inbound or (self._was_held and not found)
         return self._streams_come
 
     def _do_datagrams_pass(self, wanted: int) -> bool | None:
@@ -228,14 +228,14 @@ class Reach:
         by_stream = [
             context.paths.lacks_datagrams(name)
             for name in context.paths.latest(CALLERS_MAX)
-            if (entry := context.table.get(name)) and context.is_afar(entry.member.address)
+            if (entry := context.table.get(name)) and context.is_remote(entry.member.address)
         ]
         if len(by_stream) >= wanted and all(by_stream):
             return False
         since = self._recent
         callers = [source for at, source in self._pinged.values() if at > since]
         # A call from our own host says how others reach us only if there are no other hosts.
-        if any(map(context.is_afar, callers)) or (callers and not self._afar(1)):
+        if any(map(context.is_remote, callers)) or (callers and not self._afar(1)):
             return True
         return _agreed([trial.datagrams for trial in self._round.found.values()], wanted)
 
@@ -339,7 +339,7 @@ class Witness:
         """
         context = self._context
         entry = context.table.get(request.target)
-        source = context.heard_at
+        source = context.raw_source
         longest = Ack(request.sequence, pack_trial(Trial(False, False, source)))
         if (
             source is None

@@ -134,7 +134,7 @@ class PingResponder:
         if message.target != context.name:
             context.counters.increment("ping_for_another")
             return
-        context.is_twin = False
+        context.is_duplicate = False
         asker = context.table.get(message.source)
         reply_to = message.reply_to
         to = source if reply_to is None or not context.table.knows_address(reply_to) else reply_to
@@ -145,9 +145,9 @@ class PingResponder:
             # here for as long as its tombstone lasts.
             held = self._known.claim_to_refute(message.source)
             if held is not None:
-                context.answer(to, message.source, held)
+                context.reply(to, message.source, held)
         summary, explanation = self._anti_entropy.answer(message, to)
-        context.answer(to, message.source, Ack(message.sequence, summary=summary), explanation)
+        context.reply(to, message.source, Ack(message.sequence, summary=summary), explanation)
 
     def request(self, message: IndirectPing, source: Address) -> None:
         """A member asks us to ping a third one: only one that we know, at its own address.
@@ -175,7 +175,7 @@ class PingResponder:
         if entry is None or entry.member.address != message.address:
             context.counters.increment("relay_elsewhere")
             if message.want_nack:
-                context.answer(requester, message.source, Nack(message.sequence))
+                context.reply(requester, message.source, Nack(message.sequence))
             return
         # The requester must have the nack before its round ends; memberlist's relay waits its
         # own whole probe timeout, which at the defaults is always too late.
@@ -217,7 +217,7 @@ class PingResponder:
             if found is Evidence.SILENT and self._lifelines.has_ended(name):
                 found = Evidence.REFUSED  # the last word of its host
             self._said.put(name, context.now, SAID_MAX)
-            reply = Nack(request.sequence, int(context.weighed(found)))
+            reply = Nack(request.sequence, int(context.effective_evidence(found)))
         if found is None or request.want_nack:
             context.outbox.packet(
                 to, request.source, reply, piggyback=context.table.knows_address(to)

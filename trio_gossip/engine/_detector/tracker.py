@@ -12,7 +12,7 @@ from trio_gossip._model.members import INCARNATION_JUMP_MAX, MemberState
 from trio_gossip.codec.messages import Dead, Suspect
 from trio_gossip.engine._claims.origin import OWN
 from trio_gossip.engine._claims.policy import SuspicionPolicy
-from trio_gossip.engine._context import TOLD_AT_ONCE
+from trio_gossip.engine._context import DIRECT_NOTIFY_MAX
 from trio_gossip.engine._detector.reprobe import Reprobe
 from trio_gossip.engine._detector.suspicion import CONFIRMATIONS, GradedSuspicion, Stage
 from trio_gossip.engine.membership._records import STATE_BY_NUMBER, with_state
@@ -143,10 +143,10 @@ class SuspicionTracker(SuspicionPolicy):
         suspicion.probed = min(suspicion.probed, began)
         verdict = Dead(member.incarnation, member.name, context.name)
         self._claims.fail(verdict, Reason.ENDED)
-        for peer in context.peers(TOLD_AT_ONCE):
+        for peer in context.peers(DIRECT_NOTIFY_MAX):
             address, name = peer.member.address, peer.member.name
             context.outbox.packet(address, name, accusation, verdict, piggyback=False)
-        context.is_told_to_all(member.name)
+        context.skip_eager_copies(member.name)
 
     def _suspicion(
         self, entry: Entry, incarnation: int, found: dict[str, Evidence], age: float = 0.0

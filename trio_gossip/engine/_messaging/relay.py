@@ -45,7 +45,7 @@ class Relay:
     def received(self, payload: bytes) -> None:
         """Queue a payload from the present packet for gossip, if it is new."""
         context = self._context
-        source = context.told_by()
+        source = context.sender_name()
         if source is None:  # it may come from another cluster that still knows this address
             context.counters.increment("relay_of_stranger")
             return

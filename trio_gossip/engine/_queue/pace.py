@@ -43,7 +43,7 @@ def push_pull_scale(n: int) -> int:
     return math.ceil(math.log2(n) - 5) + 1
 
 
-FEW: Final = 3
+TINY_CLUSTER: Final = 3
 """Members of which one may have told us what another one said, and nobody else is there."""
 
 OVERTAKING_ROUNDS: Final = 5
@@ -107,11 +107,13 @@ def pace_for(config: Config, n: int, *, lossy: bool = False) -> Pace:
     """
     copies = retransmit_limit(config.retransmit_mult, n)
     if not config.eager_copies:
-        return _pace(copies, 0, (0.0,), config.gossip_interval, config.gossip_nodes, n > FEW)
+        return _pace(
+            copies, 0, (0.0,), config.gossip_interval, config.gossip_nodes, n > TINY_CLUSTER
+        )
     copies = max(copies, config.transmit_floor, config.lossy_transmit_floor if lossy else 0)
     eager = max(0, min(config.eager_copies, copies // 2, n - 1))
     return _pace(
-        copies, eager, config.cold_gaps, config.cold_interval, config.cold_packets, n > FEW
+        copies, eager, config.cold_gaps, config.cold_interval, config.cold_packets, n > TINY_CLUSTER
     )
 
 

@@ -80,6 +80,6 @@ class StallClock:
         self.stalled += late
         return now - self._offset, late
 
-    def outside(self, time: float) -> float:
+    def to_driver_time(self, time: float) -> float:
         """Engine time as the driver's time."""
         return time + self._offset

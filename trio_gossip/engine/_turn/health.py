@@ -145,7 +145,7 @@ class Losses:
         return self.share > LOSSY
 
 
-CERTAIN: Final = 2
+MEMBER_STREAK: Final = 2
 """So many probes in a row of a member were answered by stream alone, and no datagrams are taken to
 pass: a single one may have lost its own."""
 
@@ -154,7 +154,7 @@ PATHS_MAX: Final = 4096
 is forgotten: datagrams are taken to pass until its next answers."""
 
 
-USUAL: Final = 8
+CLUSTER_STREAK: Final = 8
 """So many answers in a row, of whatever members, came by stream alone, and datagrams are taken to
 reach nobody, but for members that have answered one."""
 
@@ -162,28 +162,28 @@ reach nobody, but for members that have answered one."""
 class Paths:
     """On which ways members answer our probes: by datagram, or by stream alone."""
 
-    __slots__ = ("_by_stream", "_row")
+    __slots__ = ("_by_stream", "_streak")
 
     def __init__(self) -> None:
         self._by_stream: LRUDict[str, int] = LRUDict()
         """How many of the last answers of a member came by stream, since one came by datagram."""
-        self._row = 0
+        self._streak = 0
         """The same for all together."""
 
     def answered(self, name: str, *, by_stream: bool) -> None:
         """A member has answered a probe."""
         before = self._by_stream.get(name, 0)
         self._by_stream.put(name, before + 1 if by_stream else 0, PATHS_MAX)
-        self._row = self._row + 1 if by_stream else 0
+        self._streak = self._streak + 1 if by_stream else 0
 
     def may_lack_datagrams(self, name: str) -> bool:
         """True when the last probe was answered by stream alone: perhaps no datagrams pass."""
-        return self._by_stream.get(name, self._row // USUAL) > 0
+        return self._by_stream.get(name, self._streak // CLUSTER_STREAK) > 0
 
     def lacks_datagrams(self, name: str) -> bool:
         """True when that is certain."""
-        enough = 1 if self._row >= USUAL else CERTAIN
-        return self._by_stream.get(name, self._row // USUAL) >= enough
+        enough = 1 if self._streak >= CLUSTER_STREAK else MEMBER_STREAK
+        return self._by_stream.get(name, self._streak // CLUSTER_STREAK) >= enough
 
     def latest(self, count: int) -> Iterable[str]:
         """The members that answered last, the latest first."""

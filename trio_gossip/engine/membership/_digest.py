@@ -116,7 +116,7 @@ class Tally:
         self.buckets[bucket] = (self.buckets[bucket] + difference) & BUCKET_MASK
 
 
-class Unsummed(Tally):
+class DigestlessTally(Tally):
     """Of a table that no peer compares by its sums: they stay 0."""
 
     __slots__ = ()

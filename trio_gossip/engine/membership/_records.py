@@ -31,24 +31,29 @@ def claimed_member(claim: Alive) -> Member:
     )
 
 
-def claim_of(said: Record | Member) -> Alive:
+def claim_of(source: Record | Member) -> Alive:
     """A member, or a record of one, as the alive message that it makes of itself."""
     return Alive(
-        said.incarnation, said.name, said.address, said.meta, said.versions, life=said.life
+        source.incarnation,
+        source.name,
+        source.address,
+        source.meta,
+        source.versions,
+        life=source.life,
     )
 
 
-def says_the_same(claim: Alive | Record | Member, member: Member) -> bool:
+def describes_same_process(claim: Alive | Record | Member, member: Member) -> bool:
     """True when both describe one process: all that a member says of itself but its incarnation."""
     return (
         claim.address == member.address
         and claim.meta == member.meta
         and claim.versions == member.versions
-        and not is_another_life(claim, member)
+        and not is_different_process(claim, member)
     )
 
 
-def is_another_life(claim: Alive | Record | Member, member: Member) -> bool:
+def is_different_process(claim: Alive | Record | Member, member: Member) -> bool:
     """True when the two are known to be different processes of one name."""
     return claim.life != member.life and bool(claim.life and member.life)
 
@@ -66,9 +71,9 @@ def with_state(member: Member, state: MemberState, incarnation: int) -> Member:
     )
 
 
-def end_of(name: str, incarnation: int, state: MemberState, teller: str) -> Dead:
+def dead_claim(name: str, incarnation: int, state: MemberState, reporter: str) -> Dead:
     """How a member ended: in its own words if it left, else in those of ``teller``."""
-    return Dead(incarnation, name, name if state is MemberState.LEFT else teller)
+    return Dead(incarnation, name, name if state is MemberState.LEFT else reporter)
 
 
 def record_of(member: Member) -> Record:
