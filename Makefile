@@ -1,4 +1,4 @@
-# Every target makes what it needs: `make test` and `make demo` work on a fresh clone.
+# Every target installs its own dependencies, so `make test` and `make demo` work on a fresh clone.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
@@ -7,12 +7,12 @@ LINT_STAMP := $(VENV)/.installed-lint
 SERVERS_STAMP := $(VENV)/.installed-servers
 DOCS_STAMP := $(VENV)/.installed-docs
 FUZZ_STAMP := $(VENV)/.installed-fuzz
-# For two cores. Tests have a third worker, since some wait for processes. Override with JOBS=8.
+# Defaults for two cores, plus a third test worker because some tests only wait. Override: JOBS=8.
 TESTERS := $(or $(JOBS),3)
 JOBS ?= 2
-# Each worker takes a piece of the suite, so that not all of them wait at the same time.
+# Workers start in different parts of the suite, so that they do not all wait at the same time.
 PYTEST := $(BIN)/python -m pytest -q -n $(TESTERS) --dist worksteal
-# A test that never ends is named and fails, after so many seconds; the longest take two minutes.
+# Report and fail a hung test after 1200 seconds. The longest tests take two minutes.
 HANGS := -o faulthandler_timeout=1200 -o faulthandler_exit_on_timeout=true
 SEEDS ?= 1000
 MINUTES ?= 10
@@ -20,22 +20,22 @@ MINUTES ?= 10
 .PHONY: help demo test test-long test-all peers seeds soak mutants fuzz lint format cover bench docs clean
 
 help:
-	@echo "make demo    three agents on loopback: one dies, returns, one leaves"
-	@echo "make test    the quick tests (under three minutes on two cores)"
-	@echo "make test-long the tests marked long, real servers included (about 15 minutes)"
-	@echo "make test-all  the quick and the long tests in one run"
-	@echo "make peers   members in Go and Prometheus on loopback, fetched if they are missing (Debian)"
-	@echo "make seeds   $(SEEDS) seeds of simulated clusters with faults (SEEDS=n)"
-	@echo "make soak    fresh seeds for $(MINUTES) minutes; failing ones are shrunk (MINUTES=n)"
-	@echo "make mutants which planted bugs of the protocol the tests notice"
-	@echo "make fuzz    every parser under atheris for $(MINUTES) minutes (MINUTES=n, RUNS=n, TARGET=name)"
-	@echo "make lint    ruff, mypy --strict, pyright"
-	@echo "make cover   tests with branch coverage and its limits"
-	@echo "make bench   every benchmark, a few minutes"
-	@echo "make docs    the documentation, into docs/_build/html"
+	@echo "make demo       run three local agents through a crash, a restart and a leave"
+	@echo "make test       run the quick tests (under three minutes on two cores)"
+	@echo "make test-long  run the tests marked long, including real web servers (about 15 minutes)"
+	@echo "make test-all   run the quick and the long tests together"
+	@echo "make peers      test against Go members and Prometheus, installing them if needed (Debian)"
+	@echo "make seeds      simulate $(SEEDS) clusters with random faults (SEEDS=n)"
+	@echo "make soak       simulate new seeds for $(MINUTES) minutes, and shrink any failures (MINUTES=n)"
+	@echo "make mutants    report which injected protocol bugs the tests catch (mutation testing)"
+	@echo "make fuzz       fuzz every parser with atheris for $(MINUTES) minutes (MINUTES=n, RUNS=n, TARGET=name)"
+	@echo "make lint       run ruff, mypy --strict and pyright"
+	@echo "make cover      run the tests with branch coverage, and enforce its thresholds"
+	@echo "make bench      run every benchmark (a few minutes)"
+	@echo "make docs       build the manual in docs/_build/html"
 
 $(VENV)/bin/python:
-	$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "trio-gossip needs Python 3.11 or later; say make PYTHON=/path/to/python3.11")'
+	$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "trio-gossip needs Python 3.11 or later; run make PYTHON=/path/to/python3.11")'
 	$(PYTHON) -m venv $(VENV)
 
 $(STAMP): pyproject.toml constraints.txt | $(VENV)/bin/python
@@ -62,7 +62,7 @@ $(FUZZ_STAMP): $(STAMP)
 demo: $(STAMP)
 	$(BIN)/trio-gossip demo
 
-# Where Python may not keep what it compiled, each program that a test starts compiles all anew.
+# Allow bytecode caching. Without it, every subprocess that a test starts recompiles all modules.
 test test-long test-all: export PYTHONDONTWRITEBYTECODE =
 
 # Lists the tests that took over a second, as candidates for the mark `long`, without failing.

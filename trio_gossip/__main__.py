@@ -1,4 +1,4 @@
-"""``python -m trio_gossip`` is the command ``trio-gossip``."""
+"""Entry point for ``python -m trio_gossip``, which is equivalent to ``trio-gossip``."""
 
 from __future__ import annotations
 

@@ -130,7 +130,7 @@ def test_the_first_line_tells_what_is_bound_and_what_others_are_told():
     found = started_record(BOB, bound="0.0.0.0:7001", **about)
     told = {"member": BOB_RECORD, "address": "0.0.0.0:7001"}
     assert found == {"event": "started", **told, **about}
-    assert "listens at 0.0.0.0:7001 (others are told 127.0.0.1:7001)" in line(found)
+    assert "listening on 0.0.0.0:7001 (advertised as 127.0.0.1:7001)" in line(found)
 
 
 TEXTS = [
@@ -143,10 +143,10 @@ TEXTS = [
     (MessageReceived("ann", b"hi", Delivery.DATAGRAM), "ann (by datagram): hi"),
     (MessageReceived("", b"now", name="deploy"), "deploy: now"),
     (MessageReceived("ann", b"\x1b[2J one\ntwo\rthree"), r"\x1b[2J one\ntwo\rthree"),
-    (NameConflict(BOB, Address("h", 1)), "bob is claimed at 127.0.0.1:7001 and at h:1"),
+    (NameConflict(BOB, Address("h", 1)), "the name bob is used at both 127.0.0.1:7001 and h:1"),
     (Lagged(3), "3 events were dropped"),
     (JoinResult("s:1", ADDRESS, 4), "through s:1, which knows 4 members"),
-    (JoinResult("s:1", error=OSError("refused")), "not through s:1: refused"),
+    (JoinResult("s:1", error=OSError("refused")), "could not join through s:1: refused"),
 ]
 
 

@@ -58,7 +58,7 @@ def test_what_does_not_fit_is_counted_where_it_is_missing(pipe):
     found += read_until(reader, b"after\n")
     number = 0
     for line in found[:-1]:
-        missing = re.fullmatch(rb"trio-gossip: (\d+) lines are missing here: .+\n", line)
+        missing = re.fullmatch(rb"trio-gossip: (\d+) lines were dropped here: .+\n", line)
         assert missing or line == LINES[number]
         number += int(missing[1]) if missing else 1
     assert number == len(LINES)

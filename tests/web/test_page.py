@@ -85,10 +85,10 @@ async def test_a_member_that_is_cut_off_is_alive_and_not_ready(gossip_network):
         gossip_network.partition({"a"}, {"b", "c"})
         await gossip_network.run_for(60)
         assert (await ask(app, "/livez"))[0] == 200
-        assert (await ask(app, "/readyz"))[::2] == (503, "nobody answers it\n")
+        assert (await ask(app, "/readyz"))[::2] == (503, "this member is isolated\n")
         assert json.loads((await ask(app, "/members"))[2])["trouble"]["kind"] == "cut off"
         await a.leave()
-        assert (await ask(app, "/readyz"))[::2] == (503, "it has left\n")
+        assert (await ask(app, "/readyz"))[::2] == (503, "this member has left\n")
 
 
 async def test_pages_of_other_sites_read_nothing(gossip_network):
@@ -184,7 +184,7 @@ async def test_the_stream_tells_events_and_changes_of_state(gossip_network):
             await until(b": still here")
             site._streams = STREAMS_MAX
             nursery.start_soon(site.stream, receive, send)
-            await until(b"others read it already")
+            await until(b"too many stream clients")
             site._streams = 1
             gone.set()
         assert site._streams == 0
@@ -194,7 +194,7 @@ async def test_the_stream_tells_events_and_changes_of_state(gossip_network):
     ("address", "text"),
     [
         ("0.0.0.0:0", "set TRIO_GOSSIP_HTTP_TOKEN to a secret of 16 characters"),
-        ("somewhere:0", "give the address of an interface, and no name"),
+        ("somewhere:0", "use the IP address of an interface, not a host name"),
     ],
 )
 def test_nothing_is_opened_to_other_machines_by_mistake(address, text):
@@ -256,7 +256,7 @@ async def test_a_person_sees_who_comes_who_dies_and_whether_the_agent_answers(br
         assert browser.problems == []
         browser.value("wait = setTimeout, setTimeout = (action) => wait(action, 50), 0")
         a.process.kill()
-        await shown("The member has not answered", "#gone")
+        await shown("The member has not responded", "#gone")
         assert browser.value("document.body.className") == "stale"
     # A proxy answers for it. A browser by itself would never ask again after that.
     port = int(page.strip("/").rpartition(":")[2])
@@ -306,7 +306,7 @@ async def test_a_person_on_call_sees_who_died_and_that_the_member_is_cut_off(bro
             await value(
                 "find('group').value = 'zone'; find('group').dispatchEvent(new Event('change'))"
             )
-            await shown("zone=x: 2 of 2 are here", "#rows")
+            await shown("zone=x: 2 of 2 active", "#rows")
             monkeypatch.setattr("trio_gossip.engine._turn.health.Guard.isolated", True)
             members[0]._driver.publish(ContactLost())
             await shown("is cut off: nobody answers", "#trouble")

@@ -77,8 +77,8 @@ async def rest(stream):
         (GET.replace(b"here", UPGRADE % b"h2c") % b"a", b"200", b"GET /a "),
         (GET.replace(b"here", UPGRADE % b"websocket") % b"a" + b"x", b"200", b"GET /a "),
         (GET % b"a" + GET % b"b", b"200", b"GET /a "),
-        (b"hello\r\n\r\n" + b"a" * 10**7, b"400", b"this is no request of HTTP/1.1\n"),
-        (GET % (b"a" * 200_000), b"431", b"this is no request of HTTP/1.1\n"),
+        (b"hello\r\n\r\n" + b"a" * 10**7, b"400", b"malformed HTTP/1.1 request\n"),
+        (GET % (b"a" * 200_000), b"431", b"malformed HTTP/1.1 request\n"),
     ],
 )
 async def test_each_client_gets_an_answer(said, status, body, monkeypatch, caplog):
@@ -97,7 +97,7 @@ async def test_an_error_ends_its_own_connection_and_is_told_once(caplog):
         for _ in range(3):
             assert await rest(await connect(GET % b"broken")) == b""
         assert b"GET /a " in await rest(await connect(GET % b"a"))
-        assert caplog.text.count("a request to the web address failed") == 1
+        assert caplog.text.count("an HTTP request failed") == 1
         await watching.send_eof()
         assert (await rest(watching)).endswith(b"5\r\nhello\r\n")
 
@@ -113,8 +113,8 @@ async def test_after_an_error_of_its_own_it_goes_on(monkeypatch, caplog):
     monkeypatch.setattr(trio.SocketListener, "accept", faulty)
     async with serving() as connect:
         assert b"GET /a " in await rest(await connect(GET % b"a"))
-    assert "the web server begins anew after an error" in caplog.text
-    assert "idle clients of the web address are disconnected: none left" in caplog.text
+    assert "restarting the web server after an error" in caplog.text
+    assert "disconnecting idle HTTP clients: none left" in caplog.text
 
 
 @pytest.mark.long
@@ -127,7 +127,7 @@ async def test_a_crowd_of_idle_clients_is_in_nobodys_way(monkeypatch, caplog):
         assert b"GET /a " in await rest(await connect(GET % b"a"))
         for stream in crowd[:-CONNECTIONS_MAX]:
             assert await rest(stream) == b""  # they had to go
-        assert caplog.text.count("idle clients of the web address are disconnected") == 1
+        assert caplog.text.count("disconnecting idle HTTP clients") == 1
         await watching.send_eof()
         assert b"hello" in await rest(watching)
 

@@ -32,7 +32,7 @@ async def test_who_finds_the_address_taken_serves_the_page_once_it_is_free(gossi
     http = "{}:{}".format(*taken.getsockname())
     async with gossip_network.clusters("a", cluster="shop") as (a,), serve_page(a, http) as page:
         assert page == f"http://{http}/"
-        assert f"{http} is taken" in caplog.text
+        assert f"{http} is in use" in caplog.text
         await gossip_network.run_for(2 * BIND_RETRY_SECONDS)
         taken.close()
         await gossip_network.run_for(BIND_RETRY_SECONDS)
@@ -60,7 +60,7 @@ async def test_a_member_in_one_call_has_it_too(page):
 def test_threads_have_it_too(page):
     with start_member("a", HERE, http=HERE) as a:
         assert trio.run(read, page(), "members")["local"] == "a"
-        with pytest.raises(TypeError, match="give http="):
+        with pytest.raises(TypeError, match="pass http="):
             trio.run(serve_page(a, HERE).__aenter__)
 
 
@@ -77,7 +77,7 @@ def test_asyncio_has_it_too(page):
     ("http", "error", "text"),
     [
         ("0.0.0.0:0", ValueError, "set TRIO_GOSSIP_HTTP_TOKEN"),
-        ("somewhere", ValueError, "somewhere:7980: give the address of an interface"),
+        ("somewhere", ValueError, "somewhere:7980: use the IP address of an interface"),
         (8080, TypeError, "an address must be a string like 'HOST:PORT', not 8080"),
         ("[::1%none]:0", OSError, "::1%none"),
     ],
@@ -93,6 +93,6 @@ async def test_without_the_extra_the_error_says_what_to_install(monkeypatch):
     for name in [each for each in sys.modules if each.startswith("trio_gossip.web")]:
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "h11", None)
-    with pytest.raises(ModuleNotFoundError, match=r"h11 is not installed: .* the extra web"):
+    with pytest.raises(ModuleNotFoundError, match=r"h11 is not installed: .* the 'web' extra"):
         async with open_member("a", HERE, http=HERE):
             raise AssertionError("it went on")

@@ -1,4 +1,4 @@
-"""Handles the requests that arrive at a member's control socket."""
+"""Request handlers for a member's control socket."""
 
 from __future__ import annotations
 
@@ -48,13 +48,15 @@ if TYPE_CHECKING:
     from trio_gossip.services._keys.report import KeyReport
 
 KEYS_SHOWN_MAX: Final = 16
-"""Ids of keys of one member that an answer has; of more, the first ones. A ring has eight."""
+"""Maximum number of key IDs reported per member; the rest are omitted. A keyring holds eight
+keys.
+"""
 
 MONITORS_MAX: Final = 16
-"""Commands that follow the events of an agent at once; a further one is refused."""
+"""Maximum number of concurrent ``monitor`` commands per member. Further commands are refused."""
 
 _NAME_CHARACTERS: Final = 40
-"""So much of an unknown request is repeated in the answer."""
+"""Number of characters of an unknown command that the error message repeats."""
 
 logger = logging.getLogger("trio_gossip.control")
 
@@ -64,27 +66,28 @@ class Credentials(Protocol):
 
     @property
     def keyring(self) -> object:
-        """The keys; None if traffic is not sealed."""
+        """Return the keyring, or None if traffic is not encrypted with keys."""
         ...
 
     def describe(self) -> dict[str, Any]:
-        """Report what is enabled."""
+        """Return the enabled security features, for ``info``."""
         ...
 
     async def reload(self) -> datetime:
-        """Read the certificates again and return their expiry, or raise ``BadInputError``."""
+        """Reload the certificates and return their expiry time, or raise ``BadInputError``."""
         ...
 
 
 class Control:
-    """Answers the requests that come to the control socket of one member.
+    """The control service of one member, which maps requests to calls of its ``Cluster``.
 
     Args:
-        places: where it listens.
-        cluster: what is asked about.
-        security: its keys and certificates.
-        stop: ends the process at ``leave``. Without it the member leaves and the process goes on.
-        about: more to tell in ``info``.
+        locations: The sockets to serve.
+        cluster: The member.
+        security: The member's keys and certificates.
+        stop: Ends the agent's process on ``leave``. If None, the member leaves and the process
+            keeps running.
+        about: Additional fields for ``info``.
     """
 
     def __init__(
@@ -107,11 +110,11 @@ class Control:
         self._server = ControlServer(locations, self._respond)
 
     async def run(self) -> None:
-        """Serve until :meth:`left` or a cancellation."""
+        """Serve until :meth:`left` is called or the task is cancelled."""
         await self._server.run()
 
     def left(self, acked: int) -> None:
-        """Report how many members acknowledged the goodbye, and stop serving."""
+        """Report how many members acknowledged the leave, and stop serving."""
         self._acked = acked
         self._left.set()
         self._server.end()
@@ -119,7 +122,7 @@ class Control:
     async def _respond(
         self, command: str, arguments: list[Any]
     ) -> Iterable[Row] | StreamedResponse:
-        """Handle a request. A program's errors name its arguments, not the agent's options."""
+        """Handle a request. In a program, reword errors to name arguments instead of options."""
         try:
             return await self._dispatch(command, arguments)
         except RequestError as error:
@@ -137,12 +140,14 @@ class Control:
                 case "members", ["gone"]:
                     return self._members()
                 case "forget", [str(name)]:
-                    logger.info("asked to forget %s through the control socket", visible(name))
+                    logger.info("control socket request: forget %s", visible(name))
                     return list((await self._cluster.forget(name)).items())
                 case "join", [*seeds] if seeds and all(isinstance(each, str) for each in seeds):
                     return await self._join(seeds)
                 case "monitor", [] if self._monitors >= MONITORS_MAX:
-                    raise RequestError(f"{MONITORS_MAX} commands follow this agent already")
+                    raise RequestError(
+                        f"this member already serves {MONITORS_MAX} monitor commands"
+                    )
                 case "monitor", []:
                     return self._monitor
                 case "owners", [str(key), int(count), str(tag)]:
@@ -188,7 +193,7 @@ class Control:
             raise RequestError(in_one_line(str(error))) from error
 
     def _members(self) -> Iterable[Row]:
-        """List this member's trouble, if any, then the active members and the gone ones."""
+        """Return rows for any local trouble, the active members, and the failed and left ones."""
         cluster = self._cluster
         trouble = cluster.trouble()
         gone = (
@@ -198,7 +203,7 @@ class Control:
         return chain([trouble] if trouble else [], map(_member_row, cluster.members()), gone)
 
     async def _join(self, seeds: list[str]) -> Iterable[Row]:
-        # A join would bring back a member that is leaving.
+        # A join during the leave would undo the leave.
         with trio.CancelScope() if self._stop is None else self._stop.interruptible():
             try:
                 await trio.lowlevel.checkpoint()
@@ -206,7 +211,7 @@ class Control:
             except JoinError as error:
                 results = list(error.results)
             return [(each.seed, each.members, each.error and str(each.error)) for each in results]
-        raise RequestError("this agent is leaving")
+        raise RequestError("this member is leaving")
 
     async def _monitor(self, send_row: SendRow) -> None:
         """Send each event as a line of JSON, until the cluster stops."""
@@ -274,7 +279,7 @@ class Control:
         return list(self._cluster.local.tags.items())
 
     async def _leave(self) -> Iterable[Row]:
-        logger.info("asked to leave through the control socket")
+        logger.info("control socket request: leave")
         if self._stop is None:
             return [("acked", await self._cluster.leave())]
         self._stop.ask()
@@ -291,18 +296,18 @@ class Control:
         if self._security.keyring is None:
             raise RequestError("this agent was started without --keyring: it has no keys")
         keys = self._cluster.keys
-        # The log keeps what was asked, but never a key.
+        # Log each change, but never the key itself.
         match operation, arguments:
             case "list", []:
                 report = await keys.list()
             case "install", [bytes(secret)]:
-                logger.info("asked for a new key through the control socket")
+                logger.info("control socket request: install a key")
                 report = await keys.install(secret)
             case "use", [str(key_id)]:
-                logger.info("asked to use key %s through the control socket", visible(key_id))
+                logger.info("control socket request: use key %s", visible(key_id))
                 report = await keys.use(key_id)
             case "remove", [str(key_id), bool(leaked)]:
-                logger.info("asked to remove key %s through the control socket", visible(key_id))
+                logger.info("control socket request: remove key %s", visible(key_id))
                 report = await keys.remove(key_id, leaked=leaked)
             case _:
                 raise _unknown(f"keys {operation}")
@@ -310,7 +315,7 @@ class Control:
 
 
 def _untruncated(text: str) -> str | bytes:
-    """Encode a text that would otherwise be truncated."""
+    """Return a long text as bytes, which the protocol does not truncate."""
     return text if len(text) <= TEXT_CHARACTERS_MAX else text.encode()
 
 
@@ -319,14 +324,15 @@ def _item_rows(items: Iterable[StateItem]) -> list[Row]:
 
 
 def _unknown(request: str) -> RequestError:
-    # Not the arguments, which may hold a key.
+    # Omit the arguments, which may contain a key. Clients of all versions detect a missing feature
+    # by the words "knows no request", so those must not change.
     name = visible(request[:_NAME_CHARACTERS])
-    return RequestError(f"this agent knows no request {name!r} of this form")
+    return RequestError(f"this member knows no request {name!r} of this form")
 
 
 def _key_rows(report: KeyReport) -> list[Row]:
-    """Return a row for each member: name, success, error and key ids."""
-    # A member may name more keys than any ring holds: it must not break the answer of all others.
+    """Return a row for each member: name, success, error and key IDs."""
+    # A peer may report more keys than a keyring holds, which must not break the whole response.
     return [
         (name, answer.ok, answer.error, *answer.keys[:KEYS_SHOWN_MAX])
         for name, answer in report.answers.items()

@@ -1,8 +1,8 @@
-"""The default locations of control sockets, and how a command finds one.
+"""The default locations of control sockets, and their discovery by commands.
 
-The agent listens in each of some folders, and looks now and then whether commands still find it
-there. A command asks the agent in the first folder that has one. All of them are files: every
-container on the network of the host could connect to an abstract socket, as the same user.
+A member listens in each of several per-user directories, and periodically checks that its socket
+files still exist. A command uses the first directory that has a matching socket. Abstract sockets
+are not used, because any container on the host's network could connect to them as the same user.
 """
 
 from __future__ import annotations
@@ -23,27 +23,32 @@ from typing import Final
 from trio_gossip._control.listening import Listener, listen, listens
 from trio_gossip._util.text import BadInputError, describe_os_error, visible
 
-SHARED: Final = ("/dev/shm", "/tmp")  # noqa: S108  # only a folder of the user in them is used
-"""Folders in which every user may make one. Linux has the first one also where a container has no
-other that can be written to, and cleaners of old files leave it alone."""
+SHARED: Final = ("/dev/shm", "/tmp")  # noqa: S108  # only per-user subdirectories are used
+"""World-writable directories. Linux provides ``/dev/shm`` even in a container with no other
+writable directory, and temporary-file cleaners leave it alone.
+"""
 
 SESSIONS: Final = "/run/user"
-"""Has a folder for each user who is logged in, which goes with the last session."""
+"""Parent of the per-user runtime directories, each of which is removed at the user's last
+logout.
+"""
 
 NAME_CHARACTERS: Final = 32
-"""So much of an agent's name is in the name of its socket: a path has 108 bytes."""
+"""Characters of a member's name used in its socket's file name. A path is limited to 108 bytes."""
 
 SAME_NAME_MAX: Final = 100
-"""Agents of one user with the same name on one machine. Commands do not find further ones."""
+"""Maximum number of members with the same name, user and host that commands can discover."""
 
 STARTING_SECONDS: Final = 60.0
-"""Age of a socket from which it is removed if nobody listens: a newer one may be about to."""
+"""Minimum age at which a socket file without a listener is removed. The owner of a newer file may
+be about to listen.
+"""
 
 SHOWN_MAX: Final = 8
-"""Agents that are named where there are too many to choose from: the first ones."""
+"""Maximum number of members named in an error that asks the user to choose one."""
 
 CUT: Final = "..."
-"""Stands for the part of a name that has no room. Commands take a name with it."""
+"""Marker for the omitted part of an abbreviated name. Commands accept such names."""
 
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9._-]")
 
@@ -51,10 +56,10 @@ logger = logging.getLogger("trio_gossip.control")
 
 
 def folders() -> list[Path]:
-    """List the folders for the sockets of this user's agents, in the order in which commands look.
+    """Return this user's socket directories, in search order.
 
-    Those that the environment names come first: a command and its agent may disagree on them.
-    The others are the same for both.
+    Directories from environment variables come first, and may differ between a command and a
+    member. The remaining directories are the same for both.
     """
     of_user = f"trio-gossip-{os.geteuid()}"
     always = [Path(each, of_user) for each in SHARED]
@@ -64,18 +69,18 @@ def folders() -> list[Path]:
     return [*(each for each in own if each not in always), *always]
 
 
-# -- the agent --------------------------------------------------------------------------
+# -- the server side --------------------------------------------------------------------
 
 
 class Location:
-    """One place where an agent listens, for as long as it runs.
+    """One location at which a member keeps a control socket open.
 
     Args:
-        listen: begins to.
+        listen: Opens the socket.
 
     Attributes:
-        listener: None while it cannot listen here.
-        fault: why it could not the last time.
+        listener: The open socket, or None while it cannot be opened.
+        error: The reason for the last failure to open the socket.
     """
 
     def __init__(self, listen: Callable[[], Listener]) -> None:
@@ -85,7 +90,7 @@ class Location:
         self._is_closed = False
 
     def ensure_listening(self) -> None:
-        """Listen, also anew if the file is gone. Takes as long as the file system does."""
+        """Open the socket, or reopen it if its file is gone. This blocks on the file system."""
         if self.listener is not None and self.listener.is_found():
             return
         self._close_listener()
@@ -94,12 +99,12 @@ class Location:
         except BadInputError as error:
             self.error = str(error)
             return
-        logger.info("takes commands at %s", visible(self.listener.path))
-        if self._is_closed:  # meanwhile, by another thread
+        logger.info("control socket listening at %s", visible(self.listener.path))
+        if self._is_closed:  # closed by another thread in the meantime
             self._close_listener()
 
     def close(self) -> None:
-        """Listen no more."""
+        """Stop listening permanently."""
         self._is_closed = True
         self._close_listener()
 
@@ -111,14 +116,14 @@ class Location:
 
 @contextmanager
 def open_locations(path: str | None, name: str) -> Generator[list[Location]]:
-    """Listen for commands to an agent for the length of a block.
+    """Open a member's control sockets for the duration of a block.
 
     Args:
-        path: the only place; None for all where commands look.
-        name: of the agent.
+        path: The only socket path; None for all default locations.
+        name: The member's name.
 
     Raises:
-        BadInputError: it cannot listen at the path.
+        BadInputError: The socket at ``path`` cannot be opened.
     """
     if path is None:
         locations = [Location(partial(_listen_in, folder, name)) for folder in folders()]
@@ -136,12 +141,12 @@ def open_locations(path: str | None, name: str) -> Generator[list[Location]]:
 
 
 def _listen_in(folder: Path, name: str) -> Listener:
-    """Listen in a folder that nobody else can write to."""
+    """Listen in ``folder``, which must not be writable by other users."""
     try:
         above = folder.parent.stat()
         if above.st_uid != os.geteuid() and not above.st_mode & stat.S_IWOTH:
-            # As root, it would be in the way of the user whose folder that is.
-            raise PermissionError(errno.EPERM, "it is in a folder of another user")
+            # A directory created there by root would lock out the user who owns the parent.
+            raise PermissionError(errno.EPERM, "the parent directory belongs to another user")
         folder.mkdir(mode=0o700, exist_ok=True)
         _check_private(folder)
         _remove_stale_sockets(folder)
@@ -149,7 +154,7 @@ def _listen_in(folder: Path, name: str) -> Listener:
         names = chain([stem], (f"{stem}-{number}" for number in range(2, SAME_NAME_MAX + 1)))
         paths = [str(folder / f"{each}.sock") for each in names]
         return listen(next((path for path in paths if not listens(path)), paths[0]))
-    except OSError as error:  # also that the path is beyond the system's 108 bytes
+    except OSError as error:  # includes a path over the 108-byte limit
         raise BadInputError(f"{folder}: {describe_os_error(error)}") from error
 
 
@@ -158,31 +163,31 @@ def _stem(name: str) -> str:
 
 
 def _remove_stale_sockets(folder: Path) -> None:
-    """Remove what agents have left that were killed: each may have had a name of its own."""
+    """Remove the sockets of killed members, which would pile up if each had a different name."""
     for path in folder.glob("*.sock"):
-        with suppress(FileNotFoundError):  # another agent was faster
+        with suppress(FileNotFoundError):  # another member removed it first
             if path.stat().st_mtime < time.time() - STARTING_SECONDS and not listens(path):
                 path.unlink()
 
 
-# -- the command ------------------------------------------------------------------------
+# -- the client side --------------------------------------------------------------------
 
 
 def matches_name(given: str, name: str) -> bool:
-    """Return whether a text is this name, or this name with a part left out."""
+    """Return whether ``given`` is ``name`` or an abbreviation of it."""
     head, cut, tail = given.partition(CUT)
     return given == name or (bool(cut) and name.startswith(head) and name.endswith(tail))
 
 
 def find(given: str | None = None, name_at: Callable[[str], str | None] = lambda _: None) -> str:
-    """Return the socket path of the selected agent.
+    """Return the socket path of the selected member.
 
     Args:
-        given: a path, or the name of an agent; None for the one that this user runs here.
-        name_at: asks an agent for its name, of which that of its socket has only a part.
+        given: A path or a member name; None selects this user's only local member.
+        name_at: Asks a socket for its member's full name, since the file name may be truncated.
 
     Raises:
-        BadInputError: there is none, or more than one.
+        BadInputError: No member matches, or more than one does.
     """
     if given is not None and (given[:1] in ("", "/") or "\0" in given or _is_socket(given)):
         return given
@@ -201,29 +206,31 @@ def find(given: str | None = None, name_at: Callable[[str], str | None] = lambda
             shown = [names[each] for each in found[:SHOWN_MAX]]
             example = shown[0] if len(set(shown)) == len(shown) else found[0]
             raise BadInputError(
-                f"{len(found)} agents run here ({', '.join(shown)});"
-                f" say which with --control {example}"
+                f"{len(found)} members are running on this host ({', '.join(shown)});"
+                f" choose one with --control {example}"
             )
         others = others or sockets
     if given is not None and ("/" in given or given.endswith(".sock")):
-        return given  # what is wrong with that path is told when it is tried
+        return given  # connecting will report what is wrong with the path
     if others:
         shown = [name_at(each) or Path(each).stem for each in others[:SHOWN_MAX]]
-        raise BadInputError(f"--control {given}: no such agent runs here, only {', '.join(shown)}")
+        raise BadInputError(
+            f"--control {given}: no such member on this host; found {', '.join(shown)}"
+        )
     raise BadInputError(
-        f"no agent of {_user()} runs here; ask as the user who runs it (sudo -u NAME),"
-        f" or say --control {_other_users_socket()}{''.join(errors)}"
+        f"no control socket found for {_user()}; run as the member's user (sudo -u NAME),"
+        f" or pass --control {_other_users_socket()}{''.join(errors)}"
     )
 
 
 def _is_socket(path: str) -> bool:
-    with suppress(OSError):  # a name may be longer than that of a file
+    with suppress(OSError):  # a member name may be too long for a file name
         return Path(path).is_socket()
     return False
 
 
 def _listening(errors: list[str]) -> Iterator[list[str]]:
-    """The sockets of each folder in which agents listen; notes the folders that cannot be read."""
+    """Yield the live sockets of each directory, and add unusable directories to ``errors``."""
     for folder in folders():
         try:
             _check_private(folder)
@@ -233,28 +240,28 @@ def _listening(errors: list[str]) -> Iterator[list[str]]:
         except FileNotFoundError:
             continue
         except OSError as error:
-            errors.append(f"; not looked for in {folder}: {describe_os_error(error)}")
+            errors.append(f"; skipped {folder}: {describe_os_error(error)}")
 
 
 def _check_private(folder: Path) -> None:
-    """Keep away from a folder that somebody else has made in a place for all."""
+    """Reject a directory that another user owns or can write to."""
     status = folder.lstat()
     if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid():
-        raise PermissionError(errno.EPERM, "it belongs to somebody else")
+        raise PermissionError(errno.EPERM, "not a directory owned by this user")
     if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-        raise PermissionError(errno.EPERM, "others can write there")
+        raise PermissionError(errno.EPERM, "writable by other users")
 
 
 def _user() -> str:
-    import pwd  # lazily: Windows has none, but other commands
+    import pwd  # imported lazily: Windows lacks it, but can run other commands
 
     try:
         return pwd.getpwuid(os.geteuid()).pw_name
-    except KeyError:  # in a container
+    except KeyError:  # no passwd entry, as is common in containers
         return f"user {os.geteuid()}"
 
 
 def _other_users_socket() -> str:
-    """The socket of another user's agent, if we are root and may look."""
+    """Return the socket of another user's member if it is visible (to root), or ``"PATH"``."""
     sockets = (path for each in folders() for path in each.parent.glob("trio-gossip-*/*.sock"))
     return next((str(path) for path in sockets if listens(path)), "PATH")

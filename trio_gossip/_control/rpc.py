@@ -1,4 +1,4 @@
-"""Questions that an agent asks for the command ``ask``, and answers that come in pieces."""
+"""RPC calls made on behalf of the ``ask`` command, and chunking of long responses."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ _CHUNK_BYTES: Final = 65_536
 
 
 async def ask_members(cluster: Cluster, arguments: Sequence[Any], send_row: SendRow) -> None:
-    """Ask for a command: tell each answer as it comes, and at last who gave none and why.
+    """Call one member or all with a tag, streaming each response and finally each failure.
 
     Args:
-        cluster: the member that asks.
-        arguments: whether it is all with a tag; that tag, or a name; the question, its payload, and
-            seconds to wait.
-        send_row: sends a row.
+        cluster: The calling member.
+        arguments: A flag that the target is a tag; the tag or member name; the RPC name; the
+            payload; and the timeout in seconds.
+        send_row: Sends a row to the client.
     """
     to_all, target, question, payload, seconds = arguments
     until = trio.current_time() + seconds
@@ -37,7 +37,7 @@ async def ask_members(cluster: Cluster, arguments: Sequence[Any], send_row: Send
                     del missing[reply[0]]
                     await send_chunked(send_row, reply[1], reply[0])
                 missing = {name: replies.missing.get(name) for name in missing}
-        except GossipError as error:  # nobody was asked
+        except GossipError as error:  # no request was sent
             missing = {target: error}
     else:
         answer = None
@@ -50,18 +50,18 @@ async def ask_members(cluster: Cluster, arguments: Sequence[Any], send_row: Send
             missing.clear()
             await send_chunked(send_row, answer, target)
     for name, why in missing.items():
-        await send_row((name, str(why or f"{name}: no answer within {seconds} s")))
+        await send_row((name, str(why or f"{name}: no response within {seconds} s")))
 
 
 async def _next(replies: Replies, until: float) -> tuple[str, bytes] | None:
-    """The next answer; None if there is none in time."""
+    """Return the next response, or None if there is none before the deadline ``until``."""
     with trio.CancelScope(deadline=until):
         return await anext(replies, None)
     return None
 
 
 async def send_chunked(send_row: SendRow, data: bytes, *prefix: str) -> None:
-    """Send bytes of any length. Each row has ``before``, a piece, and whether that is the last."""
+    """Send bytes of any length, as rows of ``prefix``, a chunk, and a flag for the last chunk."""
     for start in range(0, len(data) or 1, _CHUNK_BYTES):
         end = start + _CHUNK_BYTES
         await send_row((*prefix, data[start:end], end >= len(data)))

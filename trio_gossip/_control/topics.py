@@ -1,4 +1,4 @@
-"""Streams the messages of topics to the command ``subscribe``."""
+"""Streaming of pub/sub messages to the ``subscribe`` command."""
 
 from __future__ import annotations
 
@@ -18,11 +18,12 @@ if TYPE_CHECKING:
     from trio_gossip._control.wire import SendRow
 
 SUBSCRIBERS_MAX: Final = 16
-"""``subscribe`` commands that one member serves at once; a further one is refused."""
+"""Maximum number of concurrent ``subscribe`` commands per member. Further commands are refused."""
 
 UNREAD_BYTES_MAX: Final = 4 * 1024 * 1024
-"""Bytes that wait for one ``subscribe`` command. Later messages are dropped for it alone, and it
-prints a gap."""
+"""Maximum bytes buffered for one ``subscribe`` command. Further messages are dropped for that
+command only, and it prints a gap.
+"""
 
 
 class Subscribers:
@@ -41,7 +42,7 @@ class Subscribers:
             RequestError: there are too many commands, or the member cannot subscribe.
         """
         if self._count >= SUBSCRIBERS_MAX:
-            raise RequestError(f"{SUBSCRIBERS_MAX} commands are subscribed at this member already")
+            raise RequestError(f"this member already serves {SUBSCRIBERS_MAX} subscribe commands")
         try:
             messages = self._cluster.subscribe(*topics, limit=UNREAD_BYTES_MAX, gaps=True)
         except GossipError as error:

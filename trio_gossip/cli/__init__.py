@@ -1,6 +1,6 @@
-"""The command ``trio-gossip``: an agent to run and a demo to watch. Needs the extra ``cli``.
+"""The ``trio-gossip`` command-line tool. Needs the ``cli`` extra.
 
-Nothing here is imported by the library, and nothing heavy is imported before :func:`main` runs.
+The library never imports this package. Expensive imports are deferred until :func:`main` runs.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ __all__ = ["main"]
 
 _EXTRA_PACKAGES: Final = ("click", "rich")
 _EXIT_INTERRUPTED: Final = 130
-"""What shells report for a process that SIGINT ended."""
+"""Exit status that shells report for a process killed by SIGINT."""
 
 
 def main() -> NoReturn:
-    """Run the command line of this process and exit.
+    """Run the command given on this process's command line, and exit.
 
     Raises:
-        SystemExit: always; 0 is success, 1 a run that went wrong, 2 bad input, 130 Ctrl-C
-            before (or after) the command watches for signals.
+        SystemExit: Always. The code is 0 for success, 1 for a failed operation, 2 for bad input,
+            and 130 for Ctrl-C while the command is not handling signals itself.
     """
     try:
         fork_if_pid_1()
@@ -41,11 +41,11 @@ def main() -> NoReturn:
         print(line, file=sys.stderr)
         sys.exit(2)
     except SystemExit:
-        # One more Ctrl-C while the interpreter ends must not change the exit code.
+        # A further Ctrl-C during interpreter shutdown must not change the exit code.
         signal.signal(signal.SIGINT, signal.SIG_IGN)
         raise
     except KeyboardInterrupt:
-        # The imports alone take long enough to be interrupted. A signal may come twice at once.
+        # The imports alone are slow enough to be interrupted. Ignore a duplicate of the signal.
         signal.signal(signal.SIGINT, signal.SIG_IGN)
         print("trio-gossip: interrupted", file=sys.stderr)
         sys.exit(_EXIT_INTERRUPTED)

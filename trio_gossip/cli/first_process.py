@@ -1,5 +1,7 @@
-"""Process 1 of a container: it gets every orphan there, and the kernel drops signals that it has
-not asked for. So a child does the work, and process 1 does what is left to it.
+"""A minimal init process, for running as PID 1 in a container.
+
+PID 1 inherits every orphaned process, and the kernel drops signals for which it has no handler. The
+command therefore runs in a child, while PID 1 only forwards signals and reaps zombies.
 """
 
 from __future__ import annotations
@@ -10,10 +12,10 @@ from typing import NoReturn
 
 
 def fork_if_pid_1() -> None:
-    """As process 1, return in a child only, and end as it does. Does nothing in other processes."""
+    """Fork if this is PID 1, and return only in the child. The parent exits with its status."""
     if os.getpid() != 1:
         return
-    # Blocked, not even the first signal is lost.
+    # Block the signals before forking, so that an early signal is not lost.
     awaited = {signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGCHLD}
     before = signal.pthread_sigmask(signal.SIG_BLOCK, awaited)
     child = os.fork()
@@ -23,14 +25,14 @@ def fork_if_pid_1() -> None:
 
 
 def _serve(child: int, awaited: set[signal.Signals]) -> NoReturn:
-    """Pass signals on, and reap each process that ends, until the child has ended."""
+    """Forward signals to ``child`` and reap exited processes, until ``child`` exits."""
     while True:
         received = signal.sigwait(awaited)
         if received != signal.SIGCHLD:
             os.kill(child, received)
             continue
         ended = -1
-        while ended:  # several may have ended for one signal
+        while ended:  # one SIGCHLD may stand for several exits
             ended, status = os.waitpid(-1, os.WNOHANG)
             if ended == child:
                 code = os.waitstatus_to_exitcode(status)

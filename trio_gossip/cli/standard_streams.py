@@ -1,4 +1,7 @@
-"""The standard streams as they are found: closed, full or read by nobody. None stops an agent."""
+"""Protection against standard streams that are closed, full or unread.
+
+Invariant: the state of a standard stream never blocks or stops an agent.
+"""
 
 from __future__ import annotations
 
@@ -17,16 +20,18 @@ if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
 WAITING_BYTES_MAX: Final = 1 << 20
-"""Bytes that wait until standard error takes them. Further lines are dropped until it does, and a
-line in their place says how many."""
+"""Maximum bytes buffered for standard error. Further lines are dropped until the buffer drains, and
+a notice in their place gives their number.
+"""
 
 FLUSH_SECONDS: Final = 1.0
-"""At the end, how long a reader of standard error may stand still."""
+"""Time to wait at exit for a reader of standard error that makes no progress."""
 
 
 def open_closed_streams() -> None:
-    """Let closed standard streams lead nowhere: a socket would get the number, and what is printed
-    there.
+    """Open ``/dev/null`` in place of each closed standard stream.
+
+    Otherwise a socket would get the free descriptor number, and printed text would be sent to it.
     """
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
         os.set_inheritable(descriptor, True)
@@ -38,10 +43,10 @@ def open_closed_streams() -> None:
 
 @contextmanager
 def nonblocking_stderr() -> Generator[None]:
-    """Let no write to ``sys.stderr``, and no log line, wait for its reader.
+    """Make writes to ``sys.stderr``, including log messages, non-blocking within the block.
 
-    In trio's thread, a full pipe or a terminal that Ctrl-S has stopped would keep an agent from
-    answering probes, and the others would declare it failed.
+    A full pipe, or a terminal stopped with Ctrl-S, would otherwise block the trio thread. The agent
+    would stop acking probes, and the other members would declare it failed.
     """
     original, output = sys.stderr, NonblockingOutput(2)
     nonblocking = io.TextIOWrapper(
@@ -51,7 +56,7 @@ def nonblocking_stderr() -> Generator[None]:
     try:
         yield
     finally:
-        if output.finish():  # else what comes now must not wait either
+        if output.finish():  # if the reader is stuck, later writes must not block either
             _replace_stderr(nonblocking, original)
 
 
@@ -63,8 +68,9 @@ def _replace_stderr(old: TextIO, new: TextIO) -> None:
 
 
 class NonblockingOutput(io.FileIO):
-    """A file descriptor to which :meth:`write` never waits: a thread does. What is refused is tried
-    again with the next line, since a disk may have room again.
+    """A file whose :meth:`write` never blocks, because a background thread does the writing.
+
+    A failed write is retried when the next line arrives, since a full disk may have space again.
     """
 
     def __init__(self, descriptor: int) -> None:
@@ -77,7 +83,7 @@ class NonblockingOutput(io.FileIO):
         self._thread.start()
 
     def write(self, data: ReadableBuffer, /) -> int:
-        """Take all of it, or count its lines as lost."""
+        """Buffer all of ``data``, or count its lines as lost if the buffer is full."""
         chunk = bytes(data)
         if len(self._waiting) + len(chunk) > WAITING_BYTES_MAX:
             self._lost += chunk.count(b"\n") or 1
@@ -87,7 +93,7 @@ class NonblockingOutput(io.FileIO):
         return len(chunk)
 
     def finish(self) -> bool:
-        """Wait for the rest while somebody reads; returns whether all of it was taken."""
+        """Flush for as long as the reader makes progress; return whether all was written."""
         self._waiting += self._pop_loss_notice()
         self._is_finished = True
         self._wakeup.set()
@@ -99,7 +105,7 @@ class NonblockingOutput(io.FileIO):
 
     def _pop_loss_notice(self) -> bytes:
         lost, self._lost = self._lost, 0
-        line = f"trio-gossip: {lost} lines are missing here: standard error took nothing\n"
+        line = f"trio-gossip: {lost} lines were dropped here: standard error was not writable\n"
         return line.encode() if lost else b""
 
     def _write_loop(self) -> None:
@@ -107,7 +113,7 @@ class NonblockingOutput(io.FileIO):
         while not is_finished:
             self._wakeup.wait()
             self._wakeup.clear()
-            is_finished = self._is_finished  # looked at before what waits: nothing comes after it
+            is_finished = self._is_finished  # read before draining, so that no data can follow it
             try:
                 while self._waiting:
                     self._write_some()
@@ -115,9 +121,9 @@ class NonblockingOutput(io.FileIO):
                 continue
 
     def _write_some(self) -> None:
-        # So much stays together in a pipe that others write to as well.
+        # Writes of up to PIPE_BUF bytes are atomic, so lines stay intact in a shared pipe.
         end = self._waiting.rfind(b"\n", 0, select.PIPE_BUF) + 1 or select.PIPE_BUF
         try:
             del self._waiting[: os.write(self.fileno(), self._waiting[:end])]
-        except BlockingIOError:  # a process that shares it made it non-blocking
+        except BlockingIOError:  # another process made the shared file non-blocking
             select.select((), (self,), ())

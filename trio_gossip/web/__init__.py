@@ -1,4 +1,4 @@
-"""The web address of a member: a page, JSON, metrics and health. Needs the extra ``web``."""
+"""A member's HTTP server: live page, JSON, metrics and health checks. Needs the ``web`` extra."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ try:
     from trio_gossip.web._serve import serve_page
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(
-        f"{error.name} is not installed: the live page needs the extra web of trio-gossip",
+        f"{error.name} is not installed: the live page needs the 'web' extra of trio-gossip",
         name=error.name,
     ) from None
 

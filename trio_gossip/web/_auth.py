@@ -1,4 +1,4 @@
-"""Decides which clients may read the web address of a member."""
+"""Access control for a member's HTTP server."""
 
 from __future__ import annotations
 
@@ -14,34 +14,35 @@ if TYPE_CHECKING:
     from starlette.types import ASGIApp, Receive, Scope, Send
 
 PROBES: Final = frozenset({"/livez", "/readyz"})
-"""Paths for everybody: a probe has no token, and hears only whether the process runs."""
+"""Paths that need no authentication. Health probes have no token, and learn only the status."""
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 class Guard:
-    """Keeps out strangers, and pages of other sites.
+    """ASGI middleware for token authentication and protection against cross-site requests.
 
-    A browser sends requests for any page that it shows. So the host that was asked must be one of
-    ours, or a name that somebody pointed at 127.0.0.1 would open it to their page; and a request
-    must not come from another site.
+    Any web page can make a browser send requests to loopback. Without a token, the ``Host`` header
+    must therefore be a loopback name, which defeats DNS rebinding. Requests with a foreign
+    ``Origin`` are always rejected.
 
     Args:
-        app: what is guarded.
-        token: that everybody must have; empty where only this machine can connect.
-        port: where it is served.
+        app: The application to protect.
+        token: The secret that clients must present. It may be empty if the server listens on
+            loopback only.
+        port: The server's port.
     """
 
     def __init__(self, app: ASGIApp, token: str, port: int) -> None:
         self._app = app
         self._token = token.encode(errors="surrogateescape")
-        # Browsers send a cookie to all ports of a host. So it does not have the token itself, is
-        # good for this port only, and leaves those of other ports and tokens alone.
+        # Browsers send a cookie to every port of a host. The cookie is therefore an HMAC instead of
+        # the token: it is valid for this port only, and its name differs for each port and token.
         digest = hmac.digest(self._token, b"cookie for port %d" % port, "sha256").hex()
         self._cookie, self._cookie_value = f"trio-gossip-{digest[:8]}", digest[8:]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer a request, or have it answered."""
+        """Reject or redirect a request, or pass it to the application."""
         await (self._refusal(scope) or self._app)(scope, receive, send)
 
     def _refusal(self, scope: Scope) -> Response | None:
@@ -51,11 +52,11 @@ class Guard:
         host = headers.get("host", "")
         origin = headers.get("origin")
         if origin is not None and origin.partition("://")[2] != host:
-            return PlainTextResponse("this is not for pages of other sites\n", 403)
+            return PlainTextResponse("cross-origin requests are not allowed\n", 403)
         if not self._token:
             if _host_of(host) in _LOOPBACK:
                 return None
-            return PlainTextResponse("ask for it by the name localhost or 127.0.0.1\n", 421)
+            return PlainTextResponse("use the host name localhost or 127.0.0.1\n", 421)
         query = QueryParams(scope["query_string"])
         if self._is_token(query.get("token", "").encode()):
             return self._redirect(scope["path"], query)
@@ -66,17 +67,17 @@ class Guard:
         if hmac.compare_digest(known.encode(), self._cookie_value.encode()):
             return None
         return PlainTextResponse(
-            "say who you are: ?token=..., or the header Authorization: Bearer ...\n",
+            "token required: use ?token=... or the header Authorization: Bearer ...\n",
             401,
             {"WWW-Authenticate": "Bearer"},
         )
 
     def _redirect(self, path: str, query: QueryParams) -> Response:
-        """To the same place without the token: the browser has a cookie from here on."""
+        """Set the cookie, and redirect to the same URL without the token."""
         rest = urlencode([(name, value) for name, value in query.multi_items() if name != "token"])
-        # Relative, since a proxy may serve this below another path.
+        # Use a relative URL, since a proxy may serve this under a path prefix.
         redirect = RedirectResponse(f"./{path.rpartition('/')[2]}{rest and '?'}{rest}", 303)
-        # "lax": a link on a page of another site may lead here.
+        # "lax" lets links from other sites lead here.
         redirect.set_cookie(self._cookie, self._cookie_value, httponly=True, samesite="lax")
         return redirect
 
@@ -85,7 +86,7 @@ class Guard:
 
 
 def _host_of(host: str) -> str:
-    """The name in a Host header, without its port."""
+    """Return the host name in a ``Host`` header, without the port."""
     try:
         return urlsplit(f"//{host}").hostname or ""
     except ValueError:

@@ -1,4 +1,4 @@
-"""Opens the web address of a member, an agent or one of a program."""
+"""Binding and running the HTTP server of an agent or a program."""
 
 from __future__ import annotations
 
@@ -25,52 +25,55 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
 
 PORT_DEFAULT: Final = 7980
-"""Where a program serves its page, if it names only a host."""
+"""Port used when a program's address has only a host."""
 
 TOKEN_CHARACTERS_MIN: Final = 16
-"""Of a token that opens the page to other machines. With a shorter one no member starts."""
+"""Minimum length of the token for an HTTP address that other hosts can reach. With a shorter token,
+the member does not start.
+"""
 
 BIND_RETRY_SECONDS: Final = 2.0
-"""Between two tries to have an address that another process has."""
+"""Interval between attempts to bind an HTTP address that another process is using."""
 
 logger = logging.getLogger("trio_gossip.web.serving")
 
 
 @asynccontextmanager
 async def serve_page(cluster: Cluster[Any], http: str) -> AsyncGenerator[str, None]:
-    """Show a cluster to browsers and to Prometheus for the length of a block.
+    """Serve a cluster's live page, health checks and Prometheus metrics within a block.
 
-    It is what ``trio-gossip agent --http`` serves. Nobody can change anything there. Each client
-    reads it all, the messages and the values of keys too.
+    The endpoints are those of ``trio-gossip agent --http``. They are read-only, but every client
+    can read everything, including messages and state values.
 
-    Several processes may ask for one address, as the workers of a web server do. The first one
-    serves the page, and when it ends, another one does. Only ``/metrics`` and ``/readyz`` are about
-    that one process: where you need those of each, give each a port.
+    Several processes, such as the workers of a web server, may use the same address. The first
+    process serves the page, and another takes over when it exits. ``/metrics`` and the health
+    checks describe only the serving process. To monitor every process, give each its own port.
 
     Args:
-        cluster: the member whose view is shown; it runs under trio.
-        http: where to listen, ``"127.0.0.1:8080"``; the usual port is 7980. An address that other
-            machines can reach needs a secret in the variable ``TRIO_GOSSIP_HTTP_TOKEN``.
+        cluster: The member whose view is shown. It must run under trio.
+        http: The address to listen on, such as ``"127.0.0.1:8080"``; the default port is 7980. An
+            address that other hosts can reach requires a secret in the environment variable
+            ``TRIO_GOSSIP_HTTP_TOKEN``.
 
     Returns:
-        The address of the page.
+        A context manager that yields the URL of the page.
 
     Raises:
-        ValueError: it is no address of an interface, or the secret is missing.
-        OSError: it cannot be had, for another reason than that it is taken.
+        ValueError: The host is not an IP address or ``localhost``, or the secret is missing.
+        OSError: The address cannot be bound, for a reason other than being in use.
     """
     if not isinstance(cluster, Cluster):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise TypeError(
-            "serve_page is for a Cluster under trio: give http=... to open_member or start_member"
+            "serve_page needs a trio Cluster: pass http=... to open_member or start_member"
         )
     web = Web(parse_address(http, default_port=PORT_DEFAULT))
     try:
         web.listen()
     except OSError as error:
         if error.errno != errno.EADDRINUSE:
-            error.filename = http  # its text names it then
+            error.filename = http  # makes the message name the address
             raise
-        logger.warning("%s is taken: this process serves its page there once it is free", http)
+        logger.warning("%s is in use; this process will serve its page once it is free", http)
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(web.run, cluster)
@@ -81,46 +84,47 @@ async def serve_page(cluster: Cluster[Any], http: str) -> AsyncGenerator[str, No
 
 
 class Web:
-    """The web address of a member.
+    """The HTTP server of one member.
 
     Args:
-        wanted: where to listen.
+        wanted: The address to listen on.
 
     Raises:
-        ValueError: it is no address of an interface, or open to other machines without a token.
+        ValueError: The host is not an IP address or ``localhost``, or other hosts can reach it and
+            no sufficient token is set.
     """
 
     def __init__(self, wanted: Address) -> None:
-        # Without what a file or an editor has put around it.
+        # Strip the whitespace and byte order mark that a file or an editor may have added.
         self._token = os.environ.get("TRIO_GOSSIP_HTTP_TOKEN", "").strip("\ufeff \t\r\n")
         self._wanted = Address("127.0.0.1", wanted.port) if wanted.host == "localhost" else wanted
         self._listening: socket.socket | None = None
         try:
             ipaddress.ip_address(self._wanted.host)
         except ValueError:
-            text = f"{wanted}: give the address of an interface, and no name"
+            text = f"{wanted}: use the IP address of an interface, not a host name"
             raise ValueError(text) from None
         if is_reachable(wanted) and len(self._token) < TOKEN_CHARACTERS_MIN:
             raise ValueError(
-                f"{wanted}: other machines can connect there; set TRIO_GOSSIP_HTTP_TOKEN to a"
+                f"{wanted}: reachable from other hosts; set TRIO_GOSSIP_HTTP_TOKEN to a"
                 f" secret of {TOKEN_CHARACTERS_MIN} characters or more"
             )
 
     @property
     def address(self) -> str:
-        """What to give to a browser."""
+        """Return the URL of the live page."""
         return f"http://{self._wanted}/"
 
     def listen(self) -> None:
-        """Listen there; ``::`` stands for all addresses of this host, those of IPv4 as well.
+        """Bind the address and listen. ``::`` means all addresses of this host, including IPv4.
 
         Raises:
-            OSError: the address cannot be had.
+            OSError: The address cannot be bound.
         """
         host, port = self._wanted
         if host == "::" and not socket.has_dualstack_ipv6():
-            host = "0.0.0.0"  # noqa: S104  # as was asked
-        # With the number of the interface, where the address names one.
+            host = "0.0.0.0"  # noqa: S104  # the caller asked for all addresses
+        # getaddrinfo resolves an IPv6 zone to its scope ID.
         family, _, _, _, sockaddr = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
         listening = socket.socket(family)
         try:
@@ -138,7 +142,7 @@ class Web:
         logger.info("the live page is at %s", self.address)
 
     async def run(self, cluster: Cluster[Any]) -> None:
-        """Serve until the cluster stops, and wait for the address before if that is taken."""
+        """Serve until the cluster stops, first waiting for the address if it is in use."""
         while self._listening is None:
             await trio.sleep(BIND_RETRY_SECONDS)
             with suppress(OSError):

@@ -121,7 +121,7 @@ async def test_a_long_file_as_the_input_of_an_agent_alone_is_read_to_its_end(lin
         await ann.event("left")
         assert await ann.end() == 0
         assert ann.errors.count(b"\n") == 1
-        assert b"no other member is here" in ann.errors
+        assert b"no other member is active" in ann.errors
 
 
 @pytest.mark.long
@@ -145,7 +145,7 @@ async def test_a_seed_that_refuses_is_a_warning_and_the_agent_goes_on():
     async with agent("bob", "--join", address) as (bob, _):
         result = await bob.event("join_result")
         assert (result["seed"], result["joined"]) == (address, False)
-        await bob.error_line(f"seed {address} cannot be joined now".encode())
+        await bob.error_line(f"cannot join through seed {address}".encode())
         assert bob.errors.count(b"\n") == 1
         bob.process.send_signal(signal.SIGTERM)
         assert await bob.end() == 0
@@ -184,7 +184,7 @@ async def test_a_reader_that_goes_away_is_told_what_it_missed_when_it_is_back(tm
             os.close(reader)
             for word in (b"one", b"two"):
                 await ann.type(word + b"\n")
-            await bob.error_line(b"standard output fails (broken pipe); the agent goes on")
+            await bob.error_line(b"cannot write to standard output (broken pipe); continuing")
             await bob.type(b"still here\n")
             assert (await ann.event("message_received"))["payload"] == "still here"
             reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
@@ -281,10 +281,10 @@ async def test_without_json_the_lines_are_for_people():
     async with running(*options) as ann:
         line = await ann.line()
         assert "started" in line
-        assert "ann listens at 127.0.0.1:" in line
+        assert "ann listening on 127.0.0.1:" in line
         ann.process.send_signal(signal.SIGINT)
         assert "member_left" in await ann.line()
-        assert "goodbye acknowledged by 0" in await ann.line()
+        assert "leave acknowledged by 0" in await ann.line()
         assert await ann.end() == 0
 
 

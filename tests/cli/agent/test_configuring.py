@@ -40,40 +40,40 @@ def given(tmp_path):
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
 def test_a_file_is_read_as_it_was_saved(given, encoding, end):
-    assert given(GOOD.replace("\n", end), encoding=encoding) == ("the options are fine\n", 0)
+    assert given(GOOD.replace("\n", end), encoding=encoding) == ("the configuration is valid\n", 0)
 
 
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ('\nbnd = "x"', "FILE:2: there is no option 'bnd'; is it 'bind'?"),
-        ('name = ["a"]', "FILE:1: name must be text, not ['a']"),
-        ("bind = 1.5", "FILE:1: bind must be text, not 1.5"),
-        ("bind = [5]", "FILE:1: bind must be text, not [5]"),
+        ('\nbnd = "x"', "FILE:2: unknown option 'bnd'; did you mean 'bind'?"),
+        ('name = ["a"]', "FILE:1: name must be a string, not ['a']"),
+        ("bind = 1.5", "FILE:1: bind must be a string, not 1.5"),
+        ("bind = [5]", "FILE:1: bind must be a string, not [5]"),
         ("bind = 7946", "FILE:1: bind: "),
         ("join = [5, 'a b']", "FILE:1: join: "),
-        ('bind = "::1"\non-event = "missing x"', "FILE:2: on-event: missing: there is no such"),
-        ('answer = {a = "missing"}', "FILE:1: answer: missing: there is no such command"),
-        ('answer = "uptime"', "FILE:1: answer: 'uptime' has to be QUESTION=COMMAND"),
-        ('bind = "::1"\nhttp = "0.0.0.0:1"', "other machines can connect there"),
+        ('bind = "::1"\non-event = "missing x"', "FILE:2: on-event: missing: command not found"),
+        ('answer = {a = "missing"}', "FILE:1: answer: missing: command not found"),
+        ('answer = "uptime"', "FILE:1: answer: 'uptime' must be QUESTION=COMMAND"),
+        ('bind = "::1"\nhttp = "0.0.0.0:1"', "reachable from other hosts"),
         ('leave-at-eof = "yes"', "FILE:1: leave-at-eof must be true or false, not 'yes'"),
         ('name = "a"\n\npacket-limit = 5', "FILE:3: packet-limit: 5 is not in the range"),
         ('name = "a\nbind = "b"', "FILE:1: illegal character"),
         ('name = "a"\nname = "b"', "FILE:2: "),
-        ("floor_silent = 6", "FILE:1: floor_silent is a setting: write it in the table [set]"),
+        ("floor_silent = 6", "FILE:1: floor_silent is a setting: put it in the [set] table"),
         (
             "\n[set]\nflor_silent = 6",
-            "FILE:3: set: there is no setting 'flor_silent'; is it 'floor_",
+            "FILE:3: set: unknown setting 'flor_silent'; did you mean 'floor_",
         ),
-        ("set = {helpers = 2.5}", "helpers must be a whole number, not '2.5'"),
-        ("set = {floor_silent = '6,5'}", "floor_silent must be a number, like 2.5, not '6,5'"),
+        ("set = {helpers = 2.5}", "helpers must be an integer, not '2.5'"),
+        ("set = {floor_silent = '6,5'}", "floor_silent must be a number, such as 2.5, not '6,5'"),
         ("set = {summaries = 'perhaps'}", "summaries must be true or false"),
-        ("set = {wire = 'serf'}", "wire has an option of its own: --wire"),
+        ("set = {wire = 'serf'}", "wire has its own option: use --wire"),
         ("set = {admit = 'x'}", "admit is a function"),
-        ("set = 'quiet'", "'quiet' has to be NAME=VALUE"),
+        ("set = 'quiet'", "'quiet' must be NAME=VALUE"),
         ("bind = '::1'\nset = {floor_silent = nan}", "floor_silent"),
         ("log-level = 'loud'", "FILE:1: log-level: "),
-        ('config = "other.toml"', "FILE:1: there is no option 'config'"),
+        ('config = "other.toml"', "FILE:1: unknown option 'config'"),
     ],
 )
 def test_a_mistake_is_named_with_its_line(given, text, said):
@@ -124,7 +124,7 @@ async def test_a_command_is_run_for_each_event_in_order(tmp_path):
         assert await agent.end() == 0
         assert {each["event"] for each in await agent.rest()} == {"member_left", "left"}
     assert [json.loads(line)["event"] for line in heard.read_text().splitlines()] == ["member_left"]
-    assert b"ended with 3 (member_left)" in agent.errors
+    assert b"exited with code 3 (member_left)" in agent.errors
 
 
 @pytest.mark.long

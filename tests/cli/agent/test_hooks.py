@@ -61,7 +61,7 @@ async def test_a_command_that_leaves_something_in_the_background_is_not_waited_f
 async def test_a_command_that_hangs_is_killed(caplog, monkeypatch):
     monkeypatch.setattr(hooks, "HANDLER_SECONDS", 0.1)
     await run(["sleep", "600"], {"event": "one"}, {"event": "two"})
-    assert caplog.text.count("took over 0.1 s, and was killed") == 2
+    assert caplog.text.count("timed out after 0.1 s and was killed") == 2
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ async def test_a_command_that_hangs_is_killed(caplog, monkeypatch):
     [
         (["true", "x" * 200_000], "argument list too long"),
         (["/no/such/command"], "no such file or directory"),
-        (["sh", "-c", "exit 3"], "sh ended with 3 (one)"),
+        (["sh", "-c", "exit 3"], "sh exited with code 3 (one)"),
     ],
 )
 async def test_a_command_that_cannot_run_is_a_line_in_the_log(command, why, caplog):
@@ -98,7 +98,7 @@ async def test_an_answer_may_be_as_long_as_a_message():
         (["yes"], "yes printed more than 1000 bytes"),
         (["sh", "-c", "yes & head -c 2000 /dev/zero"], "sh printed more than 1000 bytes"),
         (["/no/such/command"], "/no/such/command: no such file or directory"),
-        (["sh", "-c", "echo half; exit 3"], "sh ended with 3"),
+        (["sh", "-c", "echo half; exit 3"], "sh exited with code 3"),
     ],
 )
 async def test_who_asks_a_command_that_fails_reads_why(command, why):
@@ -112,7 +112,7 @@ async def test_a_command_that_hangs_ends_with_all_that_it_has_started(monkeypatc
     os.mkfifo(pipe := tmp_path / "pipe")
     reading = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
     async with trio.lowlevel.FdStream(reading) as held:
-        with pytest.raises(ChildProcessError, match=r"^sh took over 0\.5 s, and was killed$"):
+        with pytest.raises(ChildProcessError, match=r"^sh timed out after 0\.5 s and was killed$"):
             await answer("sh", "-c", f"sleep 600 > {pipe}; echo")
         with trio.fail_after(60):
             assert await held.receive_some() == b""  # nobody has it open any more
@@ -122,4 +122,4 @@ def test_an_agent_without_files_cannot_tell_systemd_and_goes_on(monkeypatch, cap
     monkeypatch.setenv("NOTIFY_SOCKET", "/no/such/socket")
     with no_files_left():
         notify_systemd(stopping=1)
-    assert caplog.messages == ["systemd cannot hear STOPPING=1: too many open files"]
+    assert caplog.messages == ["cannot send STOPPING=1 to systemd: too many open files"]

@@ -70,7 +70,7 @@ def test_out_makes_a_keyring_that_an_agent_can_load(tmp_path, umask):
     assert result.exit_code == 0
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     (key,) = Keyring.load(path).list()
-    assert result.stdout == f"key {key.fingerprint} is in {path}\n"
+    assert result.stdout == f"wrote key {key.fingerprint} to {path}\n"
     assert key.text not in result.output
 
 
@@ -124,7 +124,7 @@ def test_a_key_is_read_from_a_file_or_standard_input(tmp_path, monkeypatch, key)
     [
         ("", "no key in it"),
         ("# only a comment\n", "no key in it"),
-        ("{key}\n{key}\n", "it has 2 keys, and one is wanted"),
+        ("{key}\n{key}\n", "expected one key, found 2"),
         ("{key}x{key}", "a key must be base64"),
         ("\u00fc", "a key must be base64"),
         ("#" * (INPUT_BYTES_MAX + 1), "longer than 16384 bytes"),

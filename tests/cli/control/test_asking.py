@@ -113,7 +113,7 @@ async def test_nobody_is_waited_for_longer_than_wanted(cluster, autojump_clock, 
 
     before = trio.current_time()
     await ask_members(cluster, [*whom, "hang", b"", 7], tell)
-    assert told == [("db", "db: no answer within 7 s")]
+    assert told == [("db", "db: no response within 7 s")]
     assert trio.current_time() == before + 7
 
 

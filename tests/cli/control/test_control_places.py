@@ -78,7 +78,7 @@ def test_an_agent_is_found_with_other_variables(machine, of_agent, of_command, l
     with open_locations(None, "a"):
         machine.environment(**of_command)
         assert find().endswith("/a.sock")
-    assert "no agent of " in refusal()
+    assert "no control socket found for " in refusal()
 
 
 def test_commands_of_older_versions_find_it_after_a_login(machine):
@@ -91,7 +91,9 @@ def test_commands_of_older_versions_find_it_after_a_login(machine):
 
 def test_two_agents_of_one_name_can_be_told_apart(machine):
     with open_locations(None, "a"), open_locations(None, "a"):
-        assert "2 agents run here (a, a-2); say which with --control " in refusal()
+        assert (
+            "2 members are running on this host (a, a-2); choose one with --control " in refusal()
+        )
 
 
 def test_an_agent_takes_the_place_of_one_that_was_killed(machine):
@@ -99,7 +101,7 @@ def test_an_agent_takes_the_place_of_one_that_was_killed(machine):
     folder.mkdir(mode=0o700)
     with socket.socket(socket.AF_UNIX) as killed:
         killed.bind(str(folder / "a.sock"))
-    assert "no agent of " in refusal()
+    assert "no control socket found for " in refusal()
     with open_locations(None, "a"):
         assert find() == str(folder / "a.sock")
 
@@ -124,10 +126,10 @@ def test_a_folder_that_others_can_write_to_is_not_used(machine):
     folder.mkdir()
     folder.chmod(0o777)
     with open_locations(None, "a") as places:
-        assert places[0].error == f"{folder}: others can write there"
+        assert places[0].error == f"{folder}: writable by other users"
         assert find().startswith(str(machine.root / "tmp"))
         assert os.listdir(folder) == []
-    assert f"; not looked for in {folder}: others can write there" in refusal()
+    assert f"; skipped {folder}: writable by other users" in refusal()
 
 
 def test_root_with_the_variables_of_another_user_is_not_in_their_way(machine, monkeypatch):
@@ -136,7 +138,9 @@ def test_root_with_the_variables_of_another_user_is_not_in_their_way(machine, mo
     machine.environment(XDG_RUNTIME_DIR=folder)
     monkeypatch.setattr(module.os, "geteuid", lambda: folder.stat().st_uid + 1)
     with open_locations(None, "a") as places:
-        assert places[0].error == f"{folder}/trio-gossip: it is in a folder of another user"
+        assert (
+            places[0].error == f"{folder}/trio-gossip: the parent directory belongs to another user"
+        )
     assert os.listdir(folder) == []
 
 
@@ -145,7 +149,7 @@ def test_root_is_told_where_the_agent_of_another_user_listens(machine):
     folder.mkdir()
     (folder / f"{LONG}.sock").touch()
     with closing(listen(str(folder / "a.sock"))):
-        assert f"or say --control {folder}/a.sock" in refusal()
+        assert f"or pass --control {folder}/a.sock" in refusal()
 
 
 async def test_an_agent_listens_anew_when_its_file_is_gone(tmp_path, autojump_clock, caplog):

@@ -87,7 +87,7 @@ async def test_a_bug_in_an_answer_is_logged_and_the_agent_lives(path, caplog):
 
     async with serving(path, fail) as server:
         answer = await ask_it(path, "info\x1b")
-        assert answer.error == "the agent failed to answer; its log says more"
+        assert answer.error == "internal error while handling the request; see the member's log"
         assert (await ask_it(path, "info")).error is not None
         assert server.statistics.control_failed == 2
     assert "the control request info\\x1b failed" in caplog.text
@@ -108,9 +108,9 @@ async def test_a_bug_in_the_middle_of_an_answer_is_too(path, caplog):
     ("data", "part"),
     [
         (b"GET / HTTP/1.1\r\n\r\n", "a frame of 1195725856 bytes"),
-        (b"\0\0\0\x01\x80", "no flat CBOR array"),
-        (pack(), "it has no command"),
-        (pack(7), "it has no command"),
+        (b"\0\0\0\x01\x80", "not a flat CBOR array"),
+        (pack(), "the command is missing"),
+        (pack(7), "the command is missing"),
     ],
 )
 async def test_garbage_is_answered_with_one_line_and_the_end(path, data, part):
@@ -118,7 +118,7 @@ async def test_garbage_is_answered_with_one_line_and_the_end(path, data, part):
         await stream.send_all(data)
         ((version, kind, text),) = await read_all(stream)
         assert (version, kind) == (VERSION, ERROR)
-        assert text.startswith("that is no request: ")
+        assert text.startswith("malformed request: ")
         assert part in text
         await wait_until(lambda: server.statistics.control_connections == 0)
         assert server.statistics == ControlStatistics(control_garbage=1)
@@ -129,7 +129,7 @@ async def test_a_request_of_another_version_is_told_which_one_this_is(path):
         await stream.send_all(pack(7).replace(b"\x82\x01", b"\x82\x02"))
         await stream.send_eof()
         ((*_, text),) = await read_all(stream)
-        assert text == "this agent speaks version 1 of the control protocol, not 2"
+        assert text == "this member speaks version 1 of the control protocol, not 2"
         assert server.statistics.control_requests == 0
 
 
@@ -218,7 +218,7 @@ async def test_another_user_is_turned_away(path, monkeypatch):
     async with serving(path) as server:
         async with await connect(path) as stream:
             ((*_, text),) = await read_all(stream)
-            assert text.startswith("only the agent's user and root may ask")
+            assert text.startswith("only the member's user and root may connect")
         assert server.statistics.control_refused_user == 1
         for _ in range(3):
             async with await connect(path) as stream:

@@ -102,7 +102,7 @@ def test_the_file_of_an_agent_that_died_is_replaced(path):
 
 def test_a_living_agent_keeps_its_socket(path):
     with closing(listen(str(path))):
-        assert_refused(path, "another process listens there")
+        assert_refused(path, "already in use by another process")
         assert connects(path) == 0
 
 
@@ -111,7 +111,7 @@ def test_an_agent_that_is_too_busy_to_accept_is_alive(path):
         busy.bind(str(path))
         busy.listen(0)
         first.connect(str(path))  # the queue is full
-        assert_refused(path, "another process listens there")
+        assert_refused(path, "already in use by another process")
         assert path.exists()
 
 
@@ -128,7 +128,7 @@ def test_what_is_no_socket_is_left_alone(path, tmp_path, kind):
     else:
         os.mkfifo(path)
     before = path.lstat()
-    assert_refused(path, "it is there already, and it is no socket")
+    assert_refused(path, "the path exists and is not a socket")
     assert path.lstat() == before
     if kind == "file":
         assert path.read_text() == "precious"
@@ -139,7 +139,7 @@ def test_what_is_no_socket_is_left_alone(path, tmp_path, kind):
     [
         ("no/such/folder.sock", "no such file or directory"),
         ("x" * 200, "path too long"),
-        ("a\0b", "it is no path of a file"),
+        ("a\0b", "not a valid file path"),
         ("", ""),
     ],
 )

@@ -80,16 +80,16 @@ def test_random_bytes_are_flat_arrays_or_one_kind_of_error(data):
 
 REFUSED = [
     (b"\0\0\0\0", "a frame of 0 bytes"),
-    ((FRAME_BYTES_MAX + 1).to_bytes(4, "big"), "a frame of 131073 bytes; at most 131072"),
+    ((FRAME_BYTES_MAX + 1).to_bytes(4, "big"), "a frame of 131073 bytes; the limit is 131072"),
     (b"\xff\xff\xff\xff", "a frame of 4294967295 bytes"),
-    (framed(b"\x80"), "no flat CBOR array (shape)"),
+    (framed(b"\x80"), "not a flat CBOR array (shape)"),
     (framed(b"\x01"), "(shape)"),
     (framed(cbor2.dumps([1, [2]])), "(cbor)"),
     (framed(cbor2.dumps([1, {}])), "(cbor)"),
     (framed(cbor2.dumps([1, 2**70])), "(cbor)"),
     (framed(cbor2.dumps([1]) + b"\0"), "(trailing)"),
-    (framed(cbor2.dumps(["1", "members"])), "no version"),
-    (framed(cbor2.dumps([True, "members"])), "no version"),
+    (framed(cbor2.dumps(["1", "members"])), "the first item is not a version"),
+    (framed(cbor2.dumps([True, "members"])), "the first item is not a version"),
 ]
 
 

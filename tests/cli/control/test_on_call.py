@@ -52,7 +52,7 @@ def test_names_of_pods_fit_a_terminal_and_can_be_told_apart():
     text = " ".join(each.strip() for each in lines[4:-2])
     assert text.startswith("failed since ")
     assert f"(2 min ago): {WHY}; suspected by {lines[1].split()[0]}, confirmed by" in text
-    assert lines[-1] == "2 of 3 members are here; 1 failed"
+    assert lines[-1] == "2 of 3 members active; 1 failed"
 
 
 def test_in_a_pipe_each_member_has_one_line_and_its_whole_name():
@@ -77,11 +77,11 @@ def test_wide_letters_take_two_columns():
 def test_members_are_grouped_by_a_tag():
     found = [member("a", zone="b"), member("b", "failed", zone="a"), member("c", zone="a")]
     lines = member_lines({"members": [*found, member("d")]}, group="zone")
-    assert [line if "here" in line else line[:1] for line in lines if line][1:] == [
-        *("without zone: 1 of 1 members are here", "d"),
-        *("zone=a: 1 of 2 members are here; 1 failed", "c", "b"),
-        *("zone=b: 1 of 1 members are here", "a"),
-        "3 of 4 members are here; 1 failed",
+    assert [line if "active" in line else line[:1] for line in lines if line][1:] == [
+        *("without zone: 1 of 1 members active", "d"),
+        *("zone=a: 1 of 2 members active; 1 failed", "c", "b"),
+        *("zone=b: 1 of 1 members active", "a"),
+        "3 of 4 members active; 1 failed",
     ]
 
 
@@ -89,7 +89,7 @@ def test_of_many_that_left_the_latest_are_shown_and_none_is_missed():
     left = [member(f"p{age}", "left", age=age) for age in range(LEFT_SHOWN + 3)]
     lines = list(member_lines({"members": [member("a"), *left]}))
     assert [line.split()[0] for line in lines[2:-3]] == [f"p{n}" for n in range(LEFT_SHOWN)][::-1]
-    assert lines[-2] == f"1 of 1 members are here; {LEFT_SHOWN + 3} left"
+    assert lines[-2] == f"1 of 1 members active; {LEFT_SHOWN + 3} left"
     assert lines[-1].startswith("3 that left earlier are not shown")
 
 
@@ -98,7 +98,7 @@ def test_cut_off_is_the_first_thing_that_is_said():
     for lines in (member_lines({"members": [member("a")], **trouble}), info_lines(trouble)):
         first, *rest = lines
         assert "CUT OFF: nobody answers" in first
-        assert "are here" not in "".join(rest)
+        assert "may be stale" in "".join(rest)
 
 
 # -- with agents ------------------------------------------------------------------------
@@ -123,27 +123,29 @@ async def test_a_death_is_seen_explained_and_forgotten():
     reaping = ("--set", "reap_time=0.1", "--set", "gossip-to-dead-time=0.1")
     async with agent(a, *reaping) as (first, at), agent(b) as (second, _):
         assert f"joined through {at}" in await told("join", at, "--control", b)
-        assert "not through" in await told("join", "127.0.0.1:1", "--control", b, code=1)
+        assert "could not join through" in await told("join", "127.0.0.1:1", "--control", b, code=1)
         async with agent(c, "--join", at) as (third, _):
             for each in (first, second):
                 await each.member_event("member_joined", c)
             third.process.kill()
             await second.member_event("member_failed", c)
             await first.member_event("member_reaped", c)
-        assert "2 agents run here" in await told("members", code=2)
-        assert f"no such agent runs here, only {a}" in await told("info", "--control", "x", code=2)
+        assert "2 members are running on this host" in await told("members", code=2)
+        assert f"no such member on this host; found {a}" in await told(
+            "info", "--control", "x", code=2
+        )
         ours = ("--control", "...-a")
         found = json.loads(await told("members", "--json", *ours))["members"][-1]
         assert (found["name"], found["state"]) == (c, "failed")
         assert found["why"].startswith(WHY)
-        assert "2 of 3 are here" in await told("info", *ours)
+        assert "2 of 3 active" in await told("info", *ours)
         assert f"{c} failed: {WHY}" in await told("explain", *ours)
         assert (await told("explain", "pay...-c", "-v", *ours)).rstrip().endswith(")")
         assert "may be" in await told("forget", "pay...", *ours, code=2)
         assert "is here" in await told("forget", b, *ours, code=1)
-        assert await told("forget", "...-c", *ours) == f"{c} is forgotten by 2 members\n"
+        assert await told("forget", "...-c", *ours) == f"{c} was forgotten by 2 members\n"
         assert c not in await told("members", "--control", b)
-        assert "no member that answered lists" in await told("forget", c, *ours, code=1)
+        assert "no member that responded lists" in await told("forget", c, *ours, code=1)
 
 
 @pytest.mark.long
@@ -180,6 +182,6 @@ async def test_monitors_leave_room_for_other_commands(folder):
                 found = json.loads(await told("info", "--json"))
                 if found["statistics"]["subscriptions"] > MONITORS_MAX:
                     break
-        assert "follow this agent already" in await told("monitor", code=1)
+        assert f"already serves {MONITORS_MAX} monitor commands" in await told("monitor", code=1)
         for stream in streams:
             await stream.aclose()

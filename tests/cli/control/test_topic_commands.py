@@ -72,7 +72,7 @@ async def test_messages_and_gaps_travel_between_an_agent_and_a_program(path, tmp
         assert await text.line() == "[raw] web: " + "x" * 200_000
 
         a.process.kill()
-        assert await text.line() == "gap: messages from a may be missing: it has failed"
+        assert await text.line() == "gap: messages from a may be missing: the publisher failed"
         assert await records.end() == 2
         text.process.send_signal(signal.SIGINT)
         assert await text.end() in (130, -signal.SIGINT)
@@ -110,7 +110,7 @@ async def test_members_without_topics_say_so(path, words):
 
     async with serving(path, old_agent):
         done = await command(*words, "--control", path)
-        assert (done.exit_code, "without topics: update it" in done.stderr) == (1, True)
+        assert (done.exit_code, "without topics: upgrade it" in done.stderr) == (1, True)
     async with program(path, wire="memberlist"):
         done = await command(*words, "--control", path)
         assert (done.exit_code, "wire" in done.stderr) == (1, True)

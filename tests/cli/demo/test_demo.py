@@ -140,7 +140,7 @@ MISSING = [
     (line("node-3", "member_joined", "node-2", 2), "node-3 takes node-2 back"),
     (line("node-1", "member_left"), "node-1 sees node-3 leave"),
     (line("node-2", "member_left"), "node-2 sees node-3 leave"),
-    (line("node-3", ENDED), "the process of node-3 ends"),
+    (line("node-3", ENDED), "node-3 exits"),
 ]
 
 
@@ -167,15 +167,15 @@ async def test_a_returned_member_that_does_not_see_the_others_fails(autojump_clo
             "kill",
             ("node-1", "member_failed", "node-3"),
             {"reason": "suspicion_expired"},
-            "node-1 declared node-3 failed, which is alive",
+            "node-1 wrongly declared node-3 failed",
         ),
         (
             "terminate",
             ("node-1", "member_failed", "node-3"),
             {"reason": "suspicion_expired"},
-            "node-1 declared node-3 failed, which said goodbye",
+            "node-1 declared node-3 failed instead of left",
         ),
-        ("terminate", ("node-3", ENDED), {"code": 1}, "node-3 ended with code 1 and not 0"),
+        ("terminate", ("node-3", ENDED), {"code": 1}, "node-3 exited with code 1 instead of 0"),
     ],
 )
 async def test_what_must_not_be_fails_the_demo(autojump_clock, call, said, fields, problem):
@@ -199,7 +199,7 @@ async def test_an_agent_that_ends_by_itself_fails_the_demo_at_once(autojump_cloc
             self.say(name, ENDED, code=2)
 
     found = await steps(Broken())
-    assert found["problem"] == ["node-1 ended by itself with code 2"]
+    assert found["problem"] == ["node-1 exited unexpectedly with code 2"]
     assert found["note"] == ["cannot bind"]
     assert trio.current_time() < LIMITS["lan"].gather
 
@@ -208,7 +208,7 @@ def test_news_of_the_first_life_is_not_the_return():
     phase = Return("b", ["a"], incarnation=5)
     old = {"event": "member_joined", "member": {"name": "b", "incarnation": 5}}
     assert phase.handle(Seen("a", 1.0, old)) is None
-    assert "a takes b back" in phase.missing
+    assert "a sees b rejoin" in phase.missing
 
 
 def test_the_words_of_the_killed_process_do_not_count():
@@ -239,7 +239,7 @@ async def test_without_a_terminal_there_is_no_colour_and_every_line_is_whole(
     assert whole.isascii()  # the terminal said that it can show nothing else
     assert "\x1b" not in whole
     assert "   1.30 s  node-1 writes: " + "x" * 200 in whole
-    assert "node-1 suspects node-2: no answer (tried: direct, stream)" in whole
+    assert "node-1 suspects node-2: probe failed (tried: direct, stream)" in whole
     assert "not observed within 9 s: node-1 sees node-3 leave" in whole
     assert "kill until failed for every survivor" in whole
     assert text[-1] == "The demo did not succeed; see above."
@@ -270,7 +270,7 @@ async def test_what_was_only_heard_is_no_confirmation(autojump_clock):
     """The demo once said "node-3 suspects node-2 too" of one that repeated node-1's word."""
     found = await steps(Play())
     assert found["suspected"] == [
-        "node-1 suspects node-2: no answer (tried: direct, stream)",
+        "node-1 suspects node-2: probe failed (tried: direct, stream)",
         "node-3 hears that node-1 suspects node-2",
     ]
     assert "kill until a second one's probe failed" not in found["summary"][0]["measured"]
@@ -287,7 +287,7 @@ async def test_a_second_probe_that_fails_is_a_confirmation(autojump_clock):
             await super().kill(name)
 
     found = await steps(Both())
-    assert found["suspected"][1] == "node-3 suspects node-2 too: no answer (tried: directly)"
+    assert found["suspected"][1] == "node-3 suspects node-2 too: probe failed (tried: directly)"
     measured = found["summary"][0]["measured"]
     assert measured["kill until first suspicion"] == pytest.approx(1)
     assert measured["kill until a second one's probe failed"] == pytest.approx(2)

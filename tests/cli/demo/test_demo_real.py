@@ -85,7 +85,7 @@ async def test_an_interrupted_demo_ends_its_agents_and_exits_with_1(number):
         assert all(is_gone(pid) for pid in pids)
         summary = (await demo.rest())[-1]
         assert summary["passed"] is False
-        assert summary["problems"] == ["interrupted; all agents were ended"]
+        assert summary["problems"] == ["interrupted; all agents were stopped"]
         assert demo.errors == b""
 
 
@@ -129,5 +129,5 @@ def test_agents_that_cannot_start_fail_the_demo_with_their_own_words(tmp_path):
     assert done.returncode == 1
     objects = [json.loads(line) for line in done.stdout.splitlines()]
     assert objects[-1]["passed"] is False
-    assert "node-1 ended by itself" in objects[-1]["problems"][0]
+    assert "node-1 exited unexpectedly" in objects[-1]["problems"][0]
     assert "this installation is broken" in done.stdout

@@ -134,20 +134,20 @@ def test_text_and_json_say_the_same():
         assert f"+{crash['suspected_after']:.3f} s" in row
         assert f"+{crash['failed_after']:.3f} s" in row
         assert f"+{crash['known_to_all_after']:.3f} s" in row
-    assert f"all agreed after {record['agreed_after']:.2f} s" in text
+    assert f"converged after {record['agreed_after']:.2f} s" in text
     assert f"{record['packets_per_member_second']:.2f} packets" in text
 
 
 @pytest.mark.parametrize(
     ("options", "killed", "verdict"),
     [
-        (("--nodes", 3, "--kill", 0), 0, "all survivors see the 3 members that run, and no other"),
-        (("--nodes", 2), 1, "the survivor sees itself alone"),
-        (("--nodes", 2, "--profile", "wan"), 1, "the survivor sees itself alone"),
-        (("--nodes", 2, "--profile", "local"), 1, "the survivor sees itself alone"),
-        (("--nodes", 3), 2, "the survivor sees itself alone"),
-        (("--nodes", 4), 3, "the survivor sees itself alone"),
-        (("--nodes", 6), 3, "all survivors see the 3 members that run, and no other"),
+        (("--nodes", 3, "--kill", 0), 0, "all survivors list exactly the 3 running members"),
+        (("--nodes", 2), 1, "the only survivor lists only itself"),
+        (("--nodes", 2, "--profile", "wan"), 1, "the only survivor lists only itself"),
+        (("--nodes", 2, "--profile", "local"), 1, "the only survivor lists only itself"),
+        (("--nodes", 3), 2, "the only survivor lists only itself"),
+        (("--nodes", 4), 3, "the only survivor lists only itself"),
+        (("--nodes", 6), 3, "all survivors list exactly the 3 running members"),
     ],
 )
 def test_three_die_unless_it_is_said_or_all_but_one(options, killed, verdict):
@@ -161,8 +161,8 @@ def test_three_die_unless_it_is_said_or_all_but_one(options, killed, verdict):
 @pytest.mark.parametrize(
     ("seconds", "kill", "parts"),
     [
-        (0.01, 0, ["never: not all agreed within 0.0 s", "do not agree who runs"]),
-        (2.101, 1, ["  never  ", "do not agree who runs"]),
+        (0.01, 0, ["never: no convergence within 0.0 s", "disagree on the membership"]),
+        (2.101, 1, ["  never  ", "disagree on the membership"]),
         # Nobody is missing yet, so that all agree.
         (1, 1, ["only 0 of 1 members had crashed"]),
     ],

@@ -134,7 +134,7 @@ def test_a_file_that_cannot_be_read_is_one_line(path):
     [("--nodes", "3"), ("--kill", "3"), ("--loss", "0"), ("--seed", "0"), ("--seconds", "9")],
 )
 def test_what_the_file_says_cannot_be_said_beside_it(file, options):
-    assert f"{options[0]} and --replay" in refused(file, *options)
+    assert f"{options[0]} cannot be combined with --replay" in refused(file, *options)
 
 
 def test_a_page_is_refused_before_a_large_scenario_is_played(tmp_path):
@@ -177,7 +177,7 @@ def test_a_replay_without_checks_claims_nothing(file):
     result = simulate("--replay", file, "--no-check")
     assert result.exit_code == 0
     assert re.search(r"^rules +not checked$", result.stdout, re.MULTILINE)
-    assert "ended: nothing was checked, but all agree" in result.stdout
+    assert "ended: no rules were checked, but all members agree" in result.stdout
     assert "passed" not in result.stdout
     record = json.loads(simulate("--replay", file, "--no-check", "--json").stdout)
     assert (record["checked"], record["nothing_to_check"]) == (None, None)
@@ -191,7 +191,7 @@ def test_a_replay_without_checks_tells_what_went_wrong_by_itself(file, monkeypat
     result = simulate("--replay", file, "--no-check")
     assert result.exit_code == 1
     assert "forming: the cluster never formed" in result.stdout
-    assert "failed: the run itself went wrong" in result.stdout
+    assert "failed: the run did not complete correctly" in result.stdout
 
 
 def never(*_, **__) -> bool:

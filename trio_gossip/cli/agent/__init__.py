@@ -1,1 +1,1 @@
-"""The agent: a member that runs as a process of its own."""
+"""The agent: a cluster member that runs as a standalone process."""

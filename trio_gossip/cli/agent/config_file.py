@@ -1,4 +1,4 @@
-"""The options of an agent from a TOML file, and from the environment."""
+"""Agent options from a TOML file and from environment variables."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 FILE_BYTES_MAX: Final = 65_536
-"""Longest configuration file; a longer one is refused."""
+"""Maximum size of a configuration file. A larger file is rejected."""
 
 ENVIRONMENT: Final = "TRIO_GOSSIP_"
-"""Before the name of an option, ``--leave-at-eof`` is ``TRIO_GOSSIP_LEAVE_AT_EOF``."""
+"""Prefix of environment variables: ``--leave-at-eof`` becomes ``TRIO_GOSSIP_LEAVE_AT_EOF``."""
 
 
 def configurable(command: Callable[..., Any]) -> click.Command:
-    """Let a command take its options from the environment too, and from a file."""
+    """Give each option of a command an environment variable, and add ``--config``."""
     made = cast("click.Command", command)
     for name, option in _options(made).items():
         option.envvar = ENVIRONMENT + name.replace("-", "_").upper()
@@ -34,8 +34,8 @@ def configurable(command: Callable[..., Any]) -> click.Command:
         is_eager=True,
         expose_value=False,
         callback=_load_defaults,
-        help="Take options from this TOML file, by their long names. Variables and the"
-        " command line override it.",
+        help="Read options from this TOML file, keyed by their long names. TRIO_GOSSIP_*"
+        " environment variables and the command line override it.",
     )
     made.params.insert(0, file)
     return made
@@ -47,11 +47,11 @@ def _options(command: click.Command) -> dict[str, click.Option]:
 
 
 def _load_defaults(ctx: click.Context, _: click.Parameter, path: str | None) -> None:
-    """Make what a file says the defaults of this run.
+    """Load a configuration file as the option defaults of this run.
 
     Raises:
-        BadInputError: it cannot be read, or something in it is wrong. Each mistake but the last has
-            been printed.
+        BadInputError: The file is unreadable or invalid. The exception carries the last error; any
+            earlier errors have been printed.
     """
     if path is None:
         return
@@ -78,7 +78,7 @@ def _load_defaults(ctx: click.Context, _: click.Parameter, path: str | None) -> 
 
 
 def _entries(value: Any) -> list[tuple[str, Any]]:
-    """A table as one for each of its names, so that each mistake has its own line."""
+    """Split a table into single-entry tables, so that each error gets its own line number."""
     if not isinstance(value, dict) or not value:
         return [("", value)]
     return [(name, {name: each}) for name, each in cast("dict[str, Any]", value).items()]
@@ -87,18 +87,18 @@ def _entries(value: Any) -> list[tuple[str, Any]]:
 def _apply_option(
     ctx: click.Context, key: str, value: Any, values: dict[str, Any]
 ) -> Iterator[str]:
-    """Note the value of an option; gives what is wrong with it."""
+    """Validate one option and store it in ``values``, or yield its error message."""
     options = _options(ctx.command)
     name = key.replace("_", "-")
     option = options.get(name)
     if option is None or not option.expose_value:
         if is_setting(key):
-            yield f"{key} is a setting: write it in the table [set]"
+            yield f"{key} is a setting: put it in the [set] table"
             return
         near = difflib.get_close_matches(name, options, 1)
-        yield f"there is no option {key!r}" + (f"; is it {near[0]!r}?" if near else "")
+        yield f"unknown option {key!r}" + (f"; did you mean {near[0]!r}?" if near else "")
         return
-    if option.multiple and isinstance(value, dict):  # tags as a table
+    if option.multiple and isinstance(value, dict):  # tags or settings given as a table
         value = [f"{each}={text}" for each, text in cast("dict[str, Any]", value).items()]
     is_list = option.multiple and value.__class__ is list
     parts: list[Any] = [*value] if is_list else [value]
@@ -106,7 +106,7 @@ def _apply_option(
     if not all(
         isinstance(each, wanted) and isinstance(each, bool) == option.is_flag for each in parts
     ):
-        yield f"{key} must be {'true or false' if option.is_flag else 'text'}, not {value!r}"
+        yield f"{key} must be {'true or false' if option.is_flag else 'a string'}, not {value!r}"
         return
     if not option.is_flag:
         parts = [str(each) for each in parts]
@@ -120,7 +120,7 @@ def _apply_option(
 
 
 def _line_of(key: str, text: str, inner: str = "") -> int:
-    """The line in which a name stands first; or the ``inner`` one of its table, behind it."""
+    """Return the number of the first line that defines ``key``, or ``inner`` in its table."""
     at = 0
     for name in filter(None, (key, inner)):
         line = rf"^[ \t]*\[*[ \t]*[\"']?{re.escape(name)}[\"']?[ \t]*[=.\]]"

@@ -1,4 +1,4 @@
-"""``--set``: a setting of :class:`~trio_gossip.Config` as people write it."""
+"""Parsing of ``--set NAME=VALUE`` into fields of :class:`~trio_gossip.Config`."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ OPTIONS: Final = {
     "detector": "detector",
     "packet_bytes_max": "packet-limit",
 }
-"""Settings that have an option of their own, on which more than the setting depends."""
+"""Settings that have a dedicated option, which may affect more than the setting itself."""
 
 _KINDS: Final = {name: str(field.type) for name, field in attrs.fields_dict(Config).items()}
-"""The type of each setting, as it is written there."""
+"""The type annotation of each ``Config`` field, as a string."""
 
 
 def is_setting(name: str) -> bool:
-    """Whether ``Config`` has it."""
+    """Return whether ``Config`` has a field called ``name``."""
     return _normalize(name) in _KINDS
 
 
@@ -39,34 +39,35 @@ def _normalize(name: str) -> str:
 
 
 class Setting(click.types.StringParamType):
-    """A name and its value; they stay as they were written."""
+    """An option type for ``NAME=VALUE``, which is returned unchanged."""
 
     name = "setting"
 
     def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Check both."""
+        """Validate the name and the value."""
         settings_of([value])
         return value
 
 
 def settings_of(texts: Iterable[str]) -> dict[str, Any]:
-    """Read ``NAME=VALUE``; of one name the last one counts.
+    """Parse ``NAME=VALUE`` strings. If a name repeats, its last value wins.
 
     Raises:
-        click.BadParameter: there is no such setting, or the value is not of its kind.
+        click.BadParameter: A setting is unknown or not settable here, or a value has the wrong
+            type.
     """
     settings: dict[str, Any] = {}
     for text in texts:
         written, equals, value = text.partition("=")
         name = _normalize(written)
         if not equals:
-            raise click.BadParameter(f"{text!r} has to be NAME=VALUE, like floor_silent=6")
+            raise click.BadParameter(f"{text!r} must be NAME=VALUE, such as floor_silent=6")
         if name not in _KINDS:
             near = difflib.get_close_matches(name, _KINDS, 1)
-            hint = f"; is it {near[0]!r}?" if near else ""
-            raise click.BadParameter(f"there is no setting {written!r}{hint}")
+            hint = f"; did you mean {near[0]!r}?" if near else ""
+            raise click.BadParameter(f"unknown setting {written!r}{hint}")
         if name in OPTIONS:
-            raise click.BadParameter(f"{name} has an option of its own: --{OPTIONS[name]}")
+            raise click.BadParameter(f"{name} has its own option: use --{OPTIONS[name]}")
         if "Callable" in _KINDS[name]:
             raise click.BadParameter(f"{name} is a function: only a program can set it")
         settings[name] = _value(name, _KINDS[name], value.strip())
@@ -81,8 +82,8 @@ def _value(name: str, kind: str, text: str) -> Any:
         return tuple(_value(name, kind.removeprefix("tuple["), each) for each in parts)
     for start, reader, wanted in (
         ("bool", click.BOOL, "true or false"),
-        ("int", click.INT, "a whole number"),
-        ("float", click.FLOAT, "a number, like 2.5"),
+        ("int", click.INT, "an integer"),
+        ("float", click.FLOAT, "a number, such as 2.5"),
     ):
         if kind.startswith(start):
             try:

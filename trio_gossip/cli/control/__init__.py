@@ -1,1 +1,1 @@
-"""The control socket of an agent, and the commands that use it."""
+"""The client side of the control socket, and the commands that use it."""

@@ -1,4 +1,4 @@
-"""Commands that work through a running agent: state, broadcasts, tags and questions to members."""
+"""Commands for application features: state, broadcasts, RPC, key ownership and tags."""
 
 from __future__ import annotations
 
@@ -28,35 +28,35 @@ from trio_gossip.cli.terminal import EXIT_DONE, EXIT_FAILED
 from trio_gossip.services._state.records import VALUE_BYTES_MAX
 
 TAGS_MAX: Final = 10
-"""Tags that one command changes; more are refused."""
+"""Maximum number of tags that one command changes. More are rejected."""
 
 ASK_TIMEOUT_SECONDS: Final = 60
-"""How long ``ask`` waits for answers, unless it is told another time."""
+"""Default time for which ``ask`` waits for responses."""
 
 ASK_TIMEOUT_SECONDS_MAX: Final = 86_400
-"""Longest time that ``ask`` can be told to wait; more is bad input."""
+"""Maximum value of ``ask --timeout``. A larger value is rejected as bad input."""
 
 
 def _read_value(text: str) -> bytes:
-    """A value as it was written, or from standard input for ``-``."""
+    """Return an argument as bytes, or the contents of standard input if it is ``-``."""
     if text == "-":
         data = sys.stdin.buffer.read(VALUE_BYTES_MAX + 1)
     else:
         data = text.encode(errors="surrogateescape")
     if len(data) > VALUE_BYTES_MAX:
-        raise BadInputError(f"that has more than {VALUE_BYTES_MAX} bytes")
+        raise BadInputError(f"the value exceeds {VALUE_BYTES_MAX} bytes")
     return data
 
 
 def _items(answer: Response) -> list[Tree]:
-    """Keys and values as objects."""
+    """Decode state rows into records with a key, an owner and a value."""
     items: list[Tree] = []
     for row in answer.rows:
         match row:
             case [str(owner), str(key), bytes(value)]:
                 items.append({"key": key, "owner": owner, **text_fields("value", value)})
             case _:
-                raise ControlWireError("a row that is no key")
+                raise ControlWireError("invalid state row")
     return items
 
 
@@ -70,11 +70,11 @@ def _done(answer: Response) -> Tree:
         case ([bool(done)],):
             return {"done": done}
         case _:
-            raise ControlWireError("not one word")
+            raise ControlWireError("expected exactly one boolean")
 
 
 def _group(plane: str, about: str) -> click.Group:
-    """The commands for one kind of state."""
+    """Build the command group for one plane, ``state`` or ``shared``."""
 
     @click.group(plane, help=about, invoke_without_command=True)
     @click.pass_context
@@ -86,7 +86,7 @@ def _group(plane: str, about: str) -> click.Group:
     @click.argument("prefix", default="")
     @control_options
     def list_keys(*, prefix: str, control: str, as_json: bool) -> None:
-        """Show the keys that begin with PREFIX, all by default."""
+        """List the keys that begin with PREFIX, or all keys."""
         request = [plane, "list", prefix]
         run(control, as_json, request, lambda answer: {"items": _items(answer)}, _item_lines)
 
@@ -94,21 +94,26 @@ def _group(plane: str, about: str) -> click.Group:
     @click.argument("prefix", default="")
     @control_options
     def watch(*, prefix: str, control: str, as_json: bool) -> None:
-        """Show each value that changes, until Ctrl-C; first all that there are."""
+        """Print the current values, and then each change until Ctrl-C."""
         for item in poll_changes(control, [plane, "list", prefix], _items, ("owner", "key")):
             if as_json:
                 click.echo(json.dumps(item))
             else:
                 text = visible(f"{item['owner']} {item['key']}")
                 value = item["value"]
-                click.echo(f"{text} is gone" if value is None else f"{text} = {visible(value)}")
+                click.echo(f"{text} was removed" if value is None else f"{text} = {visible(value)}")
 
     @group.command()
     @click.argument("key")
-    @click.option("--member", default="", metavar="NAME", help="Whose key; default: the agent's.")
+    @click.option(
+        "--member",
+        default="",
+        metavar="NAME",
+        help="Owner of a per-member key.  [default: the local member]",
+    )
     @control_options
     def get(*, key: str, member: str, control: str, as_json: bool) -> int:
-        """Print the value of a key; exits with 1 if there is none."""
+        """Print the value of a key. Exits with 1 if the key is not set."""
         answer = ask(control, plane, "get", key, member)
         if answer.error is not None:
             raise click.ClickException(answer.error)
@@ -124,58 +129,63 @@ def _group(plane: str, about: str) -> click.Group:
     @click.argument("value")
     @control_options
     def set_value(*, key: str, value: str, control: str, as_json: bool) -> None:
-        """Write a value; "-" takes it from standard input."""
+        """Set a key. If VALUE is "-", it is read from standard input."""
         run(control, as_json, [plane, "set", key, _read_value(value)], _done, lambda _: ())
 
     @group.command()
     @click.argument("key")
     @control_options
     def delete(*, key: str, control: str, as_json: bool) -> int:
-        """Delete a key; exits with 1 if there was none."""
+        """Delete a key. Exits with 1 if the key was not set."""
         found = run(control, as_json, [plane, "delete", key], _done, lambda _: ())
         return EXIT_DONE if found["done"] else EXIT_FAILED
 
     return group
 
 
-state = _group("state", "Keys that each member writes for itself, and all read.")
-shared = _group("shared", "Keys that all members write: the last one wins.")
+state = _group("state", "Read and write per-member state (only the owner writes).")
+shared = _group("shared", "Read and write shared state (last writer wins).")
 
 
 @click.command()
 @click.argument("text")
-@click.option("--event", default="", metavar="NAME", help="As this event, among agents of Serf.")
+@click.option(
+    "--event", default="", metavar="NAME", help="Send as a Serf user event with this name."
+)
 @control_options
 def broadcast(*, text: str, event: str, control: str, as_json: bool) -> None:
-    """Send TEXT to every other member; "-" takes it from standard input."""
+    """Send TEXT to every other member.
+
+    If TEXT is "-", it is read from standard input.
+    """
     name = [event] if event else []
     run(control, as_json, ["broadcast", _read_value(text), *name], _done, lambda _: ())
 
 
 @click.command("ask")
 @click.argument("words", nargs=-1, metavar="NAME QUESTION [PAYLOAD]")
-@click.option("--tag", metavar="NAME[=VALUE]", help="Ask all with this tag; then without NAME.")
+@click.option("--tag", metavar="NAME[=VALUE]", help="Call every member with this tag; omit NAME.")
 @click.option(
     "--timeout",
     type=click.IntRange(1, ASK_TIMEOUT_SECONDS_MAX),
     default=ASK_TIMEOUT_SECONDS,
     show_default=True,
     metavar="SECONDS",
-    help="How long to wait for answers.",
+    help="Time to wait for responses.",
 )
 @control_options
 def ask_members(
     *, words: tuple[str, ...], tag: str | None, timeout: int, control: str, as_json: bool
 ) -> int:
-    """Ask a member something, and print its answer.
+    """Call a member (RPC) and print its response.
 
-    PAYLOAD goes with the question; "-" takes it from standard input. Exits with 1 if somebody did
-    not answer.
+    NAME is the member, and QUESTION is the name of its handler. PAYLOAD is sent with the request;
+    "-" reads it from standard input. Exits with 1 if any call fails or times out.
     """
     if tag is not None:
         words = (tag, *words)
     if not 2 <= len(words) <= 3:
-        raise BadInputError("write: ask NAME QUESTION, or: ask --tag NAME=VALUE QUESTION")
+        raise BadInputError("usage: ask NAME QUESTION, or ask --tag NAME=VALUE QUESTION")
     target, question, *payload = words
     request = (
         tag is not None,
@@ -200,16 +210,14 @@ def ask_members(
                 else:
                     click.echo(f"trio-gossip: {in_one_line(error)}", err=True)
             case _:
-                raise BadInputError(f"--control {control}: the agent's answer makes no sense")
+                raise BadInputError(f"--control {control}: malformed response")
     if not answered and not missing:
         raise click.ClickException(f"no live member has the tag {target!r}")
     return EXIT_FAILED if missing else EXIT_DONE
 
 
 def _show(name: str, answer: bytes, *, as_json: bool, is_only: bool) -> None:
-    """Print an answer: exact for another program, and so that a terminal does nothing but show it
-    for people.
-    """
+    """Print a response: byte for byte if it is the only one and is piped, otherwise escaped."""
     if as_json:
         click.echo(json.dumps({"name": name, **text_fields("answer", answer)}))
     elif is_only and not sys.stdout.isatty():
@@ -227,12 +235,21 @@ def _show(name: str, answer: bytes, *, as_json: bool, is_only: bool) -> None:
     type=click.IntRange(1, ROWS_MAX),
     default=1,
     show_default=True,
-    help="Most owners to name.",
+    help="Maximum number of owners to print.",
 )
-@click.option("--tag", "wanted", default="", metavar="NAME[=VALUE]", help="Only with this tag.")
+@click.option(
+    "--tag",
+    "wanted",
+    default="",
+    metavar="NAME[=VALUE]",
+    help="Consider only members with this tag.",
+)
 @control_options
 def owners(*, key: str, count: int, wanted: str, control: str, as_json: bool) -> int:
-    """Name the member that owns KEY, as the agent sees it; exits with 1 if there is none."""
+    """Print the member that owns KEY.
+
+    The result reflects the local member's view of the cluster. Exits with 1 if there is no owner.
+    """
 
     def read(answer: Response) -> Tree:
         return {"key": key, "owners": member_records(answer.rows)}
@@ -246,16 +263,18 @@ def owners(*, key: str, count: int, wanted: str, control: str, as_json: bool) ->
 
 @click.command()
 @click.argument("changes", nargs=-1, type=tag, metavar="[NAME=VALUE]...")
-@click.option("--remove", "removed", multiple=True, metavar="NAME", help="Remove this tag.")
+@click.option(
+    "--remove", "removed", multiple=True, metavar="NAME", help="Remove this tag. Repeatable."
+)
 @control_options
 def tags(
     *, changes: Sequence[tuple[str, str]], removed: Sequence[str], control: str, as_json: bool
 ) -> None:
-    """Show the tags of the agent, and change some of them before."""
+    """Show or change a local member's tags."""
     wanted: list[Any] = [word for change in changes for word in change]
     wanted += [word for name in removed for word in (name, None)]
     if len(wanted) > 2 * TAGS_MAX:
-        raise BadInputError(f"change {TAGS_MAX} tags at most at once")
+        raise BadInputError(f"change at most {TAGS_MAX} tags per command")
 
     def read(answer: Response) -> Tree:
         return {"tags": {str(name): str(value) for name, value in answer.rows}}

@@ -1,1 +1,1 @@
-"""Three agents on this machine: one is killed, comes back, and one says goodbye."""
+"""A demo with local agents: one is killed and restarts, and another leaves gracefully."""

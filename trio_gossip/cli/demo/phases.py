@@ -1,7 +1,7 @@
-"""What the demo must see, judged from the agents' own lines and nothing else.
+"""The expectations of each demo phase, checked against the agents' output alone.
 
-A phase is fed with what was seen, one line at a time. It knows no clock and no process: given
-the same lines it says the same.
+A phase is a state machine that is fed one event at a time. It uses no clock and no process, so the
+same events always give the same result.
 """
 
 from __future__ import annotations
@@ -13,20 +13,20 @@ from typing import Any
 import attrs
 
 ENDED = "process_ended"
-"""The event that the demo itself adds to an agent's lines; it carries ``code``."""
+"""Synthetic event that the demo adds when an agent exits. It has the field ``code``."""
 
 NOTE = "note"
-"""The event for a line that an agent wrote to standard error; it carries ``text``."""
+"""Synthetic event for a line on an agent's standard error. It has the field ``text``."""
 
 
 @attrs.frozen
 class Seen:
-    """One line of one agent.
+    """An event printed by an agent.
 
     Attributes:
-        observer: name of the agent that printed it.
-        at: when it happened, in seconds since the demo began.
-        event: the line's object.
+        observer: The name of the agent that printed the event.
+        at: The time of the event, in seconds since the demo started.
+        event: The decoded JSON object.
     """
 
     observer: str
@@ -35,29 +35,29 @@ class Seen:
 
     @property
     def kind(self) -> str:
-        """The event's name."""
+        """Return the event's name."""
         return str(self.event.get("event", ""))
 
     @property
     def subject(self) -> str:
-        """The member that the event is about; empty if there is none."""
+        """Return the name of the member that the event is about, or ``""``."""
         member: Mapping[str, Any] = self.event.get("member") or {}
         return str(member.get("name", ""))
 
     def texts(self, key: str) -> tuple[str, ...]:
-        """A list of names in the event."""
+        """Return the event's list field ``key`` as strings."""
         values = self.event.get(key) or ()
         return tuple(str(value) for value in values)
 
 
 @attrs.frozen
 class Remark:
-    """Something worth telling the person who watches.
+    """An observation to show to the user.
 
     Attributes:
-        step: its name in JSON.
-        text: one sentence.
-        seen: what it was told from.
+        step: The step name in the JSON output.
+        text: A one-sentence description.
+        seen: The event that it describes.
     """
 
     step: str
@@ -66,18 +66,20 @@ class Remark:
 
 
 class Phase(ABC):
-    """Some news that each of some agents must tell.
+    """A membership change that each of a set of agents, the witnesses, must report.
 
     Attributes:
-        known: when each of them told it.
-        wrong: what was seen that must not be; a phase with a fault has failed at once.
+        known: The time at which each witness reported the change.
+        wrong: Descriptions of forbidden events. Any entry fails the phase immediately.
     """
 
     def __init__(self, alive: Iterable[str], witnesses: Iterable[str], expectation: str) -> None:
-        """Args:
-        alive: agents that must not end and must not be declared failed meanwhile.
-        witnesses: the agents that must tell the news.
-        news: what follows the name of a witness in words like "declares b failed".
+        """Set the expectations of the phase.
+
+        Args:
+            alive: Agents that must neither exit nor be declared failed during the phase.
+            witnesses: Agents that must report the change.
+            expectation: The text that follows a witness's name, such as "declares b failed".
         """
         self._alive = tuple(alive)
         self._witnesses = tuple(witnesses)
@@ -86,20 +88,20 @@ class Phase(ABC):
         self.wrong: list[str] = []
 
     def handle(self, seen: Seen) -> Remark | None:
-        """Look at one line."""
+        """Process one event, and return a remark if it is worth showing."""
         if seen.kind == ENDED and seen.observer in self._alive:
             code = seen.event.get("code")
-            self.wrong.append(f"{seen.observer} ended by itself with code {code}")
+            self.wrong.append(f"{seen.observer} exited unexpectedly with code {code}")
         elif seen.kind == "member_failed" and seen.subject in self._alive:
-            self.wrong.append(f"{seen.observer} declared {seen.subject} failed, which is alive")
+            self.wrong.append(f"{seen.observer} wrongly declared {seen.subject} failed")
         return self._handle(seen)
 
     @abstractmethod
     def _handle(self, seen: Seen) -> Remark | None:
-        """Look at one line that breaks no rule of every phase."""
+        """Process one event after the checks that are common to all phases."""
 
     def _record(self, seen: Seen, step: str, text: str) -> Remark | None:
-        """A witness tells the news; only its first word counts."""
+        """Record a witness's first report of the change, and ignore later reports."""
         if seen.observer not in self._witnesses or seen.observer in self.known:
             return None
         self.known[seen.observer] = seen.at
@@ -107,15 +109,15 @@ class Phase(ABC):
 
     @property
     def missing(self) -> list[str]:
-        """What has not been observed so far, in words; empty when all was."""
+        """Return a description of each expectation that has not been observed yet."""
         return [f"{each} {self._expectation}" for each in self._witnesses if each not in self.known]
 
 
 class Gathering(Phase):
-    """Agents start, and each sees all others.
+    """The phase in which agents start, and each discovers all the others.
 
     Attributes:
-        started: the ``started`` line of each.
+        started: The ``started`` event of each agent.
     """
 
     _begins = "started"
@@ -130,7 +132,7 @@ class Gathering(Phase):
         unseen = self._unseen.get(seen.observer, set())
         if seen.kind == "started":
             self.started[seen.observer] = seen
-            text = f"{seen.observer} listens at {seen.event.get('address')}"
+            text = f"{seen.observer} listens on {seen.event.get('address')}"
             return Remark("started", text, seen)
         if seen.kind == "member_joined" and seen.subject in unseen:
             unseen.remove(seen.subject)
@@ -149,12 +151,12 @@ class Gathering(Phase):
 
 
 class Return(Gathering):
-    """A restarted member is alive again for every other, and sees every other.
+    """The phase in which a restarted member and all the others see each other as alive.
 
     Args:
-        returning: name of the member.
-        others: everybody else.
-        incarnation: of its earlier life; only news of a later one counts.
+        returning: The name of the restarted member.
+        others: The names of all other members.
+        incarnation: Its incarnation before the crash. Only events with a higher one count.
     """
 
     _begins = "started again"
@@ -162,7 +164,7 @@ class Return(Gathering):
     def __init__(self, returning: str, others: Sequence[str], incarnation: int) -> None:
         super().__init__([returning], [returning, *others])
         self._witnesses = tuple(others)
-        self._expectation = f"takes {returning} back"
+        self._expectation = f"sees {returning} rejoin"
         self._returning = returning
         self._incarnation = incarnation
 
@@ -171,20 +173,21 @@ class Return(Gathering):
             member = seen.event["member"]
             if member.get("incarnation", 0) <= self._incarnation:
                 return None
-            text = f"{seen.observer} has {seen.subject} back, alive at {member.get('address')}"
+            text = f"{seen.observer} sees {seen.subject} rejoin at {member.get('address')}"
             return self._record(seen, "returned", text)
         return super()._handle(seen)
 
 
 class Detection(Phase):
-    """A killed member is suspected by one that probed it, and failed for every survivor.
+    """The phase in which a killed member is suspected, and every survivor declares it failed.
 
-    Another one whose own probe fails confirms it: it says so itself, or is named as the second
-    accuser when the failure is declared. To repeat hearsay confirms nothing. That it is
-    confirmed is shown and not demanded: with few members the first suspicion may run out before.
+    At least one survivor must suspect the victim after its own probe failed. A second failed probe
+    confirms the suspicion: that survivor either reports it, or is named as the second accuser in
+    the failure event. Relaying a suspicion does not confirm it. Confirmation is shown but not
+    required, because in a small cluster the first suspicion may time out earlier.
 
     Attributes:
-        probed: when each survivor whose own probe failed suspected it.
+        probed: The time at which each survivor's own probe of the victim failed.
     """
 
     def __init__(self, victim: str, survivors: Sequence[str]) -> None:
@@ -207,7 +210,7 @@ class Detection(Phase):
         if seen.event.get("reason") == "probe_failed":
             tried = ", ".join(seen.texts("tried")) or "directly"
             too = " too" if min(self.probed, key=self.probed.__getitem__) != seen.observer else ""
-            return f"{seen.observer} suspects {self._victim}{too}: no answer (tried: {tried})"
+            return f"{seen.observer} suspects {self._victim}{too}: probe failed (tried: {tried})"
         accusers = seen.texts("accusers")
         who = " and ".join(accusers) or "somebody"
         verb = "suspect" if len(accusers) > 1 else "suspects"
@@ -232,7 +235,7 @@ class Detection(Phase):
 
 
 class Leaving(Phase):
-    """A member says goodbye: left, and never failed, for every other; its process ends with 0."""
+    """The phase in which a member exits with 0, and all others see it as left, never as failed."""
 
     def __init__(self, leaver: str, others: Sequence[str]) -> None:
         super().__init__(others, others, f"sees {leaver} leave")
@@ -244,16 +247,16 @@ class Leaving(Phase):
             self._ended = True
             code = seen.event.get("code")
             if code != 0:
-                self.wrong.append(f"{self._leaver} ended with code {code} and not 0")
-            return Remark("ended", f"{self._leaver} has ended with code {code}", seen)
+                self.wrong.append(f"{self._leaver} exited with code {code} instead of 0")
+            return Remark("ended", f"{self._leaver} exited with code {code}", seen)
         if seen.subject == self._leaver and seen.kind == "member_failed":
-            self.wrong.append(f"{seen.observer} declared {self._leaver} failed, which said goodbye")
+            self.wrong.append(f"{seen.observer} declared {self._leaver} failed instead of left")
         elif seen.subject == self._leaver and seen.kind == "member_left":
-            text = f"{seen.observer} sees that {self._leaver} has left, by its own word"
+            text = f"{seen.observer} sees that {self._leaver} has left"
             return self._record(seen, "left", text)
         return None
 
     @property
     def missing(self) -> list[str]:
         """See :attr:`Phase.missing`."""
-        return [*super().missing, *([] if self._ended else [f"the process of {self._leaver} ends"])]
+        return [*super().missing, *([] if self._ended else [f"{self._leaver} exits"])]

@@ -1,1 +1,1 @@
-"""Simulated clusters on the command line: runs, results, pages."""
+"""The ``simulate`` command: deterministic cluster simulations and their reports."""

@@ -1,4 +1,4 @@
-"""What ``trio-gossip simulate`` says in the end: lines for people, or one object of JSON."""
+"""The final report of ``trio-gossip simulate``, as text or as one JSON object."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ _WIDTH: Final = 98
 
 @attrs.frozen(kw_only=True)
 class Summary:
-    """What is said of a run. Nothing in it depends on real time.
+    """The report of a run. Nothing in it depends on wall-clock time.
 
     Attributes:
-        passed: nothing went wrong.
-        parameters: names and values of what was asked for.
-        about: what is played, in words; "" for a plan.
-        rows: names and values of what came of it.
-        table: lines about each member that crashed.
-        verdict: one line.
-        digest: of the trace of all that happened.
-        record: all of it for programs.
-        seconds: virtual seconds that were simulated, None where that is not known.
-        findings: what checkers saw, for the page; None if there were none.
+        passed: The run succeeded.
+        parameters: The names and values of the inputs.
+        about: The description of the scenario; empty for a plan.
+        rows: The names and values of the results.
+        table: The lines of the table of crashed members.
+        verdict: The one-line conclusion.
+        digest: The hash of the run's trace.
+        record: The whole report, for JSON output.
+        seconds: The simulated virtual seconds, or None if unknown.
+        findings: The checkers' results, for the HTML page; None if no checkers ran.
     """
 
     passed: bool
@@ -50,7 +50,7 @@ class Summary:
     findings: Findings | None
 
     def lines(self) -> Iterator[str]:
-        """The report for people, the digest alone on its last line."""
+        """Yield the text report. The last line holds only the digest."""
         yield ", ".join(f"{name} {value}" for name, value in self.parameters)
         if self.about:
             yield self.about
@@ -72,16 +72,16 @@ class Summary:
 
 
 def summarize_plan(outcome: Outcome) -> Summary:
-    """What is said of a plan that was played."""
+    """Build the report for a plan that has been run."""
     plan = outcome.plan
     node_seconds = outcome.node_seconds or 1.0
     packets = round(outcome.packets / node_seconds, 3)
     size = round(outcome.bytes / node_seconds, 1)
-    formed = f"never: not all agreed within {outcome.seconds:.1f} s"
+    formed = f"never: no convergence within {outcome.seconds:.1f} s"
     if outcome.formed_at is not None:
-        last = f"the last one started at {outcome.started_at:.2f} s"
-        formed = f"all agreed after {outcome.formed_at:.2f} s; {last}"
-    wrong = f"{outcome.suspicions} suspicions and {outcome.declarations} declarations"
+        last = f"the last member started at {outcome.started_at:.2f} s"
+        formed = f"converged after {outcome.formed_at:.2f} s; {last}"
+    wrong = f"{outcome.suspicions} suspicions and {outcome.declarations} failure declarations"
     return Summary(
         passed=outcome.passed,
         parameters=[
@@ -93,8 +93,8 @@ def summarize_plan(outcome: Outcome) -> Summary:
         ],
         rows=[
             ("formed", formed),
-            ("false accusations", f"{wrong} of members that ran"),
-            ("traffic", f"{packets:.2f} packets and {size:.0f} bytes a second from each member"),
+            ("false accusations", f"{wrong} of running members"),
+            ("traffic", f"{packets:.2f} packets and {size:.0f} bytes per member per second"),
             ("lost", f"{outcome.lost} of {outcome.packets} packets"),
             ("simulated", f"{outcome.seconds:.1f} s of virtual time in {outcome.steps} steps"),
             *_check_rows(outcome.findings),
@@ -115,7 +115,7 @@ def summarize_plan(outcome: Outcome) -> Summary:
             "packets_per_member_second": packets,
             "bytes_per_member_second": size,
             "survivors": outcome.survivors,
-            "seconds": _rounded(outcome.seconds),  # and not those of the plan
+            "seconds": _rounded(outcome.seconds),  # replaces the plan's time limit
             "steps": outcome.steps,
             **_check_record(outcome.findings),
             "digest": outcome.digest,
@@ -128,18 +128,18 @@ def summarize_plan(outcome: Outcome) -> Summary:
 def _verdict(outcome: Outcome) -> str:
     if outcome.agreed and not outcome.played:
         crashed = f"{len(outcome.deaths)} of {outcome.plan.kill} members had crashed"
-        return f"failed: after {outcome.seconds:.1f} s only {crashed}; give it more --seconds"
+        return f"failed: after {outcome.seconds:.1f} s only {crashed}; increase --seconds"
     if outcome.agreed and not outcome.passed:
         return "failed: all survivors agree, but a rule was broken"
     if outcome.agreed and outcome.survivors == 1:
-        return "passed: the survivor sees itself alone"
+        return "passed: the only survivor lists only itself"
     if outcome.agreed:
-        return f"passed: all survivors see the {outcome.survivors} members that run, and no other"
-    return f"failed: after {outcome.seconds:.1f} s the members that run do not agree who runs"
+        return f"passed: all survivors list exactly the {outcome.survivors} running members"
+    return f"failed: after {outcome.seconds:.1f} s the survivors disagree on the membership"
 
 
 def _table(deaths: Sequence[Rumour]) -> Iterator[str]:
-    """What became known of each member that crashed, in seconds after its crash."""
+    """Format the detection times of each crashed member, in seconds after its crash."""
     width = max(6, *(len(rumour.subject) for rumour in deaths))
     yield f"{'member':{width}}  crashed at  suspected  declared failed  known to all"
     for rumour in deaths:
@@ -151,7 +151,7 @@ def _table(deaths: Sequence[Rumour]) -> Iterator[str]:
 
 
 def _after(rumour: Rumour) -> list[float | None]:
-    """Seconds from the crash to the first suspicion, the first declaration, and the last one."""
+    """Return the delays until a crash was first suspected, first declared, and known to all."""
     ended_at = rumour.ended_at
     moments = (rumour.suspected_at, rumour.failed_at, rumour.known_at)
     return [None if time is None or ended_at is None else time - ended_at for time in moments]
@@ -178,20 +178,20 @@ def _rounded(seconds: float | None) -> float | None:
 
 
 def summarize_replay(scenario: Scenario, report: Report, *, checked: bool) -> Summary:
-    """What is said of a scenario that was played.
+    """Build the report for a replayed scenario.
 
     Args:
-        scenario: what happened.
-        report: what came of it.
-        checked: every rule was checked, and not only that all agree in the end.
+        scenario: The scenario that was replayed.
+        report: The result of the replay.
+        checked: All rules were checked, and not only the final agreement.
     """
     if report.violations:
-        what = "a rule was broken" if checked else "the run itself went wrong"
+        what = "a rule was broken" if checked else "the run did not complete correctly"
         verdict = f"failed: {what}"
     else:
         verdict = "passed: no rule was broken"
         if not checked:
-            verdict = "ended: nothing was checked, but all agree"
+            verdict = "ended: no rules were checked, but all members agree"
     return Summary(
         passed=not report.violations,
         parameters=[
@@ -204,7 +204,7 @@ def summarize_replay(scenario: Scenario, report: Report, *, checked: bool) -> Su
         rows=[
             ("steps done", _counted(report.applied)),
             ("steps skipped", _counted(report.skipped)),
-            ("faults that hit", _counted(report.injected)),
+            ("faults injected", _counted(report.injected)),
             ("simulated", f"{report.node_seconds:.1f} member seconds in {report.steps} steps"),
             *_check_rows(report.findings, checked=checked),
         ],
@@ -232,15 +232,15 @@ def _counted(counts: Counter[str]) -> str:
     return ", ".join(f"{name} {n}" for name, n in sorted(counts.items()) if n) or "nothing"
 
 
-# -- checkers, of both ------------------------------------------------------------------
+# -- checker results, for plans and replays ---------------------------------------------
 
 
 def _check_rows(findings: Findings | None, *, checked: bool = True) -> Iterator[tuple[str, str]]:
-    """What was found, and which checkers had nothing to check.
+    """Yield report rows for the violations, and for the checkers that had nothing to check.
 
     Args:
-        findings: None when nothing at all was looked at.
-        checked: False when no checker looked; what the run itself found is told all the same.
+        findings: The results, or None if nothing was checked at all.
+        checked: False if no checker ran. Violations found by the run itself are still reported.
     """
     if findings is None or not checked:
         yield "rules", "not checked"
@@ -259,7 +259,7 @@ def _check_rows(findings: Findings | None, *, checked: bool = True) -> Iterator[
 
 
 def _check_record(findings: Findings | None, *, checked: bool = True) -> dict[str, Any]:
-    """The same as fields of the record."""
+    """Return the contents of :func:`_check_rows` as JSON fields."""
     if findings is None:
         return {"checked": None, "nothing_to_check": None, "violations": None}
     counts = {name: count for name, count in sorted(findings.checked.items()) if count}

@@ -1,4 +1,4 @@
-"""The run behind ``trio-gossip simulate``: a cluster forms, some die, the others find out."""
+"""The run behind ``trio-gossip simulate``: form a cluster, crash members, and await detection."""
 
 from __future__ import annotations
 
@@ -24,11 +24,12 @@ if TYPE_CHECKING:
     from trio_gossip.testing.trace import Trace
 
 SEEDS: Final = 3
-"""Members through which all others join."""
+"""Number of members that all the others use as seeds."""
 
 SLICE_SECONDS: Final = 0.1
-"""Virtual seconds between two looks at whether a phase is over. Has no influence on what happens
-in them: times in the report are those of the events."""
+"""Virtual seconds between checks for the end of a phase. The value does not affect what happens
+within a phase: the report uses the exact times of events.
+"""
 
 _START_SECONDS: Final = 0.05
 _STARTS_SECONDS: Final = 10.0
@@ -39,15 +40,15 @@ _CALM_SECONDS: Final = 5.0
 
 @attrs.frozen(kw_only=True)
 class Plan:
-    """What to simulate. All else follows from it.
+    """The parameters that fully determine a run.
 
     Attributes:
-        nodes: members, at least 2.
-        kill: how many of them crash; less than ``nodes``.
-        loss: probability that a packet is lost.
-        seed: of all chance.
-        profile: of every member's timing.
-        seconds: virtual seconds after which the run ends at the latest.
+        nodes: The number of members, at least 2.
+        kill: The number of members that crash; less than ``nodes``.
+        loss: The probability that a packet is lost.
+        seed: The seed for all randomness.
+        profile: The timing preset of every member.
+        seconds: The time limit in virtual seconds.
     """
 
     nodes: int
@@ -60,25 +61,25 @@ class Plan:
 
 @attrs.frozen(kw_only=True)
 class Outcome:
-    """What came of a plan. Times are virtual seconds.
+    """The result of running a plan. Times are in virtual seconds.
 
     Attributes:
-        plan: what was asked for.
-        formed_at: when all agreed for the first time after the last had started; None if never.
-        started_at: when the last one started.
-        deaths: the news of each member that crashed, in the order of the crashes.
-        suspicions: times that a member began to suspect one that ran.
-        declarations: times that a member declared one failed that ran.
-        packets: packets that were sent.
-        lost: of them, lost on a link.
-        bytes: bytes that were sent, without headers of lower layers.
-        node_seconds: virtual seconds that members ran, summed up.
-        seconds: virtual seconds that were simulated.
-        steps: things that happened in them.
-        survivors: members that run at the end.
-        agreed: at the end every survivor sees exactly the survivors.
-        findings: what the checkers found, None if none were set.
-        digest: of the trace of all that happened.
+        plan: The parameters of the run.
+        formed_at: The time of the first convergence after the last start; None if never.
+        started_at: The time at which the last member started.
+        deaths: The dissemination record of each crash, in the order of the crashes.
+        suspicions: The number of times that a member began to suspect a running member.
+        declarations: The number of times that a member declared a running member failed.
+        packets: The number of packets sent.
+        lost: The number of those packets that a link lost.
+        bytes: The bytes sent, excluding lower-layer headers.
+        node_seconds: The total running time of all members.
+        seconds: The simulated time.
+        steps: The number of simulation steps.
+        survivors: The number of members running at the end.
+        agreed: At the end, every survivor lists exactly the survivors.
+        findings: The checkers' results; None if no checkers ran.
+        digest: The hash of the run's trace.
     """
 
     plan: Plan
@@ -100,17 +101,17 @@ class Outcome:
 
     @property
     def played(self) -> bool:
-        """True when all have crashed that were to: the time was not over before."""
+        """Return whether all planned crashes happened within the time limit."""
         return len(self.deaths) == self.plan.kill
 
     @property
     def passed(self) -> bool:
-        """True when all was played, all survivors agree and no rule was broken."""
+        """Return whether all crashes happened, the survivors agree, and no rule was broken."""
         return self.played and self.agreed and not (self.findings and self.findings.violations)
 
 
 class Watch(Observer):
-    """Follows who believes what, and since when all are right."""
+    """An observer that tracks each member's view, and since when all views have been correct."""
 
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
@@ -118,17 +119,17 @@ class Watch(Observer):
         self.settled_at: float | None = None
 
     def started(self, process: Process) -> None:
-        """Somebody more to know."""
+        """Record that a member started."""
         self.spread.up(self._simulation.now, process.name)
         self._update_settled()
 
     def ended(self, process: Process, how: str) -> None:
-        """Somebody whose end has to be known."""
+        """Record that a member stopped."""
         self.spread.down(self._simulation.now, process.name)
         self._update_settled()
 
     def event(self, process: Process, event: Event) -> None:
-        """Somebody believes something else."""
+        """Record a change in a member's view."""
         state = STATE_OF_EVENT.get(type(event).__name__)
         member = getattr(event, "member", None)
         if state is not None and member is not None:
@@ -143,13 +144,13 @@ class Watch(Observer):
 
 
 class Scene:
-    """Plays a plan.
+    """The runner of a plan.
 
     Args:
-        plan: what happens.
-        trace: where to record it; by default only a digest is made.
-        progress: told now and then the name of the phase and how much of it is done, 0 to 1.
-        check: let every rule of the protocol be checked at every step.
+        plan: The parameters of the run.
+        trace: Records the run; by default only a digest is computed.
+        progress: Called periodically with the phase's name and its completed fraction, 0 to 1.
+        check: Check every protocol rule at every step.
     """
 
     def __init__(
@@ -174,13 +175,13 @@ class Scene:
         self._last_start = 0.0
 
     def play(self) -> Outcome:
-        """Run it to its end, or to its limit."""
+        """Run the plan to its end or to its time limit."""
         formed = self._form()
         formed_at = self.watch.settled_at if formed else None
         if formed:
             self._wait(_BEFORE_SECONDS)
             self._kill()
-            self._until("finding out", self._all_known, self._share_known)
+            self._until("detecting", self._all_known, self._share_known)
             self._wait(_CALM_SECONDS)
             self._until("settling", self.simulation.agree)
         if self._checkers is not None:
@@ -188,7 +189,7 @@ class Scene:
         return self._outcome(formed_at)
 
     def _form(self) -> bool:
-        """Start all, not in one instant; True when all agree."""
+        """Start the members at staggered times, and return whether they converged."""
         span = min(_STARTS_SECONDS, _START_SECONDS * self.plan.nodes)
         starts = [0.0, *sorted(span * self._rng.random() for _ in self.names[1:])]
         self._last_start = starts[-1]
@@ -211,7 +212,7 @@ class Scene:
         self.simulation.join(name, *before)
 
     def _kill(self) -> None:
-        """Crash some, the first now and the others soon after it."""
+        """Schedule the crashes: the first one now, and the others shortly afterwards."""
         self._victims = self._rng.sample(self.names, self.plan.kill)
         delays = [0.0] + [_CRASHES_SECONDS * self._rng.random() for _ in self._victims[1:]]
         for delay, name in zip(sorted(delays), self._victims, strict=False):
@@ -241,7 +242,7 @@ class Scene:
     def _until(
         self, phase: str, done: Callable[[], bool], share: Callable[[], float] = lambda: 1.0
     ) -> bool:
-        """Let time pass until something holds, or to the limit of the plan."""
+        """Advance virtual time until ``done()``; return False if the time limit comes first."""
         while not done():
             left = self.plan.seconds - self.simulation.now
             if left <= 0.0:
