@@ -141,7 +141,7 @@ async def test_a_death_is_seen_explained_and_forgotten():
         assert "2 of 3 active" in await told("info", *ours)
         assert f"{c} failed: {WHY}" in await told("explain", *ours)
         assert (await told("explain", "pay...-c", "-v", *ours)).rstrip().endswith(")")
-        assert "may be" in await told("forget", "pay...", *ours, code=2)
+        assert "is ambiguous: it matches" in await told("forget", "pay...", *ours, code=2)
         assert "is here" in await told("forget", b, *ours, code=1)
         assert await told("forget", "...-c", *ours) == f"{c} was forgotten by 2 members\n"
         assert c not in await told("members", "--control", b)

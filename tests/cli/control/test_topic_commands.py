@@ -94,7 +94,7 @@ async def test_bad_input_is_refused_in_one_line(path):
     assert "topic" in refusal("subscribe", "ok", "a\x1b", "--control", path)
     assert "at most" in refusal("subscribe", *range(TOPICS_MAX + 1), "--control", path)
     too_long = "x" * (LONG_ARGUMENT_BYTES_MAX + 1)
-    assert "at most" in refusal("publish", "t", too_long, "--control", path)
+    assert "message exceeds" in refusal("publish", "t", too_long, "--control", path)
     async with serving(path):
         for data in (pack_request("publish", too_long.encode()), pack("chunk", "text")):
             async with await connect(path) as stream:
