@@ -238,10 +238,10 @@ async def test_without_a_terminal_there_is_no_colour_and_every_line_is_whole(
     whole = "\n".join(text)
     assert whole.isascii()  # the terminal said that it can show nothing else
     assert "\x1b" not in whole
-    assert "   1.30 s  node-1 writes: " + "x" * 200 in whole
+    assert "   1.30 s  node-1 logs: " + "x" * 200 in whole
     assert "node-1 suspects node-2: probe failed (tried: direct, stream)" in whole
     assert "not observed within 9 s: node-1 sees node-3 leave" in whole
-    assert "kill until failed for every survivor" in whole
+    assert "kill to detection by all survivors" in whole
     assert text[-1] == "The demo did not succeed; see above."
 
 
