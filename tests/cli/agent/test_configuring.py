@@ -90,7 +90,7 @@ def test_each_mistake_is_named(given):
 
 def test_a_file_in_another_encoding_says_so(given):
     assert (
-        "FILE:3: it is no UTF-8"
+        "FILE:3: not valid UTF-8"
         in given(GOOD.lstrip("\n").replace("#", "#\n\n#", 1), encoding="latin-1")[0]
     )
 
