@@ -309,7 +309,7 @@ async def test_a_person_on_call_sees_who_died_and_that_the_member_is_cut_off(bro
             await shown("zone=x: 2 of 2 active", "#rows")
             monkeypatch.setattr("trio_gossip.engine._turn.health.Guard.isolated", True)
             members[0]._driver.publish(ContactLost())
-            await shown("is cut off: nobody answers", "#trouble")
+            await shown("is cut off: no member responds", "#trouble")
             await shown("cut off", "#link")
         nursery.cancel_scope.cancel()
     assert browser.problems == []
