@@ -142,7 +142,7 @@ async def test_a_death_is_seen_explained_and_forgotten():
         assert f"{c} failed: {WHY}" in await told("explain", *ours)
         assert (await told("explain", "pay...-c", "-v", *ours)).rstrip().endswith(")")
         assert "is ambiguous: it matches" in await told("forget", "pay...", *ours, code=2)
-        assert "is here" in await told("forget", b, *ours, code=1)
+        assert "is active" in await told("forget", b, *ours, code=1)
         assert await told("forget", "...-c", *ours) == f"{c} was forgotten by 2 members\n"
         assert c not in await told("members", "--control", b)
         assert "no member that responded lists" in await told("forget", c, *ours, code=1)
