@@ -22,7 +22,7 @@ from tests.codec.outcomes import (
 from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec._native.cbor import load_arrays_untrusted, load_short_array
 from trio_gossip.codec._native.codec import PACKET_BYTES_MAX
-from trio_gossip.codec._native.fast_path import read_news, read_probe, write_ack, write_ping
+from trio_gossip.codec._native.fast_path import read_probe, read_updates, write_ack, write_ping
 from trio_gossip.codec._native.frames import FRAME_BYTES_MAX
 from trio_gossip.codec._native.trial import Trial, trial_untrusted
 from trio_gossip.codec.messages import Ack, Nack, Ping, ServiceNews, UserMessage
@@ -342,7 +342,7 @@ def test_service_news_has_the_bytes_of_cbor2_with_or_without_the_shortcut(servic
     part = codec.encode(news)
     assert part == dumps([14, service, news.payload])
     assert codec.unpack_untrusted(codec.pack([part, part])) == [news, news]
-    assert (read_news(part, 0, 1) is not None) == (service < 24 <= size < 256)
+    assert (read_updates(part, 0, 1) is not None) == (service < 24 <= size < 256)
 
 
 def test_the_shortcut_for_news_never_reads_anything_else_than_the_general_decoder():
@@ -352,6 +352,6 @@ def test_the_shortcut_for_news_never_reads_anything_else_than_the_general_decode
     damaged = [good[:at] + bytes((byte,)) + good[at + 1 :] for at in heads for byte in range(256)]
     damaged += [good[:at] for at in range(len(good))] + [good + b"\x00"]
     for each in damaged:
-        found = read_news(each, 0, 2)
+        found = read_updates(each, 0, 2)
         packet = b"\x84\x01" + codec.encode(Nack(1)) + each
         assert found is None or codec.unpack_untrusted(packet) == [Nack(1), *found]

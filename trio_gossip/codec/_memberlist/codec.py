@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from trio_gossip._util.messagepack import read, write
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist import fields
-from trio_gossip.codec._memberlist.fields import Found, pack_host
+from trio_gossip.codec._memberlist.fields import RawMap, pack_host
 from trio_gossip.codec._memberlist.lzw import expand
 from trio_gossip.codec._memberlist.streams import StreamReader, write_frame
 from trio_gossip.codec._traits import Traits
@@ -159,15 +159,15 @@ class MemberlistCodec:
                 except DecodeError:
                     messages.append(Unknown(part[0] if part else COMPOUND))  # the others are good
         elif kind == COMPRESSED and not depth:  # Go compresses a packet, and no part of one
-            found = _found(data)
-            packed = fields.data(found, b"Buf")
-            if fields.number(found, b"Algo") or len(packed) > PACKED_BYTES_MAX:
+            mapping = _read_map(data)
+            packed = fields.data(mapping, b"Buf")
+            if fields.number(mapping, b"Algo") or len(packed) > PACKED_BYTES_MAX:
                 raise DecodeError("compression")
             self._read(expand(packed, PLAIN_BYTES_MAX), messages, 1)
         elif kind == USER:
             messages.append(UserMessage("", data[1:], may_be_broadcast=True))
         elif kind in _READERS:
-            messages.append(_READERS[kind](self, _found(data)))
+            messages.append(_READERS[kind](self, _read_map(data)))
         else:
             messages.append(Unknown(kind))
 
@@ -182,22 +182,22 @@ class MemberlistCodec:
 
     # -- what a message says ------------------------------------------------------------
 
-    def ping(self, found: Found) -> Ping:
+    def ping(self, mapping: RawMap) -> Ping:
         """Are you there?"""
-        target = fields.text(found, b"Node") or self._name
-        source = fields.text(found, b"SourceNode")
-        return Ping(fields.number(found, b"SeqNo"), target, source, _reply_to(found))
+        target = fields.text(mapping, b"Node") or self._name
+        source = fields.text(mapping, b"SourceNode")
+        return Ping(fields.number(mapping, b"SeqNo"), target, source, _reply_to(mapping))
 
-    def indirect_ping(self, found: Found) -> IndirectPing:
+    def indirect_ping(self, mapping: RawMap) -> IndirectPing:
         """Ask somebody for me."""
         return IndirectPing(
-            fields.number(found, b"SeqNo"),
-            fields.member(found, b"Node"),
-            fields.address(found, b"Target", b"Port"),
-            fields.text(found, b"SourceNode"),
+            fields.number(mapping, b"SeqNo"),
+            fields.member(mapping, b"Node"),
+            fields.address(mapping, b"Target", b"Port"),
+            fields.text(mapping, b"SourceNode"),
             self._budget,
-            found.get(b"Nack") is True,
-            _reply_to(found),
+            mapping.get(b"Nack") is True,
+            _reply_to(mapping),
         )
 
 
@@ -207,8 +207,8 @@ def _parts(data: bytes) -> list[bytes]:
         raise DecodeError("shape")
     at = 2 + 2 * data[1]
     parts: list[bytes] = []
-    for place in range(2, at, 2):
-        size = int.from_bytes(data[place : place + 2], "big")
+    for offset in range(2, at, 2):
+        size = int.from_bytes(data[offset : offset + 2], "big")
         if at + size > len(data):
             break
         parts.append(data[at : at + size])
@@ -216,34 +216,36 @@ def _parts(data: bytes) -> list[bytes]:
     return parts
 
 
-def _found(data: bytes) -> Found:
+def _read_map(data: bytes) -> RawMap:
     try:
         value = read(data[1:], raw=True)
     except ValueError:
         raise DecodeError("msgpack") from None
-    return fields.found(value)
+    return fields.as_map(value)
 
 
-def _reply_to(found: Found) -> Address | None:
-    if not (found.get(b"SourceAddr") and found.get(b"SourcePort")):
+def _reply_to(mapping: RawMap) -> Address | None:
+    if not (mapping.get(b"SourceAddr") and mapping.get(b"SourcePort")):
         return None
-    return fields.address(found, b"SourceAddr", b"SourcePort")
+    return fields.address(mapping, b"SourceAddr", b"SourcePort")
 
 
-def _accusation(kind: type[Suspect | Dead]) -> Callable[[MemberlistCodec, Found], Message]:
-    return lambda _, found: kind(
-        fields.incarnation(found), fields.member(found, b"Node"), fields.member(found, b"From")
+def _accusation_reader(kind: type[Suspect | Dead]) -> Callable[[MemberlistCodec, RawMap], Message]:
+    return lambda _, mapping: kind(
+        fields.incarnation(mapping),
+        fields.member(mapping, b"Node"),
+        fields.member(mapping, b"From"),
     )
 
 
-_READERS: Final[dict[int, Callable[[MemberlistCodec, Found], Message]]] = {
+_READERS: Final[dict[int, Callable[[MemberlistCodec, RawMap], Message]]] = {
     PING: MemberlistCodec.ping,
     INDIRECT_PING: MemberlistCodec.indirect_ping,
     ACK: lambda _, f: Ack(fields.number(f, b"SeqNo"), fields.data(f, b"Payload")),
     NACK: lambda _, f: Nack(fields.number(f, b"SeqNo")),
-    SUSPECT: _accusation(Suspect),
+    SUSPECT: _accusation_reader(Suspect),
     ALIVE: lambda _, f: Alive(*fields.claim(f, b"Node")),
-    DEAD: _accusation(Dead),
+    DEAD: _accusation_reader(Dead),
 }
 
 
@@ -252,24 +254,24 @@ def _compound(parts: Sequence[bytes]) -> bytes:
     return bytes((COMPOUND, len(parts))) + sizes + b"".join(parts)
 
 
-def _map(kind: int, **values: object) -> bytes:
+def _encode_map(kind: int, **values: object) -> bytes:
     """Go sorts the names, and so do those who call this."""
     return bytes((kind,)) + write(values)
 
 
-def _accuse(kind: int) -> Callable[[Any], bytes]:
-    return lambda m: _map(kind, From=m.accuser, Incarnation=m.incarnation, Node=m.name)
+def _accusation_writer(kind: int) -> Callable[[Any], bytes]:
+    return lambda m: _encode_map(kind, From=m.accuser, Incarnation=m.incarnation, Node=m.name)
 
 
 def _leave(m: Leave) -> bytes:
     """A goodbye, and a ping: the answer to that one says that both have come."""
-    goodbye = _map(DEAD, From=m.name, Incarnation=m.incarnation, Node=m.name)
-    return _compound([goodbye, _map(PING, SeqNo=m.sequence, SourceNode=m.name)])
+    dead = _encode_map(DEAD, From=m.name, Incarnation=m.incarnation, Node=m.name)
+    return _compound([dead, _encode_map(PING, SeqNo=m.sequence, SourceNode=m.name)])
 
 
 _WRITERS: Final[dict[type, Callable[[Any], bytes]]] = {
-    Ping: lambda m: _map(PING, Node=m.target, SeqNo=m.sequence, SourceNode=m.source),
-    IndirectPing: lambda m: _map(
+    Ping: lambda m: _encode_map(PING, Node=m.target, SeqNo=m.sequence, SourceNode=m.source),
+    IndirectPing: lambda m: _encode_map(
         INDIRECT_PING,
         Nack=m.want_nack,
         Node=m.target,
@@ -278,11 +280,11 @@ _WRITERS: Final[dict[type, Callable[[Any], bytes]]] = {
         SourceNode=m.source,
         Target=pack_host(m.address),
     ),
-    Ack: lambda m: _map(ACK, Payload=m.payload or None, SeqNo=m.sequence),
-    Nack: lambda m: _map(NACK, SeqNo=m.sequence),
-    Suspect: _accuse(SUSPECT),
-    Dead: _accuse(DEAD),
-    Alive: lambda m: _map(
+    Ack: lambda m: _encode_map(ACK, Payload=m.payload or None, SeqNo=m.sequence),
+    Nack: lambda m: _encode_map(NACK, SeqNo=m.sequence),
+    Suspect: _accusation_writer(SUSPECT),
+    Dead: _accusation_writer(DEAD),
+    Alive: lambda m: _encode_map(
         ALIVE,
         Addr=pack_host(m.address),
         Incarnation=m.incarnation,

@@ -13,7 +13,7 @@ from trio_gossip.codec._base import DecodeError
 GO_UINT32_MAX: Final = 2**32 - 1
 """Largest incarnation, and number of a question. What comes with a larger one is dropped."""
 
-Found: TypeAlias = dict[bytes, Any]
+RawMap: TypeAlias = dict[bytes, Any]
 """What a map holds. Unknown names are left alone, and what is missing is zero or empty."""
 
 _MAPPED: Final = bytes(10) + b"\xff\xff"
@@ -27,63 +27,63 @@ class MappedAddress(Address):
     __slots__ = ()
 
 
-def found(value: object) -> Found:
+def as_map(value: object) -> RawMap:
     """A map."""
-    return cast("Found", value) if type(value) is dict else bad()
+    return cast("RawMap", value) if type(value) is dict else reject()
 
 
-def bad() -> NoReturn:
+def reject() -> NoReturn:
     """Refuse a value."""
     raise DecodeError("field")
 
 
-def number(found: Found, name: bytes, limit: int = GO_UINT32_MAX) -> int:
+def number(mapping: RawMap, name: bytes, limit: int = GO_UINT32_MAX) -> int:
     """A number from 0 to ``limit``."""
-    value = found.get(name, 0)
-    return value if type(value) is int and 0 <= value <= limit else bad()
+    value = mapping.get(name, 0)
+    return value if type(value) is int and 0 <= value <= limit else reject()
 
 
-def data(found: Found, name: bytes, limit: int = GO_UINT32_MAX) -> bytes:
+def data(mapping: RawMap, name: bytes, limit: int = GO_UINT32_MAX) -> bytes:
     """Bytes; none for nil."""
-    value = found.get(name) or b""
-    return value if type(value) is bytes and len(value) <= limit else bad()
+    value = mapping.get(name) or b""
+    return value if type(value) is bytes and len(value) <= limit else reject()
 
 
-def text(found: Found, name: bytes, limit: int = NAME_BYTES_MAX) -> str:
+def text(mapping: RawMap, name: bytes, limit: int = NAME_BYTES_MAX) -> str:
     """Printable text, perhaps none."""
-    return _text(data(found, name, limit))
+    return _text(data(mapping, name, limit))
 
 
 def _text(value: bytes) -> str:
     try:
         text = value.decode()
     except UnicodeDecodeError:
-        bad()
-    return text if text.isprintable() else bad()
+        reject()
+    return text if text.isprintable() else reject()
 
 
-def member(found: Found, name: bytes) -> str:
+def member(mapping: RawMap, name: bytes) -> str:
     """The name of a member."""
-    return text(found, name) or bad()
+    return text(mapping, name) or reject()
 
 
-def incarnation(found: Found) -> int:
+def incarnation(mapping: RawMap) -> int:
     """An incarnation. Zero makes records that nobody can see."""
-    return number(found, b"Incarnation") or bad()
+    return number(mapping, b"Incarnation") or reject()
 
 
-def claim(found: Any, name: bytes) -> tuple[int, str, Address, bytes, bytes]:
+def claim(mapping: Any, name: bytes) -> tuple[int, str, Address, bytes, bytes]:
     """What is told of a member: incarnation, name, address, metadata and versions. In one step, as
     a table has thousands. The versions must be six: a member without them would spoil each later
     join.
     """
-    get = found.get
-    who, meta, versions = get(name), get(b"Meta") or b"", get(b"Vsn")
+    get = mapping.get
+    raw_name, meta, versions = get(name), get(b"Meta") or b"", get(b"Vsn")
     host, port, incarnation = get(b"Addr"), get(b"Port"), get(b"Incarnation")
     if (
-        type(who) is type(meta) is type(versions) is type(host) is bytes
+        type(raw_name) is type(meta) is type(versions) is type(host) is bytes
         and type(port) is type(incarnation) is int
-        and 0 < len(who) <= NAME_BYTES_MAX
+        and 0 < len(raw_name) <= NAME_BYTES_MAX
         and len(meta) <= META_BYTES_MAX
         and len(versions) == 6
         and 0 < versions[0] <= versions[1]
@@ -91,13 +91,13 @@ def claim(found: Any, name: bytes) -> tuple[int, str, Address, bytes, bytes]:
         and 0 < incarnation <= GO_UINT32_MAX
         and (address := unpack_address(host, port)) is not None
     ):
-        return incarnation, _text(who), address, meta, versions
-    bad()
+        return incarnation, _text(raw_name), address, meta, versions
+    reject()
 
 
-def address(found: Found, host: bytes, port: bytes) -> Address:
+def address(mapping: RawMap, host: bytes, port: bytes) -> Address:
     """An address with its port."""
-    return unpack_address(data(found, host), number(found, port, 65535)) or bad()
+    return unpack_address(data(mapping, host), number(mapping, port, 65535)) or reject()
 
 
 @lru_cache(maxsize=ADDRESSES_KEPT)

@@ -14,7 +14,7 @@ _END: Final = 257
 _CODES_MAX: Final = 1 << 12
 """Entries of a full table, the first codes among them."""
 
-WHOLE_BYTES: Final = 64
+INLINE_ENTRY_BYTES: Final = 64
 """Longest entry that is kept as it is. Of a longer one only its last byte is, and what came before:
 else a few thousand bytes could make this keep megabytes."""
 
@@ -51,23 +51,23 @@ class Expander:
         """
         table = [bytes((value,)) for value in range(256)] + [b"", b""]
         long: dict[int, tuple[int, int]] = {}
-        width, bits, have = 9, 0, 0
+        width, bits, bit_count = 9, 0, 0
         last, last_code = b"", 0
         out = bytearray()
         while True:
             data, self._data = self._data, b""
             for byte in data:
-                bits |= byte << have
-                have += 8
-                if have < width:
+                bits |= byte << bit_count
+                bit_count += 8
+                if bit_count < width:
                     continue
                 code = bits & ((1 << width) - 1)
                 bits >>= width
-                have -= width
+                bit_count -= width
                 if code < len(table) and code not in (_CLEAR, _END):
-                    piece = table[code] or _joined(code, table, long)
+                    entry = table[code] or _rebuild_entry(code, table, long)
                 elif code == len(table) and last:
-                    piece = last + last[:1]
+                    entry = last + last[:1]
                 elif code == _CLEAR:
                     del table[258:]
                     long.clear()
@@ -79,17 +79,17 @@ class Expander:
                     return
                 else:
                     raise DecodeError("compression")
-                out += piece
+                out += entry
                 if last and len(table) < _CODES_MAX:
-                    if len(last) < WHOLE_BYTES:
-                        table.append(last + piece[:1])
+                    if len(last) < INLINE_ENTRY_BYTES:
+                        table.append(last + entry[:1])
                     else:
-                        long[len(table)] = last_code, piece[0]
+                        long[len(table)] = last_code, entry[0]
                         table.append(b"")
                 # The writer is one entry ahead of us.
                 if len(table) + 1 > 1 << width < _CODES_MAX:
                     width += 1
-                last, last_code = piece, code
+                last, last_code = entry, code
                 if len(out) >= self._wanted:
                     yield bytes(out)
                     out.clear()
@@ -97,14 +97,14 @@ class Expander:
             out.clear()
 
 
-def _joined(code: int, table: list[bytes], long: dict[int, tuple[int, int]]) -> bytes:
+def _rebuild_entry(code: int, table: list[bytes], long: dict[int, tuple[int, int]]) -> bytes:
     """A long entry, from its end to its beginning."""
     tail = bytearray()
-    while not (piece := table[code]):
+    while not (entry := table[code]):
         code, byte = long[code]
         tail.append(byte)
     tail.reverse()
-    return piece + tail
+    return entry + tail
 
 
 def expand(data: bytes, limit: int) -> bytes:

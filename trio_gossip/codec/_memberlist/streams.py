@@ -11,7 +11,7 @@ from trio_gossip._model.failures import RefusalReason
 from trio_gossip._util.messagepack import OutOfData, UnpackException, unpacker, write
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist import fields
-from trio_gossip.codec._memberlist.fields import Found, pack_host
+from trio_gossip.codec._memberlist.fields import RawMap, pack_host
 from trio_gossip.codec._memberlist.lzw import Expander
 from trio_gossip.codec.messages import (
     MessageAck,
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from trio_gossip.codec.messages import Frame
 
 PING, ACK, SYNC, USER, COMPRESSED, ERROR = 0, 2, 6, 8, 9, 13
-SEALED, LABELLED = 10, 244
+ENCRYPTED, LABELLED = 10, 244
 
 EXPANDED_MAX: Final = 32 * 1024 * 1024
 """Bytes that a compressed stream may stand for; one that stands for more is refused. They are
@@ -92,7 +92,7 @@ def write_frame(frame: Frame) -> bytes:
     return _WRITERS[type(frame)](frame)
 
 
-class Wanted(Enum):
+class Need(Enum):
     """What a reader cannot go on without."""
 
     BYTES = auto()
@@ -100,7 +100,7 @@ class Wanted(Enum):
     """Another turn of the engine: it has done enough in this one."""
 
 
-Steps: TypeAlias = "Generator[Frame | Wanted, None, None]"
+Steps: TypeAlias = "Generator[Frame | Need, None, None]"
 
 
 class StreamReader:
@@ -138,14 +138,14 @@ class StreamReader:
         self.is_behind = False
         try:
             while True:
-                piece, data = data[:VALUE_BYTES_MAX], data[VALUE_BYTES_MAX:]
-                self._unpacker.feed(piece)
-                self._fed += len(piece)
+                chunk, data = data[:VALUE_BYTES_MAX], data[VALUE_BYTES_MAX:]
+                self._unpacker.feed(chunk)
+                self._fed += len(chunk)
                 for step in self._steps:
-                    self.is_behind = step is Wanted.TURN
-                    if not isinstance(step, Wanted):
+                    self.is_behind = step is Need.TURN
+                    if not isinstance(step, Need):
                         frames.append(step)
-                    elif step is Wanted.BYTES or not data:
+                    elif step is Need.BYTES or not data:
                         break
                 if not data:
                     return frames
@@ -160,64 +160,64 @@ class StreamReader:
     def _start(self) -> Steps:
         kind = (yield from self._bytes(1))[0]
         if kind == COMPRESSED and not self._is_expanded:
-            yield from self._expanded()
+            yield from self._read_compressed()
             return
-        if kind in (SEALED, LABELLED):
+        if kind in (ENCRYPTED, LABELLED):
             raise DecodeError("sealed")
-        found = yield from self._map()
+        mapping = yield from self._map()
         if kind == SYNC:
-            yield from self._table(found)
+            yield from self._read_table(mapping)
         elif kind == USER:
-            left = fields.number(found, b"UserMsgLen")
+            left = fields.number(mapping, b"UserMsgLen")
             yield MessageOpen("", self._name, left)
             while left:
-                piece = self._unpacker.read_bytes(min(left, SLICE_BYTES))
-                left -= len(piece)
-                yield MessageChunk(piece) if piece else Wanted.BYTES
+                chunk = self._unpacker.read_bytes(min(left, SLICE_BYTES))
+                left -= len(chunk)
+                yield MessageChunk(chunk) if chunk else Need.BYTES
         elif kind == PING:
-            target = fields.text(found, b"Node") or self._name
-            sequence = fields.number(found, b"SeqNo")
-            yield StreamPing(sequence, target, fields.text(found, b"SourceNode"))
+            target = fields.text(mapping, b"Node") or self._name
+            sequence = fields.number(mapping, b"SeqNo")
+            yield StreamPing(sequence, target, fields.text(mapping, b"SourceNode"))
         elif kind == ACK:
-            yield StreamAck(fields.number(found, b"SeqNo"))
+            yield StreamAck(fields.number(mapping, b"SeqNo"))
         elif kind == ERROR:
-            text = fields.data(found, b"Error").decode(errors="replace")
+            text = fields.data(mapping, b"Error").decode(errors="replace")
             yield Refusal(RefusalReason.UNKNOWN, ascii(text)[1:-1][:200])
         else:
             raise DecodeError("unknown_frame")
         while True:  # nothing follows that would be for us
-            yield Wanted.BYTES
+            yield Need.BYTES
 
-    def _bytes(self, size: int) -> Generator[Wanted, None, bytes]:
+    def _bytes(self, size: int) -> Generator[Need, None, bytes]:
         """So many bytes between values."""
-        found = bytearray()
-        while len(found) < size:
-            piece = self._unpacker.read_bytes(size - len(found))
-            found += piece
-            if not piece:
-                yield Wanted.BYTES
-        return bytes(found)
+        data = bytearray()
+        while len(data) < size:
+            chunk = self._unpacker.read_bytes(size - len(data))
+            data += chunk
+            if not chunk:
+                yield Need.BYTES
+        return bytes(data)
 
-    def _skip(self, size: int) -> Generator[Wanted, None, None]:
+    def _skip(self, size: int) -> Generator[Need, None, None]:
         """Drop so many bytes as they arrive."""
         while size:
-            piece = self._unpacker.read_bytes(min(size, SLICE_BYTES))
-            size -= len(piece)
-            if not piece:
-                yield Wanted.BYTES
+            chunk = self._unpacker.read_bytes(min(size, SLICE_BYTES))
+            size -= len(chunk)
+            if not chunk:
+                yield Need.BYTES
 
-    def _next(self, read: Callable[[], Value]) -> Generator[Wanted, None, Value]:
+    def _next(self, read: Callable[[], Value]) -> Generator[Need, None, Value]:
         """What ``read`` gives, once all of it is there."""
         while True:
             try:
                 return read()
             except OutOfData:
-                yield Wanted.BYTES
+                yield Need.BYTES
 
-    def _map(self) -> Generator[Wanted, None, Found]:
-        return fields.found((yield from self._next(self._unpacker.unpack)))
+    def _map(self) -> Generator[Need, None, RawMap]:
+        return fields.as_map((yield from self._next(self._unpacker.unpack)))
 
-    def _expanded(self) -> Steps:
+    def _read_compressed(self) -> Steps:
         """A map with the algorithm, and then the compressed bytes."""
         for _ in range((yield from self._next(self._unpacker.read_map_header))):
             name = yield from self._next(self._unpacker.unpack)
@@ -228,7 +228,7 @@ class StreamReader:
                 raise DecodeError("compression")
         else:
             raise DecodeError("compression")
-        left = yield from self._length()
+        left = yield from self._read_length()
         expander = Expander()
         reader = StreamReader(self._name, is_expanded=True, state_max=self._state_max)
         size = 0
@@ -244,20 +244,20 @@ class StreamReader:
                     yield from self._skip(left)
                     yield reader._withheld_end
                     break
-                yield Wanted.TURN
+                yield Need.TURN
             elif expander.has_ended:
                 break
             elif not left:
                 raise DecodeError("compression")  # it has no end
-            elif piece := self._unpacker.read_bytes(min(left, SLICE_BYTES)):
-                left -= len(piece)
-                expander.feed(piece)
+            elif chunk := self._unpacker.read_bytes(min(left, SLICE_BYTES)):
+                left -= len(chunk)
+                expander.feed(chunk)
             else:
-                yield Wanted.BYTES
+                yield Need.BYTES
         while True:
-            yield Wanted.BYTES
+            yield Need.BYTES
 
-    def _length(self) -> Generator[Wanted, None, int]:
+    def _read_length(self) -> Generator[Need, None, int]:
         """The head of a value that is text or bytes."""
         head = (yield from self._bytes(1))[0]
         if head >> 5 == 0b101:
@@ -267,7 +267,7 @@ class StreamReader:
             raise DecodeError("compression")
         return int.from_bytes((yield from self._bytes(size)), "big")
 
-    def _table(self, header: Found) -> Steps:
+    def _read_table(self, header: RawMap) -> Steps:
         left = fields.number(header, b"Nodes", NODES_MAX)
         state = fields.number(header, b"UserStateLen")
         yield SyncOpen("", Address("", 0), header.get(b"Join") is True)
@@ -278,12 +278,12 @@ class StreamReader:
             try:  # not by _map: a generator for each of thousands takes longer than to read it
                 value = unpack()
             except OutOfData:
-                yield Wanted.BYTES
+                yield Need.BYTES
                 continue
             left -= 1
-            found = fields.found(value)
+            mapping = fields.as_map(value)
             try:
-                records.append(_read_record(found))
+                records.append(_read_record(mapping))
             except DecodeError:
                 continue  # one that nobody can use; the others are good
             if len(records) == SLICE:
@@ -302,7 +302,7 @@ class StreamReader:
             yield SyncEnd(count)
 
 
-def _read_record(found: Found) -> Record:
-    incarnation, name, address, meta, versions = fields.claim(found, b"Name")
-    state = fields.number(found, b"State", 3)
+def _read_record(mapping: RawMap) -> Record:
+    incarnation, name, address, meta, versions = fields.claim(mapping, b"Name")
+    state = fields.number(mapping, b"State", 3)
     return Record(name, address, meta, versions, incarnation, state)

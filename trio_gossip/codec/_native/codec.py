@@ -17,11 +17,11 @@ from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._native import fields
 from trio_gossip.codec._native.cbor import load_arrays_untrusted, load_short_array
 from trio_gossip.codec._native.fast_path import (
-    read_news,
     read_probe,
+    read_updates,
     write_ack,
-    write_news,
     write_ping,
+    write_update,
 )
 from trio_gossip.codec._native.fields import pack_address, pack_voucher
 from trio_gossip.codec._native.frames import FRAME_CODERS, FrameDecoder, frame_header
@@ -153,9 +153,9 @@ class NativeCodec:
             short = load_short_array(data, start)
             if short is not None:
                 return [_decode_message(short)]
-        news = read_news(data, start, count)
-        if news is not None:
-            return news
+        updates = read_updates(data, start, count)
+        if updates is not None:
+            return updates
         messages = [_decode_message(item) for item in load_arrays_untrusted(data, start, count)]
         last = messages[-1]
         if type(last) is Belongs and fields.are_other_clusters(last.cluster, self._cluster):
@@ -266,16 +266,16 @@ def _alive(*f: Any) -> Alive:
     )
 
 
-def _known_alive(f: list[Any]) -> Alive:
+def _cached_alive(f: list[Any]) -> Alive:
     try:
         return _alive(*f)
     except TypeError as error:  # an empty array passes as an item, and cannot be looked up
         raise DecodeError("field") from error
 
 
-def _evidence(value: object, least: int = 0) -> int:
+def _evidence(value: object, minimum: int = 0) -> int:
     number = fields.uint8(value)
-    if not least <= number <= EVIDENCE_MAX:
+    if not minimum <= number <= EVIDENCE_MAX:
         raise DecodeError("field")
     return number
 
@@ -288,8 +288,8 @@ def _suspect(f: list[Any]) -> Suspect:
         suspect.others = tuple(
             (fields.name(f[at]), _evidence(f[at + 1])) for at in range(6, len(f), 2)
         )
-        says_nothing = not (suspect.evidence or suspect.age or suspect.others)
-        if suspect.age > AGE_MS_MAX or says_nothing:
+        is_redundant = not (suspect.evidence or suspect.age or suspect.others)
+        if suspect.age > AGE_MS_MAX or is_redundant:
             raise DecodeError("field")
     return suspect
 
@@ -342,7 +342,7 @@ _DECODERS: Final[tuple[tuple[tuple[int, ...], Callable[[list[Any]], Message]], .
     ((8,), _indirect_ping),
     ((3, 4), _ack),
     ((2, 3), lambda f: Nack(fields.uint32(f[1]), _evidence(f[2], 1) if len(f) == 3 else 0)),
-    ((7,), _known_alive),
+    ((7,), _cached_alive),
     ((4, *range(6, 5 + 2 * ACCUSERS_MAX, 2)), _suspect),
     ((4,), lambda f: Dead(fields.incarnation(f[1]), fields.name(f[2]), fields.name(f[3]))),
     ((5,), _broadcast),
@@ -371,7 +371,7 @@ def _pack_suspect(m: Suspect) -> bytes:
     return dumps([*short, m.evidence, m.age, *others])
 
 
-def _present(summary: bytes) -> tuple[bytes, ...]:
+def _omit_if_empty(summary: bytes) -> tuple[bytes, ...]:
     """A last field that is left out when it is empty."""
     return (summary,) if summary else ()
 
@@ -379,7 +379,9 @@ def _present(summary: bytes) -> tuple[bytes, ...]:
 _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
     Ping: lambda m: (
         write_ping(m)
-        or dumps([0, m.sequence, m.target, m.source, _optional(m.reply_to), *_present(m.summary)])
+        or dumps(
+            [0, m.sequence, m.target, m.source, _optional(m.reply_to), *_omit_if_empty(m.summary)]
+        )
     ),
     IndirectPing: lambda m: dumps(
         [
@@ -393,7 +395,7 @@ _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
             _optional(m.reply_to),
         ]
     ),
-    Ack: lambda m: write_ack(m) or dumps([2, m.sequence, m.payload, *_present(m.summary)]),
+    Ack: lambda m: write_ack(m) or dumps([2, m.sequence, m.payload, *_omit_if_empty(m.summary)]),
     Nack: lambda m: dumps([3, m.sequence, *((m.evidence,) if m.evidence else ())]),
     Alive: lambda m: dumps(
         [
@@ -417,7 +419,7 @@ _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
     BucketSums: lambda m: dumps([11, m.sequence, m.source, m.sums]),
     BucketRows: lambda m: dumps([12, m.sequence, m.source, m.buckets, m.rows]),
     BucketWants: lambda m: dumps([13, m.sequence, m.source, m.wanted, m.told]),
-    ServiceNews: lambda m: write_news(m) or dumps([14, m.service, m.payload]),
+    ServiceNews: lambda m: write_update(m) or dumps([14, m.service, m.payload]),
 }
 
 

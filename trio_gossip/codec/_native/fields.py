@@ -23,44 +23,44 @@ _UINT64_MAX: Final = 2**64 - 1
 """Largest number of a change of keys. A request with a larger one is refused."""
 
 
-def _bad() -> NoReturn:
+def _reject() -> NoReturn:
     raise DecodeError("field")
 
 
 def uint8(value: object) -> int:
     """A number that fits 8 bits."""
     if type(value) is not int or not 0 <= value <= 255:
-        _bad()
+        _reject()
     return value
 
 
 def uint32(value: object) -> int:
     """A number that fits 32 bits."""
     if type(value) is not int or not 0 <= value <= _UINT32_MAX:
-        _bad()
+        _reject()
     return value
 
 
 def uint64(value: object) -> int:
     """A number that fits 64 bits."""
     if type(value) is not int or not 0 <= value <= _UINT64_MAX:
-        _bad()
+        _reject()
     return value
 
 
 def incarnation(value: object) -> int:
     """1 to 2**62. Zero is refused: in memberlist it makes records that nobody can see."""
     if type(value) is not int or not 1 <= value <= INCARNATION_MAX:
-        _bad()
+        _reject()
     return value
 
 
 def name(value: object) -> str:
     """A member's name: 1 to 255 bytes of printable text."""
     if type(value) is not str or not 0 < len(value) <= NAME_BYTES_MAX or not value.isprintable():
-        _bad()
+        _reject()
     if not value.isascii() and len(value.encode()) > NAME_BYTES_MAX:
-        _bad()
+        _reject()
     return value
 
 
@@ -95,14 +95,14 @@ def pack_voucher(voucher: str, life: int) -> str:
 def text(value: object, limit: int) -> str:
     """Printable text of at most ``limit`` characters."""
     if type(value) is not str or len(value) > limit or not value.isprintable():
-        _bad()
+        _reject()
     return value
 
 
 def data(value: object, limit: int) -> bytes:
     """At most ``limit`` bytes."""
     if type(value) is not bytes or len(value) > limit:
-        _bad()
+        _reject()
     return value
 
 
@@ -114,24 +114,24 @@ def meta(value: object) -> bytes:
 def versions(value: object) -> bytes:
     """Six version bytes; the range of protocol versions must make sense."""
     if type(value) is not bytes or len(value) != 6 or not 0 < value[0] <= value[1]:
-        _bad()
+        _reject()
     return _shared_versions(value)
 
 
 def flag(value: object) -> bool:
     """True or false."""
     if type(value) is not bool:
-        _bad()
+        _reject()
     return value
 
 
 def address(value: object) -> Address:
     """An address as :func:`pack_address` writes it."""
     if (type(value) is not bytes and type(value) is not str) or len(value) > HOST_BYTES_MAX + 6:
-        _bad()
+        _reject()
     found = _unpack_address(value)
     if found is None:
-        _bad()
+        _reject()
     return found
 
 

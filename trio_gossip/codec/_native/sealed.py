@@ -41,7 +41,7 @@ def is_sealed_packet(data: bytes) -> bool:
     return (
         data[0] == _MEMBERLIST_VERSION
         and len(data) >= _MEMBERLIST_PACKET_BYTES_MIN
-        and not _begins_map(data[1])
+        and not _is_map_head(data[1])
     )
 
 
@@ -57,6 +57,6 @@ def _without_label(data: bytes) -> bytes:
     return data[2 + data[1] :]
 
 
-def _begins_map(byte: int) -> bool:
+def _is_map_head(byte: int) -> bool:
     """Whether MessagePack would read a map here: the body of every plain message of memberlist."""
     return 0x80 <= byte <= 0x8F or byte in (0xDE, 0xDF)

@@ -10,7 +10,7 @@ import attrs
 from trio_gossip._util.messagepack import OutOfData, UnpackException, unpacker
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist import fields
-from trio_gossip.codec._memberlist.fields import Found
+from trio_gossip.codec._memberlist.fields import RawMap
 from trio_gossip.services._serf.wire import (
     STATE,
     Intent,
@@ -69,7 +69,7 @@ def read_state_untrusted(data: bytes) -> Iterator[Said]:
     try:
         for _ in range(reader.read_value(reader.unpacker.read_map_header)):
             name = reader.read_value(reader.unpacker.unpack)
-            clock = _CLOCKS.get(name) if type(name) is bytes else fields.bad()
+            clock = _CLOCKS.get(name) if type(name) is bytes else fields.reject()
             if clock is not None:
                 yield ClockTime(
                     clock, time_of({b"LTime": reader.read_value(reader.unpacker.unpack)})
@@ -97,13 +97,13 @@ def read_state_untrusted(data: bytes) -> Iterator[Said]:
 def _events(reader: _StateReader) -> Iterator[UserEvent | None]:
     """The events of one tick, or nil."""
     events: list[object] = []
-    found: Found = {}
+    found: RawMap = {}
     for _ in range(reader.count(reader.unpacker.read_map_header)):
         name = reader.read_value(reader.unpacker.unpack)
         if name == b"Events":
             count = reader.count(reader.unpacker.read_array_header)
             if count > EVENTS_MAX:
-                fields.bad()
+                fields.reject()
             events = [reader.read_value(reader.unpacker.unpack) for _ in range(count)]
         elif name == b"LTime":
             found[b"LTime"] = reader.read_value(reader.unpacker.unpack)
@@ -112,7 +112,7 @@ def _events(reader: _StateReader) -> Iterator[UserEvent | None]:
     if not events:
         yield None
     for event in events:
-        yield event_of({**fields.found(event), **found})
+        yield event_of({**fields.as_map(event), **found})
 
 
 class _StateReader:
@@ -144,4 +144,4 @@ class _StateReader:
         except DecodeError:
             raise
         except ValueError:
-            return 0 if self.read_value(self.unpacker.unpack) is None else fields.bad()
+            return 0 if self.read_value(self.unpacker.unpack) is None else fields.reject()

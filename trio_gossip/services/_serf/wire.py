@@ -11,7 +11,7 @@ import attrs
 from trio_gossip._util.messagepack import OutOfData, UnpackException, read, unpacker, write
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist import fields
-from trio_gossip.codec._memberlist.fields import Found
+from trio_gossip.codec._memberlist.fields import RawMap
 
 if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
@@ -123,14 +123,14 @@ def read_untrusted(data: bytes) -> Message:
     return reader(read_map(data[1:]))
 
 
-def read_map(data: bytes) -> Found:
+def read_map(data: bytes) -> RawMap:
     """A map with bytes for texts.
 
     Raises:
         DecodeError: it is none.
     """
     try:
-        return fields.found(read(data, raw=True, arrays=FILTERS_MAX))
+        return fields.as_map(read(data, raw=True, arrays=FILTERS_MAX))
     except DecodeError:
         raise
     except ValueError:
@@ -192,28 +192,28 @@ def write_relayed(address: Address, name: str, message: bytes) -> bytes:
     return write_map(RELAY, DestAddr=target, DestName=name) + message
 
 
-def time_of(found: Found) -> int:
+def time_of(found: RawMap) -> int:
     """The time of a clock."""
     return fields.number(found, b"LTime", TIME_MAX)
 
 
-def intent_of(found: Found, *, leaves: bool = False) -> Intent:
+def intent_of(found: RawMap, *, leaves: bool = False) -> Intent:
     """A member joins, or leaves."""
     prune = found.get(b"Prune") is True
     return Intent(time_of(found), fields.member(found, b"Node"), leaves, prune)
 
 
-def event_of(found: Found) -> UserEvent:
+def event_of(found: RawMap) -> UserEvent:
     """Something for all members."""
     name = fields.text(found, b"Name", TEXT_BYTES_MAX)
     payload = fields.data(found, b"Payload")
     return UserEvent(time_of(found), name, payload, found.get(b"CC") is True)
 
 
-def _query_of(found: Found) -> Query:
+def _query_of(found: RawMap) -> Query:
     filters = cast("list[object]", found.get(b"Filters") or [])
     if type(filters) is not list or not all(type(each) is bytes for each in filters):
-        fields.bad()
+        fields.reject()
     return Query(
         time_of(found),
         fields.number(found, b"ID"),
@@ -228,7 +228,7 @@ def _query_of(found: Found) -> Query:
     )
 
 
-def _response_of(found: Found) -> Response:
+def _response_of(found: RawMap) -> Response:
     return Response(
         time_of(found),
         fields.number(found, b"ID"),
@@ -243,14 +243,14 @@ def _read_relayed(data: bytes) -> Relayed:
     reader = unpacker(MESSAGE_BYTES_MAX)
     reader.feed(data[1:])
     try:
-        found = fields.found(reader.unpack())
+        found = fields.as_map(reader.unpack())
     except (ValueError, OutOfData, UnpackException):
         raise DecodeError("msgpack") from None
-    target = fields.found(found.get(b"DestAddr"))
+    target = fields.as_map(found.get(b"DestAddr"))
     return Relayed(fields.address(target, b"IP", b"Port"), data[1 + reader.tell() :])
 
 
-_READERS: Final[dict[int, Callable[[Found], Message]]] = {
+_READERS: Final[dict[int, Callable[[RawMap], Message]]] = {
     LEAVE: partial(intent_of, leaves=True),
     JOIN: intent_of,
     EVENT: event_of,
