@@ -10,7 +10,7 @@ from trio_gossip import (
     PeerUnreachableError,
     QuestionRefusedError,
 )
-from trio_gossip._runtime.rpc.serf import _Call, _Round
+from trio_gossip._runtime.rpc.serf import _Batch, _Call
 from trio_gossip.codec._memberlist.serf import SERF_SERVICE
 from trio_gossip.services._serf.wire import LEAVE, write_map
 
@@ -98,10 +98,10 @@ async def test_answers_arrive_where_datagrams_get_lost(gossip_network, clusters)
 
 
 def test_a_receipt_that_comes_after_the_answer_changes_nothing():
-    asked, call = _Round(), _Call()
-    asked.calls["a"] = call
-    asked.heard("a", b"answer")
-    asked.heard("a", None)
+    batch, call = _Batch(), _Call()
+    batch.calls["a"] = call
+    batch.on_response("a", b"answer")
+    batch.on_response("a", None)
     assert call.answer == b"answer"
 
 
@@ -150,7 +150,7 @@ async def test_who_gives_up_leaves_nothing_behind(clusters):
     await trio.sleep(0.1)
     driver = clusters[0]._driver
     assert not driver.rpc_client._calls
-    assert not driver.rpc_client._rounds
+    assert not driver.rpc_client._batches
     assert not driver.engine._context.outbox.commands
 
 

@@ -12,7 +12,7 @@ from trio_gossip import (
     PeerUnreachableError,
     parse_address,
 )
-from trio_gossip._runtime.join import OTHERS_SECONDS
+from trio_gossip._runtime.join import OTHER_SEEDS_SECONDS
 
 # -- one result for each seed ----------------------------------------------------------------------
 
@@ -127,7 +127,7 @@ async def test_joining_oneself_is_harmless(world):
 
 
 async def test_more_seeds_than_are_dialled_at_once_are_all_tried(world, monkeypatch):
-    monkeypatch.setattr("trio_gossip._runtime.join.JOINS_AT_ONCE", 4)
+    monkeypatch.setattr("trio_gossip._runtime.join.CONCURRENT_DIALS_MAX", 4)
     a = await world.start("a")
     await world.start("b")
     seeds = [f"10.0.1.{number}:1" for number in range(12)]
@@ -230,7 +230,7 @@ async def test_a_seed_that_hangs_costs_no_patience_when_another_one_answers(worl
     world.network.partition("10.0.0.1", "10.0.0.2")
     start = trio.current_time()
     slow, good = await a.join([seed_of("b"), seed_of("c")])
-    assert trio.current_time() - start < OTHERS_SECONDS + 0.1
+    assert trio.current_time() - start < OTHER_SEEDS_SECONDS + 0.1
     assert good.joined
     assert str(slow.error) == f"{seed_of('b')}: has not answered yet, and another seed has"
     assert a.statistics().streams == 0

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("trio_gossip.exposure")
 
 
-def warn_if_open(transport: Transport) -> None:
+def warn_if_exposed(transport: Transport) -> None:
     """Log one warning if others can reach the transport and nothing protects it.
 
     Private networks are no exception: anybody who shares an office, a cloud or a coffee house with

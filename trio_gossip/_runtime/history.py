@@ -32,7 +32,7 @@ GONE_MAX: Final = 1024
 forgotten (``gone_dropped``)."""
 
 
-_OF_HOSTS: Final = (Evidence.REFUSED, Evidence.STALLED)
+_HOST_EVIDENCE: Final = (Evidence.REFUSED, Evidence.STALLED)
 
 
 @exported_from("trio_gossip")
@@ -92,8 +92,8 @@ class History:
             self._unlist(name)
         self._changes.put(name, changes, MEMBERS_KEPT)
         if isinstance(event, MemberSuspected | MemberFailed | MemberLeft):
-            has_spoken = isinstance(event, MemberLeft) or finding_of(event) in _OF_HOSTS
-            self.silent = None if has_spoken else name
+            has_responded = isinstance(event, MemberLeft) or finding_of(event) in _HOST_EVIDENCE
+            self.silent = None if has_responded else name
 
     def record_end(self, name: str, unix_time: float) -> bool:
         """The last change of a member was its end. False if another member had to go for it."""

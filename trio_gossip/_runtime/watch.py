@@ -55,12 +55,12 @@ class StateChanges(BufferedIterator[StateChange]):
         self.plane = scope
         self.prefix = prefix
         self._pending: OrderedDict[Slot, StateChange] = OrderedDict()
-        self._told: dict[Slot, None] = {}
+        self._seen: dict[Slot, None] = {}
         super().__init__(self._pending, registry.remove)
 
     def publish(self, slot: Slot, change: StateChange) -> None:
         """Note a change."""
-        if change.value is None and slot not in self._told:
+        if change.value is None and slot not in self._seen:
             self._pending.pop(slot, None)  # the reader never knew of it
             return
         self._pending[slot] = change
@@ -69,9 +69,9 @@ class StateChanges(BufferedIterator[StateChange]):
     def _pop_buffered(self) -> StateChange:
         slot, change = self._pending.popitem(last=False)
         if change.value is None:
-            self._told.pop(slot, None)
+            self._seen.pop(slot, None)
         else:
-            self._told[slot] = None
+            self._seen[slot] = None
         return change
 
 

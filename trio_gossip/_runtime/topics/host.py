@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 TOPICS_CAPABILITY: Final = 0x20
 """The bit of its highest wire version with which a member announces that it has topics."""
 
-INQUIRY: Final = b"?"
+SUBSCRIPTION_QUERY: Final = b"?"
 """The payload of a request that only asks whether a member subscribes to anything."""
 
 
