@@ -29,7 +29,7 @@ async def test_who_is_not_taken_hears_so_and_believes_nothing(gossip_network):
         ) as clusters,
         gossip_network.cluster("c", wire="memberlist") as alone,
     ):
-        assert "does not take us: the rules there" in await refusal(
+        assert "did not admit this member: check its admission rules" in await refusal(
             alone, gossip_network.address("a")
         )
         assert len(alone.members()) == 1
@@ -40,7 +40,7 @@ async def test_who_is_not_taken_hears_so_and_believes_nothing(gossip_network):
 async def test_a_name_comes_to_a_new_address_once_the_old_one_is_forgotten(gossip_network):
     async with gossip_network.clusters("a", "b", "c", wire="memberlist") as (one, *_):
         await gossip_network.crash("b")
-        with pytest.raises(JoinError, match="stays there for half a minute"):
+        with pytest.raises(JoinError, match="and is released in about half a minute"):
             await gossip_network.restart("b", port=8000)
         assert one.member("b").address.port == 7946
         await gossip_network.run_for(120)
@@ -87,7 +87,7 @@ async def test_a_table_that_is_too_large_is_not_taken(gossip_network):
         gossip_network.clusters("a", "b", "c", wire="memberlist"),
         gossip_network.cluster("d", wire="memberlist", members_max=2) as small,
     ):
-        assert "too many members" in await refusal(small, gossip_network.address("a"))
+        assert "more members than members_max" in await refusal(small, gossip_network.address("a"))
 
 
 async def test_a_table_that_is_too_long_to_be_told_is_an_error(gossip_network, monkeypatch):

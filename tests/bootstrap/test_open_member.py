@@ -59,7 +59,7 @@ async def test_it_goes_on_alone_while_no_seed_answers(caplog):
 async def test_it_goes_on_alone_while_its_seed_is_busy(caplog):
     hasty = Config.local(name="b", stream_timeout=0.6)
     async with open_member("a", HERE) as a:
-        a._driver.engine._components.push_pull.answering = a.config.sync_concurrent_max
+        a._driver.engine._components.push_pull.responders = a.config.sync_concurrent_max
         async with open_member("b", HERE, join=[a.local.address], config=hasty) as b:
             assert len(b.members()) == 1
     assert "retried in the background" in caplog.text

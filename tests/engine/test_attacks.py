@@ -31,7 +31,7 @@ from trio_gossip.codec.messages import (
 )
 from trio_gossip.engine._context import ANSWERS_MAX
 from trio_gossip.engine._core import UNKNOWN_PACKETS_PER_SECOND
-from trio_gossip.engine._messaging.gaps import MISSED_SERVICE
+from trio_gossip.engine._messaging.gaps import GAP_RECOVERY_SERVICE
 from trio_gossip.engine._messaging.sequence import JUMP_MAX
 
 
@@ -185,7 +185,7 @@ def test_tables_of_peers_are_held_up_to_a_bound_and_name_each_member_once():
     records = [record("peer"), record("g"), record("g")]
     bench.frames(doubled, opening, SyncMembers(records), SyncEnd(3))
     assert refusal_of(bench, doubled).reason == RefusalReason.MALFORMED
-    assert bench.engine._components.push_pull.answering == 0
+    assert bench.engine._components.push_pull.responders == 0
 
 
 def test_invented_accusers_do_not_shorten_a_suspicion():
@@ -334,7 +334,7 @@ def test_one_forged_broadcast_silences_nobody_for_good(counter, refuted):
 
 
 def question(epoch, first, mask):
-    return ServiceNews(MISSED_SERVICE, struct.pack(">BQQQ", 0, epoch, first, mask))
+    return ServiceNews(GAP_RECOVERY_SERVICE, struct.pack(">BQQQ", 0, epoch, first, mask))
 
 
 OURS = {

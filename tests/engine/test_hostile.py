@@ -184,5 +184,5 @@ def test_any_bytes_on_a_stream_end_in_an_orderly_way(frames, dialled):
         bench.frames_sent(exchange)
     bench.wait(130.0)
     assert bench.engine._components.streams.find(exchange) is None
-    assert bench.engine._components.push_pull.answering == 0
+    assert bench.engine._components.push_pull.responders == 0
     assert not dialled or 1 in bench.results

@@ -14,7 +14,7 @@ from trio_gossip._model.members import MemberState
 from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip.codec.messages import Suspect
 from trio_gossip.engine._detector.lifeguard import Suspicion
-from trio_gossip.engine._messaging.sequence import ORIGINS_MAX, WINDOW, Seen
+from trio_gossip.engine._messaging.sequence import ORIGINS_MAX, WINDOW, DuplicateFilter
 from trio_gossip.engine._queue.pace import push_pull_scale, retransmit_limit, suspicion_minimum
 from trio_gossip.engine._turn.clock import StallClock
 from trio_gossip.engine._turn.health import Awareness
@@ -151,7 +151,7 @@ def test_a_clock_that_runs_backwards_is_the_callers_fault(now):
 
 def test_a_broadcast_older_than_the_window_is_not_new():
     """A delayed message must not be delivered twice because its memory is gone."""
-    seen = Seen()
+    seen = DuplicateFilter()
     assert seen.is_new("a", 1, WINDOW + 10)
     assert not seen.is_new("a", 1, 10)
     assert seen.is_new("a", 1, 11)
@@ -160,7 +160,7 @@ def test_a_broadcast_older_than_the_window_is_not_new():
 
 
 def test_a_restarted_origin_counts_anew_and_its_former_life_is_over():
-    seen = Seen()
+    seen = DuplicateFilter()
     assert seen.is_new("a", 1, 100)
     assert seen.is_new("a", 2, 1)
     assert not seen.is_new("a", 1, 101)
@@ -171,7 +171,7 @@ def test_a_restarted_origin_counts_anew_and_its_former_life_is_over():
 @given(st.integers(0, 2**32), st.integers(1, 400))
 def test_seen_agrees_with_a_set_inside_the_window(seed, size):
     rng = random.Random(seed)
-    seen, model = Seen(), set()
+    seen, model = DuplicateFilter(), set()
     for _ in range(size):
         counter = rng.randint(1, WINDOW)
         assert seen.is_new("a", 1, counter) == (counter not in model)
@@ -243,7 +243,7 @@ def test_after_any_stall_a_deadline_is_not_served_before_its_time():
 
 
 def test_the_memory_of_origins_is_bounded():
-    seen = Seen()
+    seen = DuplicateFilter()
     for number in range(ORIGINS_MAX + 10):
         assert seen.is_new(f"o{number}", 1, 1)
     assert len(seen._windows) == ORIGINS_MAX

@@ -348,7 +348,7 @@ def test_exchanges_beyond_the_limit_are_refused_as_busy_and_others_free_their_pl
         exchange = bench.accept()
         bench.frames(exchange, opening, opening)
         assert refusal_of(bench, exchange).reason == RefusalReason.MALFORMED
-    assert bench.engine._components.push_pull.answering == 0
+    assert bench.engine._components.push_pull.responders == 0
 
 
 def test_a_leaving_member_refuses_exchanges():
@@ -403,7 +403,7 @@ def test_frames_after_the_end_of_a_table_are_refused():
     bench.frames(exchange, *table(record("peer")), SyncMembers([record("late")]))
     assert bench.count("frame_unexpected") == 1
     assert bench.engine.member("late") is None
-    assert bench.engine._components.push_pull.answering == 0
+    assert bench.engine._components.push_pull.responders == 0
 
 
 def test_tables_that_wait_to_be_merged_keep_their_place():

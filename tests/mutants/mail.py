@@ -8,7 +8,7 @@ from trio_gossip.codec.messages import Broadcast
 from trio_gossip.engine._messaging.gaps import GapRecovery
 from trio_gossip.engine._messaging.messages import Messaging
 from trio_gossip.engine._messaging.ordering import InOrder
-from trio_gossip.engine._messaging.sequence import Seen
+from trio_gossip.engine._messaging.sequence import DuplicateFilter
 from trio_gossip.engine._turn.outbox import Outbox
 from trio_gossip.services._fetching import Fetcher
 
@@ -25,7 +25,7 @@ def the_memory_of_broadcasts_is_swept(patch):
             self._windows.clear()
         return original(self, origin, epoch, counter)
 
-    patch.wrap(Seen, "is_new", is_new)
+    patch.wrap(DuplicateFilter, "is_new", is_new)
 
 
 @mutant("slip: the receiver delivers and forgets")

@@ -310,7 +310,7 @@ async def test_a_seed_that_ends_early_was_no_seed(world, nursery, size):
 
 
 async def test_a_seed_that_hangs_up_may_want_tls(world, nursery):
-    assert "does it want TLS?" in str(await error_of_join(world, nursery, b""))
+    assert "whether it requires TLS" in str(await error_of_join(world, nursery, b""))
 
 
 @pytest.mark.parametrize("size", [0, 10, len(GOOD) - 1])

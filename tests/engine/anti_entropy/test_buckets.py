@@ -9,7 +9,7 @@ from tests.engine.clusters import cluster
 from trio_gossip.codec._native.summary import BUCKETS
 from trio_gossip.codec.messages import BucketRows, BucketSums, BucketWants, Dead, Leave, SyncOpen
 from trio_gossip.engine._anti_entropy import buckets
-from trio_gossip.engine._anti_entropy.buckets import ANSWERS_PER_SECOND, EVERYTHING, RECORDS_MAX
+from trio_gossip.engine._anti_entropy.buckets import ALL_BUCKETS, ANSWERS_PER_SECOND, RECORDS_MAX
 from trio_gossip.engine.membership._digest import bucket_of, id_of, mark_of
 from trio_gossip.services._changelog import ChangeLog
 from trio_gossip.testing.checkers.inside import context_of
@@ -85,7 +85,7 @@ def test_when_there_is_too_much_whole_tables_are_asked_for(most, monkeypatch):
     made = settled("a")
     names = [f"n{number}" for number in range(400)]
     made.know(*names)
-    assert answered(made, *names) == [BucketRows(1, "me", EVERYTHING, b"")]
+    assert answered(made, *names) == [BucketRows(1, "me", ALL_BUCKETS, b"")]
 
 
 def test_only_peers_are_answered_and_not_too_often():
@@ -192,7 +192,7 @@ def test_nothing_found_is_said_so():
 def test_so_much_that_a_stream_is_better_goes_over_a_stream():
     made = settled("a")
     sequence, ended = begin(made)
-    made.receive("a", BucketRows(sequence, "a", EVERYTHING, b""))
+    made.receive("a", BucketRows(sequence, "a", ALL_BUCKETS, b""))
     (opened,) = made.opened()
     assert (opened.address, opened.peer_name) == (address_of("a"), "a")
     assert ended == [True]

@@ -14,7 +14,8 @@ from trio_gossip.codec._native.frames import frame_header
 from trio_gossip.codec._native.summary import EQUAL, EXPLAINED, pack_sums
 from trio_gossip.codec._native.version import WIRE_VERSION
 from trio_gossip.codec.messages import Ack, Ping, SyncMembers, SyncOpen
-from trio_gossip.engine._anti_entropy.push_pull import PUSH_WHOLE, SKIPPED_MAX
+from trio_gossip.engine._anti_entropy.push_pull import SKIPPED_MAX
+from trio_gossip.engine._anti_entropy.session_host import FULL_PUSH_EVERY
 from trio_gossip.engine._anti_entropy.summaries import AGREEMENTS
 from trio_gossip.engine._turn.health import Paths
 from trio_gossip.services._changelog import Changes, push_rounds
@@ -77,7 +78,7 @@ def test_a_push_brings_the_whole_table_at_first_and_then_what_changed():
 
 def test_a_change_is_pushed_in_as_many_rounds_as_it_needs_to_reach_all():
     bench = bench_in("push", "a", "b")
-    for _ in range(PUSH_WHOLE):
+    for _ in range(FULL_PUSH_EVERY):
         next_exchange(bench, mode=PUSH)
     bench.receive("a", alive("a", 2))
     pushed = sum("a" in names_in(next_exchange(bench, mode=PUSH)) for _ in range(8))

@@ -6,7 +6,7 @@ from tests.engine.bench import alive, settled
 from trio_gossip._model.events import MemberFailed
 from trio_gossip.codec.messages import Alive, BucketSums
 from trio_gossip.engine import OpenExchange
-from trio_gossip.engine._anti_entropy.join_batch import COMPARE_SECONDS, TOLD_SINGLY
+from trio_gossip.engine._anti_entropy.join_batch import ANNOUNCED_IN_A_ROW, COMPARE_SECONDS
 from trio_gossip.engine._turn.health import MEMBER_STREAK
 from trio_gossip.testing import Simulation
 from trio_gossip.testing.checkers.inside import context_of
@@ -21,7 +21,7 @@ def learn(made, number):
 def test_a_few_are_told_and_a_crowd_is_left_to_comparing():
     made = settled("a", "b")
     told = len(made.engine._context.queue.membership)
-    assert learn(made, 40) == told + TOLD_SINGLY
+    assert learn(made, 40) == told + ANNOUNCED_IN_A_ROW
     made.clear()
     made.wait(2 * COMPARE_SECONDS)
     [packet] = [sent for sent in made.sent if type(sent.messages[-1]) is BucketSums]

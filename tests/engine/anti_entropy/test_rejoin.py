@@ -105,7 +105,7 @@ def test_in_the_end_they_look_once_in_each_interval():
 
 @pytest.mark.long
 def test_with_many_lost_ones_each_is_asked_more_rarely():
-    names = [f"n{number}" for number in range(3 * rejoin.MANY)]
+    names = [f"n{number}" for number in range(3 * rejoin.SLOWDOWN_SCALE)]
     bench = lonely(*names, rejoin_interval=5.0)
     bench.wait(3600.0)
     assert tries(bench, 600.0) == pytest.approx(len(names) * 600 / 2 / 10.0, rel=0.2)

@@ -30,9 +30,9 @@ from trio_gossip.codec.messages import (
     UserMessage,
 )
 from trio_gossip.engine._anti_entropy.summaries import (
+    IGNORE_SECONDS,
     INTRODUCTIONS,
     INTRODUCTIONS_PER_SECOND,
-    LET_BE_SECONDS,
     TRIES,
 )
 from trio_gossip.engine.membership._digest import term_of
@@ -133,7 +133,7 @@ def test_a_failure_of_some_time_ago_is_told_as_a_suspicion():
     assert ask(made, "a", -lost)[1] == Suspect(1, "b", "me")
     made.wait(30.0)
     assert made.engine.member("b") is None
-    made.wait(LET_BE_SECONDS)
+    made.wait(IGNORE_SECONDS)
     assert ask(made, "a", -lost)[1] == Suspect(1, "b", "me")
 
 
@@ -283,13 +283,13 @@ def test_comparisons_in_vain_become_rare_until_one_finds_something():
             probe(made, int(ODD + made.now * 1000))
         (sums,) = made.messages(BucketSums)
         made.receive("a", BucketRows(sums.sequence, "a", 0, b""))
-        assert made.engine._components.anti_entropy._hold == wait
+        assert made.engine._components.anti_entropy._backoff == wait
     assert made.count("repair_vain") == 6
     while not made.messages(BucketSums):
         probe(made, int(ODD + made.now * 1000))
     (sums,) = made.messages(BucketSums)
     made.receive("a", BucketRows(sums.sequence, "a", 2**64 - 1, bytes(7)))
-    assert made.engine._components.anti_entropy._hold == 1.0
+    assert made.engine._components.anti_entropy._backoff == 1.0
 
 
 def test_a_record_that_a_peer_refuses_is_not_told_it_for_ever():
@@ -302,7 +302,7 @@ def test_a_record_that_a_peer_refuses_is_not_told_it_for_ever():
     assert made.count("repair_held") == 3
     assert len(ask(made, "b", refused)) == 2  # another peer may just have missed it
     made.answer("a", "b")
-    for wait in (LET_BE_SECONDS, 2 * LET_BE_SECONDS, 4 * LET_BE_SECONDS):
+    for wait in (IGNORE_SECONDS, 2 * IGNORE_SECONDS, 4 * IGNORE_SECONDS):
         made.wait(wait - 1.0)
         assert len(ask(made, "a", refused)) == 1
         made.wait(2.0)

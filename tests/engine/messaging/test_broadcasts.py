@@ -20,7 +20,7 @@ from trio_gossip.codec.messages import (
 )
 from trio_gossip.engine._context import ANSWERS_MAX
 from trio_gossip.engine._messaging import gaps, lazy_push, ordering
-from trio_gossip.engine._messaging.gaps import MISSED_SERVICE
+from trio_gossip.engine._messaging.gaps import GAP_RECOVERY_SERVICE
 from trio_gossip.engine._queue.pace import overtaking_time
 
 QUESTION, GONE = 0, 1
@@ -35,7 +35,7 @@ def got(bench):
 
 
 def word(kind, epoch, first, mask):
-    return ServiceNews(MISSED_SERVICE, struct.pack(">BQQQ", kind, epoch, first, mask))
+    return ServiceNews(GAP_RECOVERY_SERVICE, struct.pack(">BQQQ", kind, epoch, first, mask))
 
 
 def words(bench, to):
@@ -43,7 +43,7 @@ def words(bench, to):
     return [
         struct.unpack(">BQQQ", message.payload)
         for message in bench.messages(ServiceNews, to=to)
-        if message.service == MISSED_SERVICE
+        if message.service == GAP_RECOVERY_SERVICE
     ]
 
 
@@ -247,7 +247,7 @@ def test_a_question_that_brought_something_is_no_vain_one():
 
 
 def test_a_member_that_asks_for_ever_gets_no_more_than_its_share(monkeypatch):
-    monkeypatch.setattr(gaps, "RETOLD_BURST", 6)
+    monkeypatch.setattr(gaps, "RESEND_BURST", 6)
     bench = bench_of_sender(5, 1000)
     for _ in range(2):
         for _ in range(10):
@@ -265,10 +265,10 @@ def test_a_member_that_asks_for_ever_gets_no_more_than_its_share(monkeypatch):
 
 def test_there_is_neither_a_command_nor_an_answer_by_stream():
     bench = bench_of_three()
-    with pytest.raises(LocalProtocolError, match="without a command"):
-        bench.engine.call_service(MISSED_SERVICE, "x", token=1, now=bench.now)
+    with pytest.raises(LocalProtocolError, match="gap recovery service has no commands"):
+        bench.engine.call_service(GAP_RECOVERY_SERVICE, "x", token=1, now=bench.now)
     exchange = bench.accept("a")
-    bench.frames(exchange, ServiceRequest("a", "me", MISSED_SERVICE, b"?"))
+    bench.frames(exchange, ServiceRequest("a", "me", GAP_RECOVERY_SERVICE, b"?"))
     refused = bench.frames_sent(exchange)[-1]
     assert isinstance(refused, Refusal)
     assert refused.text == "this service answers in packets"
@@ -280,7 +280,7 @@ def test_strangers_and_nonsense_get_no_answer():
     bench.wait(10.0)
     bench.clear()
     bench.receive("nobody", word(QUESTION, 10, 1, 1))
-    bench.receive("b", ServiceNews(MISSED_SERVICE, b"?"))
+    bench.receive("b", ServiceNews(GAP_RECOVERY_SERVICE, b"?"))
     bench.receive("b", word(7, 10, 1, 1))
     bench.receive("c", Dead(1, "b", "b"))
     bench.clear()

@@ -313,7 +313,7 @@ def test_of_two_members_none_announces_what_the_other_one_gave():
 
 def test_a_service_of_the_application_has_no_commands_for_it():
     bench = Bench()
-    with pytest.raises(LocalProtocolError, match="sent by broadcast"):
+    with pytest.raises(LocalProtocolError, match="no commands; use broadcast"):
         bench.engine.call_service(lazy_push.LAZY_PUSH_SERVICE, None, token=1, now=bench.now)
 
 

@@ -65,7 +65,7 @@ def test_more_broadcasts_than_the_rate_allows_are_refused_and_leave_nothing_behi
         bench.do("broadcast", b"%d" % number)
     before = bench.engine.statistics().user_queue
     with pytest.raises(
-        BroadcastRateError, match=r"more broadcasts than 5 at once and 2 a"
+        BroadcastRateError, match=r"limit exceeded: bursts of 5 and 2 per"
     ) as caught:
         bench.engine.broadcast(b"no", now=bench.now)
     assert caught.value.retry_after == 0.5

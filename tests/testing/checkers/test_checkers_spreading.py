@@ -7,7 +7,7 @@ import pytest
 from tests.testing.checkers.test_checkers_proofs import breaking, nothing, notices, patch
 from trio_gossip.codec._native import codec
 from trio_gossip.codec.messages import Broadcast, Dead, Suspect
-from trio_gossip.engine._anti_entropy.push_pull import _Initiator
+from trio_gossip.engine._anti_entropy.sessions import PushPullInitiator
 from trio_gossip.engine._claims.rules import Claims
 from trio_gossip.engine._messaging import lazy_push
 from trio_gossip.engine._messaging.lazy_push import LazyPush
@@ -51,7 +51,7 @@ def a_join_is_done_before_it_began(monkeypatch):
 
         return complete
 
-    patch(monkeypatch, _Initiator, "_complete", make)
+    patch(monkeypatch, PushPullInitiator, "_complete", make)
     return "form"
 
 

@@ -15,7 +15,7 @@ from trio_gossip.engine._detector.lifeguard import Prober
 from trio_gossip.engine._detector.responder import PingResponder
 from trio_gossip.engine._gossip import Gossiper
 from trio_gossip.engine._messaging.messages import Messaging, Receiver
-from trio_gossip.engine._messaging.sequence import Seen
+from trio_gossip.engine._messaging.sequence import DuplicateFilter
 from trio_gossip.engine._queue.lanes import Lane
 
 pytestmark = pytest.mark.long
@@ -110,7 +110,7 @@ def gossip_to_oneself(monkeypatch):
 
 @breaks("broadcast-once")
 def nothing_is_remembered(monkeypatch):
-    monkeypatch.setattr(Seen, "is_new", lambda *arguments: True)
+    monkeypatch.setattr(DuplicateFilter, "is_new", lambda *arguments: True)
     return "form work"
 
 
@@ -123,7 +123,7 @@ def broadcasts_are_swallowed(monkeypatch):
 @breaks("reliable-delivery")
 def acknowledged_and_not_delivered(monkeypatch):
     def lie(self, exchange):
-        if self._come == self._size:
+        if self._received == self._size:
             self._streams.send(exchange, MessageAck())
             self._streams.close(exchange)
 

@@ -1,10 +1,19 @@
-"""Finding out in which members two tables differ when no log says it: three or four packets.
+"""Set reconciliation of two member tables by bucket digests, usually in three or four packets.
 
-Members are divided into 64 buckets by their names. (1) The asker sends the sum of each bucket. (2)
-Where they are not its own, the answerer sends what it has there: a short id and the incarnation of
-each active member. (3) The asker tells of those whom the other lacks or has older, and asks for
-those that it lacks or has older itself. (4) The answerer tells of these. With very large
-tables that differ in many places the whole tables are exchanged over a stream instead.
+This finds the differing members when the change log cannot explain a digest mismatch. Members are
+hashed by name into 64 buckets.
+
+1. The initiator sends the digest of each bucket.
+
+2. For each bucket whose digest differs, the responder lists its active members, as entries of a
+   short id and an incarnation.
+
+3. The initiator sends claims about the members that the responder lacks or has in an older version,
+   and requests those that it lacks or has in an older version itself.
+
+4. The responder sends claims about the requested members.
+
+If very large tables differ in many buckets, the two members run a push/pull exchange instead.
 """
 
 from __future__ import annotations
@@ -33,66 +42,77 @@ if TYPE_CHECKING:
     from trio_gossip.services._plane import Ended
 
 ANSWERS_PER_SECOND: Final = 4.0
-"""Comparisons that peers may begin with us, and as many at once; further ones get no answer, and
-the peer tries again with another member."""
+"""Rate limit and burst size for comparisons that peers start with this member. Excess requests get
+no response, and the peer tries again with another member.
+"""
 
 COMPARISONS_MAX: Final = 16
-"""Comparisons on either side of which the next packet may still come. The oldest is forgotten, and
-its next packet refused."""
+"""Maximum number of unfinished comparisons in each role, initiator and responder. Beyond the limit,
+the oldest comparison is forgotten and its next packet is refused.
+"""
 
 ROW_PACKETS_MAX: Final = 8
-"""Packets of rows in one answer. When more would be needed, whole tables go over a stream: seven
-bytes for each member are much less than a record of each, but datagrams know no back-pressure."""
+"""Maximum number of packets of bucket entries in one response. If more are needed, whole tables are
+exchanged over a stream: an entry of seven bytes is much smaller than a full record, but datagrams
+have no back-pressure.
+"""
 
 RECORDS_MAX: Final = 100
-"""Members of which the answer to one packet tells; of the others the next comparison does.
-The ids of twice as many fit the smallest packet."""
+"""Maximum number of claims sent in response to one packet. The next comparison covers the remaining
+members. The ids of twice this many members fit in the smallest packet.
+"""
 
 INCARNATION_MASK: Final = 2**32 - 1
-"""Of an incarnation the low bits are compared, as serial numbers (RFC 1982): two claims of one
-member are never two billion refutations apart; if they were, a needless record would be told."""
+"""Mask for the low bits of an incarnation, which are compared as serial numbers (RFC 1982). Two
+claims about one member are never two billion refutations apart, and if they were, the result would
+be an unnecessary record.
+"""
 
-EVERYTHING: Final = 2**BUCKETS - 1
-"""The bits of all buckets: without rows, that so much differs that a stream is better."""
+ALL_BUCKETS: Final = 2**BUCKETS - 1
+"""Bitmask of all buckets. Sent with no entries, it asks the initiator to run a push/pull exchange,
+because the tables differ too much.
+"""
 
-HEADS_BYTES: Final = 16
-"""By which the numbers and heads of an answer may be longer than those of an empty one."""
+HEADER_SLACK_BYTES: Final = 16
+"""Bytes by which the integers and length prefixes of a response can exceed those of an empty
+response.
+"""
 
-_SUMS: Final = Struct(f">{BUCKETS}I")
+_DIGESTS: Final = Struct(f">{BUCKETS}I")
 
 
 @attrs.define
-class _Asked:
-    """A comparison that we have begun; packets of rows that may still come."""
+class _Comparison:
+    """A comparison that this member started, with its budget of response packets."""
 
     peer: str
     ended: Ended
-    left: int = ROW_PACKETS_MAX
+    packets_left: int = ROW_PACKETS_MAX
 
 
 class Buckets:
-    """Both sides of the comparison of two member tables."""
+    """The initiator and the responder of bucket comparisons."""
 
-    def __init__(self, context: Context, claims_of: ClaimBuilder, push_pull: PushPull) -> None:
+    def __init__(self, context: Context, claim_builder: ClaimBuilder, push_pull: PushPull) -> None:
         self._context = context
-        self._claims_of = claims_of
+        self._claim_builder = claim_builder
         self._push_pull = push_pull
-        self._asked: LRUDict[int, _Asked] = LRUDict()
+        self._initiated: LRUDict[int, _Comparison] = LRUDict()
         self._served: LRUDict[tuple[int, str], int] = LRUDict()
         self._tokens = TokenBucket(ANSWERS_PER_SECOND, ANSWERS_PER_SECOND)
 
     def start(self, peer: str, ended: Ended, *before: Message) -> None:
-        """Send the first leg to an active member, and something that it should know before."""
+        """Send the messages in ``before``, then our bucket digests, to a peer (step 1)."""
         context = self._context
         entry = context.table.get(peer)
-        assert entry is not None, "a comparison with nobody"
+        assert entry is not None, "the peer of a comparison is not in the table"
         sequence = context.rng.getrandbits(32)
-        self._asked.put(sequence, _Asked(peer, ended), COMPARISONS_MAX)
-        sums = _SUMS.pack(*context.table.tally.buckets)
+        self._initiated.put(sequence, _Comparison(peer, ended), COMPARISONS_MAX)
+        sums = _DIGESTS.pack(*context.table.tally.buckets)
         self._send(entry.member.address, peer, [*before, BucketSums(sequence, context.name, sums)])
 
     def on_sums(self, message: BucketSums, source: Address) -> None:
-        """First leg, from a peer: answer with what we have in the buckets that differ."""
+        """Respond to a peer's digests with our entries in the differing buckets (step 2)."""
         context = self._context
         if not context.is_peer(message.source, source):
             context.counters.increment("repair_refused")
@@ -101,36 +121,38 @@ class Buckets:
             context.counters.increment("repair_busy")
             return
         mine = context.table.tally.buckets
-        theirs = _SUMS.unpack(message.sums)
+        theirs = _DIGESTS.unpack(message.sums)
         differing = [at for at in range(BUCKETS) if mine[at] != theirs[at]]
-        answers = [
+        responses = [
             BucketRows(message.sequence, context.name, mask, rows)
-            for mask, rows in self._rows(differing)
+            for mask, rows in self._entry_packets(differing)
         ]
-        self._served.put((message.sequence, message.source), len(answers), COMPARISONS_MAX)
-        self._send(source, message.source, answers)
+        self._served.put((message.sequence, message.source), len(responses), COMPARISONS_MAX)
+        self._send(source, message.source, responses)
 
-    def _rows(self, buckets: list[int]) -> list[tuple[int, bytes]]:
-        """Bits of buckets and the rows in them, a pair for each packet: all buckets and no rows,
-        which asks for an exchange of whole tables, when there is too much of them.
+    def _entry_packets(self, buckets: list[int]) -> list[tuple[int, bytes]]:
+        """Return a bucket bitmask and the encoded entries for each packet of a response.
+
+        If the entries do not fit, return a single pair of ``ALL_BUCKETS`` and no entries, which
+        requests a push/pull exchange.
         """
         context = self._context
         empty = context.codec.encode(BucketRows(0, context.name, 0, b""))
-        free = context.codec.room(context.packet_limit).free - len(empty) - HEADS_BYTES
+        free = context.codec.room(context.packet_limit).free - len(empty) - HEADER_SLACK_BYTES
         found: dict[int, list[bytes]] = {at: [] for at in buckets}
         for mark, entry in self._active():
-            there = found.get(bucket_of(mark))
-            if there is not None:
-                there.append(_row(mark, entry.member.incarnation))
+            entries = found.get(bucket_of(mark))
+            if entries is not None:
+                entries.append(_encode_entry(mark, entry.member.incarnation))
         packets = [(0, b"")]
-        for at, there in found.items():
+        for at, entries in found.items():
             mask, rows = packets[-1]
-            if len(rows) + ROW_BYTES * len(there) > free:
+            if len(rows) + ROW_BYTES * len(entries) > free:
                 packets.append((0, b""))
                 mask, rows = packets[-1]
-            packets[-1] = (mask | 1 << at, rows + b"".join(there))
+            packets[-1] = (mask | 1 << at, rows + b"".join(entries))
         if len(packets) > ROW_PACKETS_MAX or any(len(rows) > free for _, rows in packets):
-            return [(EVERYTHING, b"")]
+            return [(ALL_BUCKETS, b"")]
         return packets
 
     def _active(self) -> Iterator[tuple[int, Entry]]:
@@ -139,25 +161,25 @@ class Buckets:
                 yield mark_of(entry.member.name), entry
 
     def on_rows(self, message: BucketRows, source: Address) -> None:
-        """Second leg: compare, tell and ask."""
+        """Compare entries, send what the peer lacks, and request what we lack (step 3)."""
         context = self._context
-        asked = self._asked.get(message.sequence)
+        comparison = self._initiated.get(message.sequence)
         if (
-            asked is None
-            or asked.peer != message.source
+            comparison is None
+            or comparison.peer != message.source
             or not context.is_peer(message.source, source)
         ):
             context.counters.increment("repair_refused")
             return
-        asked.left -= 1
-        if not asked.left:
-            del self._asked[message.sequence]
-        if message.buckets == EVERYTHING and not message.rows:
+        comparison.packets_left -= 1
+        if not comparison.packets_left:
+            del self._initiated[message.sequence]
+        if message.buckets == ALL_BUCKETS and not message.rows:
             context.counters.increment("repair_by_stream")
             self._push_pull.open(source, message.source)
-            asked.ended(True)
+            comparison.ended(True)
             return
-        theirs = _versions(message.rows)
+        theirs = _decode_entries(message.rows)
         told: dict[int, str] = {}
         for mark, entry in self._active():
             if not message.buckets >> bucket_of(mark) & 1:
@@ -168,16 +190,23 @@ class Buckets:
                 told[id_of(mark)] = entry.member.name
             if version is not None and not _is_newer(version, mine):
                 del theirs[id_of(mark)]
-        asked.ended(bool(told or theirs))
+        comparison.ended(bool(told or theirs))
         if told or theirs:
             ids = list(told)[:RECORDS_MAX]
             wants = BucketWants(
-                message.sequence, context.name, _packed(list(theirs)[:RECORDS_MAX]), _packed(ids)
+                message.sequence,
+                context.name,
+                _encode_ids(list(theirs)[:RECORDS_MAX]),
+                _encode_ids(ids),
             )
             self._send_claims(source, message.source, [told[each] for each in ids], wants)
 
     def on_wants(self, message: BucketWants, source: Address) -> None:
-        """Third leg, from a peer: tell it what it lacks, and of whom it does not know the end."""
+        """Send claims about the members that a peer requested (step 4).
+
+        Also correct the peer about members that it reported as active but that we know have failed
+        or left.
+        """
         context = self._context
         key = (message.sequence, message.source)
         if key not in self._served or not context.is_peer(message.source, source):
@@ -186,14 +215,14 @@ class Buckets:
         self._served[key] -= 1
         if not self._served[key]:
             del self._served[key]
-        wanted = _unpacked(message.wanted)
+        wanted = _decode_ids(message.wanted)
         names = [e.member.name for mark, e in self._active() if id_of(mark) in wanted]
-        told = _unpacked(message.told)
-        names += [name for name in self._gone() if id_of(mark_of(name)) in told]
+        told = _decode_ids(message.told)
+        names += [name for name in self._inactive_names() if id_of(mark_of(name)) in told]
         self._send_claims(source, message.source, names[:RECORDS_MAX])
 
-    def _gone(self) -> Iterator[str]:
-        """Members whose end we know."""
+    def _inactive_names(self) -> Iterator[str]:
+        """Yield the names of members that have failed, left or been reaped."""
         table = self._context.table
         for entry in table:
             if not entry.member.is_active:
@@ -205,7 +234,9 @@ class Buckets:
         self, address: Address, peer: str, names: Iterable[str], *also: Message
     ) -> None:
         claims = [
-            claim for name in names if (claim := self._claims_of.current_claim(name)) is not None
+            claim
+            for name in names
+            if (claim := self._claim_builder.current_claim(name)) is not None
         ]
         self._context.counters.increment("repair_told", len(claims))
         self._send(address, peer, [*claims, *also])
@@ -216,58 +247,58 @@ class Buckets:
 
 
 def _is_newer(one: int, other: int) -> bool:
-    """True when one serial number is above another."""
+    """Return whether serial number ``one`` is greater than ``other``."""
     return 0 < (one - other) & INCARNATION_MASK < 1 << 31
 
 
-def _row(mark: int, incarnation: int) -> bytes:
+def _encode_entry(mark: int, incarnation: int) -> bytes:
     version = incarnation & INCARNATION_MASK
     return id_of(mark).to_bytes(ID_BYTES, "big") + version.to_bytes(4, "big")
 
 
-def _versions(rows: bytes) -> dict[int, int]:
-    """Incarnations by id."""
+def _decode_entries(rows: bytes) -> dict[int, int]:
+    """Decode bucket entries into a mapping from member id to incarnation."""
     numbers = (
         int.from_bytes(rows[at : at + ROW_BYTES], "big") for at in range(0, len(rows), ROW_BYTES)
     )
     return {number >> 32: number & INCARNATION_MASK for number in numbers}
 
 
-def _packed(ids: list[int]) -> bytes:
+def _encode_ids(ids: list[int]) -> bytes:
     return b"".join(each.to_bytes(ID_BYTES, "big") for each in ids)
 
 
-def _unpacked(data: bytes) -> set[int]:
-    """At most as many ids as an answer tells of."""
+def _decode_ids(data: bytes) -> set[int]:
+    """Decode a list of member ids, ignoring all but the first ``RECORDS_MAX``."""
     end = min(len(data), RECORDS_MAX * ID_BYTES)
     return {int.from_bytes(data[at : at + ID_BYTES], "big") for at in range(0, end, ID_BYTES)}
 
 
 class MemberPlane:
-    """A :class:`~trio_gossip.services._plane.Plane` over the member table."""
+    """The member table as a :class:`~trio_gossip.services._plane.Plane`, for anti-entropy."""
 
-    def __init__(self, context: Context, claims_of: ClaimBuilder, buckets: Buckets) -> None:
+    def __init__(self, context: Context, claim_builder: ClaimBuilder, buckets: Buckets) -> None:
         self.code = MEMBERS
         self._context = context
-        self._claims_of = claims_of
+        self._claim_builder = claim_builder
         self._buckets = buckets
 
     @property
     def digest(self) -> int:
-        """The sum over all active members."""
+        """Return the digest of all active members."""
         return self._context.table.tally.digest
 
     @property
     def changed_at(self) -> float:
-        """Engine time of its last change."""
+        """Return the engine time at which the digest last changed."""
         return self._context.table.tally.changed_at
 
     def explain(self, difference: int) -> list[Message]:
-        """Claims about the members whose last changes make up the difference."""
+        """Return claims about the members whose recent changes add up to a digest difference."""
         names = self._context.table.tally.log.explain(difference)
-        claims = map(self._claims_of.current_claim, names)
+        claims = map(self._claim_builder.current_claim, names)
         return [claim for claim in claims if claim is not None]
 
     def reconcile(self, peer: str, ended: Ended) -> None:
-        """Compare tables by buckets."""
+        """Start a bucket comparison with ``peer``."""
         self._buckets.start(peer, ended)

@@ -1,4 +1,4 @@
-"""Newcomers that arrive in a crowd are not told one by one: members compare their tables."""
+"""Batching of joins: when many members join together, anti-entropy replaces gossip about them."""
 
 from __future__ import annotations
 
@@ -11,36 +11,41 @@ if TYPE_CHECKING:
     from trio_gossip.engine._anti_entropy.push_pull import PushPull
     from trio_gossip.engine._context import Context
 
-TOLD_SINGLY: Final = 16
-"""Newcomers in a row that each member tells to others; then it is a crowd."""
+ANNOUNCED_IN_A_ROW: Final = 16
+"""Number of new members that a member gossips about in one burst, before it switches to comparing
+tables.
+"""
 
-TOLD_PER_SECOND: Final = 1.0
-"""Newcomers that it tells in the long run."""
+ANNOUNCED_PER_SECOND: Final = 1.0
+"""Sustained rate at which a member gossips about new members. Faster joins are spread by comparing
+tables.
+"""
 
 COMPARE_SECONDS: Final = 0.5
-"""Mean seconds between two comparisons that a member begins while newcomers come."""
+"""Mean seconds between the comparisons that a member starts during a burst of joins."""
 
 
 class JoinBatcher:
-    """Says which newcomers are news for all.
+    """The policy that decides whether a new member is announced by gossip.
 
-    When N members start at once, each has N - 1 others to learn. Told one by one, each of them
-    comes as often as a piece of news has transmissions. Comparing moves only the rows that one side
-    lacks.
+    When N members start together, each has to learn about N - 1 others. With gossip, each member
+    would receive every join as many times as an update is retransmitted. A bucket comparison
+    transfers only the entries that one side lacks.
     """
 
     def __init__(self, context: Context, buckets: Buckets, push_pull: PushPull) -> None:
         self._context = context
         self._buckets = buckets
         self._push_pull = push_pull
-        self._tokens = TokenBucket(TOLD_PER_SECOND, TOLD_SINGLY)
+        self._tokens = TokenBucket(ANNOUNCED_PER_SECOND, ANNOUNCED_IN_A_ROW)
         self._compared = 0
 
     def may_announce(self) -> bool:
-        """Whether to tell others of the newcomer just learned, or to leave it to comparing."""
+        """Return whether to gossip about a new member, or else leave it to comparisons."""
         context = self._context
         if not context.config.summaries or context.config.exchange == "push":
-            return True  # nothing compares, or exchanges bring only what was told
+            # Comparisons are disabled, or exchanges push only the changes that were gossiped.
+            return True
         if ("crowd", 0) in context.timers:
             return False
         if self._tokens.try_acquire(context.now):
@@ -49,8 +54,10 @@ class JoinBatcher:
         return False
 
     def tick(self) -> None:
-        """Timer: compare with a random member if there was news since the last time. Once there is
-        none, pings find what is left.
+        """Handle the timer: compare tables with a random member if ours has changed again.
+
+        Once the table stops changing, the timer stops, and the digests on pings find any remaining
+        differences.
         """
         context = self._context
         digest = context.table.tally.digest
@@ -58,7 +65,7 @@ class JoinBatcher:
             return
         self._set_timer()
         if context.now < context.eager_not_before:
-            return  # this process was late: first those who join, then this
+            return  # This process is lagging, so serving joins takes priority.
         self._compared = digest
         for peer in context.peers(1):
             name = peer.member.name
@@ -66,7 +73,8 @@ class JoinBatcher:
                 self._push_pull.open(peer.member.address, name)
                 continue
             context.counters.increment("repair_started")
-            # A peer that does not know us yet would not answer.
+            # Send our own alive claim first, because a peer that does not know us would not
+            # respond.
             self._buckets.start(name, lambda _: None, context.own_claim())
 
     def _set_timer(self) -> None:

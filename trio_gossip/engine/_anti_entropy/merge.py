@@ -1,4 +1,4 @@
-"""Merging a peer's table into ours, a slice in each turn."""
+"""Incremental merging of a peer's member table into the local table, one slice per turn."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from trio_gossip.engine._streams.requests import Requests
 
 SLICE: Final = 128
-"""Records merged in one turn: about a quarter of a millisecond."""
+"""Number of records merged per turn, which takes about a quarter of a millisecond."""
 
 
 @attrs.define
@@ -35,22 +35,23 @@ class _Job:
 
 
 class Merge:
-    """Turns records into claims, by memberlist's rules.
+    """The conversion of a peer's records into claims, by memberlist's rules.
 
-    * alive: an alive claim.
-    * left: the member's own word, a goodbye.
-    * suspect or failed: only a suspicion of ours. Hearsay never declares a member failed.
+    * An alive record becomes an alive claim.
+    * A left record becomes the member's own leave message.
+    * A suspect or failed record causes at most a local suspicion. A peer's table alone never
+      declares a member failed.
     """
 
     def __init__(self, context: Context, claims: Claims, requests: Requests) -> None:
         self._context = context
         self._claims = claims
         self.requests = requests
-        """Its services have something at the end of tables."""
+        """The services, which append their own state to each table."""
         self._jobs: dict[int, _Job] = {}
 
     def shown(self, member: Member) -> Member:
-        """A member as a peer is to hear of it."""
+        """Return a member as it should appear in a table that is sent to a peer."""
         return self._claims.policy.shown(member)
 
     def start(
@@ -60,7 +61,7 @@ class Merge:
         records: list[Record],
         done: Callable[[], None],
     ) -> None:
-        """Merge the ``records`` of an exchange with ``peer``, and then call ``done``."""
+        """Start merging the ``records`` from ``peer``, and call ``done`` when finished."""
         job = exchange.id
         host = exchange.address.host
         called = not exchange.accepted
@@ -69,7 +70,7 @@ class Merge:
         self.step(job)
 
     def step(self, job_id: int) -> None:
-        """Timer: merge the next slice; comes again at once until all are merged."""
+        """Merge the next slice, and set an immediate timer if records remain."""
         context = self._context
         job = self._jobs[job_id]
         for record in job.records[job.at : job.at + SLICE]:
@@ -85,8 +86,10 @@ class Merge:
         job.done()
 
     def _is_known(self, record: Record) -> bool:
-        """True when both sides hold a member alive in one version: the ordinary case, and
-        of most records in a cluster at rest. No rule has anything to say about it.
+        """Return whether both sides have this member alive in the same version.
+
+        This is the fast path: it is true for most records in a stable cluster, and no rule would
+        change anything for such a record.
         """
         context = self._context
         entry = context.table.get(record.name)

@@ -1,9 +1,12 @@
-"""Exchanges where nobody can refuse one: first a look at what is known there, which tells nothing.
+"""Preflight checks for joins on memberlist's protocol, where a push/pull cannot be refused.
 
-A peer that has taken our table holds it for good, and passes it on: our name, which somebody else
-may have, and members of ours that are strangers to it. And one that does not want us answers all
-the same, as it looks at our table last. So a joining member looks once more whether it was taken,
-and believes nothing before.
+A peer that receives our table merges it irreversibly and gossips it. That does harm if another
+process has our name, or if the peer belongs to a different cluster. So a join or rejoin starts with
+a *peek*: an exchange that sends an empty table, and reads the peer's table without merging it.
+
+A peer that rejects us still responds with its table, because it examines ours last. So after
+sending its table, a joining member peeks again to see whether it was admitted. It merges nothing
+until the peer's table lists it.
 """
 
 from __future__ import annotations
@@ -20,7 +23,8 @@ from trio_gossip._model.errors import (
 from trio_gossip._model.failures import DialFailure
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import SyncEnd, SyncMembers, SyncOpen
-from trio_gossip.engine._anti_entropy.push_pull import PUSH_PULL, TableSender
+from trio_gossip.engine._anti_entropy.session_host import PUSH_PULL
+from trio_gossip.engine._anti_entropy.tables import TableSender
 from trio_gossip.engine._streams.exchanges import Session, describe, refusal_name
 from trio_gossip.engine.membership._records import STATE_BY_NUMBER
 
@@ -29,7 +33,9 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.addresses import Address
     from trio_gossip.codec.messages import Frame, Record, Refusal
-    from trio_gossip.engine._anti_entropy.push_pull import PushPull, Synced, TableReader
+    from trio_gossip.engine._anti_entropy.push_pull import PushPull
+    from trio_gossip.engine._anti_entropy.sessions import SyncCallback
+    from trio_gossip.engine._anti_entropy.tables import TableReader
     from trio_gossip.engine._claims.admission import Admission
     from trio_gossip.engine._claims.conflicts import NameCheck
     from trio_gossip.engine._claims.refutation import Refutation
@@ -37,26 +43,28 @@ if TYPE_CHECKING:
     from trio_gossip.engine._streams.exchanges import Exchange, Streams
     from trio_gossip.engine.outputs import ExchangeId
 
-AGAIN: Final = 0.2
-"""Seconds between two looks whether we were taken: a peer merges our table after its answer."""
+ADMISSION_CHECK_INTERVAL: Final = 0.2
+"""Seconds between peeks that check for admission. A peer merges our table only after it has
+responded.
+"""
 
-LOOKS: Final = 5
-"""So many looks in vain, and the peer does not take us."""
+ADMISSION_CHECKS: Final = 5
+"""Number of peeks that do not list this member before the join counts as rejected."""
 
-Seen: TypeAlias = "Callable[[Exchange, list[Record], Exception | None], None]"
-"""Called with the table that was seen, or with why there is none."""
+PeekCallback: TypeAlias = "Callable[[Exchange, list[Record], Exception | None], None]"
+"""Callback for the end of a peek, with the peer's table or the error that prevented reading it."""
 
 
-class _Look(Session):
-    """Sends a table, mostly an empty one, and reads the answer without believing it."""
+class _Peek(Session):
+    """A session that sends a table, usually empty, and reads the peer's without merging it."""
 
     def __init__(
-        self, streams: Streams, sender: TableSender, reader: TableReader, seen: Seen
+        self, streams: Streams, sender: TableSender, reader: TableReader, on_table: PeekCallback
     ) -> None:
         self._streams = streams
         self._sender = sender
         self._reader = reader
-        self._seen = seen
+        self._on_table = on_table
 
     def opened(self, exchange: Exchange) -> None:
         self.writable(exchange)
@@ -69,29 +77,29 @@ class _Look(Session):
         if isinstance(frame, SyncEnd):
             exchange.state = frame.state
             self._streams.close(exchange)
-            self._seen(exchange, self._reader.records, None)
+            self._on_table(exchange, self._reader.records, None)
         elif isinstance(frame, SyncMembers):
             if not self._reader.add(frame):
                 self._streams.close(exchange)
-                text = f"{exchange.address} has too many members"
-                self._seen(exchange, [], RemoteProtocolError(text))
+                text = f"{exchange.address} lists more members than members_max allows"
+                self._on_table(exchange, [], RemoteProtocolError(text))
         elif not isinstance(frame, SyncOpen):
             self._streams.unexpected(exchange, frame)
 
     def refused(self, exchange: Exchange, refusal: Refusal) -> None:
         reason = refusal_name(refusal.reason)
         text = f"{exchange.address} refused us ({reason}): {refusal.text}"
-        self._seen(exchange, [], RemoteProtocolError(text))
+        self._on_table(exchange, [], RemoteProtocolError(text))
 
     def failed(self, exchange: Exchange, failure: DialFailure) -> None:
         if failure is DialFailure.ENDED and not exchange.detail:
-            exchange.detail = "without an answer: does it have another label, or other keys?"
+            exchange.detail = "no response: check that it uses the same label and keys"
         text = f"{exchange.address}: {describe(exchange, failure)}"
-        self._seen(exchange, [], PeerUnreachableError(text))
+        self._on_table(exchange, [], PeerUnreachableError(text))
 
 
 class JoinPreflight:
-    """Opens exchanges in the place of :class:`PushPull`."""
+    """A replacement for :meth:`PushPull.open` that checks the peer's table before sending ours."""
 
     def __init__(
         self,
@@ -111,101 +119,109 @@ class JoinPreflight:
         self._last = 0
 
     def open(
-        self, address: Address, peer_name: str | None, *, joining: bool, done: Synced
+        self, address: Address, peer_name: str | None, *, joining: bool, done: SyncCallback
     ) -> ExchangeId:
-        """Look at whoever is at ``address``, and exchange tables if nothing speaks against it;
-        returns the id of the look.
+        """Peek at the table at ``address``, and exchange tables if it passes the checks.
+
+        Return the exchange id of the first peek.
         """
 
         def fail(error: Exception) -> None:
             self._context.counters.increment("look_refused")
             done(0, error, None)
 
-        def seen(look: Exchange, records: list[Record], error: Exception | None) -> None:
-            fault = error or self._error(address, records, joining=joining)
-            if fault is not None:
-                fail(fault)
+        def on_table(peek: Exchange, records: list[Record], error: Exception | None) -> None:
+            problem = error or self._error(address, records, joining=joining)
+            if problem is not None:
+                fail(problem)
                 return
-            mine = self._context.me.member
-            held = next((each for each in records if each.name == mine.name), None)
-            if held is not None and held.address != mine.address and not _has_left(held):
-                self._name_check.ask(held, partial(elsewhere, held))
+            local = self._context.me.member
+            held = next((each for each in records if each.name == local.name), None)
+            if held is not None and held.address != local.address and not _has_left(held):
+                self._name_check.ask(held, partial(on_name_checked, held))
                 return
-            if held is not None and (held.incarnation, held.state) > (mine.incarnation, 0):
+            if held is not None and (held.incarnation, held.state) > (local.incarnation, 0):
                 self._refutation.bid(held.incarnation + 1)
             if joining:
                 table = self._push_pull.table_sender(True, PUSH_PULL, answer=False)
-                self._look(address, peer_name, shown, table, after=look)
+                self._peek(address, peer_name, on_sent, table, after=peek)
             else:
                 self._push_pull.open(address, peer_name, done=done)
 
-        def shown(telling: Exchange, _: list[Record], error: Exception | None) -> None:
+        def on_sent(exchange: Exchange, _: list[Record], error: Exception | None) -> None:
             if error is None:
-                self._join(telling, done)
+                self._await_admission(exchange, done)
             else:
                 fail(error)
 
-        def elsewhere(held: Record, is_taken: bool) -> None:
+        def on_name_checked(held: Record, is_taken: bool) -> None:
             if is_taken:
                 self._refutation.met(held.address)
                 text = f"the name {held.name} is taken by the process at {held.address}"
                 fail(NameTakenError(f"{address}: {text}"))
             else:
-                text = f"{held.name} was at {held.address}, and stays there for half a minute"
+                text = (
+                    f"the name {held.name} is still registered at {held.address},"
+                    " and is released in about half a minute"
+                )
                 fail(NameHeldError(f"{address}: {text}"))
 
-        return self._look(address, peer_name, seen)
+        return self._peek(address, peer_name, on_table)
 
-    def _look(
+    def _peek(
         self,
         address: Address,
         peer_name: str | None,
-        seen: Seen,
+        on_table: PeekCallback,
         table: TableSender | None = None,
         *,
         after: Exchange | None = None,
     ) -> ExchangeId:
         empty = TableSender(SyncOpen("", address, joining=False), (), 1, b"")
-        session = _Look(self.streams, table or empty, self._push_pull.reader(), seen)
-        patience = self._context.config.stream_timeout
-        look = self.streams.dial(session, address, peer_name, patience)
+        session = _Peek(self.streams, table or empty, self._push_pull.reader(), on_table)
+        timeout = self._context.config.stream_timeout
+        peek = self.streams.dial(session, address, peer_name, timeout)
         commands = self._context.outbox.commands
         for token, exchange in commands.items():
             if after is not None and exchange == after.id:
-                commands[token] = look  # giving up the join ends this one
-        return look
+                commands[token] = peek  # Cancelling the join must now cancel this exchange.
+        return peek
 
     def _error(self, address: Address, records: list[Record], *, joining: bool) -> Exception | None:
-        """Why we must not tell a peer of us."""
-        stranger = self._push_pull.cluster_error(str(address), records, b"", invited=joining)
-        if stranger is not None:
-            return RemoteProtocolError(f"{address}: {stranger}")
+        """Return the error that forbids sending our table to this peer, or None."""
+        mismatch = self._push_pull.cluster_error(str(address), records, b"", invited=joining)
+        if mismatch is not None:
+            return RemoteProtocolError(f"{address}: {mismatch}")
         for record in records:
             if _active(record) and not self._admission.compatible(record.versions):
-                text = self._push_pull.difference(record.name, record.versions)
+                text = self._push_pull.describe_versions(record.name, record.versions)
                 return RemoteProtocolError(f"{address}: {text}")
         return None
 
-    def _join(self, before: Exchange, done: Synced, looks: int = 1) -> None:
-        """A peer has our table. Once it knows us we believe what it says."""
+    def _await_admission(self, before: Exchange, done: SyncCallback, peeks: int = 1) -> None:
+        """Peek at a peer that has received our table, and merge its table once that lists us."""
 
-        def seen(exchange: Exchange, records: list[Record], error: Exception | None) -> None:
+        def on_table(exchange: Exchange, records: list[Record], error: Exception | None) -> None:
             if any(each.name == self._context.name for each in records):
-                there = (each.name for each in records if each.address == exchange.address)
-                found = len(records) - 1, None, next(there, None)  # without us
+                names = (each.name for each in records if each.address == exchange.address)
+                found = len(records) - 1, None, next(names, None)  # The count excludes this member.
                 self._push_pull.merge.start(exchange, "", records, lambda: done(*found))
-            elif error is not None or looks == LOOKS:
-                text = f"{before.address} does not take us: the rules there refuse this member"
+            elif error is not None or peeks == ADMISSION_CHECKS:
+                text = f"{before.address} did not admit this member: check its admission rules"
                 done(0, error or RemoteProtocolError(text), None)
             else:
                 self._last += 1
-                self._waiting[self._last] = partial(self._join, exchange, done, looks + 1)
-                self._context.timers.set(("look", self._last), self._context.now + AGAIN)
+                self._waiting[self._last] = partial(
+                    self._await_admission, exchange, done, peeks + 1
+                )
+                self._context.timers.set(
+                    ("look", self._last), self._context.now + ADMISSION_CHECK_INTERVAL
+                )
 
-        self._look(before.address, before.peer_name, seen, after=before)
+        self._peek(before.address, before.peer_name, on_table, after=before)
 
     def timeout(self, number: int) -> None:
-        """Timer: look again."""
+        """Handle the timer: repeat the peek that checks for admission."""
         self._waiting.pop(number)()
 
 

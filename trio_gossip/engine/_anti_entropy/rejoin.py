@@ -1,5 +1,8 @@
-"""A lost member is looked for: at once, then more and more rarely, and for ever. Most of them are
-being restarted, and a partition heals by itself.
+"""Partition healing: reconnection attempts to failed members and unreachable seeds.
+
+Most failed members are just restarting, so attempts are frequent at first and then back off. They
+continue for ``rejoin_memory`` seconds for a member and indefinitely for a seed, so a partition
+heals without an operator.
 """
 
 from __future__ import annotations
@@ -20,98 +23,117 @@ if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
     from trio_gossip._model.members import Member, MemberState
     from trio_gossip.engine._anti_entropy.preflight import JoinPreflight
-    from trio_gossip.engine._anti_entropy.push_pull import PushPull, Synced
+    from trio_gossip.engine._anti_entropy.push_pull import PushPull
+    from trio_gossip.engine._anti_entropy.sessions import SyncCallback
     from trio_gossip.engine._claims.builder import ClaimBuilder
     from trio_gossip.engine._probe import ProbeTable
     from trio_gossip.engine.outputs import ExchangeId
 
 SEEDS_MAX: Final = 64
-"""Addresses remembered as seeds; the oldest is forgotten."""
+"""Maximum number of remembered seed addresses. Beyond the limit, the oldest address is
+forgotten.
+"""
 
 LOST_MAX: Final = 4096
-"""Lost members that are looked for; beyond it the one that was lost first is not looked for any
-more."""
+"""Maximum number of addresses of failed members and seeds that are retried. Beyond the limit, the
+address that was lost first is no longer retried.
+"""
 
-FIRST_TRY: Final = 0.25
-"""Seconds before the first try."""
+FIRST_ATTEMPT_DELAY: Final = 0.25
+"""Minimum age of a loss, in seconds, that the backoff assumes. It is also the earliest time of the
+first attempt.
+"""
 
-PAUSE: Final = 0.15
-"""Between two tries of one address all members together let pass twice this times the root of the
-seconds since the loss: 0.3 s after the first second, 7 s after ten minutes."""
+BACKOFF_FACTOR: Final = 0.15
+"""Backoff factor. Across the whole cluster, the mean pause between attempts to one address is twice
+this factor times the square root of the seconds since the loss: 0.3 s after one second, and 7 s
+after ten minutes.
+"""
 
 SEED_SHARING: Final = 2
-"""Members that count as looking for a seed: perhaps nobody else was given it."""
+"""Number of members that are assumed to retry a seed. It is low because no other member may have
+been given that seed.
+"""
 
-SEEDS_FEW: Final = 3
-"""Lost seeds that are looked for at this pace; more of them share it, since one host name may lead
-to thousands."""
+FULL_RATE_SEEDS: Final = 3
+"""Number of lost seeds that are retried at the full rate. A larger number of seeds shares the same
+total rate, because one host name can resolve to thousands of addresses.
+"""
 
-MANY: Final = 100
-"""With three times as many lost ones all pauses are twice as long, with fifteen times as many four
-times."""
+SLOWDOWN_SCALE: Final = 100
+"""Scale for the slowdown when many addresses are lost. Pauses double at three times this number of
+lost addresses, and quadruple at fifteen times.
+"""
 
-BY_STREAM: Final = 8
-"""Of so many tries of a member one is a stream, since packets may be blocked where streams pass."""
+STREAM_EVERY: Final = 8
+"""Number of attempts to reach a member, on average, for each attempt that uses a stream. A firewall
+may block packets but pass streams.
+"""
 
-ANSWER_SECONDS: Final = 5.0
-"""Seconds for which the answer of a seed or a lost member is waited for."""
+ACK_SECONDS: Final = 5.0
+"""Seconds to wait for a lost member to ack a rejoin ping."""
 
 DIALS_MAX: Final = 16
-"""Streams to lost members that may be open at once; beyond it packets have to do."""
+"""Maximum number of concurrent streams to lost members. Beyond the limit, attempts use packets."""
 
-PACE: Final = 0.1
-"""Least seconds between two looks at what is due."""
+SCAN_INTERVAL: Final = 0.1
+"""Minimum seconds between two scans for attempts that are due."""
 
 
 @attrs.define(slots=True, weakref_slot=False)
 class _Lost:
     name: str | None
-    """The member that was there last; None where nobody was."""
+    """The last member at this address, or None for a seed that is retried by address alone."""
     since: float
     at: float = 0.0
-    """When it is tried next."""
-    call: SimpleProbe | None = None
-    """The last try by packet."""
+    """The time of the next attempt."""
+    probe: SimpleProbe | None = None
+    """The pending ping of the last attempt."""
 
-    def hang_up(self) -> None:
-        """Wait for no answer any more."""
-        if self.call is not None:
-            self.call.end()
-            self.call = None
+    def cancel_probe(self) -> None:
+        """Stop waiting for an ack to the last ping."""
+        if self.probe is not None:
+            self.probe.end()
+            self.probe = None
 
 
 class Rejoin:
-    """Looks for lost members, together with all others, and for seeds, which perhaps nobody else
-    knows.
+    """The scheduler of attempts to reach failed members and seeds.
 
-    A member is asked by a packet that says what is held against it. When it answers, the two bring
-    their tables together, and with them those of both halves.
+    All members share the work of retrying a failed member. Each member retries its own seeds, which
+    the others may not know.
+
+    An attempt is a ping that carries the dead claim for the member to refute. If the member acks,
+    the two run a push/pull exchange, which merges the tables of both sides of the partition.
     """
 
     def __init__(
-        self, probes: ProbeTable, known: ClaimBuilder, push_pull: PushPull | JoinPreflight
+        self, probes: ProbeTable, claim_builder: ClaimBuilder, push_pull: PushPull | JoinPreflight
     ) -> None:
         self._context = probes.context
         self._probes = probes
-        self._known = known
+        self._claim_builder = claim_builder
         self._push_pull = push_pull
         self._seeds: LRUDict[Address, str | None] = LRUDict()
-        """With the name that answered there last: perhaps a member that tells another address."""
+        """Each seed, with the name of the member that last responded there. That member may
+        advertise a different address.
+        """
         self._lost: LRUDict[Address, _Lost] = LRUDict()
         self._dialling: dict[Address, ExchangeId] = {}
-        """The last exchange with each address that is open still."""
+        """The latest exchange with each address, while that exchange is open."""
 
     def start(self) -> None:
-        """Begin, or go on after a leave."""
+        """Start the attempts, or resume them after a leave."""
         self._set_timer()
 
     def stop(self) -> None:
-        """Stop; lost members stay remembered."""
+        """Stop the attempts, but keep the list of lost members."""
         self._context.timers.cancel(("rejoin", 0))
 
     def join(self, seed: Address, done: Callable[[int, Exception | None], None]) -> ExchangeId:
-        """Exchange tables with a seed for the application, and remember it. ``done`` hears how
-        many members it told of, or why it did not.
+        """Join through ``seed`` on behalf of the application, and remember the seed.
+
+        ``done`` is called with the number of members in the seed's table, or with the error.
         """
         self._seeds.put(seed, None, SEEDS_MAX)
 
@@ -123,7 +145,7 @@ class Rejoin:
         return self._dial(seed, None, ended, joining=True)
 
     def remember(self, seeds: Iterable[Address]) -> None:
-        """Replace the addresses to come back to; of too many the latest are kept."""
+        """Replace the remembered seeds, keeping at most the last ``SEEDS_MAX``."""
         before, self._seeds = self._seeds, LRUDict()
         for seed in seeds:
             self._seeds.put(seed, before.get(seed), SEEDS_MAX)
@@ -132,8 +154,9 @@ class Rejoin:
                 self.lost(seed)
 
     def lost(self, address: Address, name: str | None = None) -> None:
-        """A member is gone, or a seed did not answer: look there from now on, and at seeds that led
-        to this member.
+        """Start retrying the address of a lost member or an unresponsive seed.
+
+        Also retry the seeds at which the member called ``name`` last responded.
         """
         context = self._context
         for seed, answered in list(self._seeds.items()):
@@ -150,17 +173,17 @@ class Rejoin:
         self._set_next(address, lost)
         oldest = self._lost.put(address, lost, LOST_MAX)
         if oldest is not None:
-            oldest[1].hang_up()
+            oldest[1].cancel_probe()
         self._set_timer()
 
     def member_changed(self, member: Member, was: MemberState | None) -> None:
-        """Look for a member that has failed or left."""
+        """Start retrying a member that has failed, or a seed whose member has left."""
         del was
         if not member.is_active:
             self.lost(member.address, member.name)
 
     def tick(self) -> None:
-        """Timer: try those whose time has come."""
+        """Handle the timer: make the attempts that are due."""
         context = self._context
         oldest = context.now - context.config.rejoin_memory
         for address, lost in list(self._lost.items()):
@@ -175,11 +198,14 @@ class Rejoin:
         self._set_timer()
 
     def open(self, address: Address, name: str | None) -> bool:
-        """Exchange tables with an address; False while one that has begun is under way, or the
-        application joins there.
+        """Start an exchange with ``address``, and return whether it was started.
 
-        A dial that still waits is given up for the new one: a host that is back answers this at
-        once, and the other when its kernel tries again, which may be 16 seconds later.
+        Return False if an exchange with that address is already connected, or if the application is
+        joining through it.
+
+        A dial that is still pending is cancelled in favour of the new dial. A host that has come
+        back accepts a new connection immediately, whereas the old dial succeeds only when the
+        kernel retransmits, which may be 16 seconds later.
         """
         streams, before = self._push_pull.streams, self._dialling.get(address)
         if before is not None:
@@ -190,57 +216,62 @@ class Rejoin:
         self._dial(address, name)
         return True
 
-    # -- inside -------------------------------------------------------------------------
-
     def _is_lost(self, address: Address, name: str | None) -> bool:
-        """Whether to look there: for anybody at a seed, else for a member that said no goodbye."""
+        """Return whether to retry an address.
+
+        An address with an active member is never retried. Otherwise a seed always is, and any other
+        address only if its member failed without a leave message.
+        """
         context = self._context
-        there = context.table.get(context.table.name_at(address) or "")
-        if there is not None and there.member.is_active:
+        occupant = context.table.get(context.table.name_at(address) or "")
+        if occupant is not None and occupant.member.is_active:
             return False
         if address in self._seeds or name is None:
             return address in self._seeds
-        held = self._known.claim_to_refute(name)
+        held = self._claim_builder.claim_to_refute(name)
         return isinstance(held, Dead) and not held.is_goodbye
 
     def _try(self, address: Address, lost: _Lost) -> None:
         context = self._context
         is_seed = address in self._seeds
-        held = None if is_seed or lost.name is None else self._known.claim_to_refute(lost.name)
+        held = (
+            None if is_seed or lost.name is None else self._claim_builder.claim_to_refute(lost.name)
+        )
         may_dial = len(self._dialling) < DIALS_MAX
-        # Where a look comes first, it also annoys nobody who has the address by now.
+        # On protocols with a preflight, always prefer a stream: a peek does not disturb an
+        # unrelated process that has taken over the address.
         if held is None or (
-            may_dial and (context.traits.looks_first or context.rng.random() * BY_STREAM < 1.0)
+            may_dial and (context.traits.looks_first or context.rng.random() * STREAM_EVERY < 1.0)
         ):
             if self.open(address, None if is_seed else lost.name):
                 context.counters.increment("rejoin_tried")
             return
         context.counters.increment("rejoin_tried")
-        lost.hang_up()
-        lost.call = SimpleProbe(self._probes, held.name, address, RESERVED)
-        lost.call.start(partial(self._called, address, lost), ANSWER_SECONDS, 1, held)
+        lost.cancel_probe()
+        lost.probe = SimpleProbe(self._probes, held.name, address, RESERVED)
+        lost.probe.start(partial(self._on_probed, address, lost), ACK_SECONDS, 1, held)
 
-    def _called(self, address: Address, lost: _Lost, has_answered: bool) -> None:
-        lost.call = None
-        if has_answered:
+    def _on_probed(self, address: Address, lost: _Lost, is_acked: bool) -> None:
+        lost.probe = None
+        if is_acked:
             self.open(address, lost.name)
 
     def _forget(self, address: Address) -> None:
         lost = self._lost.pop(address, None)
         if lost is not None:
-            lost.hang_up()
+            lost.cancel_probe()
 
     def _set_next(self, address: Address, lost: _Lost) -> None:
-        """Choose a moment: all who look for it do so as often together as one alone would."""
+        """Schedule the next attempt, so that all members together retry as often as one would."""
         context = self._context
-        age = max(context.now - lost.since, FIRST_TRY)
-        pause = context.rng.expovariate(1.0) * math.sqrt(1.0 + len(self._lost) / MANY)
+        age = max(context.now - lost.since, FIRST_ATTEMPT_DELAY)
+        pause = context.rng.expovariate(1.0) * math.sqrt(1.0 + len(self._lost) / SLOWDOWN_SCALE)
         sharing = context.table.active
         if address in self._seeds:
             sharing = SEED_SHARING
             lost_seeds = sum(self._is_lost(each, None) for each in self._seeds)
-            pause *= max(1.0, lost_seeds / SEEDS_FEW)
-        soon = (math.sqrt(age) + PAUSE * sharing * pause) ** 2 - age
+            pause *= max(1.0, lost_seeds / FULL_RATE_SEEDS)
+        soon = (math.sqrt(age) + BACKOFF_FACTOR * sharing * pause) ** 2 - age
         longest = context.config.rejoin_interval * context.table.active * pause
         lost.at = lost.since + age + min(soon, longest)
 
@@ -248,13 +279,13 @@ class Rejoin:
         context = self._context
         at = min((lost.at for lost in self._lost.values()), default=math.inf)
         if at < math.inf:
-            context.timers.set(("rejoin", 0), max(at, context.now + PACE))
+            context.timers.set(("rejoin", 0), max(at, context.now + SCAN_INTERVAL))
 
     def _dial(
         self,
         address: Address,
         name: str | None,
-        done: Synced | None = None,
+        done: SyncCallback | None = None,
         *,
         joining: bool = False,
     ) -> ExchangeId:
@@ -266,8 +297,8 @@ class Rejoin:
             if done is not None:
                 done(members, error, peer)
 
-        # Only a person may bring strangers: else the address of a dead member that a member of
-        # another cluster has by now would make the two one.
+        # Only seeds, which a user supplied, may introduce unknown members. Otherwise two clusters
+        # would merge when a member of one reuses the address of a failed member of the other.
         joining = joining or address in self._seeds
         opened = self._push_pull.open(address, name, joining=joining, done=ended)
         self._dialling[address] = opened

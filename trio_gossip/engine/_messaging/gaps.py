@@ -1,4 +1,8 @@
-"""Broadcasts that this member has missed: noticed by their numbers, fetched from the sender."""
+"""Recovery of missed broadcasts by negative acknowledgement.
+
+A receiver detects a loss as a gap in the origin's sequence numbers, and asks the origin to
+retransmit. memberlist has no such recovery.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._util.lru import LRUDict
 from trio_gossip._util.token_bucket import MOMENT, TokenBucket
 from trio_gossip.codec.messages import Announce, Broadcast
-from trio_gossip.engine._messaging.sequence import Seen
+from trio_gossip.engine._messaging.sequence import DuplicateFilter
 from trio_gossip.engine._queue.pace import overtaking_time
 from trio_gossip.services.base import RequestRefusedError, Service
 
@@ -21,52 +25,62 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from trio_gossip.engine._context import Context
-    from trio_gossip.engine._messaging.sequence import Numbers
+    from trio_gossip.engine._messaging.sequence import BroadcastSequence
     from trio_gossip.services.base import Host
 
-MISSED_SERVICE: Final = 10
-"""The code under which members ask each other for them."""
+GAP_RECOVERY_SERVICE: Final = 10
+"""Service code of retransmission requests."""
 
 KEPT_MAX: Final = 1024
-"""Own broadcasts that are kept for members that missed one. Beyond it the oldest is forgotten, and
-a member that asks for it is told so."""
+"""Maximum number of this member's own broadcasts that are kept for retransmission. Beyond the
+limit, the oldest broadcast is dropped, and a member that requests it is told that it is gone.
+"""
 
 TRIES: Final = 6
-"""How often in a row broadcasts are asked for in vain: where a quarter of all packets is lost, one
-in sixty that was missed stays missed."""
+"""Maximum number of consecutive unanswered requests for a missed broadcast. At 25 % packet loss,
+one missed broadcast in sixty is never recovered.
+"""
 
 BITS: Final = 64
-"""Broadcasts that one question can name."""
+"""Number of broadcasts that one request can name."""
 
 ASKED_MAX: Final = 256
-"""Of more broadcasts that one has overtaken, only so many last ones are asked for: a member that
-was away for long is not sent what it has missed."""
+"""Maximum number of broadcasts that are requested for one gap. Of a longer gap, only the most
+recent broadcasts are requested, so a member that was away for a long time is not sent the whole
+backlog.
+"""
 
 GAPS_MAX: Final = 1024
-"""Ranges of missing broadcasts that are watched at once; those of one more are not asked for."""
+"""Maximum number of ranges of missing broadcasts that are tracked. Broadcasts in further ranges are
+not requested.
+"""
 
 ASK_RATE: Final = 100.0
-"""Questions a second, and at once: a member that comes back from a cut lacks something of all, and
-asks one after the other."""
+"""Rate limit per second, and burst size, for retransmission requests. A member that returns from a
+partition has gaps for every origin, and requests them in turn.
+"""
 
-RETOLD_RATE: Final = 100.0
-"""Packets of broadcasts that are sent again in a second; a member that gets no answer asks
-again."""
+RESEND_RATE: Final = 100.0
+"""Rate limit, in packets per second, for retransmitted broadcasts. A member that gets no response
+repeats its request.
+"""
 
-RETOLD_BURST: Final = 200
-"""How many of these packets may follow each other at once."""
+RESEND_BURST: Final = 200
+"""Burst size, in packets, for retransmitted broadcasts."""
 
-ASKERS_SHARE: Final = 0.5
-"""Of both for one member: one that asks for ever leaves something for others."""
+REQUESTER_SHARE: Final = 0.5
+"""Fraction of the retransmission rate and burst that one member may use, so that a member that
+never stops requesting cannot starve the others.
+"""
 
-_QUESTION: Final = 0
+_REQUEST: Final = 0
 _GONE: Final = 1
-_FORM: Final = struct.Struct(">BQQQ")
+_FORMAT: Final = struct.Struct(">BQQQ")
 
 
 @attrs.define(slots=True, weakref_slot=False)
 class _Gap:
-    """Missing broadcasts of one origin; bit ``i`` stands for the counter ``first + i``."""
+    """A range of missing broadcasts from one origin. Bit ``i`` stands for counter ``first + i``."""
 
     origin: str
     epoch: int
@@ -77,27 +91,28 @@ class _Gap:
 
 
 class GapRecovery(Service):
-    """Asks the origin for broadcasts that later ones have overtaken and that do not come.
+    """The service that requests missing broadcasts from their origin, and retransmits our own.
 
-    Gossip reaches everybody nearly always: with the packets full, one delivery in ten thousand is
-    missing. Counters are without gaps, so a member that has missed one knows it when it hears the
-    next, and its origin has it. The last broadcast of a member has no next one; but it is alone
-    then, and goes to the certain members of the gossiper as well.
+    Gossip almost always reaches every member: with full packets, one delivery in ten thousand is
+    missed. Counters are consecutive, so a member notices the loss when the next broadcast arrives,
+    and the origin still has a copy. The loss of an origin's last broadcast cannot be noticed this
+    way. But that broadcast does not compete with later ones for space, so it also reaches the fixed
+    successors to which each member gossips.
 
     Args:
-        node: what the engine shares.
-        numbers: of our own broadcasts.
-        given_up: told of an origin of which broadcasts are no longer awaited.
-        is_held: whether a long broadcast is still here, so that a member that is told of it can
-            fetch it.
+        context: The engine's shared state.
+        numbers: The sequence numbers of this member's broadcasts.
+        given_up: Called with an origin when some of its broadcasts are no longer awaited.
+        is_held: Returns whether the payload of a long broadcast is still stored, so that a member
+            that receives the announcement can fetch it.
     """
 
-    code = MISSED_SERVICE
+    code = GAP_RECOVERY_SERVICE
 
     def __init__(
         self,
         context: Context,
-        numbers: Numbers,
+        numbers: BroadcastSequence,
         given_up: Callable[[str], None],
         is_held: Callable[[Announce], bool],
     ) -> None:
@@ -105,38 +120,40 @@ class GapRecovery(Service):
         self._numbers = numbers
         self._given_up = given_up
         self._is_held = is_held
-        self._seen = Seen(self._overtaken)
+        self._seen = DuplicateFilter(self._on_skipped)
         self.is_new = self._seen.is_new
-        """Note a broadcast; see :meth:`Seen.is_new`."""
+        """Shortcut for :meth:`DuplicateFilter.is_new`."""
         self.knows = self._seen.knows
-        """See :meth:`Seen.knows`."""
+        """Shortcut for :meth:`DuplicateFilter.knows`."""
         self._gaps: deque[_Gap] = deque()
-        """The one to be asked for first is the first."""
+        """The gaps, in the order in which their requests are due."""
         self._wait = overtaking_time(context.config)
-        """Seconds for which a broadcast may be late before it is asked for, again each time."""
-        self._asks = TokenBucket(ASK_RATE, ASK_RATE)
+        """Seconds to wait for a late broadcast before the first request, and between requests."""
+        self._requests = TokenBucket(ASK_RATE, ASK_RATE)
         self._kept: LRUDict[int, Broadcast | Announce] = LRUDict()
         self._keyed: LRUDict[object, int] = LRUDict()
-        self._retold = TokenBucket(RETOLD_RATE, RETOLD_BURST)
+        self._resends = TokenBucket(RESEND_RATE, RESEND_BURST)
         self._shares: dict[str, TokenBucket] = {}
 
     def attach(self, host: Host) -> None:
-        """See :class:`Service`."""
+        """Store the host. See :class:`Service`."""
         self._host = host
 
     def call(self, command: object, token: int) -> None:
-        """There are no commands."""
-        raise LocalProtocolError("missed broadcasts are asked for without a command")
+        """Reject the command, because this service has none."""
+        raise LocalProtocolError("the gap recovery service has no commands")
 
     def answer_untrusted(self, payload: bytes, source: str) -> bytes:
-        """Questions come in packets."""
+        """Refuse a request on a stream, because this service uses only packets."""
         raise RequestRefusedError("this service answers in packets")
 
     # -- the sender ---------------------------------------------------------------------
 
     def keep(self, message: Broadcast | Announce, key: object | None) -> None:
-        """Remember a broadcast of our own. A former one of the same ``key`` is not sent again: it
-        would come after the one that has replaced it.
+        """Keep one of this member's broadcasts for retransmission.
+
+        An earlier broadcast with the same ``key`` is dropped, because a retransmission would arrive
+        after the broadcast that replaced it.
         """
         self._kept.put(message.counter, message, KEPT_MAX)
         if key is not None:
@@ -144,22 +161,24 @@ class GapRecovery(Service):
             self._keyed.put(key, message.counter, KEPT_MAX)
 
     def news_untrusted(self, payload: bytes, source: str) -> None:
-        """A member lacks broadcasts of ours, or has none of those that we lack."""
-        if len(payload) != _FORM.size or payload[0] not in (_QUESTION, _GONE):
+        """Handle a retransmission request, or an origin's notice that broadcasts are gone."""
+        if len(payload) != _FORMAT.size or payload[0] not in (_REQUEST, _GONE):
             self._host.bump("missed_malformed")
             return
-        kind, epoch, first, mask = _FORM.unpack(payload)
-        (self._asked if kind == _QUESTION else self._gone)(source, epoch, first, mask)
+        kind, epoch, first, mask = _FORMAT.unpack(payload)
+        (self._on_request if kind == _REQUEST else self._on_gone)(source, epoch, first, mask)
 
-    def _asked(self, source: str, epoch: int, first: int, mask: int) -> None:
-        """Each packet that goes back is a reaction of its own to the one that came, of which there
-        are few: a forged question brings little, and a member that lacks more asks again.
+    def _on_request(self, source: str, epoch: int, first: int, mask: int) -> None:
+        """Retransmit the requested broadcasts, and report those that are gone.
+
+        Each response packet counts against the small budget of responses to one incoming packet. So
+        a forged request causes little traffic, and a member that lacks more broadcasts asks again.
         """
         context = self._context
         entry = context.table.get(source)
         if entry is None or not context.is_peer(source, entry.member.address) or not mask:
             return
-        self._numbers.heard(epoch, first + mask.bit_length() - 1)
+        self._numbers.observe(epoch, first + mask.bit_length() - 1)
         if not self._kept:
             return
         last = next(reversed(self._kept))
@@ -172,28 +191,28 @@ class GapRecovery(Service):
             elif first + at < last:
                 gone |= 1 << at
         if gone and context.spend_answer():
-            self._host.send(source, _FORM.pack(_GONE, epoch, first, gone))
+            self._host.send(source, _FORMAT.pack(_GONE, epoch, first, gone))
         while found and context.spend_answer():
-            if not self._may_retell(source):
+            if not self._may_resend(source):
                 context.counters.increment("broadcast_not_retold", len(found))
                 return
             count = context.outbox.first_packet(entry.member.address, source, found)
             context.counters.increment("broadcast_retold", count)
             del found[:count]
 
-    def _may_retell(self, source: str) -> bool:
+    def _may_resend(self, source: str) -> bool:
         share = self._shares.get(source)
         if share is None:
-            share = TokenBucket(ASKERS_SHARE * RETOLD_RATE, ASKERS_SHARE * RETOLD_BURST)
+            share = TokenBucket(REQUESTER_SHARE * RESEND_RATE, REQUESTER_SHARE * RESEND_BURST)
             self._shares[source] = share
-        return share.try_acquire(self._context.now) and self._retold.try_acquire(self._context.now)
+        return share.try_acquire(self._context.now) and self._resends.try_acquire(self._context.now)
 
     def forget(self, name: str) -> None:
-        """A member was reaped."""
+        """Drop the rate limiter of a member that was reaped."""
         self._shares.pop(name, None)
 
     def _find(self, epoch: int, counter: int) -> Broadcast | Announce | None:
-        """A broadcast of our own that can be sent again."""
+        """Return one of this member's broadcasts, or None if it cannot be retransmitted."""
         message = self._kept.get(counter)
         if message is None or message.epoch != epoch:
             return None
@@ -201,8 +220,8 @@ class GapRecovery(Service):
 
     # -- the receiver -------------------------------------------------------------------
 
-    def _overtaken(self, origin: str, epoch: int, first: int, last: int) -> None:
-        """These have not come, and a later one has."""
+    def _on_skipped(self, origin: str, epoch: int, first: int, last: int) -> None:
+        """Record that the counters from ``first`` to ``last`` were skipped by a later broadcast."""
         ask_at = self._context.now + self._wait
         if not self._gaps:
             self._host.set_deadline(ask_at)
@@ -214,18 +233,18 @@ class GapRecovery(Service):
             self._gaps.append(_Gap(origin, epoch, start, mask, ask_at))
 
     def handle_timeout(self) -> None:
-        """Ask for what has not come in the meantime."""
+        """Request the broadcasts that are overdue, and give up on those requested too often."""
         now = self._context.now
         gaps = self._gaps
         while gaps and gaps[0].ask_at <= now + MOMENT:
             gap = gaps[0]
-            missing = self._seen.lacking(gap.origin, gap.epoch, gap.first, gap.mask)
-            if missing != gap.mask:  # the last question was no vain one
+            missing = self._seen.missing(gap.origin, gap.epoch, gap.first, gap.mask)
+            if missing != gap.mask:  # Some broadcasts have arrived, so reset the attempts.
                 gap.mask = missing
                 gap.tries = 0
             if gap.mask and gap.tries < TRIES:
-                ready_at = self._asks.ready_at(now)
-                if ready_at > now:  # it stays the first one, with all its tries
+                ready_at = self._requests.ready_at(now)
+                if ready_at > now:  # The gap stays first in the queue, and uses up no attempt.
                     self._context.counters.increment("broadcast_asked_late")
                     self._host.set_deadline(ready_at)
                     return
@@ -244,32 +263,32 @@ class GapRecovery(Service):
         context = self._context
         entry = context.table.get(gap.origin)
         if entry is None or not entry.member.is_active:
-            return  # perhaps next time
-        self._asks.try_acquire(context.now)
+            return  # The origin may be active again by the next attempt.
+        self._requests.try_acquire(context.now)
         context.counters.increment("broadcast_asked", gap.mask.bit_count())
-        self._host.send(gap.origin, _FORM.pack(_QUESTION, gap.epoch, gap.first, gap.mask))
+        self._host.send(gap.origin, _FORMAT.pack(_REQUEST, gap.epoch, gap.first, gap.mask))
 
-    def doubt(self, message: Announce) -> None:
-        """Ask for one that was announced, and that nobody gives. An origin that has never sent it
-        learns that way that others take what it does send for old.
+    def query_origin(self, message: Announce) -> None:
+        """Request a broadcast from its origin, because no announcer has supplied the payload.
+
+        If the origin never sent that broadcast, it learns from the request that other members would
+        discard its real broadcasts as duplicates.
         """
-        if self._asks.ready_at(self._context.now) <= self._context.now:
+        if self._requests.ready_at(self._context.now) <= self._context.now:
             self._ask(_Gap(message.origin, message.epoch, message.counter, 1, math.inf))
 
-    def _gone(self, origin: str, epoch: int, first: int, mask: int) -> None:
-        """The origin itself has not got them any more: nobody else is to be asked either."""
+    def _on_gone(self, origin: str, epoch: int, first: int, mask: int) -> None:
+        """Stop requesting broadcasts that their origin no longer has."""
         for gap in self._gaps:
             if (gap.origin, gap.epoch, gap.first) == (origin, epoch, first):
-                # Some may have come meanwhile, from others.
-                gone = self._seen.lacking(origin, epoch, first, gap.mask & mask)
+                # Some of them may have arrived from other members in the meantime.
+                gone = self._seen.missing(origin, epoch, first, gap.mask & mask)
                 self._context.counters.increment("broadcast_gone", gone.bit_count())
                 gap.mask &= ~mask
                 self._given_up(origin)
 
     def awaited(self, origin: str, epoch: int, first: int) -> Iterator[int]:
-        """What may still come of an origin since it is asked for, from the counter ``first`` on:
-        the lowest counter of each range.
-        """
+        """Yield the lowest counter, from ``first`` on, of each range still being requested."""
         for gap in self._gaps:
             if gap.origin == origin and gap.epoch == epoch:
                 mask = gap.mask >> max(0, first - gap.first)
@@ -278,5 +297,5 @@ class GapRecovery(Service):
 
 
 def _bits(mask: int) -> Iterator[int]:
-    """The positions of the bits that are set, rising."""
+    """Yield the positions of the set bits, in ascending order."""
     return (at for at in range(mask.bit_length()) if mask >> at & 1)

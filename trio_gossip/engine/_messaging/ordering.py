@@ -1,4 +1,4 @@
-"""Delivers broadcasts: as they come, or those of each sender in the order of sending."""
+"""Delivery of broadcasts, either on arrival or in per-sender FIFO order."""
 
 from __future__ import annotations
 
@@ -20,33 +20,38 @@ if TYPE_CHECKING:
     from trio_gossip.engine._context import Context
 
 HOLD_BACK_SECONDS: Final = 5.0
-"""Seconds for which a broadcast waits for those that were sent before it. Then they are given up,
-and are not delivered when they come after all."""
+"""Maximum seconds that a broadcast waits for earlier broadcasts from the same sender. After that,
+the missing broadcasts are skipped, and are discarded if they arrive later.
+"""
 
 HELD_BACK_MAX: Final = 1024
-"""Broadcasts of all senders that are held back for the sake of their order; with one more, the gap
-before the one that has waited longest is given up."""
+"""Maximum number of broadcasts, from all senders, that are held back for ordering. Beyond the
+limit, the gaps of the sender that has waited longest are skipped.
+"""
 
 HELD_BACK_BYTES_MAX: Final = 4 * 1024 * 1024
-"""Bytes of broadcasts that are held back; with more, the same happens."""
+"""Maximum bytes of broadcasts that are held back for ordering. Beyond the limit, the gaps of the
+sender that has waited longest are skipped.
+"""
 
 _TIMER: Final = ("in_order", 0)
 
 
 @attrs.define(slots=True, weakref_slot=False)
 class _Sender:
-    """What waits of one life of a sender.
+    """The reorder buffer for one epoch of one sender.
 
     Attributes:
-        epoch: which life.
-        following: the counter that is to be delivered next.
-        look_at: when to see whether that one is still to come; while something is held.
-        held: by counter what has come too early, with the time, the earliest first.
+        epoch: The sender's epoch.
+        next_counter: The counter of the next broadcast to deliver.
+        check_at: The time at which to check whether that broadcast is still awaited. It is valid
+            only while ``held`` is not empty.
+        held: The payload and arrival time of each early broadcast, by counter, in order of arrival.
     """
 
     epoch: int
-    following: int = 1
-    look_at: float = math.inf
+    next_counter: int = 1
+    check_at: float = math.inf
     held: dict[int, tuple[bytes, float]] = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -54,48 +59,50 @@ class _Sender:
 
     @property
     def since(self) -> float:
-        """When the first one came that waits."""
+        """Return the arrival time of the broadcast that has waited longest."""
         return next(iter(self.held.values()))[1]
 
 
 class InOrder:
-    """Holds back what has overtaken others, unless ``broadcasts_in_order`` is off.
+    """A hold-back queue for broadcasts that arrive out of order, if ``broadcasts_in_order`` is set.
 
-    For a moment it waits for all that was sent before, and then only for what is still to come:
-    because it is asked for or fetched. The time for that is short and the room is bounded, so that
-    one message that is lost for good keeps up neither its sender's later ones for long nor those of
-    other senders at all.
+    A broadcast first waits briefly for all earlier broadcasts. After that, it waits only for those
+    that are still being requested or fetched. Both the wait and the memory are bounded, so a
+    permanently lost message delays its sender's later messages only briefly, and other senders'
+    messages not at all.
 
     Args:
-        node: what the engine shares.
-        awaited: what is still to come of a life of a sender, from a counter on: some counters, and
-            the lowest one among them.
+        context: The engine's shared state.
+        awaited: Given an origin, an epoch and a first counter, returns counters that are still
+            being requested or fetched. The result may be partial, but must include the lowest such
+            counter.
     """
 
     def __init__(self, context: Context, awaited: Callable[[str, int, int], Iterable[int]]) -> None:
         self._context = context
         self._awaited = awaited
         self._is_on = context.config.broadcasts_in_order
-        self._moment = min(overtaking_time(context.config), HOLD_BACK_SECONDS)
+        self._reorder_wait = min(overtaking_time(context.config), HOLD_BACK_SECONDS)
         self._senders: OrderedDict[str, _Sender] = OrderedDict()
         self._waiting: dict[str, _Sender] = {}
-        """Those of which something is held."""
+        """The senders that have broadcasts held back."""
         self.held = 0
-        """Broadcasts that wait."""
+        """Number of broadcasts that are held back."""
         self.bytes = 0
-        """Their bytes."""
+        """Total size of the payloads that are held back."""
 
     def deliver(self, message: Broadcast | Announce, payload: bytes) -> None:
-        """A broadcast has come, for the first time."""
+        """Deliver a new broadcast, or hold it back until its predecessors have been delivered."""
         if not self._is_on:
             self._notify(message.origin, payload)
             return
         counter = message.counter
         sender = self._sender(message.origin, message.epoch)
-        is_first = sender.following == 1 and counter % LIFE_STEP == 1
+        is_first = sender.next_counter == 1 and counter % LIFE_STEP == 1
         if is_first and counter < min(sender.held, default=math.inf):
-            sender.following = counter  # the first one of that life: nothing was sent before it
-        if message.epoch < sender.epoch or counter < sender.following or counter in sender.held:
+            # This is the first broadcast of the sender's process, so it has no predecessors.
+            sender.next_counter = counter
+        if message.epoch < sender.epoch or counter < sender.next_counter or counter in sender.held:
             self._context.counters.increment("broadcast_too_late")
             return
         sender.held[counter] = (payload, self._context.now)
@@ -107,29 +114,28 @@ class InOrder:
             self._give_up(min(self._waiting, key=lambda name: self._waiting[name].since), math.inf)
         self._set_timer()
 
-    def look(self, origin: str) -> None:
-        """Something of this sender is no longer awaited."""
+    def recheck(self, origin: str) -> None:
+        """Recheck a sender's held broadcasts, after a missing one was given up."""
         sender = self._waiting.get(origin)
         if sender is not None:
             self._advance(origin, sender)
             self._set_timer()
 
     def timeout(self) -> None:
-        """Timer: something has waited for long enough."""
+        """Handle the timer: deliver the broadcasts that have waited long enough."""
         now = self._context.now + MOMENT
         for origin, sender in list(self._waiting.items()):
-            if sender.look_at <= now:
+            if sender.check_at <= now:
                 self._give_up(origin, now - HOLD_BACK_SECONDS)
                 self._advance(origin, sender)
         self._set_timer()
-
-    # -- inside -------------------------------------------------------------------------
 
     def _sender(self, origin: str, epoch: int) -> _Sender:
         sender = self._senders.get(origin)
         if sender is None or sender.epoch < epoch:
             if sender is not None:
-                self._give_up(origin, math.inf)  # of a former life nothing will come any more
+                # No more broadcasts of the previous epoch are expected.
+                self._give_up(origin, math.inf)
             sender = self._senders[origin] = _Sender(epoch)
             if len(self._senders) > ORIGINS_MAX:
                 oldest = next(iter(self._senders))
@@ -139,25 +145,25 @@ class InOrder:
         return sender
 
     def _advance(self, origin: str, sender: _Sender) -> None:
-        """Deliver what need not wait any more, and say when to look again."""
+        """Deliver the broadcasts that need not wait any longer, and schedule the next check."""
         now = self._context.now + MOMENT
         self._release(origin, sender)
         while sender.held:
-            sender.look_at = sender.since + self._moment
-            if sender.look_at > now:
+            sender.check_at = sender.since + self._reorder_wait
+            if sender.check_at > now:
                 return
             first = min(sender.held)
-            if any(at < first for at in self._awaited(origin, sender.epoch, sender.following)):
-                sender.look_at = sender.since + HOLD_BACK_SECONDS
+            if any(at < first for at in self._awaited(origin, sender.epoch, sender.next_counter)):
+                sender.check_at = sender.since + HOLD_BACK_SECONDS
                 return
-            sender.following = first
+            sender.next_counter = first
             self._release(origin, sender)
 
     def _release(self, origin: str, sender: _Sender) -> None:
-        """Deliver what nothing is missing before."""
-        while sender.following in sender.held:
-            payload, _ = sender.held.pop(sender.following)
-            sender.following += 1
+        """Deliver consecutive broadcasts, up to the next gap."""
+        while sender.next_counter in sender.held:
+            payload, _ = sender.held.pop(sender.next_counter)
+            sender.next_counter += 1
             self.held -= 1
             self.bytes -= len(payload)
             self._notify(origin, payload)
@@ -165,20 +171,20 @@ class InOrder:
             self._waiting.pop(origin, None)
 
     def _give_up(self, origin: str, since: float) -> None:
-        """Deliver all that has waited since then, and what was sent before it."""
+        """Deliver the broadcasts that arrived by ``since``, skipping all gaps before them."""
         sender = self._senders[origin]
-        last = max((at for at, (_, came) in sender.held.items() if came <= since), default=0)
+        last = max((at for at, (_, arrived) in sender.held.items() if arrived <= since), default=0)
         for counter in sorted(sender.held):
             if counter > last:
                 break
-            if counter > sender.following:
+            if counter > sender.next_counter:
                 self._context.counters.increment("broadcast_not_awaited")
-                sender.following = counter
+                sender.next_counter = counter
             self._release(origin, sender)
 
     def _set_timer(self) -> None:
         timers = self._context.timers
-        due = min((sender.look_at for sender in self._waiting.values()), default=math.inf)
+        due = min((sender.check_at for sender in self._waiting.values()), default=math.inf)
         if due == math.inf:
             timers.cancel(_TIMER)
         elif due != timers.deadline(_TIMER):

@@ -1,4 +1,4 @@
-"""Relaying of broadcasts on memberlist's wire, where only the payload identifies a message."""
+"""Relaying of broadcasts on memberlist's protocol, where only the payload identifies a message."""
 
 from __future__ import annotations
 
@@ -12,28 +12,31 @@ if TYPE_CHECKING:
     from trio_gossip.engine._context import Context
 
 SEEN_MAX: Final = 32_768
-"""Payloads whose digests are remembered on memberlist's wire. While the memory is full, new ones
-are delivered but not relayed: forgetting one that still circulates would make it echo."""
+"""Maximum number of payload digests that are remembered on memberlist's protocol. While the cache
+is full, new payloads are delivered but not relayed, because forgetting a payload that still
+circulates would make it echo.
+"""
 
 SEEN_SECONDS: Final = 60.0
 """Seconds after the last copy of a payload until the same bytes count as a new broadcast."""
 
 BACKLOG_MAX: Final = 64
-"""Queued broadcasts above which no payload is forgotten. Other members probably have a backlog too,
-so their copies can be later than ``SEEN_SECONDS``."""
+"""Number of queued broadcasts above which no payload digest expires. Other members probably have a
+backlog too, so their copies can arrive later than ``SEEN_SECONDS``.
+"""
 
 
-class Relay:
-    """Passes each new payload on once, with the retransmit limit and queue of all broadcasts.
+class BroadcastRelay:
+    """A relay that gossips each new payload once, with the usual queue and retransmit limit.
 
     A Go program sends a broadcast only a few times and relies on every receiver to repeat it. A
-    member that does not repeat it uses up one of those few copies.
+    member that does not repeat the broadcast wastes one of those few copies.
     """
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self._seen: LRUDict[bytes, float] = LRUDict()
-        """The time of the last copy by digest, the oldest first."""
+        """The time of the last copy of each payload, by digest, oldest first."""
 
     def sent(self, payload: bytes) -> None:
         """Record a broadcast of our own, which replaces a relayed copy that is still queued."""
@@ -43,10 +46,11 @@ class Relay:
         self._context.queue.user.discard(("relay", digest))
 
     def received(self, payload: bytes) -> None:
-        """Queue a payload from the present packet for gossip, if it is new."""
+        """Queue a payload from the current packet for gossip, if it is new."""
         context = self._context
         source = context.sender_name()
-        if source is None:  # it may come from another cluster that still knows this address
+        # The payload may come from another cluster that still knows this address.
+        if source is None:
             context.counters.increment("relay_of_stranger")
             return
         data = context.codec.encode(Broadcast("", 0, 0, payload))
@@ -60,7 +64,7 @@ class Relay:
             context.counters.increment("relay_full")
         elif is_known:
             context.counters.increment("relay_repeated")
-        elif context.table.active > 2:  # otherwise the sender is the only other member
+        elif context.table.active > 2:  # Otherwise the sender is the only other member.
             context.counters.increment("relay_queued")
             context.queue.user.put(("relay", digest), data, source=source)
             context.wake_gossip()

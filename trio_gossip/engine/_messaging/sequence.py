@@ -1,5 +1,8 @@
-"""The numbers of broadcasts: our own, which nobody else may use up, and those that were delivered,
-each once.
+"""Sequence numbers of broadcasts, and duplicate detection.
+
+A broadcast is identified by its origin, the origin's epoch, and a counter. ``BroadcastSequence``
+numbers this member's broadcasts, and ensures that no other process uses up those numbers.
+``DuplicateFilter`` ensures that each received broadcast is delivered at most once.
 """
 
 from __future__ import annotations
@@ -17,18 +20,21 @@ if TYPE_CHECKING:
     from trio_gossip.engine._context import Context
 
 LIFE_STEP: Final = 1000
-"""A life numbers its broadcasts from a multiple of this on, so that its first one can be told."""
+"""Alignment of initial counters. Each process starts counting just above a multiple of this number,
+so receivers can recognize its first broadcast.
+"""
 
 
-class Numbers:
-    """Counts the broadcasts of this member, under another epoch when that is needed.
+class BroadcastSequence:
+    """The counter of this member's broadcasts, which moves to a new epoch when necessary.
 
-    A member that has heard a higher number than we gave takes all that we send for old. It may be
-    of a former life of ours, of a twin or of a forger; in each case a new incarnation outbids it,
-    and the numbers under that one are ours alone.
+    A member that has seen a higher number under our name than we have used would discard our
+    broadcasts as old. That number may come from an earlier process with our name, from a concurrent
+    process with our name, or from a forger. In each case we take a new incarnation and use it as
+    the epoch, in which no other process has used any numbers.
 
     Attributes:
-        last: the counter of the last broadcast.
+        last: The counter of the last broadcast.
     """
 
     def __init__(self, context: Context, refutation: Refutation) -> None:
@@ -37,15 +43,19 @@ class Numbers:
         self._next_bid = -math.inf
         self.last = 0
 
-    def heard(self, epoch: int, counter: int) -> None:
-        """Others know a broadcast of this number in our name: nearly always an echo."""
+    def observe(self, epoch: int, counter: int) -> None:
+        """Check a number that a peer has seen under our name, and change the epoch if it is ahead.
+
+        The number is almost always an echo of one of our own broadcasts.
+        """
         context = self._context
         if (epoch, counter) <= (context.epoch, self.last) or epoch > context.me.proven:
-            # The second is believed by nobody, or by a member that holds a higher incarnation
-            # against us: to refute that changes the epoch as well.
+            # An epoch above our incarnation is accepted only by a member that also has that higher
+            # incarnation on record for us. Refuting that claim changes the epoch too.
             return
         is_gone = context.leaving or context.me.member.state is MemberState.LEFT
-        # Not in a hurry: two twins would outbid each other as fast as the network is.
+        # The rate is limited, because two processes with the same name would otherwise outbid each
+        # other as fast as the network allows.
         if is_gone or context.now < self._next_bid:
             return
         incarnation = context.me.proven + 1
@@ -56,31 +66,38 @@ class Numbers:
 
 
 WINDOW: Final = 1024
-"""Broadcasts of one origin that may overtake each other. Older ones are not delivered: they
-may have been delivered before, and twice is worse than never for a best-effort message."""
+"""Size of the window, per origin, within which broadcasts may arrive out of order. Older broadcasts
+are discarded: they may have been delivered already, and a duplicate is worse than a loss for a
+best-effort message.
+"""
 
 JUMP_MAX: Final = 2**20
-"""How far the number of a broadcast may be above the last one of its origin. One further ahead did
-not overtake a million others, and is not delivered."""
+"""Maximum distance by which a broadcast's counter may exceed the highest counter seen from its
+origin. A broadcast that is further ahead is discarded, because it cannot have overtaken a million
+others.
+"""
 
 ORIGINS_MAX: Final = 4096
-"""Origins of broadcasts that are remembered. Beyond it the one not heard for longest is forgotten:
-a very late copy of its message could come twice."""
+"""Maximum number of origins for which duplicates are tracked. Beyond the limit, the least recently
+seen origin is forgotten, so a very late copy of its broadcast could be delivered twice.
+"""
 
 
 def _ignore(origin: str, epoch: int, first: int, last: int) -> None:
-    """Nobody listens."""
+    """Ignore skipped counters."""
 
 
-class Seen:
-    """A sliding window of counters for each origin, as DTLS keeps for replays.
+class DuplicateFilter:
+    """A sliding window of counters for each origin, like the replay window of DTLS.
 
-    A time limit would be wrong: gossip that is delayed beyond it is delivered twice (a bug
-    that ScaleCube shipped). ``epoch`` tells a restarted origin, whose counter starts again.
+    Expiry by time would be wrong: gossip that is delayed beyond the limit would be delivered twice,
+    a bug that ScaleCube shipped. The epoch distinguishes a restarted origin, whose counter starts
+    again.
 
     Args:
-        skipped: told of the counters that one has overtaken, by origin, epoch, first and last.
-            What came before the first broadcast that was heard of an origin is none of them.
+        skipped: Called with the origin, the epoch, and the first and last counter of a range that a
+            broadcast has skipped. Counters before the first broadcast seen in an epoch are not
+            reported.
     """
 
     __slots__ = ("_skipped", "_windows")
@@ -90,7 +107,7 @@ class Seen:
         self._windows: LRUDict[str, tuple[int, int, int]] = LRUDict()
 
     def is_new(self, origin: str, epoch: int, counter: int) -> bool:
-        """Note a broadcast; True exactly once for each (origin, epoch, counter)."""
+        """Record a broadcast, and return True at most once for each (origin, epoch, counter)."""
         found = self._windows.get(origin)
         if found is None or found[0] < epoch:
             self._windows.put(origin, (epoch, counter, 1), ORIGINS_MAX)
@@ -115,12 +132,13 @@ class Seen:
         return True
 
     def knows(self, origin: str, epoch: int) -> bool:
-        """Whether a broadcast of this life of an origin, or of a later one, was heard."""
+        """Return whether a broadcast from ``origin`` has been seen in this epoch or a later one."""
         return self._windows.get(origin, (0, 0, 0))[0] >= epoch
 
-    def lacking(self, origin: str, epoch: int, first: int, mask: int) -> int:
-        """The bits of ``mask`` whose broadcasts have not come and could still be delivered; bit
-        ``i`` stands for the counter ``first + i``.
+    def missing(self, origin: str, epoch: int, first: int, mask: int) -> int:
+        """Return the bits of ``mask`` whose broadcasts are missing and could still be delivered.
+
+        Bit ``i`` stands for counter ``first + i``.
         """
         known_epoch, highest, bits = self._windows.get(origin, (0, 0, 0))
         if known_epoch != epoch:

@@ -1,4 +1,4 @@
-"""Gossip for members that no datagram reaches, by stream: a firewall may let only these through."""
+"""Gossip over streams, for members behind a firewall that blocks datagrams."""
 
 from __future__ import annotations
 
@@ -18,55 +18,63 @@ if TYPE_CHECKING:
     from trio_gossip.services.base import Host
 
 STREAM_GOSSIP_SERVICE: Final = 11
-"""The code under which members take packets by stream. Older ones refuse them, and get datagrams:
-perhaps only their answers are lost."""
+"""Service code of gossip packets that are sent over a stream. Older members refuse these requests,
+and are sent datagrams instead, in case only their outgoing datagrams are lost.
+"""
 
-UNDER_WAY_MAX: Final = 64
-"""Packets that are carried at once; further ones are sent as such, and may be lost."""
+IN_FLIGHT_MAX: Final = 64
+"""Maximum number of gossip packets in flight over streams. Further packets are sent as datagrams,
+and may be lost.
+"""
 
 
 class StreamGossip(Service):
-    """Wraps packets of gossip into requests to those that answer probes by stream only."""
+    """The service that tunnels gossip packets to members that ack probes only over streams."""
 
     code = STREAM_GOSSIP_SERVICE
 
     handlers: Mapping[type, Callable[[Any, Address], None]]
-    """The handler of each type of message."""
+    """The handler for each message type."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._under_way = 0
+        self._in_flight = 0
 
     def attach(self, host: Host) -> None:
-        """See :class:`Service`."""
+        """Store the host. See :class:`Service`."""
         self._host = host
 
     def call(self, command: object, token: int) -> None:
-        """There are no commands."""
-        raise LocalProtocolError("packets are carried without a command")
+        """Reject the command, because this service has none."""
+        raise LocalProtocolError("the stream gossip service has no commands")
 
     def carry(self, member: Member, packet: bytes) -> bool:
-        """Send a packet by stream; False if it is to go by itself as well, as it may arrive."""
+        """Try to send a packet over a stream. Return False if the caller must also send a datagram.
+
+        The datagram is needed if no stream could be started, or if datagrams may still reach the
+        member.
+        """
         context = self._context
-        if self._under_way >= UNDER_WAY_MAX:
+        if self._in_flight >= IN_FLIGHT_MAX:
             return False
-        is_alone = context.paths.lacks_datagrams(member.name)
+        is_stream_only = context.paths.lacks_datagrams(member.name)
 
         def ended(answer: bytes | Exception) -> None:
-            self._under_way -= 1
-            if is_alone and isinstance(answer, RemoteProtocolError):  # an older member
+            self._in_flight -= 1
+            # The peer is an older member without this service.
+            if is_stream_only and isinstance(answer, RemoteProtocolError):
                 context.outbox.send(packet, member.address, member.name)
 
         try:
             self._host.request(member.name, packet, ended)
-        except LocalProtocolError:  # it is gone, or too many requests are under way
+        except LocalProtocolError:  # The member is gone, or too many requests are in flight.
             return False
-        self._under_way += 1
+        self._in_flight += 1
         context.counters.increment("packet_carried")
-        return is_alone
+        return is_stream_only
 
     def answer_untrusted(self, payload: bytes, source: str) -> bytes:
-        """Take the gossip in a packet as if it had come as a datagram."""
+        """Handle the gossip messages in a tunnelled packet as if they had arrived in a datagram."""
         context = self._context
         try:
             messages = context.codec.unpack_untrusted(payload)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from trio_gossip._model.events import Event, MessageReceived
 from trio_gossip._model.members import MemberState
 from trio_gossip.engine import Complete, OpenExchange
-from trio_gossip.engine._anti_entropy.push_pull import HELD_TABLES
+from trio_gossip.engine._anti_entropy.sessions import HELD_TABLES
 from trio_gossip.engine._detector.responder import RELAYS_EACH_MAX
 from trio_gossip.engine._messaging.messages import HELD_MESSAGES
 from trio_gossip.engine._streams.exchanges import LIFETIME_FACTOR

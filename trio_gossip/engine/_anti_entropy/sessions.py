@@ -1,0 +1,286 @@
+"""The two ends of a push/pull exchange, as stream sessions.
+
+The initiator sends its table first, and the responder replies with its own. Each side merges the
+peer's table only after all of it has arrived and the peer has been accepted.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+from trio_gossip._model.errors import (
+    NameTakenError,
+    PeerBusyError,
+    PeerUnreachableError,
+    RemoteProtocolError,
+)
+from trio_gossip._model.failures import DialFailure, RefusalReason
+from trio_gossip._model.members import EXCHANGE_MODES
+from trio_gossip.codec.messages import Refusal, SyncEnd, SyncMembers, SyncOpen
+from trio_gossip.engine._streams.exchanges import Exchange, Session, describe, refusal_name
+from trio_gossip.engine.membership._records import STATE_BY_NUMBER
+
+if TYPE_CHECKING:
+    from trio_gossip.codec.messages import Frame
+    from trio_gossip.engine._anti_entropy.session_host import SessionHost
+    from trio_gossip.engine._anti_entropy.tables import TableSender
+    from trio_gossip.engine._context import Context
+
+
+HELD_TABLES: Final = 4
+"""Maximum number of records buffered for incoming exchanges, complete or not, as a multiple of
+``members_max``. An exchange that exceeds the limit is refused as busy.
+"""
+
+
+SyncCallback: TypeAlias = Callable[[int, Exception | None, str | None], None]
+"""Callback for the end of an exchange. Its arguments are the number of records that the peer sent,
+the error if there was one, and the peer's name.
+"""
+
+
+class _PushPullSession(Session):
+    """The logic that both ends of an exchange share: receiving a table and sending a table."""
+
+    def __init__(self, host: SessionHost, context: Context) -> None:
+        self._host = host
+        self._context = context
+        self._reader = host.reader()
+        self._sender: TableSender | None = None
+        self._peer: SyncOpen | None = None
+        self._ended = False
+
+    @property
+    def _opening(self) -> SyncOpen:
+        """Return the peer's opening frame."""
+        assert self._peer is not None, "a table arrived before its opening frame"
+        return self._peer
+
+    def _send_next(self, exchange: Exchange) -> bool:
+        """Send the next frame, and return whether more frames follow."""
+        assert self._sender is not None
+        frame = self._sender.next_frame()
+        more = not isinstance(frame, SyncEnd)
+        self._host.streams.send(exchange, frame, more=more)
+        return more
+
+    def _reserve(self, exchange: Exchange, frame: SyncMembers) -> bool:
+        """Buffer a chunk of records. Refuse the exchange and return False if it exceeds a limit."""
+        if self._reader.add(frame):
+            return True
+        limit = self._context.config.members_max
+        self._refuse(exchange, RefusalReason.TOO_LARGE, f"more than {limit} members")
+        return False
+
+    def frame(self, exchange: Exchange, frame: Frame) -> None:
+        host = self._host
+        if self._ended:
+            host.streams.unexpected(exchange, frame)
+        elif isinstance(frame, SyncOpen) and self._peer is None:
+            self._peer = frame
+        elif isinstance(frame, SyncMembers) and self._peer is not None:
+            self._reserve(exchange, frame)
+        elif isinstance(frame, SyncEnd) and self._peer is not None:
+            self._ended = True
+            exchange.state = frame.state or frame.lives[8 * frame.count :]
+            peer = self._peer
+            if not self._reader.is_complete(frame):
+                self._refuse(exchange, RefusalReason.MALFORMED, "members are missing or doubled")
+                return
+            records = self._reader.records
+            mismatch = host.cluster_error(
+                peer.source, records, frame.cluster, invited=self._is_invited(frame)
+            )
+            if mismatch is not None:
+                self._context.counters.increment("refused_cluster")
+                self._context.outbox.remark("cluster", f"{exchange.address}: {mismatch}")
+                self._refuse(exchange, RefusalReason.NOT_ADMITTED, mismatch)
+                return
+            record = self._reader.find(peer.source)
+            rejection = host.peer_error(peer.source, record, exchange.names)
+            if rejection is not None:
+                self._refuse(exchange, *rejection)
+            else:
+                self._context.adopt_cluster(frame.cluster, peer.source)
+                self._complete(exchange)
+        else:
+            host.streams.unexpected(exchange, frame)
+
+    def _refuse(self, exchange: Exchange, reason: RefusalReason, text: str) -> None:
+        self._host.streams.refuse(exchange, reason, text[:200])
+
+    @abstractmethod
+    def _is_invited(self, frame: SyncEnd) -> bool:
+        """Return whether the exchange may introduce unknown members, as a join does."""
+
+    @abstractmethod
+    def _complete(self, exchange: Exchange) -> None:
+        """Continue after the peer's table has arrived in full and the peer has been accepted."""
+
+
+class PushPullInitiator(_PushPullSession):
+    """The local end of an outgoing exchange. It sends its table first, then merges the peer's."""
+
+    def __init__(
+        self,
+        host: SessionHost,
+        context: Context,
+        joining: bool,
+        mode: int,
+        done: SyncCallback | None,
+    ) -> None:
+        super().__init__(host, context)
+        self._joining = joining
+        self._mode = mode
+        self._done = done
+
+    def opened(self, exchange: Exchange) -> None:
+        self._sender = self._host.table_sender(
+            self._joining, self._mode, answer=False, peer=exchange.peer_name
+        )
+        self._send_next(exchange)
+
+    def writable(self, exchange: Exchange) -> None:
+        self._send_next(exchange)
+
+    def _is_invited(self, frame: SyncEnd) -> bool:
+        del frame
+        return self._joining
+
+    def _complete(self, exchange: Exchange) -> None:
+        if self._opening.mode != self._mode:
+            self._refuse(exchange, RefusalReason.MALFORMED, "the answer is in another mode")
+            return
+        self._host.streams.close(exchange)
+        records = self._reader.records
+
+        def merged() -> None:
+            self._context.counters.increment("sync_done")
+            if self._joining or not self._host.anti_entropy.compares():
+                self._host.met(self._opening.source, EXCHANGE_MODES[self._mode], exchange.state)
+            self._check_name(exchange)
+
+        self._host.merge.start(exchange, self._opening.source, records, merged)
+
+    def _check_name(self, exchange: Exchange) -> None:
+        """Report the result. For a join, first check that our name is not in use."""
+        local = self._context.me.member
+        held = self._reader.find(local.name)
+        peer = self._opening.source or None  # Not every protocol identifies the peer.
+        count = len(self._reader.records)
+
+        def done(is_taken: bool) -> None:
+            if self._done is None:
+                return
+            if not is_taken or held is None:
+                self._done(count, None, peer)
+                return
+            text = f"the name {local.name} is taken by the process at {held.address}"
+            self._done(0, NameTakenError(f"{exchange.address}: {text}"), peer)
+
+        is_active = held is not None and STATE_BY_NUMBER[held.state].is_active
+        had_preflight = self._context.traits.looks_first
+        must_check = self._joining and is_active and not had_preflight
+        if must_check and held is not None and held.address != local.address:
+            self._host.name_check.ask(held, done)
+        else:
+            done(is_taken=False)
+
+    def _refuse(self, exchange: Exchange, reason: RefusalReason, text: str) -> None:
+        super()._refuse(exchange, reason, text)
+        self._end(RemoteProtocolError(f"we refused {exchange.address}: {text}"))
+
+    def refused(self, exchange: Exchange, refusal: Refusal) -> None:
+        reason = refusal_name(refusal.reason)
+        error = PeerBusyError if refusal.reason == RefusalReason.BUSY else RemoteProtocolError
+        self._end(error(f"{exchange.address} refused us ({reason}): {refusal.text}"))
+
+    def failed(self, exchange: Exchange, failure: DialFailure) -> None:
+        if failure is DialFailure.ENDED and self._joining and self._peer is None:
+            exchange.detail = "no response: check that it is a member, and whether it requires TLS"
+        self._end(PeerUnreachableError(f"{exchange.address}: {describe(exchange, failure)}"))
+
+    def _end(self, error: Exception) -> None:
+        self._context.counters.increment("sync_failed")
+        if self._done is not None:
+            self._done(0, error, None)
+
+
+class PushPullResponder(_PushPullSession):
+    """The local end of an incoming exchange. It sends its table before it merges the peer's."""
+
+    def __init__(self, host: SessionHost, context: Context) -> None:
+        super().__init__(host, context)
+        host.responders += 1
+        self._held = 0
+
+    def start(self, exchange: Exchange, frame: SyncOpen) -> None:
+        """Handle the opening frame, or refuse it if this member is leaving or busy."""
+        context = self._context
+        if context.leaving:
+            self._refuse(exchange, RefusalReason.LEAVING, f"{context.name} is leaving")
+        elif self._host.responders > context.config.sync_concurrent_max:
+            self._refuse(exchange, RefusalReason.BUSY, f"{context.name} is busy, try later")
+        else:
+            self.frame(exchange, frame)
+
+    def writable(self, exchange: Exchange) -> None:
+        if not self._send_next(exchange):
+            self._host.streams.close(exchange)
+            self._end(exchange)
+
+    def _is_invited(self, frame: SyncEnd) -> bool:
+        if not self._context.config.accept_joins:
+            # A preflight sends an empty table, so it adds no members.
+            return not self._reader.records
+        # Older members, which send no cluster id, do not set ``joining`` when they retry a seed.
+        return self._opening.joining or not frame.cluster
+
+    def _end(self, exchange: Exchange) -> None:
+        """Merge the peer's table if it was complete and accepted, then release the slot.
+
+        The slot stays occupied during the merge, so the number of slots also bounds the number of
+        tables that are waiting to be merged.
+        """
+        if self._sender is None:
+            self._release()
+            return
+        records = self._reader.records
+        self._host.merge.start(exchange, self._opening.source, records, self._merged)
+
+    def _merged(self) -> None:
+        self._release()
+        self._context.counters.increment("sync_answered")
+
+    def _complete(self, exchange: Exchange) -> None:
+        self._sender = self._host.table_sender(
+            False, self._opening.mode, answer=True, peer=self._opening.source
+        )
+        self._send_next(exchange)
+
+    def _refuse(self, exchange: Exchange, reason: RefusalReason, text: str) -> None:
+        self._release()
+        super()._refuse(exchange, reason, text)
+
+    def refused(self, exchange: Exchange, refusal: Refusal) -> None:
+        self._release()
+
+    def _reserve(self, exchange: Exchange, frame: SyncMembers) -> bool:
+        if not super()._reserve(exchange, frame):
+            return False
+        self._host.held += len(frame.records)
+        self._held += len(frame.records)
+        if self._host.held <= HELD_TABLES * self._context.config.members_max:
+            return True
+        self._refuse(exchange, RefusalReason.BUSY, f"{self._context.name} holds too many tables")
+        return False
+
+    def _release(self) -> None:
+        """Release the exchange's slot and its share of the record budget."""
+        self._host.responders -= 1
+        self._host.held -= self._held
+
+    def failed(self, exchange: Exchange, failure: DialFailure) -> None:
+        self._end(exchange)
