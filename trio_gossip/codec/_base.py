@@ -1,4 +1,8 @@
-"""What the engine asks of a codec: every byte between a message and the network."""
+"""The interface between the engine and a wire format.
+
+The engine works with message objects and opaque encoded bytes. Serialisation, packet layout and
+stream framing all belong to the codec.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +18,12 @@ if TYPE_CHECKING:
 
 @exported_from("trio_gossip.codec")
 class DecodeError(ValueError):
-    """Bytes from the network that are not what they should be. The peer's fault.
+    """Malformed data was received from the network. This is the peer's fault, not the caller's.
 
-    State: nothing was kept of them.
+    Nothing from the malformed data is retained.
 
     Attributes:
-        reason: a short fixed word under which the engine counts it.
+        reason: A short, fixed identifier. The engine uses it in the name of a counter.
     """
 
     def __init__(self, reason: str) -> None:
@@ -29,80 +33,86 @@ class DecodeError(ValueError):
 
 @exported_from("trio_gossip.codec")
 class Room(Protocol):
-    """The space that is left in one packet."""
+    """The space remaining in a packet that is being assembled."""
 
     @property
     def free(self) -> int:
-        """Upper bound of the size of a message that may still fit, in bytes."""
+        """Return an upper bound on the size in bytes of a message that can still fit."""
         ...
 
     def take(self, size: int) -> bool:
-        """Reserve space for one more encoded message; False when it does not fit."""
+        """Reserve ``size`` bytes for an encoded message, and return whether the message fits."""
         ...
 
 
 @exported_from("trio_gossip.codec")
 class StreamDecoder(Protocol):
-    """Turns the bytes of one direction of one stream into frames.
+    """An incremental parser that turns one direction of a stream into frames.
 
-    One that reads what has come a part at a time, as a few bytes stand for many, has an attribute
-    ``is_behind``: while it is true, it wants to be fed again, if only with nothing.
+    A decoder may process its input in several steps, because a few compressed bytes can expand to
+    many. Such a decoder has an ``is_behind`` attribute. While that attribute is true, call
+    :meth:`feed_untrusted` again, with empty data if nothing new has arrived.
     """
 
     def feed_untrusted(self, data: bytes) -> list[Frame]:
-        """Take the next bytes; return the frames that are complete now.
+        """Consume the next bytes of the stream, and return the frames that they complete.
 
         Raises:
-            DecodeError: the stream makes no sense from here on.
+            DecodeError: The data is malformed, and the rest of the stream cannot be decoded.
         """
         ...
 
     @property
     def buffered(self) -> int:
-        """Bytes of a frame that is not complete yet."""
+        """Return the number of bytes buffered for an incomplete frame."""
         ...
 
 
 @exported_from("trio_gossip.codec")
 class Codec(Protocol):
-    """One wire format. Pure: no state that one message leaves for the next."""
+    """The encoder and decoder for a wire format. A codec keeps no state between messages."""
 
     def encode(self, message: Message) -> bytes:
-        """Encode one message, once; the bytes are joined into many packets."""
+        """Encode a message. The engine does this once, and reuses the bytes in many packets."""
         ...
 
     def room(self, packet_limit: int) -> Room:
-        """The space in an empty packet of at most ``packet_limit`` bytes."""
+        """Return the space available in an empty packet of at most ``packet_limit`` bytes."""
         ...
 
     def pack(self, parts: Sequence[bytes]) -> bytes:
-        """Join encoded messages into one packet."""
+        """Combine encoded messages into a packet."""
         ...
 
     def unpack_untrusted(self, data: bytes) -> list[Message]:
-        """Split and check a packet.
+        """Decode and validate a packet, and return its messages.
 
         Raises:
-            DecodeError: for anything that is not a well-formed packet.
+            DecodeError: The packet is malformed.
         """
         ...
 
     def is_urgent(self, data: bytes) -> bool:
-        """Whether a packet begins with a ping or an answer, by a look at its first bytes.
+        """Return whether a packet starts with a probe message, judging by its first bytes.
 
-        It may be wrong for what is no well-formed packet: only the order of handling depends on it.
+        Probe messages are pings, indirect pings, acks and nacks. The result may be wrong for a
+        malformed packet, which is harmless: it only affects the order in which packets are handled.
         """
         ...
 
     def encode_frame(self, frame: Frame) -> bytes:
-        """Encode one frame of a stream, with whatever marks its length."""
+        """Encode a stream frame, including its length prefix if the format has one."""
         ...
 
     def stream_decoder(self, *, accepted: bool) -> StreamDecoder:
-        """A fresh decoder for what arrives on a stream that was ``accepted`` or opened."""
+        """Return a new decoder for the incoming data of a stream.
+
+        ``accepted`` is true if the local member accepted the stream, and false if it opened the
+        stream.
+        """
         ...
 
     @property
     def chunk_bytes(self) -> int:
-        """How many bytes of a reliable message go into one frame."""
+        """Return the number of bytes of a reliable message that are sent in each frame."""
         ...

@@ -1,4 +1,4 @@
-"""The codec of each wire."""
+"""Selection of a codec, by the ``wire`` setting or by the first byte of a packet."""
 
 from __future__ import annotations
 
@@ -12,18 +12,23 @@ if TYPE_CHECKING:
 _NATIVE: Final = NativeCodec()
 
 CODE_MAX: Final = b"\x0f"
-"""Packets of memberlist begin with a code that is no higher, and native ones with a higher byte."""
+"""Highest first byte of a memberlist packet. Native packets start with a higher byte."""
 
 NACK_SHARE: Final = 0.375
-"""Of the probe interval a Go member leaves at least half to its helpers, and does not say so. A
-relay answers at four fifths of what it was told: 0.3 intervals fit all of memberlist's profiles."""
+"""Time budget assumed for a memberlist indirect ping, as a fraction of the probe interval.
+
+The message has no budget field, but a Go member leaves its intermediaries at least half of the
+interval. An intermediary sends its nack after 80% of the budget, which here is 0.3 intervals. That
+is in time for all of memberlist's profiles.
+"""
 
 
 def codec_for(wire: str, *, name: str, cluster: str, probe_interval: float) -> Codec:
-    """The codec of a member, by its settings."""
+    """Return the codec for a member with the given settings."""
     if wire == "native":
         return NativeCodec(cluster)
-    from trio_gossip.codec._memberlist import MemberlistCodec  # most clusters never need them
+    # Imported lazily, because most clusters use the native protocol.
+    from trio_gossip.codec._memberlist import MemberlistCodec
     from trio_gossip.codec._memberlist.serf import SerfCodec
 
     codec = SerfCodec if wire == "serf" else MemberlistCodec
@@ -31,9 +36,7 @@ def codec_for(wire: str, *, name: str, cluster: str, probe_interval: float) -> C
 
 
 def reader_of(packet: bytes) -> Codec:
-    """The codec that reads a packet, of whatever wire it is: one of memberlist begins with a small
-    number. For reading traces.
-    """
+    """Return a codec that can decode ``packet``, in either wire format. Used to read traces."""
     if packet[:1] > CODE_MAX:
         return _NATIVE
     return codec_for("memberlist", name="", cluster="", probe_interval=0.0)

@@ -1,4 +1,4 @@
-"""What a wire can say, in so far as the engine has to know."""
+"""Capabilities of a wire format, which the engine checks instead of the format's name."""
 
 from __future__ import annotations
 
@@ -13,41 +13,61 @@ from trio_gossip._util.exports import exported_from
 @exported_from("trio_gossip.codec")
 @attrs.frozen(kw_only=True)
 class Traits:
-    """The defaults are those of the native wire, and of codecs that have no ``traits``."""
+    """The capabilities and restrictions of a wire format.
+
+    The defaults describe the native protocol. They also apply to a codec without a ``traits``
+    attribute.
+    """
 
     incarnation_max: int = INCARNATION_MAX
-    """Highest incarnation that can be written."""
+    """Highest incarnation that the format can encode."""
     accusation_whole: int = INCARNATION_JUMP_MAX
-    """Up to this incarnation an accusation counts whole, whatever is known of the member."""
+    """Highest incarnation at which a suspect or dead message is taken at face value, regardless of
+    the member's known incarnation.
+    """
     accusation_jump: int = INCARNATION_JUMP_MAX
-    """Most by which an accusation raises the incarnation that is known of a member: less where a
-    lie could take it to the last number there is."""
+    """Maximum amount by which a suspect or dead message above ``accusation_whole`` can raise a
+    member's known incarnation. It is lower in formats where a forged message could otherwise
+    exhaust the range of incarnations.
+    """
     looks_first: bool = False
-    """An exchange tells the peer all that we know, and nobody can refuse it. So each one with
-    somebody who is no active member begins with a look at what is known there."""
+    """True if push/pull needs a preflight.
+
+    In such a format, a push/pull reveals the whole membership table and cannot be refused. So
+    before a push/pull with a peer that is not an active member, the engine first reads that peer's
+    table.
+    """
     one_write: bool = False
-    """The peer reads one sealed frame from each direction of a stream."""
+    """True if the peer reads only one encrypted frame in each direction of a stream, so that all
+    data must be sent in a single write.
+    """
     ends_speak: bool = False
-    """The end of a stream is the answer to a message, and a reset is an error that peers log: so no
-    stream is reset on purpose."""
+    """True if closing a stream acknowledges a message, and peers log a reset as an error. The
+    engine then never resets a stream deliberately.
+    """
     empty_messages: bool = True
-    """A message by stream may have no bytes."""
+    """True if a message sent over a stream may be empty."""
     plain_messages: bool = True
-    """Members take messages of the application that are in no envelope of a service."""
+    """True if peers accept application messages that are not wrapped in a service's envelope."""
     has_services: bool = True
-    """Members take more than membership and messages: requests and news of services, trials of
-    their addresses."""
+    """True if peers support more than membership and user messages: service requests, service
+    updates and reachability checks.
+    """
     news_of: frozenset[int] = frozenset()
-    """Codes of services that live by news alone, and so have members all the same."""
+    """Codes of the services that need only update messages, and so work even if ``has_services`` is
+    false.
+    """
     moves_names: bool = True
-    """Members believe that a name has moved before its former address was given up."""
+    """True if peers accept a new address for a member before they have given up on its old
+    address.
+    """
     numbered_broadcasts: bool = True
-    """A broadcast carries its origin and a number, by which its copies are recognised."""
+    """True if a broadcast carries its origin and a sequence number, which identify duplicates."""
 
 
 NATIVE: Final = Traits()
 
 
 def traits_of(codec: object) -> Traits:
-    """What the wire of a codec can say."""
+    """Return the traits of a codec's wire format."""
     return getattr(codec, "traits", NATIVE)

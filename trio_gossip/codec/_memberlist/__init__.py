@@ -1,4 +1,4 @@
-"""The wire of hashicorp/memberlist: MessagePack maps behind a byte for their type."""
+"""The wire format of hashicorp/memberlist: a type byte followed by a MessagePack map."""
 
 from trio_gossip.codec._memberlist.codec import MemberlistCodec
 

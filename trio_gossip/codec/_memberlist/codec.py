@@ -1,4 +1,9 @@
-"""Packets: a checksum, compression and a compound, each of them or none, around messages."""
+"""The codec for memberlist packets.
+
+Messages may be wrapped in up to three optional layers: a CRC-32 checksum, LZW compression and a
+compound message. This codec decodes all three, but never compresses or adds a checksum. A malformed
+part of a compound is skipped, and the other parts are still delivered.
+"""
 
 from __future__ import annotations
 
@@ -38,38 +43,43 @@ if TYPE_CHECKING:
 COMPOUND, USER, COMPRESSED, NACK, CHECKED = 7, 8, 9, 11, 12
 
 DEPTH_MAX: Final = 4
-"""Layers in each other; Go writes three. A packet with more is dropped."""
+"""Maximum nesting depth of the layers of a packet; Go members write three layers. Anything nested
+more deeply is dropped.
+"""
 
 COMPOUND_PARTS_MAX: Final = 255
-"""Messages of a compound, whose number has one byte."""
+"""Maximum number of parts in a compound message, whose count is a single byte."""
 
 PACKET_PARTS_MAX: Final = 255
-"""Messages of a packet, over all of its compounds. One with more is dropped."""
+"""Maximum number of messages in a packet, across all its compounds. A packet with more messages is
+dropped.
+"""
 
 PLAIN_BYTES_MAX: Final = 64 * 1024
-"""Most bytes that a compressed packet may stand for; one that stands for more is dropped."""
+"""Maximum decompressed size of a packet in bytes. A packet that expands to more is dropped."""
 
 PACKED_BYTES_MAX: Final = 4096
-"""Compressed bytes of a packet; one with more is dropped. To expand them takes a millisecond,
-and members in Go compress 1,400 bytes by default."""
+"""Maximum compressed size of a packet in bytes; a larger packet is dropped. Decompressing this much
+takes a millisecond, and Go members compress at most 1,400 bytes by default.
+"""
 
 CHUNK_BYTES: Final = 64 * 1024
-"""Bytes of a reliable message that are written at once."""
+"""Number of bytes of a reliable message that are written at a time."""
 
 
 class _Direct(bytes):
-    """An encoded message of the application that is meant for its receiver only.
+    """An encoded user message that is meant only for its receiver.
 
-    The wire has one type for these and for broadcasts. A direct message is therefore sent as a
-    compound of one part, which Go members read like any other but do not write. Members in Python
-    recognise that form and do not relay it.
+    memberlist uses the same message type for direct messages and for broadcasts. A direct message
+    is therefore sent as a compound with a single part, which Go members read normally but never
+    write. Python members recognise that form and do not relay the message.
     """
 
     __slots__ = ()
 
 
 class Room:
-    """Space of one packet: a compound takes two bytes, and two for each of its parts."""
+    """The space remaining in a packet. A compound costs two bytes, plus two for each part."""
 
     __slots__ = ("_count", "_left")
 
@@ -79,11 +89,11 @@ class Room:
 
     @property
     def free(self) -> int:
-        """See :class:`~trio_gossip.codec._base.Room`."""
+        """Return the size in bytes of the largest message that can still fit."""
         return self._left - 2
 
     def take(self, size: int) -> bool:
-        """See :class:`~trio_gossip.codec._base.Room`."""
+        """Reserve ``size`` bytes for a message, and return whether the message fits."""
         if size + 2 > self._left or self._count == COMPOUND_PARTS_MAX:
             return False
         self._left -= size + 2
@@ -92,16 +102,19 @@ class Room:
 
 
 class MemberlistCodec:
-    """Speaks as a member of a Go cluster does.
+    """The :class:`~trio_gossip.codec.Codec` for clusters of Go memberlist members.
 
     Args:
-        name: of the member that speaks; a message that names nobody is for it.
-        budget: milliseconds that a request to ask for another member leaves, as it does not say.
+        name: The local member's name, which is assumed as the target of a message that names none.
+        budget: The time budget in milliseconds to assume for an indirect ping, because memberlist's
+            message has no such field.
     """
 
     traits: ClassVar[Traits] = Traits(
         incarnation_max=fields.GO_UINT32_MAX,
-        accusation_whole=2**31,  # of clocks until 2038: a member that lost its own is back at once
+        # Covers clock-based incarnations until 2038, so that a member that lost its clock can
+        # rejoin immediately.
+        accusation_whole=2**31,
         accusation_jump=2**20,
         looks_first=True,
         one_write=True,
@@ -118,24 +131,26 @@ class MemberlistCodec:
         self.chunk_bytes = CHUNK_BYTES
 
     def encode(self, message: Message) -> bytes:
-        """One message. The types that this wire lacks are never asked for."""
+        """Encode a message. The engine never passes a type that this format lacks."""
         return _WRITERS[type(message)](message)
 
     def room(self, packet_limit: int) -> Room:
-        """See :class:`~trio_gossip.codec._base.Codec`."""
+        """Return the space available in an empty packet of at most ``packet_limit`` bytes."""
         return Room(packet_limit)
 
     def pack(self, parts: Sequence[bytes]) -> bytes:
-        """See :class:`~trio_gossip.codec._base.Codec`."""
+        """Combine encoded messages into a compound, or return a single message unwrapped."""
         is_bare = len(parts) == 1 and not isinstance(parts[0], _Direct)
         return parts[0] if is_bare else _compound(parts)
 
     def is_urgent(self, data: bytes) -> bool:
-        """Go puts a checksum before gossip, and not before pings and answers."""
+        """Return whether a packet has no checksum. Go adds one to gossip, but not to pings and
+        acks.
+        """
         return data[:1] != bytes((CHECKED,))
 
     def unpack_untrusted(self, data: bytes) -> list[Message]:
-        """See :class:`~trio_gossip.codec._base.Codec`."""
+        """Verify a packet's checksum, if it has one, and return the decoded messages."""
         if data[:1] == bytes((CHECKED,)):
             if len(data) < 6 or zlib.crc32(data[5:]) != int.from_bytes(data[1:5], "big"):
                 raise DecodeError("checksum")
@@ -148,7 +163,7 @@ class MemberlistCodec:
         if not data or depth > DEPTH_MAX:
             raise DecodeError("shape")
         kind = data[0]
-        if data[:2] == bytes((COMPOUND, 1)) and data[4:5] == bytes((USER,)):  # see _Direct
+        if data[:2] == bytes((COMPOUND, 1)) and data[4:5] == bytes((USER,)):  # See _Direct.
             messages.extend(UserMessage("", part[1:]) for part in _parts(data) if part)
         elif kind == COMPOUND:
             for part in _parts(data):
@@ -157,8 +172,9 @@ class MemberlistCodec:
                 try:
                     self._read(part, messages, depth + 1)
                 except DecodeError:
-                    messages.append(Unknown(part[0] if part else COMPOUND))  # the others are good
-        elif kind == COMPRESSED and not depth:  # Go compresses a packet, and no part of one
+                    # The other parts are still valid.
+                    messages.append(Unknown(part[0] if part else COMPOUND))
+        elif kind == COMPRESSED and not depth:  # Go only compresses whole packets.
             mapping = _read_map(data)
             packed = fields.data(mapping, b"Buf")
             if fields.number(mapping, b"Algo") or len(packed) > PACKED_BYTES_MAX:
@@ -172,24 +188,24 @@ class MemberlistCodec:
             messages.append(Unknown(kind))
 
     def encode_frame(self, frame: Frame) -> bytes:
-        """See :class:`~trio_gossip.codec._base.Codec`."""
+        """Encode a stream frame."""
         return write_frame(frame)
 
     def stream_decoder(self, *, accepted: bool) -> StreamReader:
-        """See :class:`~trio_gossip.codec._base.Codec`."""
+        """Return a new stream decoder. The format is the same in both directions."""
         del accepted
         return StreamReader(self._name)
 
-    # -- what a message says ------------------------------------------------------------
+    # -- decoding of messages -----------------------------------------------------------
 
     def ping(self, mapping: RawMap) -> Ping:
-        """Are you there?"""
+        """Decode a ping."""
         target = fields.text(mapping, b"Node") or self._name
         source = fields.text(mapping, b"SourceNode")
         return Ping(fields.number(mapping, b"SeqNo"), target, source, _reply_to(mapping))
 
     def indirect_ping(self, mapping: RawMap) -> IndirectPing:
-        """Ask somebody for me."""
+        """Decode an indirect ping."""
         return IndirectPing(
             fields.number(mapping, b"SeqNo"),
             fields.member(mapping, b"Node"),
@@ -202,7 +218,7 @@ class MemberlistCodec:
 
 
 def _parts(data: bytes) -> list[bytes]:
-    """The messages of a compound. One that was cut off at its end loses the last ones."""
+    """Split a compound into its parts. If it is truncated, return only the complete parts."""
     if len(data) < 2 or len(data) < 2 + 2 * data[1]:
         raise DecodeError("shape")
     at = 2 + 2 * data[1]
@@ -255,7 +271,7 @@ def _compound(parts: Sequence[bytes]) -> bytes:
 
 
 def _encode_map(kind: int, **values: object) -> bytes:
-    """Go sorts the names, and so do those who call this."""
+    """Encode a type byte and a map. Callers pass the keys in sorted order, as Go writes them."""
     return bytes((kind,)) + write(values)
 
 
@@ -264,7 +280,7 @@ def _accusation_writer(kind: int) -> Callable[[Any], bytes]:
 
 
 def _leave(m: Leave) -> bytes:
-    """A goodbye, and a ping: the answer to that one says that both have come."""
+    """Encode a leave as a dead message plus a ping, whose ack confirms that both arrived."""
     dead = _encode_map(DEAD, From=m.name, Incarnation=m.incarnation, Node=m.name)
     return _compound([dead, _encode_map(PING, SeqNo=m.sequence, SourceNode=m.name)])
 
@@ -297,5 +313,6 @@ _WRITERS: Final[dict[type, Callable[[Any], bytes]]] = {
     Broadcast: lambda m: bytes((USER,)) + m.payload,
     UserMessage: lambda m: _Direct(bytes((USER,)) + m.payload),
 }
-"""Without the messages of repair, of services, of long broadcasts and of conflicts: the settings of
-this wire switch off what makes them."""
+"""The encoder for each message type. There is none for anti-entropy, services, lazy push or name
+conflicts: the settings for this wire format disable the features that send those messages.
+"""

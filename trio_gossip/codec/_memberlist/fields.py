@@ -1,4 +1,8 @@
-"""Maps of names to values as Go writes them, and the checks of single values."""
+"""Validation of the fields in MessagePack maps, as Go's memberlist and Serf write them.
+
+Unknown keys are ignored, and a missing field has Go's zero value. An invalid field raises
+``DecodeError("field")``.
+"""
 
 from __future__ import annotations
 
@@ -11,46 +15,50 @@ from trio_gossip._model.members import META_BYTES_MAX, NAME_BYTES_MAX
 from trio_gossip.codec._base import DecodeError
 
 GO_UINT32_MAX: Final = 2**32 - 1
-"""Largest incarnation, and number of a question. What comes with a larger one is dropped."""
+"""Maximum incarnation or sequence number in memberlist's format. A message with a larger value is
+dropped.
+"""
 
 RawMap: TypeAlias = dict[bytes, Any]
-"""What a map holds. Unknown names are left alone, and what is missing is zero or empty."""
+"""A decoded MessagePack map whose fields have not been validated."""
 
 _MAPPED: Final = bytes(10) + b"\xff\xff"
 
 
 class MappedAddress(Address):
-    """An IPv4 address that its member writes in 16 bytes. It equals the plain one; but if it is
-    passed on in the other form, all Go members report a conflict.
+    """An IPv4 address that its member encodes in the 16-byte IPv4-mapped form.
+
+    It compares equal to the plain address. The form must be preserved, because all Go members
+    report a conflict if the address is gossiped in the other form.
     """
 
     __slots__ = ()
 
 
 def as_map(value: object) -> RawMap:
-    """A map."""
+    """Validate that a value is a map."""
     return cast("RawMap", value) if type(value) is dict else reject()
 
 
 def reject() -> NoReturn:
-    """Refuse a value."""
+    """Raise the ``DecodeError`` for an invalid field."""
     raise DecodeError("field")
 
 
 def number(mapping: RawMap, name: bytes, limit: int = GO_UINT32_MAX) -> int:
-    """A number from 0 to ``limit``."""
+    """Return an integer field, which must be from 0 to ``limit``."""
     value = mapping.get(name, 0)
     return value if type(value) is int and 0 <= value <= limit else reject()
 
 
 def data(mapping: RawMap, name: bytes, limit: int = GO_UINT32_MAX) -> bytes:
-    """Bytes; none for nil."""
+    """Return a byte string field of at most ``limit`` bytes. Nil is read as empty."""
     value = mapping.get(name) or b""
     return value if type(value) is bytes and len(value) <= limit else reject()
 
 
 def text(mapping: RawMap, name: bytes, limit: int = NAME_BYTES_MAX) -> str:
-    """Printable text, perhaps none."""
+    """Return a field of printable text, which may be empty."""
     return _text(data(mapping, name, limit))
 
 
@@ -63,19 +71,20 @@ def _text(value: bytes) -> str:
 
 
 def member(mapping: RawMap, name: bytes) -> str:
-    """The name of a member."""
+    """Return a field that holds a member name, which must not be empty."""
     return text(mapping, name) or reject()
 
 
 def incarnation(mapping: RawMap) -> int:
-    """An incarnation. Zero makes records that nobody can see."""
+    """Return the incarnation field. Zero is rejected because it creates invisible entries."""
     return number(mapping, b"Incarnation") or reject()
 
 
 def claim(mapping: Any, name: bytes) -> tuple[int, str, Address, bytes, bytes]:
-    """What is told of a member: incarnation, name, address, metadata and versions. In one step, as
-    a table has thousands. The versions must be six: a member without them would spoil each later
-    join.
+    """Return a member's incarnation, name, address, metadata and version bytes.
+
+    All fields are validated in one step for speed, because a table can have thousands of records.
+    There must be six version bytes: a member without them would break every later join.
     """
     get = mapping.get
     raw_name, meta, versions = get(name), get(b"Meta") or b"", get(b"Vsn")
@@ -96,13 +105,13 @@ def claim(mapping: Any, name: bytes) -> tuple[int, str, Address, bytes, bytes]:
 
 
 def address(mapping: RawMap, host: bytes, port: bytes) -> Address:
-    """An address with its port."""
+    """Return the address in the fields ``host`` and ``port``."""
     return unpack_address(data(mapping, host), number(mapping, port, 65535)) or reject()
 
 
 @lru_cache(maxsize=ADDRESSES_KEPT)
 def unpack_address(host: bytes, port: int) -> Address | None:
-    """4 or 16 bytes and a port; None for what is no address."""
+    """Decode a 4-byte or 16-byte IP address and a port. Return None if they are invalid."""
     if not port or len(host) not in (4, 16):
         return None
     if len(host) == 4:
@@ -114,7 +123,7 @@ def unpack_address(host: bytes, port: int) -> Address | None:
 
 @lru_cache(maxsize=ADDRESSES_KEPT, typed=True)
 def pack_host(value: Address) -> bytes:
-    """The host in the form in which its member writes it."""
+    """Encode the host in the same form that its member uses."""
     if ":" in value.host:
         return ipaddress.IPv6Address(value.host).packed
     packed = bytes(map(int, value.host.split(".")))

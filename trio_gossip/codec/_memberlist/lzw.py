@@ -1,4 +1,8 @@
-"""LZW with the least significant bit first and literals of 8 bits, as memberlist compresses."""
+"""LZW decompression in memberlist's variant: least significant bit first, with 8-bit literals.
+
+The standard library has no LZW. This implementation is incremental, and bounds both its memory and
+the output of each step, because the input is untrusted.
+"""
 
 from __future__ import annotations
 
@@ -12,18 +16,20 @@ if TYPE_CHECKING:
 _CLEAR: Final = 256
 _END: Final = 257
 _CODES_MAX: Final = 1 << 12
-"""Entries of a full table, the first codes among them."""
+"""Maximum number of entries in the code table, including the literals and the control codes."""
 
 INLINE_ENTRY_BYTES: Final = 64
-"""Longest entry that is kept as it is. Of a longer one only its last byte is, and what came before:
-else a few thousand bytes could make this keep megabytes."""
+"""Maximum length of a table entry that is stored in full. A longer entry is stored as the code of
+its prefix and its last byte. Otherwise, a few thousand bytes of input could fill the table with
+megabytes.
+"""
 
 
 class Expander:
-    """Takes compressed bytes as they come, and gives out plain ones in pieces.
+    """An incremental LZW decompressor.
 
     Attributes:
-        has_ended: all plain bytes were given out.
+        has_ended: Whether the end code was reached, and all output has been returned.
     """
 
     def __init__(self) -> None:
@@ -33,21 +39,25 @@ class Expander:
         self.has_ended = False
 
     def feed(self, data: bytes) -> None:
-        """Take the next bytes; :meth:`read` has taken all former ones."""
+        """Supply more input. :meth:`read` must have consumed all earlier input."""
         self._data = data
 
     def read(self, size: int) -> bytes:
-        """The next plain bytes, a little more than ``size`` at most; none when others have to come.
+        """Return up to about ``size`` decompressed bytes, or empty bytes if more input is needed.
+
+        The result can exceed ``size`` by less than one table entry.
 
         Raises:
-            DecodeError: this is no LZW.
+            DecodeError: The input is not valid LZW.
         """
         self._wanted = size
         return next(self._steps, b"")
 
     def _expand(self) -> Generator[bytes, None, None]:
-        """Yields when there is enough, or no more to read. All is in local names: this loop takes
-        most of the time that a table takes.
+        """Decompress, and yield whenever there is enough output or the input runs out.
+
+        All state is in local variables, because this loop dominates the time to read a membership
+        table.
         """
         table = [bytes((value,)) for value in range(256)] + [b"", b""]
         long: dict[int, tuple[int, int]] = {}
@@ -86,7 +96,7 @@ class Expander:
                     else:
                         long[len(table)] = last_code, entry[0]
                         table.append(b"")
-                # The writer is one entry ahead of us.
+                # The compressor's table is one entry ahead of this table.
                 if len(table) + 1 > 1 << width < _CODES_MAX:
                     width += 1
                 last, last_code = entry, code
@@ -98,7 +108,7 @@ class Expander:
 
 
 def _rebuild_entry(code: int, table: list[bytes], long: dict[int, tuple[int, int]]) -> bytes:
-    """A long entry, from its end to its beginning."""
+    """Reconstruct a long table entry by following its chain of prefixes."""
     tail = bytearray()
     while not (entry := table[code]):
         code, byte = long[code]
@@ -108,10 +118,11 @@ def _rebuild_entry(code: int, table: list[bytes], long: dict[int, tuple[int, int
 
 
 def expand(data: bytes, limit: int) -> bytes:
-    """All plain bytes.
+    """Decompress ``data`` completely.
 
     Raises:
-        DecodeError: this is no LZW, has no end, or stands for more than ``limit`` bytes.
+        DecodeError: The data is not valid LZW, has no end code, or expands to more than ``limit``
+            bytes.
     """
     expander = Expander()
     expander.feed(data)

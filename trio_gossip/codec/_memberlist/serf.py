@@ -1,4 +1,8 @@
-"""Memberlist's wire with Serf on it: each message of the application is one of Serf's."""
+"""The codec for Serf: memberlist's wire format, in which every user message is a Serf message.
+
+User messages in packets are passed to the Serf service as updates, and the user state at the end of
+a push/pull is kept.
+"""
 
 from __future__ import annotations
 
@@ -15,17 +19,19 @@ if TYPE_CHECKING:
     from trio_gossip.codec.messages import Message
 
 SERF_SERVICE: Final = 12
-"""Code of the service that speaks Serf. It is not on the wire, which has only this one."""
+"""Code of the service that implements Serf. The code is never sent, because this wire format has no
+other service.
+"""
 
 SERF_KEYS: Final = 1
-"""Code of the service that changes keys, here by Serf's questions."""
+"""Code of the key rotation service, which uses Serf queries in this wire format."""
 
 STATE_BYTES_MAX: Final = 1024 * 1024
-"""Bytes of Serf's state at the end of an exchange; a longer one is not read."""
+"""Maximum size in bytes of Serf's state at the end of a push/pull. Larger state is skipped."""
 
 
 class SerfCodec(MemberlistCodec):
-    """Speaks as a Serf agent does."""
+    """The :class:`~trio_gossip.codec.Codec` for clusters of Serf agents."""
 
     traits: ClassVar[Traits] = attrs.evolve(
         MemberlistCodec.traits,
@@ -34,19 +40,19 @@ class SerfCodec(MemberlistCodec):
     )
 
     def encode(self, message: Message) -> bytes:
-        """See :class:`MemberlistCodec`."""
+        """Encode a message. A service update becomes a memberlist user message."""
         if isinstance(message, ServiceNews):
             return bytes((USER,)) + message.payload
         return super().encode(message)
 
     def unpack_untrusted(self, data: bytes) -> list[Message]:
-        """See :class:`~trio_gossip.codec._base.Codec`."""
+        """Decode a packet, and turn its user messages into updates for the Serf service."""
         return [
             ServiceNews(SERF_SERVICE, each.payload) if type(each) is UserMessage else each
             for each in super().unpack_untrusted(data)
         ]
 
     def stream_decoder(self, *, accepted: bool) -> StreamReader:
-        """See :class:`~trio_gossip.codec._base.Codec`."""
+        """Return a new stream decoder that keeps Serf's push/pull state."""
         del accepted
         return StreamReader(self._name, state_max=STATE_BYTES_MAX)

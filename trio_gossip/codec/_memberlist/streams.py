@@ -1,4 +1,9 @@
-"""Streams: one message in each direction, and the end."""
+"""Translation between memberlist's stream protocol and the engine's frames.
+
+A memberlist stream carries one message in each direction, and is then closed. A message has no
+length prefix and may be compressed, so it is parsed incrementally. Memory per stream and
+decompression work per engine turn are both bounded.
+"""
 
 from __future__ import annotations
 
@@ -33,25 +38,30 @@ PING, ACK, SYNC, USER, COMPRESSED, ERROR = 0, 2, 6, 8, 9, 13
 ENCRYPTED, LABELLED = 10, 244
 
 EXPANDED_MAX: Final = 32 * 1024 * 1024
-"""Bytes that a compressed stream may stand for; one that stands for more is refused. They are
-expanded as they come, and never held together. Application state that is skipped does not
-count, as it is not expanded."""
+"""Maximum decompressed size of a stream in bytes; a stream that expands to more is refused. Data is
+decompressed as it arrives, and is never held in memory as a whole. Skipped application state does
+not count, because it is not decompressed.
+"""
 
 SLICE_BYTES: Final = 16 * 1024
-"""So much is expanded in one turn: a few bytes may stand for millions."""
+"""Number of bytes that are decompressed in one engine turn. A few input bytes can expand to
+millions.
+"""
 
 VALUE_BYTES_MAX: Final = 128 * 1024
-"""Bytes of one value, a member mostly; a stream with a longer one is refused. So much is held of a
-stream at most, and as much again of what it stands for."""
+"""Size in bytes of the largest MessagePack value, usually a member's record, that a stream is sure
+to accept. A stream's buffer holds at most twice this amount, and a compressed stream has a second
+such buffer for its decompressed data. A stream that overflows a buffer is refused.
+"""
 
 NODES_MAX: Final = 2**20
-"""Most records that a header may announce."""
+"""Maximum number of records that a push/pull header may announce."""
 
 SLICE: Final = 128
-"""Records in a frame for the engine."""
+"""Number of records in each frame that is passed to the engine."""
 
 _LENGTH_BYTES: Final = {0xC4: 1, 0xC5: 2, 0xC6: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4}
-"""By the first byte of a text, or of bytes: how many follow that tell its length."""
+"""Size of the length field of a MessagePack string or binary value, by the value's first byte."""
 
 Value = TypeVar("Value")
 
@@ -83,36 +93,39 @@ _WRITERS: Final[dict[type, Callable[[Any], bytes]]] = {
     Refusal: lambda f: _map(ERROR, Error=f.text),
     MessageOpen: lambda f: _map(USER, UserMsgLen=f.size),
     MessageChunk: lambda f: f.data,
-    MessageAck: lambda _: b"",  # the end of the stream says it
+    MessageAck: lambda _: b"",  # Closing the stream is the acknowledgement.
 }
 
 
 def write_frame(frame: Frame) -> bytes:
-    """The bytes of one frame; none where the wire has no word for it."""
+    """Encode a frame. The result is empty for a frame that has no equivalent in memberlist."""
     return _WRITERS[type(frame)](frame)
 
 
 class Need(Enum):
-    """What a reader cannot go on without."""
+    """The resource that a reader needs before it can continue."""
 
     BYTES = auto()
     TURN = auto()
-    """Another turn of the engine: it has done enough in this one."""
+    """Another engine turn, because the reader has used up its share of the current turn."""
 
 
 Steps: TypeAlias = "Generator[Frame | Need, None, None]"
 
 
 class StreamReader:
-    """Reads one direction of one stream.
+    """An incremental decoder for one direction of a memberlist stream.
 
     Args:
-        name: of this member; a message that names nobody is meant for it.
-        is_expanded: these bytes were compressed, and no part of them can be so again.
-        state_max: bytes of the program's own state that are kept; a longer one is passed over.
+        name: The local member's name, which is assumed as the target of a message that names none.
+        is_expanded: Whether the input is the result of decompression. Nested compression is then
+            rejected.
+        state_max: The maximum size in bytes of the application state to keep. Larger state is
+            skipped.
 
     Attributes:
-        is_behind: what has come is not read to its end: feed it again, if only with nothing.
+        is_behind: Whether unprocessed input remains. If so, call :meth:`feed_untrusted` again, with
+            empty data if nothing new has arrived.
     """
 
     def __init__(self, name: str, *, is_expanded: bool = False, state_max: int = 0) -> None:
@@ -124,16 +137,17 @@ class StreamReader:
         self._steps = self._start()
         self.is_behind = False
         self._withheld_end: SyncEnd | None = None
-        """Set when only unwanted state remains. The reader of the compressed bytes then drops the
-        rest of them and yields this frame."""
+        """The final frame, set when only state that will be skipped remains. The outer reader then
+        discards the remaining compressed bytes, and yields this frame.
+        """
 
     @property
     def buffered(self) -> int:
-        """See :class:`~trio_gossip.codec._base.StreamDecoder`."""
+        """Return the number of bytes that are buffered and not yet parsed."""
         return self._fed - self._unpacker.tell()
 
     def feed_untrusted(self, data: bytes) -> list[Frame]:
-        """See :class:`~trio_gossip.codec._base.StreamDecoder`."""
+        """Consume the next bytes of the stream, and return the frames that they complete."""
         frames: list[Frame] = []
         self.is_behind = False
         try:
@@ -155,7 +169,7 @@ class StreamReader:
                 raise
             raise DecodeError("msgpack") from None
 
-    # Each of these yields frames, and what it cannot go on without.
+    # The generators below yield frames, or a Need when they cannot continue.
 
     def _start(self) -> Steps:
         kind = (yield from self._bytes(1))[0]
@@ -185,11 +199,11 @@ class StreamReader:
             yield Refusal(RefusalReason.UNKNOWN, ascii(text)[1:-1][:200])
         else:
             raise DecodeError("unknown_frame")
-        while True:  # nothing follows that would be for us
+        while True:  # Anything after the message is ignored.
             yield Need.BYTES
 
     def _bytes(self, size: int) -> Generator[Need, None, bytes]:
-        """So many bytes between values."""
+        """Read ``size`` raw bytes that are not part of a MessagePack value."""
         data = bytearray()
         while len(data) < size:
             chunk = self._unpacker.read_bytes(size - len(data))
@@ -199,7 +213,7 @@ class StreamReader:
         return bytes(data)
 
     def _skip(self, size: int) -> Generator[Need, None, None]:
-        """Drop so many bytes as they arrive."""
+        """Discard ``size`` bytes as they arrive."""
         while size:
             chunk = self._unpacker.read_bytes(min(size, SLICE_BYTES))
             size -= len(chunk)
@@ -207,7 +221,7 @@ class StreamReader:
                 yield Need.BYTES
 
     def _next(self, read: Callable[[], Value]) -> Generator[Need, None, Value]:
-        """What ``read`` gives, once all of it is there."""
+        """Return the result of ``read``, retrying until enough input has arrived."""
         while True:
             try:
                 return read()
@@ -218,7 +232,7 @@ class StreamReader:
         return fields.as_map((yield from self._next(self._unpacker.unpack)))
 
     def _read_compressed(self) -> Steps:
-        """A map with the algorithm, and then the compressed bytes."""
+        """Read a compressed message: a map with the algorithm, followed by the compressed bytes."""
         for _ in range((yield from self._next(self._unpacker.read_map_header))):
             name = yield from self._next(self._unpacker.unpack)
             if name == b"Buf":
@@ -240,7 +254,7 @@ class StreamReader:
             if plain:
                 yield from reader.feed_untrusted(plain)
                 if reader._withheld_end is not None:
-                    # Closing before the peer has written everything would make it log an error.
+                    # Closing before the peer has finished writing would make the peer log an error.
                     yield from self._skip(left)
                     yield reader._withheld_end
                     break
@@ -248,7 +262,7 @@ class StreamReader:
             elif expander.has_ended:
                 break
             elif not left:
-                raise DecodeError("compression")  # it has no end
+                raise DecodeError("compression")  # The end code is missing.
             elif chunk := self._unpacker.read_bytes(min(left, SLICE_BYTES)):
                 left -= len(chunk)
                 expander.feed(chunk)
@@ -258,7 +272,7 @@ class StreamReader:
             yield Need.BYTES
 
     def _read_length(self) -> Generator[Need, None, int]:
-        """The head of a value that is text or bytes."""
+        """Read the head of a MessagePack string or binary value, and return the value's length."""
         head = (yield from self._bytes(1))[0]
         if head >> 5 == 0b101:
             return head & 31
@@ -275,7 +289,9 @@ class StreamReader:
         count = 0
         unpack = self._unpacker.unpack
         while left:
-            try:  # not by _map: a generator for each of thousands takes longer than to read it
+            # Avoid _map here: creating a generator for each of thousands of records takes longer
+            # than decoding the record.
+            try:
                 value = unpack()
             except OutOfData:
                 yield Need.BYTES
@@ -285,7 +301,7 @@ class StreamReader:
             try:
                 records.append(_read_record(mapping))
             except DecodeError:
-                continue  # one that nobody can use; the others are good
+                continue  # Skip an invalid record; the others are still usable.
             if len(records) == SLICE:
                 count += SLICE
                 yield SyncMembers(records)

@@ -1,1 +1,1 @@
-"""The native wire: CBOR arrays in datagrams and in frames."""
+"""The native wire format: CBOR arrays in datagrams and in length-prefixed stream frames."""

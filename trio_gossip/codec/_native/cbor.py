@@ -1,8 +1,9 @@
-"""CBOR from strangers: flat arrays, no tags, no maps, no byte left over.
+"""Restricted CBOR decoding for untrusted input: flat arrays, with no tags, maps or trailing bytes.
 
-``cbor2`` decodes everything that RFC 8949 allows, and a good part of that is a weapon: a
-regular-expression tag costs 300 ms for one packet, shared references build cycles, big
-numbers collide in hashes on purpose. This door lets numbers, text, bytes and arrays pass.
+``cbor2`` decodes everything that RFC 8949 allows, and much of that can be abused. A
+regular-expression tag costs 300 ms for a single packet, shared references build cycles, and big
+integers can be chosen so that their hashes collide. This module accepts only arrays of scalar
+values, whose types the caller then validates.
 """
 
 from __future__ import annotations
@@ -18,12 +19,13 @@ _TAGS_WITH_DECODERS: Final = (
     *(0, 1, 2, 3, 4, 5, 25, 28, 29, 30, 35, 36, 37, 52, 54, 100),
     *(256, 258, 260, 261, 1004, 43000, 55799),
 )
-"""Tags that cbor2 6.3 decodes by itself. ``tag_hook`` sees only the others, so each of these
-is overridden; a test runs through all tags, should a later cbor2 learn a new one."""
+"""Tags that cbor2 6.3 decodes natively. ``tag_hook`` is not called for these tags, so each decoder
+is overridden. A test tries all tags, in case a later cbor2 adds a decoder.
+"""
 
 
 class _TagError(ValueError):
-    """A tag of any kind was met."""
+    """The input contains a CBOR tag."""
 
 
 def _refuse(*_: object) -> NoReturn:
@@ -34,11 +36,12 @@ _REFUSALS: Final[dict[int, Any]] = dict.fromkeys(_TAGS_WITH_DECODERS, _refuse)
 
 
 def load_short_array(data: bytes, start: int) -> list[Any] | None:
-    """Decode one array that fills ``data`` from ``start`` and has nothing but the plainest items.
+    """Decode a short array of simple items that extends from ``start`` to the end of ``data``.
 
-    Most packets are a single ping or ack: numbers, names and a few bytes. To set up cbor2 and its
-    guards for them costs three times what this does. It takes no decision of its own: where it
-    meets anything else it returns None, and :func:`load_arrays_untrusted` says what that is.
+    This is a fast path. Most packets hold a single ping or ack, which consists of integers, names
+    and a few bytes. Setting up cbor2 and its guards for such a packet takes three times as long as
+    this function. The function never rejects input: it returns None for anything else, and
+    :func:`load_arrays_untrusted` then decodes or rejects the data.
     """
     items: list[Any] = []
     at = start + 1
@@ -72,22 +75,24 @@ def load_short_array(data: bytes, start: int) -> list[Any] | None:
 
 
 def load_arrays_untrusted(data: bytes, start: int, count: int) -> list[list[Any]]:
-    """Decode ``count`` short, flat arrays that fill ``data`` from ``start`` to its end.
+    """Decode ``count`` short, flat arrays that extend from ``start`` to the end of ``data``.
 
-    Each head is looked at before cbor2 sees the array: 1 to 23 items, none of them an array or a
-    map. So a packet makes no more objects than its number of messages allows: cbor2 alone is
-    busy for 8 ms with 65,000 empty arrays or simple values.
+    The head of each array is checked before cbor2 sees it. An array must have 1 to 23 items, and
+    must not contain arrays or maps with items of their own. So the number of messages bounds the
+    number of objects that a packet can create. Without this check, cbor2 spends 8 ms on 65,000
+    empty arrays or simple values.
 
     Raises:
-        DecodeError: with reason ``"cbor"``, ``"shape"`` or ``"trailing"``; nothing else.
+        DecodeError: With the reason ``"cbor"``, ``"shape"`` or ``"trailing"``. No other exception
+            is raised.
     """
     stream = BytesIO(data)
     stream.seek(start)
     arrays: list[list[Any]] = []
     try:
-        # A fresh decoder for each packet: a reused one has leaked values between inputs before
-        # (CVE-2025-68131). What it could carry from one array of a packet to the next are
-        # shared references, and their tags are refused.
+        # Use a new decoder for each packet: reused decoders have leaked values between inputs
+        # (CVE-2025-68131). Within a packet, only shared references could carry over from one array
+        # to the next, and their tags are rejected.
         decode = CBORDecoder(
             stream,
             max_depth=1,

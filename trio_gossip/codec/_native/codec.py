@@ -1,7 +1,11 @@
-"""The native wire, version 1: CBOR arrays in datagrams and in length-prefixed frames.
+"""The codec for version 1 of the native wire format: CBOR arrays in datagrams and stream frames.
 
-A packet is ``[version, message, ...]``, a message ``[code, field, ...]``. A frame is four bytes
-of length, big-endian, and ``[version, code, field, ...]``. ``docs/wire`` shows every byte.
+A packet is ``[version, message, ...]``, and a message is ``[code, field, ...]``. A frame is a
+four-byte big-endian length followed by ``[version, code, field, ...]``. ``docs/wire.rst`` specifies
+the format.
+
+A malformed message invalidates its whole packet. A message with an unknown code is skipped, so that
+new message types can be added without changing the version.
 """
 
 from __future__ import annotations
@@ -64,29 +68,34 @@ from trio_gossip.codec.messages import (
 )
 
 PARTS_MAX: Final = 127
-"""Messages in a packet; with the version, the array has a head of at most two bytes. Further ones
-go with the next packet, and a peer's packet with more is dropped."""
+"""Maximum number of messages in a packet, chosen so that the array's head takes at most two bytes.
+Further messages go in the next packet, and an incoming packet with more messages is dropped.
+"""
 
 PACKET_BYTES_MAX: Final = 65507
-"""Largest payload of a UDP datagram over IPv4. A longer packet is dropped."""
+"""Maximum payload of a UDP datagram over IPv4, in bytes. A larger packet is dropped."""
 
 CHUNK_BYTES: Final = 64 * 1024
-"""Bytes of a reliable message in one frame; small beside the longest frame, so that a slow
-link shows progress often."""
+"""Number of bytes of a reliable message in each frame. It is small compared with the maximum frame
+size, so that a slow link shows progress often.
+"""
 
 CLAIMS_KEPT: Final = 4096
-"""Alive claims that a process remembers as they were read, shared by all its engines. Beyond it the
-least used is read again."""
+"""Maximum number of decoded alive messages in the cache that all engines of a process share. The
+least recently used message is evicted, and decoded again when needed.
+"""
 
 _URGENT_CODES: Final = 4
-"""Codes below this one are of pings, indirect pings, acks and nacks."""
+"""Number of message codes, counting from 0, that belong to probes: ping, indirect ping, ack and
+nack.
+"""
 
 _SHORT_HEAD_PARTS: Final = 22
-"""With more messages than this the array head takes two bytes instead of one."""
+"""Largest number of messages for which the packet's array head takes one byte rather than two."""
 
 
 class PacketRoom:
-    """Byte-exact account of one packet."""
+    """The exact space remaining in a native packet."""
 
     __slots__ = ("count", "free")
 
@@ -95,7 +104,7 @@ class PacketRoom:
         self.count = 0
 
     def take(self, size: int) -> bool:
-        """Reserve ``size`` bytes; False when they do not fit."""
+        """Reserve ``size`` bytes for a message, and return whether the message fits."""
         cost = size + 1 if self.count == _SHORT_HEAD_PARTS else size
         if cost > self.free or self.count == PARTS_MAX:
             return False
@@ -106,40 +115,42 @@ class PacketRoom:
 
 @exported_from("trio_gossip.codec")
 class NativeCodec:
-    """The :class:`~trio_gossip.codec._base.Codec` of the native wire.
+    """The :class:`~trio_gossip.codec.Codec` for the native wire format.
 
     Args:
-        cluster: the name of the cluster. Each packet says then which one it belongs to, and those
-            of clusters with other names are refused.
+        cluster: The name of the cluster. If it is not empty, each packet carries a cluster id
+            derived from the name, and packets from clusters with other names are rejected.
     """
 
     def __init__(self, cluster: str = "") -> None:
         self.belong(fields.cluster_mark(cluster))
 
     def belong(self, cluster: bytes) -> None:
-        """Say from now on that packets are of the cluster with this mark."""
+        """Set the cluster id that outgoing packets carry and incoming packets are checked
+        against.
+        """
         self._cluster = cluster
         self._mark = self.encode(Belongs(cluster)) if any(cluster) else b""
 
     def encode(self, message: Message) -> bytes:
-        """Encode one message."""
+        """Encode a message."""
         return _ENCODERS[type(message)](message)
 
     def room(self, packet_limit: int) -> PacketRoom:
-        """The space of an empty packet."""
+        """Return the space in an empty packet, after reserving room for the cluster id."""
         room = PacketRoom(packet_limit)
         if self._mark:
             room.take(len(self._mark))
         return room
 
     def pack(self, parts: Sequence[bytes]) -> bytes:
-        """Join encoded messages."""
+        """Combine encoded messages into a packet, and append the cluster id if there is one."""
         if self._mark:
             parts = (*parts, self._mark)
         return _PACKET_HEADS[len(parts)] + b"".join(parts)
 
     def unpack_untrusted(self, data: bytes) -> list[Message]:
-        """Split and check a packet."""
+        """Decode and validate a packet, and return its messages."""
         if len(data) > PACKET_BYTES_MAX:
             raise DecodeError("oversized")
         count, start = _packet_count(data)
@@ -163,32 +174,33 @@ class NativeCodec:
         return messages
 
     def is_urgent(self, data: bytes) -> bool:
-        """Whether the first message is a ping or an answer: after the head of the packet, the
-        version and the head of the message comes its code.
+        """Return whether the packet's first message is a ping, indirect ping, ack or nack.
+
+        The message's code follows the packet's head, the version and the message's head.
         """
         at = 4 if data[:1] == b"\x98" else 3
         return len(data) > at and data[at] < _URGENT_CODES and data[at - 2] == WIRE_VERSION
 
     def encode_frame(self, frame: Frame) -> bytes:
-        """Encode one frame with its length."""
+        """Encode a frame with its length prefix."""
         body = dumps([WIRE_VERSION, frame.code, *FRAME_CODERS[frame.code][1](frame)])
         return frame_header(len(body)) + body
 
     @property
     def chunk_bytes(self) -> int:
-        """Bytes of a reliable message in one frame."""
+        """Return the number of bytes of a reliable message that are sent in each frame."""
         return CHUNK_BYTES
 
     def stream_decoder(self, *, accepted: bool) -> FrameDecoder:
-        """A fresh decoder; this wire is the same in both directions."""
+        """Return a new frame decoder. The format is the same in both directions of a stream."""
         return FrameDecoder()
 
 
 def _packet_count(data: bytes) -> tuple[int, int]:
-    """How many messages a packet says it has, and where the first one starts.
+    """Return the number of messages that a packet declares, and the offset of the first message.
 
     Raises:
-        DecodeError: its head is not that of a packet of this version.
+        DecodeError: The packet's head is malformed, or has another version.
     """
     if len(data) < 3:
         raise DecodeError("cbor")
@@ -211,7 +223,8 @@ def _decode_message(item: list[Any]) -> Message:
     if code >= len(_DECODERS):
         if code == Belongs.code and len(item) == 2:
             return Belongs(fields.data(item[1], 4))
-        return Unknown(code)  # a later version's message; the rest of the packet is good
+        # Skip an unsupported message type; the rest of the packet is still valid.
+        return Unknown(code)
     lengths, decode = _DECODERS[code]
     if len(item) not in lengths:
         raise DecodeError("shape")
@@ -253,8 +266,10 @@ def _indirect_ping(f: list[Any]) -> IndirectPing:
 
 @lru_cache(maxsize=CLAIMS_KEPT, typed=True)
 def _alive(*f: Any) -> Alive:
-    """Everybody tells everybody, so that most of these have come before. They are shared, so
-    nobody may change one. ``typed``, since true is no incarnation, but equals 1.
+    """Decode an alive message, with a cache because gossip delivers most of them repeatedly.
+
+    The results are shared, so they must not be modified. The cache is ``typed`` because ``True``
+    equals 1 but is not a valid incarnation.
     """
     return Alive(
         fields.incarnation(f[1]),
@@ -269,7 +284,8 @@ def _alive(*f: Any) -> Alive:
 def _cached_alive(f: list[Any]) -> Alive:
     try:
         return _alive(*f)
-    except TypeError as error:  # an empty array passes as an item, and cannot be looked up
+    except TypeError as error:
+        # An empty array passes the CBOR checks as an item, but is not hashable.
         raise DecodeError("field") from error
 
 
@@ -330,7 +346,7 @@ def _bucket_wants(f: list[Any]) -> BucketWants:
 
 
 def _items(value: object, size: int) -> bytes:
-    """Items of ``size`` bytes, one after another."""
+    """Validate a byte string that is a concatenation of ``size``-byte items."""
     items = fields.data(value, PACKET_BYTES_MAX)
     if len(items) % size:
         raise DecodeError("field")
@@ -355,8 +371,9 @@ _DECODERS: Final[tuple[tuple[tuple[int, ...], Callable[[list[Any]], Message]], .
     ((3,), lambda f: ServiceNews(fields.uint8(f[1]), fields.data(f[2], PACKET_BYTES_MAX))),
     ((5,), _announce),
 )
-"""By wire code: how many items the array may have and its decoder. A table and not ``match``,
-which costs four times as much for the last of ten."""
+"""The allowed array lengths and the decoder of each message, indexed by wire code. A ``match``
+statement would take four times as long to reach the last of ten cases.
+"""
 
 
 def _optional(address: Any) -> bytes | str | None:
@@ -372,7 +389,7 @@ def _pack_suspect(m: Suspect) -> bytes:
 
 
 def _omit_if_empty(summary: bytes) -> tuple[bytes, ...]:
-    """A last field that is left out when it is empty."""
+    """Return an optional trailing field as a tuple, which is empty if the field is empty."""
     return (summary,) if summary else ()
 
 

@@ -1,7 +1,8 @@
-"""Shortcuts for the commonest packets: the ping and ack of a cluster at rest, and service news.
+"""Fast paths for the most common packets: pings and acks in a stable cluster, and service updates.
 
-What is not just so is left to the general way, which takes three times as long, and which alone
-says what is wrong with a message.
+These functions read and write the same bytes as the general codec, which takes three times as long.
+They return None for anything that does not have exactly the expected layout. Only the general codec
+decides that a message is malformed.
 """
 
 from __future__ import annotations
@@ -16,31 +17,34 @@ from trio_gossip.codec._native.summary import EQUAL, SUMMARY_BYTES
 from trio_gossip.codec.messages import Ack, Message, Ping, ServiceNews
 
 _ACK: Final = b"\x84\x02\x1a"
-"""Four items: the code, a number of 32 bits, ..."""
+"""Start of an ack: an array of four items, the code, and the head of a 32-bit sequence number."""
 _ACK_TAIL: Final = b"\x40\x41" + EQUAL
-"""... no payload, and a summary of one byte."""
+"""End of an ack: an empty payload, and the one-byte summary that means "equal"."""
 _PING: Final = b"\x86\x00\x1a"
-"""Six items: the code, a number of 32 bits, two names, ..."""
+"""Start of a ping: an array of six items, the code, and the head of a 32-bit sequence number."""
 _PING_TAIL: Final = b"\xf6\x48"
-"""... no other address, and a summary of eight bytes."""
+"""Bytes after a ping's two names: a null reply address, and the head of an eight-byte summary."""
 _START: Final = Struct("!3sI")
-"""How both begin: three bytes as above, and the number."""
+"""Layout of the start of a ping or an ack: the three bytes above, then the sequence number."""
 _SMALLEST_UINT32: Final = 2**16
-"""CBOR writes smaller numbers in fewer bytes."""
+"""Smallest integer that CBOR encodes in 32 bits."""
 _UPDATE: Final = Struct("!HBBB")
-"""How service news begins: the array's head with the code, the service, and the payload's head."""
+"""Layout of the start of a service update: the array's head with the code, the service, and the
+payload's two-byte head.
+"""
 _UPDATE_HEAD: Final = 0x8300 | ServiceNews.code
-"""Three items, of which the first is the code."""
+"""The head of an array of three items, followed by the code."""
 
 NAMES_KEPT: Final = 4096
-"""Names that a process remembers as they were written into pings, shared by all its engines. Beyond
-it the least used is written again."""
+"""Maximum number of encoded member names in the cache for pings, which all engines of a process
+share. The least recently used name is evicted, and encoded again when needed.
+"""
 
 _text: Final = lru_cache(maxsize=NAMES_KEPT)(dumps)
 
 
 def read_probe(data: bytes, start: int) -> Ping | Ack | None:
-    """Read the one message that fills ``data`` from ``start``; None if it is another one."""
+    """Decode a typical ping or ack that fills ``data`` from ``start``, or return None."""
     rest = data[start + 7 :]
     if not rest:
         return None
@@ -48,7 +52,8 @@ def read_probe(data: bytes, start: int) -> Ping | Ack | None:
     if head == _ACK and rest == _ACK_TAIL:
         return Ack(number, b"", EQUAL)
     if head == _PING and rest[-10:-8] == _PING_TAIL:
-        # The byte before a short text is 0x60 and its length: a letter itself.
+        # The head of a short text string is 0x60 plus its length, which is itself a printable
+        # character. So both names and their heads can be checked together.
         names = rest[:-10].decode("latin-1")
         if names and names.isascii() and names.isprintable():
             size = rest[0] - 0x60
@@ -59,9 +64,10 @@ def read_probe(data: bytes, start: int) -> Ping | Ack | None:
 
 
 def read_updates(data: bytes, start: int, count: int) -> list[Message] | None:
-    """Read ``count`` messages of service news that fill ``data`` from ``start``.
+    """Decode ``count`` service updates that fill ``data`` from ``start``.
 
-    Return None if there is anything else, or a payload that is not 24 to 255 bytes long.
+    Return None if the packet holds anything else, or a payload without a one-byte length field (the
+    shortest encoding for 24 to 255 bytes).
     """
     messages: list[Message] = []
     unpack, last = _UPDATE.unpack_from, len(data) - _UPDATE.size
@@ -69,7 +75,8 @@ def read_updates(data: bytes, start: int, count: int) -> list[Message] | None:
         if start > last:
             return None
         head, service, kind, size = unpack(data, start)
-        # CBOR writes a number below 24 as itself; 0x58 is a byte string with a one-byte length.
+        # CBOR encodes an integer below 24 as itself; 0x58 starts a byte string with a one-byte
+        # length.
         if head != _UPDATE_HEAD or service >= 24 or kind != 0x58:
             return None
         start += 5 + size
@@ -78,7 +85,7 @@ def read_updates(data: bytes, start: int, count: int) -> list[Message] | None:
 
 
 def write_update(update: ServiceNews) -> bytes | None:
-    """Encode news that :func:`read_news` can read; return None for any other."""
+    """Encode a service update that :func:`read_updates` can decode, or return None."""
     size = len(update.payload)
     if not (0 <= update.service < 24 <= size < 256):
         return None
@@ -86,14 +93,14 @@ def write_update(update: ServiceNews) -> bytes | None:
 
 
 def write_ack(ack: Ack) -> bytes | None:
-    """The bytes of an ack that says the same; None for another one."""
+    """Encode an ack whose summary is ``EQUAL`` and that has no payload, or return None."""
     if ack.summary != EQUAL or ack.payload or not _SMALLEST_UINT32 <= ack.sequence < 2**32:
         return None
     return _START.pack(_ACK, ack.sequence) + _ACK_TAIL
 
 
 def write_ping(ping: Ping) -> bytes | None:
-    """The bytes of a ping with a summary and no other address; None for another one."""
+    """Encode a ping that has a summary and no reply address, or return None."""
     if (
         len(ping.summary) != SUMMARY_BYTES
         or ping.reply_to

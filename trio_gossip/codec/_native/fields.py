@@ -1,6 +1,8 @@
-"""Checks of single decoded fields. Each returns the value or raises ``DecodeError("field")``.
+"""Validation and encoding of individual fields in the native wire format.
 
-``type(x) is int`` and not ``isinstance``: CBOR has true and false, and a bool is an int.
+Each validator returns the value or raises ``DecodeError("field")``. Validators use
+``type(x) is int`` rather than ``isinstance``, because CBOR has booleans and ``bool`` is a subclass
+of ``int``.
 """
 
 from __future__ import annotations
@@ -18,9 +20,13 @@ from trio_gossip.codec._base import DecodeError
 
 _LIFE: Final = re.compile(r"~([0-9a-f]{13})\Z").search
 _UINT32_MAX: Final = 2**32 - 1
-"""Largest number of a question, a count or a reason. What comes with a larger one is dropped."""
+"""Maximum value of a sequence number, a count or a refusal reason. A packet or frame with a larger
+value is dropped.
+"""
 _UINT64_MAX: Final = 2**64 - 1
-"""Largest number of a change of keys. A request with a larger one is refused."""
+"""Maximum value of a 64-bit field, such as the number of a call or of a keyring change. A message
+with a larger value is rejected.
+"""
 
 
 def _reject() -> NoReturn:
@@ -28,35 +34,38 @@ def _reject() -> NoReturn:
 
 
 def uint8(value: object) -> int:
-    """A number that fits 8 bits."""
+    """Validate an unsigned 8-bit integer."""
     if type(value) is not int or not 0 <= value <= 255:
         _reject()
     return value
 
 
 def uint32(value: object) -> int:
-    """A number that fits 32 bits."""
+    """Validate an unsigned 32-bit integer."""
     if type(value) is not int or not 0 <= value <= _UINT32_MAX:
         _reject()
     return value
 
 
 def uint64(value: object) -> int:
-    """A number that fits 64 bits."""
+    """Validate an unsigned 64-bit integer."""
     if type(value) is not int or not 0 <= value <= _UINT64_MAX:
         _reject()
     return value
 
 
 def incarnation(value: object) -> int:
-    """1 to 2**62. Zero is refused: in memberlist it makes records that nobody can see."""
+    """Validate an incarnation, from 1 to 2**62.
+
+    Zero is rejected because in memberlist it creates entries that are invisible.
+    """
     if type(value) is not int or not 1 <= value <= INCARNATION_MAX:
         _reject()
     return value
 
 
 def name(value: object) -> str:
-    """A member's name: 1 to 255 bytes of printable text."""
+    """Validate a member name: printable text of 1 to 255 bytes."""
     if type(value) is not str or not 0 < len(value) <= NAME_BYTES_MAX or not value.isprintable():
         _reject()
     if not value.isascii() and len(value.encode()) > NAME_BYTES_MAX:
@@ -65,68 +74,73 @@ def name(value: object) -> str:
 
 
 def cluster_mark(name: str) -> bytes:
-    """What stands for the name of a cluster on the wire: four bytes, all zero where it has none."""
+    """Return the four-byte cluster id for a cluster name, or zeros if the name is empty."""
     if not name:
         return bytes(4)
     return blake2b(name.encode(), digest_size=4, key=b"trio-gossip cluster 1").digest()
 
 
 def are_other_clusters(one: bytes, other: bytes) -> bool:
-    """True for the marks of two clusters that both have a name, and not the same."""
+    """Return whether two cluster ids belong to named clusters with different names."""
     return any(one) and any(other) and one != other
 
 
 def voucher_and_life(value: object) -> tuple[str, int]:
-    """The name of a voucher, or the empty text, and a life, as :func:`pack_voucher` writes them."""
+    """Decode the output of :func:`pack_voucher` into the voucher's name and the ``life``.
+
+    The name is empty if there is no voucher, and ``life`` is 0 if it is not known.
+    """
     text = "" if value == "" else name(value)
     found = _LIFE(text)
     return (text, 0) if found is None else (text[: found.start()], int(found[1], 16))
 
 
 def pack_voucher(voucher: str, life: int) -> str:
-    """A voucher's name and a life in one text. Older members take it for the name of a voucher that
-    nobody knows, which is as good as none, and pass it on as it is. Beside a name that leaves no
-    room, the life is not told.
+    """Encode a voucher's name and the member's ``life`` in a single text field.
+
+    A peer that does not support ``life`` reads the text as the name of an unknown voucher, which
+    has the same effect as no voucher, and gossips it unchanged. ``life`` is omitted if the
+    voucher's name leaves no room for it.
     """
     both = f"{voucher}~{life:013x}"
     return both if life and len(both.encode()) <= NAME_BYTES_MAX else voucher
 
 
 def text(value: object, limit: int) -> str:
-    """Printable text of at most ``limit`` characters."""
+    """Validate printable text of at most ``limit`` characters."""
     if type(value) is not str or len(value) > limit or not value.isprintable():
         _reject()
     return value
 
 
 def data(value: object, limit: int) -> bytes:
-    """At most ``limit`` bytes."""
+    """Validate a byte string of at most ``limit`` bytes."""
     if type(value) is not bytes or len(value) > limit:
         _reject()
     return value
 
 
 def meta(value: object) -> bytes:
-    """A member's metadata."""
+    """Validate a member's metadata."""
     return data(value, META_BYTES_MAX)
 
 
 def versions(value: object) -> bytes:
-    """Six version bytes; the range of protocol versions must make sense."""
+    """Validate the six version bytes, whose protocol range must be non-empty and start above 0."""
     if type(value) is not bytes or len(value) != 6 or not 0 < value[0] <= value[1]:
         _reject()
     return _shared_versions(value)
 
 
 def flag(value: object) -> bool:
-    """True or false."""
+    """Validate a boolean."""
     if type(value) is not bool:
         _reject()
     return value
 
 
 def address(value: object) -> Address:
-    """An address as :func:`pack_address` writes it."""
+    """Decode and validate an address in the format of :func:`pack_address`."""
     if (type(value) is not bytes and type(value) is not str) or len(value) > HOST_BYTES_MAX + 6:
         _reject()
     found = _unpack_address(value)
@@ -136,19 +150,21 @@ def address(value: object) -> Address:
 
 
 def optional_address(value: object) -> Address | None:
-    """An address or null."""
+    """Decode and validate an address that may be null."""
     return None if value is None else address(value)
 
 
 @lru_cache(maxsize=256)
 def _shared_versions(value: bytes) -> bytes:
-    """One object for equal version bytes: a thousand members have two or three kinds."""
+    """Intern version bytes: a thousand members typically have two or three distinct values."""
     return value
 
 
 @lru_cache(maxsize=ADDRESSES_KEPT)
 def pack_address(value: Address) -> bytes | str:
-    """4 or 16 raw bytes and two of port for IP literals; ``host:port`` for other hosts."""
+    """Encode an address: 4 or 16 bytes plus a two-byte port for an IP address, else
+    ``host:port``.
+    """
     try:
         raw = ipaddress.ip_address(value.host)
     except ValueError:
@@ -161,7 +177,7 @@ _groups: Final = Struct(">8H2x").unpack
 
 
 def _ipv6_text(value: bytes) -> str:
-    """What ``str(IPv6Address(value[:16]))`` says, in a tenth of the time (RFC 5952)."""
+    """Return ``str(IPv6Address(value[:16]))`` (RFC 5952), in a tenth of the time."""
     numbers = _groups(value)
     text = "%x:%x:%x:%x:%x:%x:%x:%x" % numbers  # noqa: UP031 - half the time of format()
     if numbers.count(0) < 2:
@@ -196,9 +212,10 @@ def _unpack_address(value: bytes | str) -> Address | None:
         return None
     if ":" in host or not host.isprintable() or len(host.encode()) > HOST_BYTES_MAX:
         return None
-    # A host without a colon has one spelling only: ipaddress takes no other one of IPv4.
+    # A host without a colon needs no normalisation: ipaddress accepts only one spelling of each
+    # IPv4 address.
     if " " in host or not 1 <= int(digits) <= 65535:
         return None
     if host.replace(".", "").isdigit() and host.count(".") != 3:
-        return None  # "127.1" and "0" are addresses to a resolver
+        return None  # A resolver would treat "127.1" and "0" as IP addresses.
     return Address(host, int(digits))

@@ -1,7 +1,8 @@
-"""Recognises what other nodes have sealed, so that a plain one can say what is wrong.
+"""Detection of encrypted traffic, so that a member without keys can report the mismatch.
 
-It opens nothing, and what it says is believed for nothing but a counter and a line in the log:
-these are first bytes, which anybody can send. Nothing well-formed on our wire begins with them.
+Nothing is decrypted. The checks look only at the first bytes, which anyone can forge, so the result
+is used only for a counter and a log line. No well-formed native packet or frame starts with these
+bytes.
 """
 
 from __future__ import annotations
@@ -9,30 +10,33 @@ from __future__ import annotations
 from typing import Final
 
 _NATIVE_PACKETS: Final = range(0xE1, 0xE6)
-"""First bytes of sealed packets in the native format, the notice that a peer encrypts among
-them."""
+"""First bytes of encrypted packets in the native format, including the notice that a peer requires
+encryption.
+"""
 
 _NATIVE_PACKET_BYTES_MIN: Final = 6
-"""Length of the shortest of them, the notice."""
+"""Length of the shortest such packet, which is the notice."""
 
 _NATIVE_STREAMS: Final = range(0xE8, 0xEB)
-"""First bytes of the three prefaces of sealed streams."""
+"""First bytes of the three prefaces of encrypted streams."""
 
 _MEMBERLIST_LABEL: Final = 0xF4
-"""Before a label in clear text; then one byte of length, the label, and what is sealed."""
+"""First byte of a memberlist label. A length byte, the cleartext label and the encrypted data
+follow.
+"""
 
 _MEMBERLIST_VERSION: Final = 0x01
-"""First byte of a packet that memberlist has sealed. A plain indirect ping has it too."""
+"""First byte of an encrypted memberlist packet. An unencrypted indirect ping starts with it too."""
 
 _MEMBERLIST_PACKET_BYTES_MIN: Final = 29
-"""Version, nonce and tag."""
+"""Combined length of the version, the nonce and the authentication tag."""
 
 _MEMBERLIST_STREAM: Final = 0x0A
-"""First byte of each sealed message on a stream of memberlist."""
+"""First byte of each encrypted message on a memberlist stream."""
 
 
 def is_sealed_packet(data: bytes) -> bool:
-    """Whether a packet that makes no sense looks like one that is sealed."""
+    """Return whether a packet that could not be decoded looks encrypted."""
     data = _without_label(data)
     if not data:
         return False
@@ -46,7 +50,7 @@ def is_sealed_packet(data: bytes) -> bool:
 
 
 def is_sealed_stream(data: bytes) -> bool:
-    """Whether a stream that makes no sense begins as a sealed one does."""
+    """Return whether a stream that could not be decoded starts like an encrypted stream."""
     rest = _without_label(data)
     return bool(rest) and (rest[0] in _NATIVE_STREAMS or rest[0] == _MEMBERLIST_STREAM)
 
@@ -58,5 +62,5 @@ def _without_label(data: bytes) -> bytes:
 
 
 def _is_map_head(byte: int) -> bool:
-    """Whether MessagePack would read a map here: the body of every plain message of memberlist."""
+    """Return whether ``byte`` starts a MessagePack map, as in an unencrypted memberlist message."""
     return 0x80 <= byte <= 0x8F or byte in (0xDE, 0xDF)

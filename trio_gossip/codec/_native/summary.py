@@ -1,16 +1,16 @@
-"""What a member knows, in a few bytes: the fields on pings and acks, and the sizes of a repair.
+"""Anti-entropy digests that are piggybacked on pings and acks, and the sizes of bucket comparisons.
 
-A *plane* is a kind of knowledge with a code and a sum of 64 bits (``services/_plane.py``). A ping
-carries the sum over all planes of its sender in eight bytes, however many there are. The answer is
-one byte when that is what the answerer has, or when it sends along what is missing; else its age
-and the sum of each plane:
+A *plane* is a replicated data set with a code and a 64-bit digest (see ``services/_plane.py``). A
+ping's *summary* is the sum of the digests of all the sender's planes, so it takes eight bytes
+however many planes there are. The summary in the ack has one of three forms:
 
-* ``00``: I have the same.
-* ``01``: I do not, and the records that you lack come along.
-* age, then for each plane its code and eight bytes, codes rising. The age is the number of bits of
-  the milliseconds since the last change of any plane of the answerer.
+* ``00``: The responder has the same sum.
+* ``01``: The sums differ, and the records that the pinging member lacks accompany the ack.
+* An age byte, then the code and the eight-byte digest of each plane, in ascending order of code.
+  The age is the bit length of the number of milliseconds since any of the responder's planes last
+  changed.
 
-So two members that do not have the same planes compare those that both have.
+The third form lets two members with different sets of planes compare the planes that they share.
 """
 
 from __future__ import annotations
@@ -21,41 +21,47 @@ from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._native import fields
 
 SUMMARY_BYTES: Final = 8
-"""Bytes of the summary on a ping."""
+"""Size in bytes of the summary in a ping."""
 
 PLANES_MAX: Final = 16
-"""Planes that an answer may tell of; a packet with more is refused."""
+"""Maximum number of planes in an ack's summary. A packet with more planes is rejected."""
 
 BUCKETS: Final = 64
-"""Parts into which members are divided by their names when two tables are compared: with 4 bytes
-for each, d differences cost 256 bytes and d/64 of the names. A bit for each fits one number."""
+"""Number of buckets into which members are hashed by name when two tables are compared. With 4
+bytes per bucket, d differences cost 256 bytes plus d/64 of the entries. A mask with one bit per
+bucket fits a 64-bit integer.
+"""
 
 SUM_BYTES: Final = 4
-"""Bytes of the sum of a bucket. Two buckets that differ have one sum once in four billion times,
-and then the next comparison finds it."""
+"""Size in bytes of a bucket's digest. Two different buckets have the same digest once in four
+billion times, and a later comparison then finds the difference.
+"""
 
 ID_BYTES: Final = 3
-"""Bytes that stand for a name within a bucket. Two of 16 names there have the same ones in one of
-140,000 buckets; then an exchange of whole tables finds what differs."""
+"""Size in bytes of the id that represents a name within a bucket. With 16 names per bucket, two ids
+collide in one of 140,000 buckets; a full push/pull then finds the difference.
+"""
 
 ROW_BYTES: Final = ID_BYTES + 4
-"""Bytes of a member in a bucket: its id, and the low 32 bits of its incarnation."""
+"""Size in bytes of a member's entry in a bucket: its id and the low 32 bits of its incarnation."""
 
 EQUAL: Final = b"\x00"
-"""The summary of an ack: the same as yours."""
+"""Ack summary that means that the digests are equal."""
 
 EXPLAINED: Final = b"\x01"
-"""The summary of an ack: not the same, but what you lack comes along."""
+"""Ack summary that means that the digests differ, and that the missing records accompany the
+ack.
+"""
 
 _PLANE_BYTES: Final = 1 + SUMMARY_BYTES
 _SUM_LIMIT: Final = 1 + PLANES_MAX * _PLANE_BYTES
 
 
 def ping_summary(value: object) -> bytes:
-    """The summary of a ping.
+    """Validate the summary of a ping.
 
     Raises:
-        DecodeError: it is no eight bytes.
+        DecodeError: The value is not a string of eight bytes.
     """
     summary = fields.data(value, SUMMARY_BYTES)
     if len(summary) != SUMMARY_BYTES:
@@ -64,10 +70,11 @@ def ping_summary(value: object) -> bytes:
 
 
 def ack_summary(value: object) -> bytes:
-    """The summary of an ack.
+    """Validate the summary of an ack.
 
     Raises:
-        DecodeError: it is neither one of the two flags nor a list of planes with rising codes.
+        DecodeError: The value is not ``EQUAL``, ``EXPLAINED`` or a list of planes with ascending
+            codes.
     """
     summary = fields.data(value, _SUM_LIMIT)
     if len(summary) == 1:
@@ -83,16 +90,16 @@ def ack_summary(value: object) -> bytes:
 
 
 def pack_sum(total: int) -> bytes:
-    """A sum of 64 bits as the summary of a ping."""
+    """Encode a 64-bit digest as the summary of a ping."""
     return total.to_bytes(SUMMARY_BYTES, "big")
 
 
 def pack_sums(age: int, sums: dict[int, int]) -> bytes:
-    """Age and sums as the summary of an ack.
+    """Encode an age and the digests of all planes as the summary of an ack.
 
     Args:
-        age: bits of a number of milliseconds, at most 255.
-        sums: by code of the plane, rising.
+        age: The bit length of the age in milliseconds; at most 255.
+        sums: The digests by plane code, in ascending order of code.
     """
     parts = [bytes((age,))]
     for code, total in sums.items():
@@ -101,7 +108,7 @@ def pack_sums(age: int, sums: dict[int, int]) -> bytes:
 
 
 def unpack_sums(summary: bytes) -> tuple[int, dict[int, int]]:
-    """Age and sums out of the summary of an ack that is none of the flags."""
+    """Decode the age and the digests from an ack summary other than ``EQUAL`` or ``EXPLAINED``."""
     sums = {
         summary[at]: int.from_bytes(summary[at + 1 : at + _PLANE_BYTES], "big")
         for at in range(1, len(summary), _PLANE_BYTES)

@@ -1,7 +1,8 @@
-"""What a helper found that tried the address of the very member that asked: the payload of its ack.
+"""Encoding of a reachability check's result, which travels as the payload of an ack.
 
-An array of two flags and an address: whether a datagram was answered there, whether a stream was
-(null where none was tried), and from where the request came.
+A member requests the check by sending an indirect ping that names itself as the target. The result
+is an array of two flags and an address: whether the member responded to a datagram, whether it
+responded on a stream (each null if not tried), and the source address of the request.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ if TYPE_CHECKING:
 
 @attrs.frozen
 class Trial:
-    """What one helper found.
+    """The result of a reachability check by one intermediary.
 
     Attributes:
-        datagrams, streams: whether they were answered; None if that was not tried.
-        seen: from where the member speaks, as the helper sees it.
+        datagrams, streams: Whether the member responded on that path; None if it was not tried.
+        seen: The source address of the member's request, as the intermediary saw it.
     """
 
     datagrams: bool | None
@@ -34,16 +35,16 @@ class Trial:
 
 
 def pack_trial(trial: Trial) -> bytes:
-    """A finding as the payload of an ack."""
+    """Encode the result of a reachability check as the payload of an ack."""
     seen = None if trial.seen is None else fields.pack_address(trial.seen)
     return dumps([trial.datagrams, trial.streams, seen])
 
 
 def trial_untrusted(payload: bytes) -> Trial:
-    """Read the payload of an ack.
+    """Decode the result of a reachability check from the payload of an ack.
 
     Raises:
-        DecodeError: it is no finding.
+        DecodeError: The payload is malformed.
     """
     [items] = load_arrays_untrusted(payload, 0, 1)
     if len(items) != 3:

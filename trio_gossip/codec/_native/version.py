@@ -1,6 +1,6 @@
-"""The version of the native wire, in one place that both packets and frames may import."""
+"""The version of the native wire format, shared by the packet codec and the frame codec."""
 
 from typing import Final
 
 WIRE_VERSION: Final = 1
-"""First item of every packet and frame. A receiver drops other versions and counts them."""
+"""First item of every packet and frame. A receiver drops and counts data with another version."""
