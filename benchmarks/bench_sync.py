@@ -260,9 +260,9 @@ def sync_state(count: int, writers: int, differences: int, seed: int) -> int:
             side.receive(record, now_ms=now_ms + count)
     comparison = Comparison(sides[0], is_new=False)
     size = 0
-    while comparison.question is not None:
-        answer, _ = answer_untrusted(sides[1], comparison.question, now_ms=now_ms + count)
-        size += len(comparison.question) + len(answer)
+    while comparison.request is not None:
+        answer, _ = answer_untrusted(sides[1], comparison.request, now_ms=now_ms + count)
+        size += len(comparison.request) + len(answer)
         comparison.handle_response(answer, now_ms=now_ms + count)
     assert sides[0].digest == sides[1].digest
     return size

@@ -82,7 +82,7 @@ async def test_one_some_and_all_answer(clusters):
 
 async def test_calls_that_ask_the_same_in_one_moment_share_one_question(clusters):
     clusters[0].answers("load")(answer)
-    clock = clusters[1]._driver.engine._components.requests.find(SERF_SERVICE).questions._clock
+    clock = clusters[1]._driver.engine._components.requests.find(SERF_SERVICE).queries._clock
     before = clock.time
     async with clusters[1].ask_all({}, "load") as replies:
         assert await anext(replies)

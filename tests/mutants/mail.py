@@ -82,8 +82,8 @@ def what_fits_no_packet_is_queued(patch):
 def one_teller_is_asked(patch):
     """A long broadcast is lost when the first member that was asked for it does not answer."""
 
-    def ask(original, self, wanted, tellers):
-        original(self, wanted, tellers)
-        wanted.ask_at = math.inf
+    def ask(original, self, fetch, holders):
+        original(self, fetch, holders)
+        fetch.request_at = math.inf
 
-    patch.wrap(Fetcher, "_ask", ask)
+    patch.wrap(Fetcher, "_request", ask)

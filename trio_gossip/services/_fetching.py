@@ -24,7 +24,7 @@ WANTED_EACH_MAX: Final = 64
 """Those of them that one member announced first. A member that does not give what it announces
 takes no more places than that."""
 
-TELLERS_MAX: Final = 8
+HOLDERS_MAX: Final = 8
 """Members remembered for each that said they have it; further ones are not asked."""
 
 FETCH_SECONDS: Final = 1.0
@@ -34,27 +34,27 @@ GIVE_UP_SECONDS: Final = 20.0
 """Seconds after which nobody is asked for one any more. A broadcast is lost then; comparing finds a
 record."""
 
-News = TypeVar("News")
-Goods = TypeVar("Goods")
+Announcement = TypeVar("Announcement")
+Content = TypeVar("Content")
 
 
 @attrs.define(eq=False)
-class _Wanted(Generic[News]):
+class _Fetch(Generic[Announcement]):
     key: object
-    news: News
+    announcement: Announcement
     request: bytes
     first: str
     until: float
-    ask_at: float
-    tellers: list[str] = attrs.Factory(list[str])
+    request_at: float
+    untried: list[str] = attrs.Factory(list[str])
     """Not asked yet, the latest first."""
-    again: list[str] = attrs.Factory(list[str])
+    tried: list[str] = attrs.Factory(list[str])
     """To be asked again, in this order."""
-    under_way: int = 0
-    has_come: bool = False
+    in_flight: int = 0
+    is_fetched: bool = False
 
 
-class Fetcher(ABC, Generic[News, Goods]):
+class Fetcher(ABC, Generic[Announcement, Content]):
     """Fetches the ``Goods`` that ``News`` announce, once.
 
     A member announces only what it has. So each is asked by the few that it told, and nobody sends
@@ -69,19 +69,19 @@ class Fetcher(ABC, Generic[News, Goods]):
 
     _host: Host
 
-    def __init__(self, *, at_once: int, at_once_each: int, asks_again: bool) -> None:
-        self._at_once = at_once
-        self._at_once_each = at_once_each
-        self._asks_again = asks_again
-        self._wanted: dict[object, _Wanted[News]] = {}
-        self._under_way: Counter[str] = Counter()
+    def __init__(self, *, concurrency: int, member_concurrency: int, retries: bool) -> None:
+        self._concurrency = concurrency
+        self._member_concurrency = member_concurrency
+        self._retries = retries
+        self._fetches: dict[object, _Fetch[Announcement]] = {}
+        self._in_flight: Counter[str] = Counter()
 
     @abstractmethod
-    def _read_untrusted(self, news: News, answer: bytes) -> Goods | None:
+    def _read_untrusted(self, announcement: Announcement, response: bytes) -> Content | None:
         """What an answer holds, if that is what was announced."""
 
     @abstractmethod
-    def _on_fetched(self, news: News, goods: Goods, teller: str) -> None:
+    def _on_fetched(self, announcement: Announcement, content: Content, holder: str) -> None:
         """It has come. Called once, even if it was given up or replaced meanwhile."""
 
     @abstractmethod
@@ -92,96 +92,108 @@ class Fetcher(ABC, Generic[News, Goods]):
     def _set_deadline(self) -> None:
         """``_fetch_at`` may have changed."""
 
-    def _lacks(self, news: News) -> bool:
+    def _lacks(self, announcement: Announcement) -> bool:
         """False once it has come by another way."""
-        del news
+        del announcement
         return True
 
     @property
-    def _fetch_at(self) -> float:
+    def _fetch_deadline(self) -> float:
         """Engine time at which ``_fetch_on`` has something to do; inf for never."""
         times = (
-            min(wanted.until, wanted.ask_at) if wanted.tellers or wanted.again else wanted.until
-            for wanted in self._wanted.values()
+            min(fetch.until, fetch.request_at) if fetch.untried or fetch.tried else fetch.until
+            for fetch in self._fetches.values()
         )
         return min(times, default=math.inf)
 
-    def _fetch_on(self) -> None:
+    def _advance_fetches(self) -> None:
         """Ask for what may be asked for now; forget what has come otherwise or took too long."""
         now = self._host.now + MOMENT
-        for wanted in list(self._wanted.values()):
-            if not self._lacks(wanted.news):
-                del self._wanted[wanted.key]
-            elif wanted.until <= now:
-                self._give_up(wanted)
-            elif wanted.ask_at <= now and (wanted.tellers or wanted.again):
-                wanted.ask_at = self._host.now + FETCH_SECONDS
-                self._ask(wanted, wanted.tellers + wanted.again)
-            elif not wanted.under_way:
-                self._ask(wanted, wanted.tellers)
+        for fetch in list(self._fetches.values()):
+            if not self._lacks(fetch.announcement):
+                del self._fetches[fetch.key]
+            elif fetch.until <= now:
+                self._give_up(fetch)
+            elif fetch.request_at <= now and (fetch.untried or fetch.tried):
+                fetch.request_at = self._host.now + FETCH_SECONDS
+                self._request(fetch, fetch.untried + fetch.tried)
+            elif not fetch.in_flight:
+                self._request(fetch, fetch.untried)
         self._set_deadline()
 
-    def _has_room(self, teller: str) -> bool:
-        wanted = self._wanted.values()
-        of_it = sum(each.first == teller for each in wanted)
-        return len(wanted) < WANTED_MAX and of_it < WANTED_EACH_MAX
+    def _has_room(self, holder: str) -> bool:
+        fetches = self._fetches.values()
+        from_holder = sum(each.first == holder for each in fetches)
+        return len(fetches) < WANTED_MAX and from_holder < WANTED_EACH_MAX
 
-    def _want(self, key: object, news: News, request: bytes, teller: str) -> None:
+    def _start_fetch(
+        self, key: object, announcement: Announcement, request: bytes, holder: str
+    ) -> None:
         """Begin to fetch, in the place of what is wanted under this key."""
         now = self._host.now
-        until, ask_at = now + GIVE_UP_SECONDS, now + FETCH_SECONDS
-        wanted = self._wanted[key] = _Wanted(key, news, request, teller, until, ask_at)
-        self._add_teller(wanted, teller)
+        until, request_at = now + GIVE_UP_SECONDS, now + FETCH_SECONDS
+        fetch = self._fetches[key] = _Fetch(key, announcement, request, holder, until, request_at)
+        self._add_holder(fetch, holder)
 
-    def _add_teller(self, wanted: _Wanted[News], teller: str) -> None:
-        known = wanted.tellers + wanted.again
-        if teller not in known and len(known) < TELLERS_MAX:
-            wanted.tellers.insert(0, teller)
-            wanted.ask_at = max(wanted.ask_at, self._host.now)  # a past deadline looks like a stall
-            if not wanted.under_way:
-                self._ask(wanted, wanted.tellers)
+    def _add_holder(self, fetch: _Fetch[Announcement], holder: str) -> None:
+        known = fetch.untried + fetch.tried
+        if holder not in known and len(known) < HOLDERS_MAX:
+            fetch.untried.insert(0, holder)
+            fetch.request_at = max(
+                fetch.request_at, self._host.now
+            )  # a past deadline looks like a stall
+            if not fetch.in_flight:
+                self._request(fetch, fetch.untried)
             self._set_deadline()
 
-    def _ask(self, wanted: _Wanted[News], tellers: list[str]) -> None:
+    def _request(self, fetch: _Fetch[Announcement], holders: list[str]) -> None:
         """Ask the first of these that has a place, if any has."""
-        under_way = self._under_way
-        teller = next((each for each in tellers if under_way[each] < self._at_once_each), None)
-        if teller is None or under_way.total() >= self._at_once:
+        in_flight = self._in_flight
+        holder = next(
+            (each for each in holders if in_flight[each] < self._member_concurrency), None
+        )
+        if holder is None or in_flight.total() >= self._concurrency:
             return
-        (wanted.tellers if teller in wanted.tellers else wanted.again).remove(teller)
-        if self._asks_again:
-            wanted.again.append(teller)
-        wanted.ask_at = self._host.now + FETCH_SECONDS
+        (fetch.untried if holder in fetch.untried else fetch.tried).remove(holder)
+        if self._retries:
+            fetch.tried.append(holder)
+        fetch.request_at = self._host.now + FETCH_SECONDS
         try:
-            self._host.request(teller, wanted.request, partial(self._answered, wanted, teller))
+            self._host.request(holder, fetch.request, partial(self._on_response, fetch, holder))
         except LocalProtocolError:  # it is gone, or too many requests are under way
-            self._failed(wanted)
+            self._failed(fetch)
         else:
-            wanted.under_way += 1
-            under_way[teller] += 1
+            fetch.in_flight += 1
+            in_flight[holder] += 1
 
-    def _answered(self, wanted: _Wanted[News], teller: str, answer: bytes | Exception) -> None:
-        wanted.under_way -= 1
-        self._under_way -= Counter([teller])  # drops a member at zero
-        goods = None if isinstance(answer, Exception) else self._read_untrusted(wanted.news, answer)
-        if goods is None:
-            self._failed(wanted)
-        elif not wanted.has_come:
-            wanted.has_come = True
-            if self._wanted.get(wanted.key) is wanted:
-                del self._wanted[wanted.key]
-            self._on_fetched(wanted.news, goods, teller)
-        self._fetch_on()  # a place is free
+    def _on_response(
+        self, fetch: _Fetch[Announcement], holder: str, response: bytes | Exception
+    ) -> None:
+        fetch.in_flight -= 1
+        self._in_flight -= Counter([holder])  # drops a member at zero
+        content = (
+            None
+            if isinstance(response, Exception)
+            else self._read_untrusted(fetch.announcement, response)
+        )
+        if content is None:
+            self._failed(fetch)
+        elif not fetch.is_fetched:
+            fetch.is_fetched = True
+            if self._fetches.get(fetch.key) is fetch:
+                del self._fetches[fetch.key]
+            self._on_fetched(fetch.announcement, content, holder)
+        self._advance_fetches()  # a place is free
 
-    def _failed(self, wanted: _Wanted[News]) -> None:
+    def _failed(self, fetch: _Fetch[Announcement]) -> None:
         self._count(is_lost=False)
-        if self._wanted.get(wanted.key) is not wanted:
+        if self._fetches.get(fetch.key) is not fetch:
             return
-        if wanted.tellers or wanted.again or wanted.under_way:
-            self._ask(wanted, wanted.tellers)
+        if fetch.untried or fetch.tried or fetch.in_flight:
+            self._request(fetch, fetch.untried)
         else:
-            self._give_up(wanted)
+            self._give_up(fetch)
 
-    def _give_up(self, wanted: _Wanted[News]) -> None:
-        del self._wanted[wanted.key]
+    def _give_up(self, fetch: _Fetch[Announcement]) -> None:
+        del self._fetches[fetch.key]
         self._count(is_lost=True)

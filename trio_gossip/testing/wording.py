@@ -43,8 +43,8 @@ def _serf_text(payload: bytes) -> str:
             return f"event {name} at {time}"
         case Query(time=time, name=name, source=source):
             return f"query {name} of {source} at {time}"
-        case Response(time=time, member=member, is_receipt=is_receipt):
-            return f"{'receipt' if is_receipt else 'answer'} of {member} to {time}"
+        case Response(time=time, member=member, is_ack=is_ack):
+            return f"{'receipt' if is_ack else 'answer'} of {member} to {time}"
         case Relayed(address=address):
             return f"answer by way of this member to {address}"
 

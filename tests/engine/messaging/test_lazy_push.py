@@ -216,18 +216,18 @@ def test_all_tellers_together_have_so_many_places():
     for first, name in enumerate(names):
         counters = range(1 + 100 * first, 1 + 100 * first + fetching.WANTED_EACH_MAX)
         bench.receive(name, *(Announce("a", 1, counter, 10) for counter in counters))
-    assert len(bench.engine._components.messaging.lazy_push._wanted) == fetching.WANTED_MAX
+    assert len(bench.engine._components.messaging.lazy_push._fetches) == fetching.WANTED_MAX
     assert bench.count("parcel_not_fetched") == fetching.WANTED_EACH_MAX
 
 
 def test_as_many_tellers_are_remembered_as_there_may_be():
     bench = Bench()
-    names = [f"n{number}" for number in range(fetching.TELLERS_MAX + 4)]
+    names = [f"n{number}" for number in range(fetching.HOLDERS_MAX + 4)]
     bench.know("a", *names)
     for name in names:
         bench.receive(name, NEWS)
-    (wanted,) = bench.engine._components.messaging.lazy_push._wanted.values()
-    assert wanted.tellers + wanted.again == [*names[fetching.TELLERS_MAX - 1 :: -1]]
+    (fetch,) = bench.engine._components.messaging.lazy_push._fetches.values()
+    assert fetch.untried + fetch.tried == [*names[fetching.HOLDERS_MAX - 1 :: -1]]
 
 
 def test_what_is_held_goes_after_its_time_or_when_there_is_too_much():

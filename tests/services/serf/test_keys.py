@@ -153,6 +153,6 @@ def test_a_key_that_is_not_here_cannot_be_named(world):
     "answer", [b"", b"\x08\xc1", message(8, Result=True, Keys=[1]), message(8, Result=True, Keys=3)]
 )
 def test_an_answer_that_makes_no_sense_fails_its_member_alone(world, answer):
-    world.services[NAMES[3]].questions.internal["list-keys"] = lambda _: answer
+    world.services[NAMES[3]].queries.internal["list-keys"] = lambda _: answer
     report, _ = world.call(LIST)
     assert report.failed == (NAMES[3],)

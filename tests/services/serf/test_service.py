@@ -4,7 +4,7 @@ import msgpack
 import pytest
 
 from tests.services.hosts import Hosts
-from trio_gossip.services._serf.clock import HEARD_BYTES_MAX, TICKS, Clock, Heard
+from trio_gossip.services._serf.clock import SEEN_BYTES_MAX, TICKS, Clock, SeenBuffer
 from trio_gossip.services._serf.service import LEAVE_SECONDS, Serf
 
 JOIN_OF_S2 = bytes.fromhex("0182a54c54696d6503a44e6f6465a57365726632")  # serf2, at 3
@@ -186,27 +186,27 @@ def test_of_a_state_that_was_cut_off_the_beginning_counts(serf, host, cut):
 
 def test_what_is_remembered_of_a_clock_has_a_bound():
     clock = Clock()
-    heard = Heard(clock)
+    heard = SeenBuffer(clock)
     for time in range(1, 400):
-        clock.hear(time)
+        clock.witness(time)
         assert heard.is_new(time, time, 4000)
-    assert sum(4064 for _, items in heard.latest() for _ in items) <= HEARD_BYTES_MAX
+    assert sum(4064 for _, items in heard.latest() for _ in items) <= SEEN_BYTES_MAX
     assert not heard.is_new(1, 1, 4000), "what was forgotten is too old, and not new"
     assert not heard.is_new(399, 399, 4000)
 
 
 def test_agents_are_told_of_no_event_that_they_would_call_old():
     clock = Clock()
-    heard = Heard(clock)
+    heard = SeenBuffer(clock)
     for time in (1, 300, 301):
-        clock.hear(time)
+        clock.witness(time)
         heard.is_new(time, "a", 1)
     assert [time for time, _ in heard.latest()] == [300, 301]
 
 
 def test_what_is_older_than_the_last_ticks_is_not_new():
     clock = Clock()
-    heard = Heard(clock)
-    clock.hear(TICKS + 9)
+    heard = SeenBuffer(clock)
+    clock.witness(TICKS + 9)
     assert not heard.is_new(9, "a", 1)
     assert heard.is_new(10, "a", 1)

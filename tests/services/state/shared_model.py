@@ -97,8 +97,8 @@ class SharedModel:
 
     def _set_clock(self, name, wrong):
         self.wrong[name] = wrong
-        self.lives[name].keys.clock.put_back(self.wall(name))
-        self.lives[name].keys.leave_future(self.wall(name))
+        self.lives[name].keys.clock.rewind(self.wall(name))
+        self.lives[name].keys.on_clock_corrected(self.wall(name))
 
     def _faults(self):
         rng, name = self.rng, self.rng.choice(self.names)
@@ -138,7 +138,7 @@ class SharedModel:
 
     def _tell(self, name, news):
         for record in news:
-            payload = wire.encode_news(records.Scope.SHARED, record)
+            payload = wire.encode_update(records.Scope.SHARED, record)
             for other in self.names:
                 if other != name and self.parts[other] == self.parts[name]:
                     self.flying += [(other, payload)] * (self.rng.random() < 0.4)
@@ -151,7 +151,7 @@ class SharedModel:
             if self.rng.random() < 0.3:
                 self.flying.append((name, payload))
                 continue
-            _, record = life.version.wire.parse_news_untrusted(payload)
+            _, record = life.version.wire.parse_update_untrusted(payload)
             if life.keys.receive(record, now_ms=self.wall(name)).name == "STORED":
                 self._tell(name, [record])
 
@@ -168,11 +168,11 @@ class SharedModel:
             return False
         other = self.lives[giver]
         answer, _ = other.version.reconcile.answer_untrusted(
-            other.keys, comparison.question, now_ms=self.wall(giver), chunk_bytes=1500
+            other.keys, comparison.request, now_ms=self.wall(giver), chunk_bytes=1500
         )
         comparison.handle_response(answer, now_ms=self.wall(asker))
         life.is_new &= not comparison.is_whole
-        return comparison.question is not None
+        return comparison.request is not None
 
     def _look(self, life):
         for held in life.keys.slots.held.values():

@@ -25,8 +25,8 @@ def test_each_key_of_a_burst_is_encoded_once_and_decoded_once_per_member(monkeyp
     async def burst():
         async with network.clusters(*"abcdef") as (writer, *others):
             await trio.sleep(5)
-            encoded = spy(monkeypatch, plane, "encode_news")
-            decoded = spy(monkeypatch, service, "parse_news_untrusted")
+            encoded = spy(monkeypatch, plane, "encode_update")
+            decoded = spy(monkeypatch, service, "parse_update_untrusted")
             for number in range(keys):
                 getattr(writer, kind).set(f"key-{number}", b"here")
             await trio.sleep(3)
@@ -41,7 +41,7 @@ def test_each_key_of_a_burst_is_encoded_once_and_decoded_once_per_member(monkeyp
 def test_a_copy_of_a_held_record_is_counted_without_being_decoded(monkeypatch, scope):
     world = StateWorld()
     world.write("a", "k", b"1", scope)
-    decoded = spy(monkeypatch, service, "parse_news_untrusted")
+    decoded = spy(monkeypatch, service, "parse_update_untrusted")
     world.gossip("a", "b", "b", "b")
     assert decoded.call_count == 1
     assert world.hosts["b"].counters["state_old"] == 2
@@ -63,7 +63,7 @@ def test_only_the_latest_gossiped_records_are_remembered(monkeypatch, scope):
     world = StateWorld()
     for key in "xyz":
         world.write("a", key, b"1", scope)
-    decoded = spy(monkeypatch, service, "parse_news_untrusted")
+    decoded = spy(monkeypatch, service, "parse_update_untrusted")
     world.gossip("a", "b", "a")
     assert decoded.call_count == 3 + 1
 
@@ -74,4 +74,4 @@ def test_a_record_too_long_for_our_packets_is_passed_on_as_an_announcement(scope
     world.hosts["b"].room = 100
     world.gossip("a", "b")
     (payload,) = world.hosts["b"].told.values()
-    assert isinstance(service.parse_news_untrusted(payload), service.Announced)
+    assert isinstance(service.parse_update_untrusted(payload), service.Announced)

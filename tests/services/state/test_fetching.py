@@ -15,7 +15,7 @@ from trio_gossip.services._fetching import (
 from trio_gossip.services._state import rate_limit as state_allowance
 from trio_gossip.services._state.records import Record, Scope
 from trio_gossip.services._state.service import FETCHES_EACH_MAX, FETCHES_MAX
-from trio_gossip.services._state.wire import Announced, encode_announced, encode_news
+from trio_gossip.services._state.wire import Announced, encode_announced, encode_update
 
 LONG = b"x" * 60_000
 
@@ -47,7 +47,7 @@ def test_a_long_record_is_announced_fetched_and_announced_by_who_has_it(scope):
     assert world.settle() == 1
     assert [world.get(name, "k", scope=scope) for name in "abc"] == [LONG] * 3
     assert world.plane("a", scope).digest == world.plane("c", scope).digest
-    assert not len(world.services["b"]._wanted)
+    assert not len(world.services["b"]._fetches)
     assert world.hosts["b"].deadline == math.inf
 
 
@@ -108,8 +108,8 @@ def test_who_gives_something_else_is_not_asked_again(wrong):
     answers = {
         "nonsense": b"\xff",
         "announcement": encode_announced(Announced(Scope.STATE, "a", gen, 1, "k")),
-        "another": encode_news(Scope.STATE, other),
-        "other scope": encode_news(Scope.SHARED, Record("a", gen, 1, "k", 5, b"v")),
+        "another": encode_update(Scope.STATE, other),
+        "other scope": encode_update(Scope.SHARED, Record("a", gen, 1, "k", 5, b"v")),
         "error": PeerUnreachableError("timed out"),
     }
     world.letters.popleft().answered(answers[wrong])
@@ -118,7 +118,7 @@ def test_who_gives_something_else_is_not_asked_again(wrong):
     world.letters.popleft().answered(answers[wrong])
     assert world.hosts["b"].counters["state_fetch_lost"] == 1
     assert world.get("b", "k") is None
-    assert not len(world.services["b"]._wanted)
+    assert not len(world.services["b"]._fetches)
     announce(world, "a", version=1)
     world.settle()
     assert world.get("b", "k") == LONG, "its next announcement begins anew"
@@ -148,17 +148,19 @@ def test_news_of_an_older_record_of_a_key_do_not_replace_those_of_a_newer_one():
     world = StateWorld("abc")
     for version in (3, 2):
         announce(world, "a", version=version)
-    assert len(world.letters) == len(world.services["b"]._wanted) == 1
+    assert len(world.letters) == len(world.services["b"]._fetches) == 1
 
 
 def test_what_came_otherwise_is_not_waited_for():
     world = written("abc")
     announce(world, "c", version=1)
-    world.services["b"].news_untrusted(encode_news(Scope.STATE, world.replica("a").items()[0]), "a")
+    world.services["b"].news_untrusted(
+        encode_update(Scope.STATE, world.replica("a").items()[0]), "a"
+    )
     world.now += FETCH_SECONDS
     world.services["b"].handle_timeout()
     assert [letter.target for letter in world.letters] == ["a"]
-    assert not len(world.services["b"]._wanted)
+    assert not len(world.services["b"]._fetches)
     world.settle()
     assert world.hosts["b"].counters["state_fetched"] == 1, "it was under way"
 
@@ -198,7 +200,7 @@ def test_only_so_many_are_under_way_from_one_member_and_in_all():
     assert {targets.count(source) for source in targets} == {FETCHES_EACH_MAX}
     count = world.settle()
     assert count == 6 * (FETCHES_EACH_MAX + 1), "the others had their turn"
-    assert not world.services["b"]._under_way
+    assert not world.services["b"]._in_flight
 
 
 def test_only_so_many_are_wanted_and_of_one_member():
@@ -208,14 +210,14 @@ def test_only_so_many_are_wanted_and_of_one_member():
         for number in range(WANTED_EACH_MAX + 1):
             version = 1 + 100 * (ord(source) - 90) + number
             announce(world, source, key=f"{source}{number}", version=version)
-        assert len(world.services["b"]._wanted) <= WANTED_MAX
+        assert len(world.services["b"]._fetches) <= WANTED_MAX
     assert world.hosts["b"].counters["state_not_fetched"] == 6 * 65 - WANTED_MAX
     announce(world, "c", key="d0", version=1 + 100 * (ord("d") - 90))
     assert world.hosts["b"].counters["state_not_fetched"] == 6 * 65 - WANTED_MAX
 
 
 def test_who_asks_for_records_too_often_is_refused(monkeypatch):
-    monkeypatch.setattr(state_allowance, "ANSWERS_BURST", 10.0)
+    monkeypatch.setattr(state_allowance, "WORK_BURST", 10.0)
     world = written()
     for _ in range(9):
         world.services["a"].answer_untrusted(world.letters[0].payload, "b")

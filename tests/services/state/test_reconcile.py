@@ -7,7 +7,13 @@ from trio_gossip._model.errors import RemoteProtocolError
 from trio_gossip.services._state import rate_limit
 from trio_gossip.services._state.plane import COMPARED_MAX, HELD_SECONDS
 from trio_gossip.services._state.records import Record, Scope
-from trio_gossip.services._state.wire import Ask, Chunk, encode_ask, encode_chunk, is_sheet
+from trio_gossip.services._state.wire import (
+    Chunk,
+    DumpRequest,
+    encode_chunk,
+    encode_dump_request,
+    is_sheet,
+)
 from trio_gossip.services.base import RequestRefusedError
 
 
@@ -50,7 +56,7 @@ def test_a_member_of_before_refuses_sums_and_is_asked_for_everything(scope):
     letter = world.letters.popleft()
     assert is_sheet(letter.payload)
     letter.answered(RemoteProtocolError("that is no question about state"))
-    assert world.letters[0].payload == encode_ask(Ask(scope))
+    assert world.letters[0].payload == encode_dump_request(DumpRequest(scope))
     world.settle()
     assert world.get("b", "l", scope=scope) == b"v"
 
@@ -69,25 +75,25 @@ def test_only_so_many_comparisons_run_at_once_and_old_ones_give_way():
 @pytest.mark.long
 def test_who_asks_too_much_is_refused_for_a_while():
     world = StateWorld()
-    payload = encode_ask(Ask(Scope.STATE))
+    payload = encode_dump_request(DumpRequest(Scope.STATE))
 
     def asked():
-        for count in range(2 * int(rate_limit.ANSWERS_BURST)):
+        for count in range(2 * int(rate_limit.WORK_BURST)):
             try:
                 world.services["a"].answer_untrusted(payload, "b")
             except RequestRefusedError:
                 return count
         raise AssertionError("it is never refused")
 
-    assert asked() > 0.9 * rate_limit.ANSWERS_BURST
+    assert asked() > 0.9 * rate_limit.WORK_BURST
     world.services["a"].answer_untrusted(payload, "c")
     world.now += 1.0
-    assert 0.9 * rate_limit.ANSWERS_RATE < asked() <= rate_limit.ANSWERS_RATE
+    assert 0.9 * rate_limit.WORK_RATE < asked() <= rate_limit.WORK_RATE
 
 
 def test_keys_are_looked_at_once_for_each_comparison(monkeypatch):
     """A member that has much to tell would be refused in the middle of it."""
-    monkeypatch.setattr(rate_limit, "RECORDS_OF_UNIT", 0.01)
+    monkeypatch.setattr(rate_limit, "RECORDS_PER_UNIT", 0.01)
     world = StateWorld()
     world.write("b", "k", b"v")
     world.exchange_all("a", "b")

@@ -13,7 +13,12 @@ from tests.tiers import first_quick
 from trio_gossip.services._state.reconcile import answer_untrusted
 from trio_gossip.services._state.records import Outcome, Record, Scope
 from trio_gossip.services._state.shared import CENTURY_MS, SharedStore
-from trio_gossip.services._state.wire import Sheet, encode_news, encode_sheet, parse_sheet_untrusted
+from trio_gossip.services._state.wire import (
+    Sheet,
+    encode_sheet,
+    encode_update,
+    parse_sheet_untrusted,
+)
 
 HOUR = 3_600_000
 
@@ -102,7 +107,7 @@ def test_a_stamp_from_the_future_is_logged_once_and_names_only_its_writer():
         key = f"k{minutes}"
         record = Record("a", 10, minutes + 1, key, (START_MS + 3 * HOUR + minutes) << 16, b"v")
         for name in "bc":
-            world.services[name].news_untrusted(encode_news(Scope.SHARED, record), "a")
+            world.services[name].news_untrusted(encode_update(Scope.SHARED, record), "a")
         world.write("b", key, b"w", Scope.SHARED)
         world.gossip("b", "c")
         assert world.get("c", key, scope=Scope.SHARED) == b"w"
@@ -125,8 +130,8 @@ def test_a_write_from_the_next_century_is_repeated_when_the_clock_is_right():
     a, b = made("a"), made("b")
     a.set("k", b"v", now_ms=NOW + 2 * CENTURY_MS)
     assert tell(a, b) == [Outcome.REJECTED]
-    a.clock.put_back(NOW)
-    a.leave_future(NOW)
+    a.clock.rewind(NOW)
+    a.on_clock_corrected(NOW)
     assert tell(a, b) == [Outcome.STORED]
     b.set("k", b"w", now_ms=NOW)
     tell(b, a)

@@ -26,7 +26,7 @@ from trio_gossip.services._keys.wire import (
 if TYPE_CHECKING:
     from trio_gossip.services.base import Host
 
-ASKED_AT_ONCE: Final = 16
+REQUESTS_AT_ONCE: Final = 16
 """Members that are asked at the same time by one operation; the others wait for their turn."""
 
 
@@ -56,12 +56,12 @@ class KeyRound:
         self._waiting = deque(sorted(names, key=lambda name: (name != host.name, name)))
         self._locally = locally
         self._done = done
-        self._under_way = 0
+        self._in_flight = 0
         self._answers: dict[str, KeyAnswer] = {}
 
     def start(self) -> None:
         """Ask the first members."""
-        while self._waiting and self._under_way < ASKED_AT_ONCE:
+        while self._waiting and self._in_flight < REQUESTS_AT_ONCE:
             name = self._waiting.popleft()
             if name == self._host.name:
                 self._answers[name] = answer = self._locally(self._request)
@@ -69,20 +69,20 @@ class KeyRound:
                     self._waiting.clear()
                 continue
             try:
-                self._host.request(name, self._payload, partial(self._answered, name))
+                self._host.request(name, self._payload, partial(self._on_response, name))
             except LocalProtocolError as error:
                 self._answers[name] = KeyAnswer(ok=False, error=str(error))
             else:
-                self._under_way += 1
-        if not self._under_way:
+                self._in_flight += 1
+        if not self._in_flight:
             self._done(self._answers)
 
     def stop(self) -> None:
         """Ask nobody else. ``done`` is called with those that were asked."""
         self._waiting.clear()
 
-    def _answered(self, name: str, answer: bytes | Exception) -> None:
-        self._under_way -= 1
+    def _on_response(self, name: str, answer: bytes | Exception) -> None:
+        self._in_flight -= 1
         if isinstance(answer, bytes):
             try:
                 self._answers[name] = decode_answer_untrusted(answer)
@@ -175,7 +175,7 @@ class KeyChange:
         if self._checking is not None:
             self._checking.stop()
 
-    def _ask(
+    def _run_round(
         self,
         request: KeyRequest,
         names: list[str],
@@ -209,19 +209,19 @@ class KeyChange:
         elif newcomers:
             self._check(newcomers)
         else:
-            self._do()
+            self._commit()
 
     def _release(self, leased: list[str]) -> None:
         """Give back what was leased, so that the next one need not wait for its end."""
         release = attrs.evolve(self._request, phase=Phase.RELEASE)
-        self._ask(release, leased, lambda _: self._end(refused=True))
+        self._run_round(release, leased, lambda _: self._end(refused=True))
 
     # -- doing --------------------------------------------------------------------------
 
-    def _do(self) -> None:
+    def _commit(self) -> None:
         self._request = attrs.evolve(self._request, phase=Phase.DO, secret=self._secret)
         self._secret = b""
-        self._ask(self._request, list(self._answers), self._done)
+        self._run_round(self._request, list(self._answers), self._done)
 
     def _done(self, answers: dict[str, KeyAnswer]) -> None:
         if list(answers) == [self._host.name] and not answers[self._host.name].ok:

@@ -26,7 +26,7 @@ class Lease:
     until: float
 
 
-class KeyKeeper:
+class KeyParticipant:
     """Does what others ask of this member's keys, or says why not.
 
     Args:
@@ -51,19 +51,19 @@ class KeyKeeper:
 
     def _change(self, request: KeyRequest, source: str, now: float) -> None:
         lease = self._held(now)
-        is_its_own = lease is not None and (lease.holder, lease.change) == (source, request.change)
+        holds_lease = lease is not None and (lease.holder, lease.change) == (source, request.change)
         if request.phase is Phase.CHECK:
             if lease is not None and lease.holder != source:
                 raise ValueError(f"{lease.holder} is changing the keys")
             self._check(request)
             self._lease = Lease(source, request.change, now + LEASE_SECONDS)
         elif request.phase is Phase.DO:
-            if not is_its_own:
+            if not holds_lease:
                 raise ValueError("the lease for this change has run out")
             self._lease = None
             self._check_fault()  # a key must not leave for the others if that began meanwhile
-            self._do(request)
-        elif is_its_own:
+            self._commit(request)
+        elif holds_lease:
             self._lease = None
 
     def _held(self, now: float) -> Lease | None:
@@ -90,7 +90,7 @@ class KeyKeeper:
         if fault:
             raise ValueError(fault)
 
-    def _do(self, request: KeyRequest) -> None:
+    def _commit(self, request: KeyRequest) -> None:
         store = self.store
         if request.operation is KeyOperation.INSTALL:
             if store.identify(request.secret) != request.key_id:

@@ -82,18 +82,18 @@ def _restore(report: KeyReport, refused: bool) -> KeyChangeError:
 
 
 def _refused(report: KeyReport) -> str:
-    return f"{_what(report)} refused, nothing was changed: {_reasons(report)}"
+    return f"{_operation(report)} refused, nothing was changed: {_reasons(report)}"
 
 
 def _incomplete(report: KeyReport) -> str:
     everybody, failed = len(report.answers), len(report.failed)
     return (
-        f"{_what(report)} done at {everybody - failed} of {everybody} members,"
+        f"{_operation(report)} done at {everybody - failed} of {everybody} members,"
         f" but not everywhere: {_reasons(report)}; repeat it to complete it"
     )
 
 
-def _what(report: KeyReport) -> str:
+def _operation(report: KeyReport) -> str:
     return f"{report.operation} of key {report.key}"
 
 

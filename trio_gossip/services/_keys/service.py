@@ -10,7 +10,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.keystore import KEY_ID_BYTES
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._keys.coordinator import KeyChange, KeyListing
-from trio_gossip.services._keys.participant import KeyKeeper
+from trio_gossip.services._keys.participant import KeyParticipant
 from trio_gossip.services._keys.report import KeyAnswer, KeyChangeError, KeyReport
 from trio_gossip.services._keys.wire import (
     SECRET_BYTES_MAX,
@@ -63,7 +63,7 @@ class Keys(Service):
     _host: Host
 
     def __init__(self, store: KeyStore) -> None:
-        self._keeper = KeyKeeper(store, self._is_active)
+        self._participant = KeyParticipant(store, self._is_active)
         # Not in the protocol: a store that was written before they existed has neither.
         self._unsaved: Callable[[], str] = getattr(store, "unsaved", str)
         self._save_again: Callable[[], object] = getattr(store, "save_again", str)
@@ -111,14 +111,14 @@ class Keys(Service):
         return any(member.name == name for member in self._host.members())
 
     def _act(self, request: KeyRequest, source: str) -> tuple[str, tuple[bytes, ...]]:
-        error = self._keeper.act(request, source, self._host.now)
+        error = self._participant.act(request, source, self._host.now)
         self._host.bump("key_request_denied" if error else "key_request_done")
         if not error and (request.phase is Phase.DO or request.operation is KeyOperation.LIST):
             error = self._unsaved()
-            self._look_at_disk()
-        return error, self._keeper.store.ids()
+            self._schedule_save()
+        return error, self._participant.store.ids()
 
-    def _look_at_disk(self) -> None:
+    def _schedule_save(self) -> None:
         """What could not be written down is tried again until it is."""
         if self._unsaved():
             self._host.set_deadline(self._host.now + SAVE_SECONDS)
@@ -126,7 +126,7 @@ class Keys(Service):
     def handle_timeout(self) -> None:
         """See :class:`Service`."""
         self._save_again()
-        self._look_at_disk()
+        self._schedule_save()
 
     def _locally(self, request: KeyRequest) -> KeyAnswer:
         """What could not be saved is done all the same, and the others are to follow."""
@@ -146,7 +146,7 @@ class Keys(Service):
         listing.start()
 
     def _start(self, command: KeyCommand, token: int) -> None:
-        key_id, secret = self._named(command)
+        key_id, secret = self._id_and_secret(command)
         if self._change is not None:
             self._reject_second(command, key_id, token)
             return
@@ -173,7 +173,7 @@ class Keys(Service):
         )
         self._change.start()
 
-    def _named(self, command: KeyCommand) -> tuple[bytes, bytes]:
+    def _id_and_secret(self, command: KeyCommand) -> tuple[bytes, bytes]:
         """The id and, if it is to be installed, the secret of a key."""
         if command.operation is not KeyOperation.INSTALL:
             if len(command.key) != KEY_ID_BYTES:
@@ -182,7 +182,7 @@ class Keys(Service):
         if len(command.key) > SECRET_BYTES_MAX:
             raise LocalProtocolError(f"a key has at most {SECRET_BYTES_MAX} bytes")
         try:
-            return self._keeper.store.identify(command.key), command.key
+            return self._participant.store.identify(command.key), command.key
         except ValueError as error:
             raise LocalProtocolError(str(error)) from None
 

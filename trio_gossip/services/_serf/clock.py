@@ -13,7 +13,7 @@ would make all later ones too old for every member."""
 TICKS: Final = 512
 """So many ticks are remembered. What is older was told long ago, and is dropped."""
 
-HEARD_BYTES_MAX: Final = 512 * 1024
+SEEN_BYTES_MAX: Final = 512 * 1024
 """Bytes of what was heard in these ticks. When there are more, the oldest ticks are forgotten, and
 what comes of them is too old."""
 
@@ -36,7 +36,7 @@ class Clock:
         self.time += 1
         return self.time - 1
 
-    def hear(self, time: int) -> bool:
+    def witness(self, time: int) -> bool:
         """Somebody told something at ``time``; False if nobody can have."""
         if time > self.time + AHEAD_MAX:
             return False
@@ -51,7 +51,7 @@ class _Tick:
     size: int = 0
 
 
-class Heard:
+class SeenBuffer:
     """What came in the last ticks of a clock, so that each is told once.
 
     Attributes:
@@ -77,7 +77,7 @@ class Heard:
         tick.items[item] = None
         tick.size += size + ITEM_BYTES
         self._size += size + ITEM_BYTES
-        while self._size > HEARD_BYTES_MAX:
+        while self._size > SEEN_BYTES_MAX:
             oldest = min(self._ticks.values(), key=lambda each: each.time).time
             self.oldest = oldest + 1
             self._forget(oldest % TICKS)

@@ -8,7 +8,7 @@ import attrs
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.events import Delivery, MessageReceived
-from trio_gossip.services._serf.clock import Clock, Heard
+from trio_gossip.services._serf.clock import Clock, SeenBuffer
 from trio_gossip.services._serf.wire import EVENT_BYTES_MAX, UserEvent, write_event
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ class Events:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._heard = Heard(clock)
+        self._seen = SeenBuffer(clock)
 
     def attach(self, host: Host) -> None:
         """Take the host."""
@@ -52,24 +52,24 @@ class Events:
                 f" most {EVENT_BYTES_MAX} are allowed"
             )
         self._clock.tick()
-        self._heard.is_new(event.time, (name, payload), len(data))
+        self._seen.is_new(event.time, (name, payload), len(data))
         key = event.time if command.key is None else command.key
         self._host.tell(("event", self._host.name, key), data, is_ours=True)
 
-    def is_news(self, event: UserEvent) -> bool:
+    def receive(self, event: UserEvent) -> bool:
         """An event came; True if others may not know it."""
-        if not self._clock.hear(event.time):
+        if not self._clock.witness(event.time):
             self._host.bump("serf_time")
             return False
         size = len(event.name) + len(event.payload)
-        if not self._heard.is_new(event.time, (event.name, event.payload), size):
+        if not self._seen.is_new(event.time, (event.name, event.payload), size):
             return False
         self._host.notify(MessageReceived("", event.payload, Delivery.BROADCAST, event.name))
         return True
 
     def start_at(self, time: int) -> None:
         """What was told before this member came is not for it."""
-        self._heard.oldest = max(self._heard.oldest, time)
+        self._seen.oldest = max(self._seen.oldest, time)
 
     def recent(self) -> list[dict[str, object]]:
         """The last events, for members that have missed some."""
@@ -81,5 +81,5 @@ class Events:
                 ],
                 "LTime": time,
             }
-            for time, items in self._heard.latest()
+            for time, items in self._seen.latest()
         ]

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 ANSWER_SECONDS: Final = 5.0
 """Seconds for which the answers of all members are awaited."""
 
-_QUESTIONS: Final = {
+_QUERY_NAMES: Final = {
     KeyOperation.LIST: "list-keys",
     KeyOperation.INSTALL: "install-key",
     KeyOperation.USE: "use-key",
@@ -57,8 +57,8 @@ class SerfKeys(Service):
         self._store = store
         self._changing: int | None = None
         """The token of the change that is under way."""
-        for operation, name in _QUESTIONS.items():
-            serf.questions.internal[name] = partial(self._answer, operation)
+        for operation, name in _QUERY_NAMES.items():
+            serf.queries.internal[name] = partial(self._answer, operation)
 
     def attach(self, host: Host) -> None:
         """Take the host."""
@@ -158,7 +158,7 @@ class SerfKeys(Service):
             if answer is not None:
                 answers[name] = self._read_untrusted(answer)
 
-        name = INTERNAL + _QUESTIONS[operation]
+        name = INTERNAL + _QUERY_NAMES[operation]
         payload = write_map(KEY_REQUEST, Key=secret)
         self._serf.ask(Ask(name, payload, names, ANSWER_SECONDS, heard), partial(done, answers))
 

@@ -14,13 +14,13 @@ from trio_gossip._model.members import MemberState
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist.fields import pack_host
 from trio_gossip.services._serf import filters
-from trio_gossip.services._serf.clock import Clock, Heard
+from trio_gossip.services._serf.clock import Clock, SeenBuffer
 from trio_gossip.services._serf.pattern_syntax import PatternError
 from trio_gossip.services._serf.wire import (
     ACK,
     CONFLICT,
-    QUESTION_BYTES_MAX,
-    QUIET,
+    NO_BROADCAST,
+    QUERY_BYTES_MAX,
     RESPONSE,
     Query,
     Relayed,
@@ -42,14 +42,14 @@ INTERNAL: Final = "_serf_"
 QUERIES_MAX: Final = 1024
 """Questions of this member that wait for answers. One more raises ``LocalProtocolError``."""
 
-DETOURS_MAX: Final = 5
+RELAYS_MAX: Final = 5
 """By so many other members an answer goes as well at most, whatever the question asks for."""
 
-DETOURS: Final = 2
+RELAY_FACTOR: Final = 2
 """Members by way of which each answer to a question of this member is to come as well, as datagrams
 get lost."""
 
-FEW: Final = 16
+RELAY_TARGETS: Final = 16
 """To so many members at most. Of more, too many would answer at once."""
 
 ALIVE, LEFT, FAILED = 1, 3, 4
@@ -85,35 +85,35 @@ class Reply:
 
 
 @attrs.define(eq=False)
-class _Asked:
+class _PendingQuery:
     """A question of ours that is open; a long one goes out in several parts."""
 
     command: Ask
     done: Callable[[], None]
     token: int | None
     until: float
-    unheard: set[str]
+    unacked: set[str]
     waiting: set[str]
     numbers: list[tuple[int, int]] = attrs.field(factory=list[tuple[int, int]])
 
 
-Asked = Callable[[Query], None]
+QueryHandler = Callable[[Query], None]
 """Takes a question for the application."""
 
 
-class Questions:
+class Queries:
     """Asks, answers, and passes answers on.
 
     Args:
         clock: that of questions.
-        asked: takes those for the application.
+        pending: takes those for the application.
     """
 
-    def __init__(self, clock: Clock, asked: Asked) -> None:
+    def __init__(self, clock: Clock, on_query: QueryHandler) -> None:
         self._clock = clock
-        self._heard = Heard(clock)
-        self._application = asked
-        self._pending: dict[tuple[int, int], _Asked] = {}
+        self._seen = SeenBuffer(clock)
+        self._on_query = on_query
+        self._pending: dict[tuple[int, int], _PendingQuery] = {}
         self.internal: dict[str, Callable[[Query], bytes | None]] = {"conflict": self._conflict}
         """What Serf answers itself, by the rest of the name."""
 
@@ -131,21 +131,23 @@ class Questions:
         """
         host = self._host
         members = set(command.members)
-        asked = _Asked(command, done, token, host.now + command.seconds, members, members.copy())
-        queries = self._queries(command, command.members)
+        pending = _PendingQuery(
+            command, done, token, host.now + command.seconds, members, members.copy()
+        )
+        queries = self._split(command, command.members)
         if len(self._pending) + len(queries) > QUERIES_MAX:
             raise LocalProtocolError(f"{QUERIES_MAX} questions are open already")
         for make in queries:
             query = make(self._clock.tick())
             number = query.time, query.number
-            self._heard.is_new(*number, 0)
-            self._pending[number] = asked
-            asked.numbers.append(number)
+            self._seen.is_new(*number, 0)
+            self._pending[number] = pending
+            pending.numbers.append(number)
             host.tell(("query", *number), write_query(query), is_ours=True)
             if filters.selects(query.filters, host.name, {}):
                 self._answer(query)
 
-    def _queries(self, command: Ask, names: tuple[str, ...]) -> list[Callable[[int], Query]]:
+    def _split(self, command: Ask, names: tuple[str, ...]) -> list[Callable[[int], Query]]:
         """The question for these members, in parts if their names are too many for one."""
         host = self._host
         me = host.find(host.name)
@@ -158,70 +160,72 @@ class Questions:
             source=host.name,
             filters=() if is_for_all else (filters.write_names(names),),
             flags=ACK,
-            relays=DETOURS if len(names) <= FEW else 0,
+            relays=RELAY_FACTOR if len(names) <= RELAY_TARGETS else 0,
             timeout=command.seconds,
             name=command.name,
             payload=command.payload,
         )
         size = len(write_query(make(2**62)))
-        if size <= min(QUESTION_BYTES_MAX, host.room):
+        if size <= min(QUERY_BYTES_MAX, host.room):
             return [make]
         half = len(names) // 2
         if not half:
             raise LocalProtocolError(
-                f"a question of {size} bytes is over the limit of {QUESTION_BYTES_MAX} bytes"
+                f"a question of {size} bytes is over the limit of {QUERY_BYTES_MAX} bytes"
             )
-        return [*self._queries(command, names[:half]), *self._queries(command, names[half:])]
+        return [*self._split(command, names[:half]), *self._split(command, names[half:])]
 
     def abandon(self, token: int) -> None:
         """Nobody waits for the answers any more."""
-        for asked in dict.fromkeys(self._pending.values()):
-            if asked.token == token:
-                self._forget(asked)
+        for pending in dict.fromkeys(self._pending.values()):
+            if pending.token == token:
+                self._forget(pending)
 
-    def _forget(self, asked: _Asked) -> None:
-        for number in asked.numbers:
+    def _forget(self, pending: _PendingQuery) -> None:
+        for number in pending.numbers:
             del self._pending[number]
 
-    def responded(self, response: Response) -> None:
+    def handle_response(self, response: Response) -> None:
         """An answer came, or a receipt. What comes by several ways counts once."""
-        asked = self._pending.get((response.time, response.number))
+        pending = self._pending.get((response.time, response.number))
         member = response.member
-        if asked is None or member not in (asked.unheard if response.is_receipt else asked.waiting):
+        if pending is None or member not in (
+            pending.unacked if response.is_ack else pending.waiting
+        ):
             self._host.bump("serf_answer_unexpected")
-        elif response.is_receipt:
-            asked.unheard.discard(member)
-            asked.command.heard(member, None)
+        elif response.is_ack:
+            pending.unacked.discard(member)
+            pending.command.heard(member, None)
         else:
-            asked.waiting.discard(member)
-            asked.command.heard(member, response.payload)
-            if not asked.waiting:
-                self._end(asked)
+            pending.waiting.discard(member)
+            pending.command.heard(member, response.payload)
+            if not pending.waiting:
+                self._end(pending)
 
-    def _end(self, asked: _Asked) -> None:
-        self._forget(asked)
-        asked.done()
+    def _end(self, pending: _PendingQuery) -> None:
+        self._forget(pending)
+        pending.done()
 
     @property
     def next_deadline(self) -> float:
         """When the time of the next question is over."""
-        return min((asked.until for asked in self._pending.values()), default=math.inf)
+        return min((pending.until for pending in self._pending.values()), default=math.inf)
 
     def expire(self) -> None:
         """End the questions whose time is over."""
         now = self._host.now + MOMENT
-        for asked in dict.fromkeys(self._pending.values()):  # in order: a run can be repeated
-            if asked.until <= now:
-                self._end(asked)
+        for pending in dict.fromkeys(self._pending.values()):  # in order: a run can be repeated
+            if pending.until <= now:
+                self._end(pending)
 
     # -- answering ----------------------------------------------------------------------
 
-    def is_news(self, query: Query) -> bool:
+    def receive(self, query: Query) -> bool:
         """A question came; True if others may not know it."""
-        if not self._clock.hear(query.time):
+        if not self._clock.witness(query.time):
             self._host.bump("serf_time")
             return False
-        if not self._heard.is_new(query.time, query.number, 0):
+        if not self._seen.is_new(query.time, query.number, 0):
             return False
         me = self._host.find(self._host.name)
         try:
@@ -233,17 +237,17 @@ class Questions:
             self._host.bump("serf_filter")
             text = f"the query {query.name[:100]!r} is not answered, because {error}"
             self._host.remark("tag pattern", text)
-        return not query.flags & QUIET
+        return not query.flags & NO_BROADCAST
 
     def _answer(self, query: Query) -> None:
         if query.flags & ACK:
-            self._respond(query, b"", is_receipt=True)
+            self._respond(query, b"", is_ack=True)
         if not query.name.startswith(INTERNAL):
-            self._application(query)
+            self._on_query(query)
             return
         answer = self.internal.get(query.name.removeprefix(INTERNAL))
         payload = None if answer is None else answer(query)
-        if payload is not None and self._respond(query, payload) > QUESTION_BYTES_MAX:
+        if payload is not None and self._respond(query, payload) > QUERY_BYTES_MAX:
             self._host.bump("serf_answer_too_long")
 
     def reply(self, reply: Reply) -> None:
@@ -253,31 +257,31 @@ class Questions:
             LocalProtocolError: it is too long.
         """
         size = self._respond(reply.query, reply.payload)
-        if size > QUESTION_BYTES_MAX:
+        if size > QUERY_BYTES_MAX:
             raise LocalProtocolError(
-                f"an answer of {size} bytes is over the limit of {QUESTION_BYTES_MAX} bytes"
+                f"an answer of {size} bytes is over the limit of {QUERY_BYTES_MAX} bytes"
             )
 
-    def _respond(self, query: Query, payload: bytes, *, is_receipt: bool = False) -> int:
+    def _respond(self, query: Query, payload: bytes, *, is_ack: bool = False) -> int:
         """Send an answer or a receipt, unless it is too long; returns its size."""
         host = self._host
-        response = Response(query.time, query.number, host.name, is_receipt, payload)
+        response = Response(query.time, query.number, host.name, is_ack, payload)
         data = write_response(response)
-        if len(data) > QUESTION_BYTES_MAX:
+        if len(data) > QUERY_BYTES_MAX:
             return len(data)
         if query.source == host.name:
-            self.responded(response)
+            self.handle_response(response)
         elif self._send(query.address, data):
-            self._send_around(query, data)
+            self._send_via_relays(query, data)
         return len(data)
 
-    def _send_around(self, query: Query, data: bytes) -> None:
+    def _send_via_relays(self, query: Query, data: bytes) -> None:
         """Send an answer by way of others as well."""
         host = self._host
-        relays = min(query.relays, DETOURS_MAX)
+        relays = min(query.relays, RELAYS_MAX)
         relayed = write_relayed(query.address, query.source, data) if relays else b""
         others = [each for each in host.members() if each.name not in (host.name, query.source)]
-        if relays <= len(others) and len(relayed) <= QUESTION_BYTES_MAX:
+        if relays <= len(others) and len(relayed) <= QUERY_BYTES_MAX:
             for member in host.rng.sample(others, relays):
                 self._send(member.address, relayed)
 

@@ -21,7 +21,7 @@ from trio_gossip.services._serf.wire import (
     write_map,
 )
 
-PIECE_BYTES: Final = 64 * 1024
+CHUNK_BYTES: Final = 64 * 1024
 """So much of a state is looked at together, and no value in it may be longer than twice that."""
 
 EVENTS_MAX: Final = 1024
@@ -44,7 +44,7 @@ class ClockTime:
     time: int
 
 
-Said: TypeAlias = Intent | UserEvent | ClockTime | None
+StateItem: TypeAlias = Intent | UserEvent | ClockTime | None
 """Something that a state says. None stands for what says nothing."""
 
 
@@ -58,7 +58,7 @@ def write_state(
     return write_map(STATE, **times, Events=events, LeftMembers=left, StatusLTimes=statuses)
 
 
-def read_state_untrusted(data: bytes) -> Iterator[Said]:
+def read_state_untrusted(data: bytes) -> Iterator[StateItem]:
     """What a state says, as messages, one at a time. Statuses are joins, as a member that has left
     says so by its record.
 
@@ -119,7 +119,7 @@ class _StateReader:
     """Gives an unpacker a piece when it has read the one before."""
 
     def __init__(self, data: bytes) -> None:
-        self.unpacker = unpacker(2 * PIECE_BYTES)
+        self.unpacker = unpacker(2 * CHUNK_BYTES)
         if data[:1] != bytes((STATE,)):
             raise DecodeError("type")
         self._data = data
@@ -131,11 +131,11 @@ class _StateReader:
             try:
                 return read()
             except OutOfData:
-                piece = self._data[self._at : self._at + PIECE_BYTES]
-                self._at += len(piece)
-                if not piece:
+                chunk = self._data[self._at : self._at + CHUNK_BYTES]
+                self._at += len(chunk)
+                if not chunk:
                     raise DecodeError("size") from None
-                self.unpacker.feed(piece)
+                self.unpacker.feed(chunk)
 
     def count(self, read: Callable[[], int]) -> int:
         """How many follow; none for nil."""

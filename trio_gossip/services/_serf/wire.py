@@ -30,7 +30,7 @@ TEXT_BYTES_MAX: Final = 1024
 FILTERS_MAX: Final = 16
 """Most filters of a question. One with more is dropped: few bytes could promise long arrays."""
 
-QUESTION_BYTES_MAX: Final = 1024
+QUERY_BYTES_MAX: Final = 1024
 """Longest question and answer that may be sent, all told."""
 
 EVENT_BYTES_MAX: Final = 512
@@ -39,7 +39,7 @@ EVENT_BYTES_MAX: Final = 512
 TIMEOUT_MAX: Final = 3600.0
 """Most seconds for which a question of another member is answered."""
 
-ACK, QUIET = 1, 2
+ACK, NO_BROADCAST = 1, 2
 """Flags: of a question that wants a receipt, and of the receipt; of one that is not passed on."""
 
 
@@ -92,7 +92,7 @@ class Response:
     time: int
     number: int
     member: str
-    is_receipt: bool
+    is_ack: bool
     payload: bytes = attrs.field(repr=False)
 
 
@@ -178,7 +178,7 @@ def write_response(response: Response) -> bytes:
     """An answer, or a receipt."""
     return write_map(
         RESPONSE,
-        Flags=ACK if response.is_receipt else 0,
+        Flags=ACK if response.is_ack else 0,
         From=response.member,
         ID=response.number,
         LTime=response.time,

@@ -17,8 +17,8 @@ import attrs
 
 from trio_gossip._util.lru import LRUDict
 from trio_gossip.services._state.records import (
-    CHANCE_BITS,
     COUNTER_BITS,
+    RANDOM_BITS,
     Outcome,
     Record,
     Scope,
@@ -49,7 +49,7 @@ class OwnStore(Store):
     scope = Scope.STATE
 
     def _setup(self) -> None:
-        self._tops: Counter[str] = Counter()
+        self._latest_versions: Counter[str] = Counter()
         """The newest version of each owner's present life."""
         self._reborn_ms = -REBIRTH_MS
         self._waiting: LRUDict[int, None] = LRUDict()
@@ -57,7 +57,7 @@ class OwnStore(Store):
 
     def _next(self, key: str, value: bytes | None, now_ms: int) -> Record:
         stamp = self.clock.tick(now_ms)
-        return Record(self.name, self.gen, self._tops[self.name] + 1, key, stamp, value)
+        return Record(self.name, self.gen, self._latest_versions[self.name] + 1, key, stamp, value)
 
     def _make_room(self, record: Record, shares: int = 1) -> str:
         """Forget deletions before their time if that makes room."""
@@ -73,28 +73,30 @@ class OwnStore(Store):
     def _stored(self, record: Record) -> None:
         if not record.is_live:
             self._schedule_expiry(record)
-        self._tops[record.writer] = max(record.version, self._tops[record.writer])
+        self._latest_versions[record.writer] = max(
+            record.version, self._latest_versions[record.writer]
+        )
         while (oldest := self.slots.first_deleted(record.writer)) and self._is_outdated(oldest):
             self._collect(oldest)
 
     # -- records of other members ---------------------------------------------------------
 
-    def lacks(self, news: Announced) -> bool:
+    def lacks(self, announcement: Announced) -> bool:
         """See :class:`Store`."""
-        is_old = self._life(news.writer) > news.gen
-        if is_old or news.writer == self.name or not self.is_member(news.writer):
+        is_old = self._generation_of(announcement.writer) > announcement.gen
+        if is_old or announcement.writer == self.name or not self.is_member(announcement.writer):
             return False
-        return super().lacks(news)
+        return super().lacks(announcement)
 
     def newer(self, record: Record) -> Record | None:
         """See :class:`Store`. A late value is answered with a deletion."""
         is_unknown = self._rival(record) is None
         if is_unknown and record.is_live and self._is_late(record):
-            return self._burial(record)
+            return self._inferred_deletion(record)
         return super().newer(record)
 
     def _rival(self, record: Record) -> Record | None:
-        if self._life(record.writer) > record.gen:
+        if self._generation_of(record.writer) > record.gen:
             return self._latest(record.writer)
         return super()._rival(record)
 
@@ -102,7 +104,7 @@ class OwnStore(Store):
         """Return any record of the present life of an owner, which ends all earlier lives."""
         return self.slots.first(owner) or self.horizons.get(owner)
 
-    def _life(self, owner: str) -> int:
+    def _generation_of(self, owner: str) -> int:
         latest = self._latest(owner)
         return 0 if latest is None else latest.gen
 
@@ -110,7 +112,7 @@ class OwnStore(Store):
         self, record: Record, *, now_ms: int, is_horizon: bool = False, is_exact: bool = False
     ) -> Outcome:
         """See :class:`Store`."""
-        ahead = max(record.stamp >> COUNTER_BITS, record.gen >> CHANCE_BITS) - now_ms
+        ahead = max(record.stamp >> COUNTER_BITS, record.gen >> RANDOM_BITS) - now_ms
         is_ours = record.writer == self.name
         if ahead > self.limits.clock_skew_ms and not is_ours:
             self.increment("state_clock_ahead")
@@ -121,14 +123,14 @@ class OwnStore(Store):
             return Outcome.REJECTED
         if not is_ours:
             self.clock.observe(record.stamp)
-        life = self._life(record.writer)
-        if life > record.gen:
+        generation = self._generation_of(record.writer)
+        if generation > record.gen:
             return Outcome.KNOWN
         if is_ours:
             return self._refute(record, now_ms)
-        if life < record.gen:
-            self._end_life(record.writer)
-        if self.is_over(record, now_ms, is_horizon=is_horizon):
+        if generation < record.gen:
+            self._end_generation(record.writer)
+        if self.is_expired(record, now_ms, is_horizon=is_horizon):
             outcome = self._learn_horizon(record)
             if outcome is Outcome.STORED:
                 self.increment("state_collected")
@@ -141,7 +143,7 @@ class OwnStore(Store):
         if not is_shown and self._is_late(record) and self.term(record) not in self._waiting:
             if record.is_live:
                 self.increment("state_late")
-                self._news.append(self._burial(record))
+                self._updates.append(self._inferred_deletion(record))
             return Outcome.KNOWN
         if self._make_room(record, 2):
             self.increment("state_full")
@@ -157,19 +159,19 @@ class OwnStore(Store):
         horizon = self.horizons.get(record.writer)
         return horizon is not None and self.order(record) <= self.order(horizon)
 
-    def _burial(self, late: Record) -> Record:
+    def _inferred_deletion(self, late: Record) -> Record:
         """Return the owner's horizon as a deletion of a late value's key."""
         return attrs.evolve(self.horizons[late.writer], key=late.key)
 
     def _refute(self, record: Record, now_ms: int) -> Outcome:
         """Correct what another member reports about one of our own keys."""
-        if (record.gen, record.version) > (self.gen, self._tops[self.name]):
+        if (record.gen, record.version) > (self.gen, self._latest_versions[self.name]):
             # Of a life before the clock was set back, or forged. Others believe the larger one.
             if abs(now_ms - self._reborn_ms) < REBIRTH_MS:
                 self.increment("state_rebirth_held")
                 return Outcome.REJECTED
             self._reborn_ms = now_ms
-            self.start_new_generation(record.gen + 1 + self.rng.getrandbits(CHANCE_BITS), now_ms)
+            self.start_new_generation(record.gen + 1 + self.rng.getrandbits(RANDOM_BITS), now_ms)
         held = self.slots.get((self.name, record.key))
         if held is not None and self.order(held) >= self.order(record):
             return Outcome.KNOWN
@@ -180,12 +182,12 @@ class OwnStore(Store):
             self._write(self._next(record.key, value, now_ms), now_ms)
         return Outcome.KNOWN
 
-    def _end_life(self, owner: str) -> None:
+    def _end_generation(self, owner: str) -> None:
         """Drop everything that an owner wrote in an earlier life."""
         for record in self.slots.of(owner):
             self.drop((owner, record.key))
         self._set_horizon(owner, None)
-        del self._tops[owner]
+        del self._latest_versions[owner]
 
     def start_new_generation(self, gen: int, now_ms: int) -> None:
         """Continue in another generation, and write all our keys again."""
@@ -196,7 +198,7 @@ class OwnStore(Store):
                 self.drop((self.name, record.key))
         self._set_horizon(self.name, None)
         self.gen = gen
-        del self._tops[self.name]
+        del self._latest_versions[self.name]
         for record in ours:
             if record.is_live:
                 self._write(self._next(record.key, record.value, now_ms), now_ms)
@@ -206,9 +208,9 @@ class OwnStore(Store):
     def _is_outdated(self, deletion: Record) -> bool:
         """Return whether the owner has written so much since that the deletion has to make room."""
         writes = DELETED_SHARES * self.limits.owner_records
-        return deletion.version <= self._tops[deletion.writer] - writes
+        return deletion.version <= self._latest_versions[deletion.writer] - writes
 
-    def is_over(self, record: Record, now_ms: int, *, is_horizon: bool = False) -> bool:
+    def is_expired(self, record: Record, now_ms: int, *, is_horizon: bool = False) -> bool:
         """See :class:`Store`. For a horizon the sender's clock decides, if it may be right."""
         if is_horizon:
             now_ms += self.limits.clock_skew_ms
@@ -247,14 +249,14 @@ class OwnStore(Store):
         """Apply a deletion, and keep it only as its owner's horizon."""
         slot = (deletion.writer, deletion.key)
         held = self.slots.get(slot)
-        is_news = held is not None and self.order(held) < self.order(deletion)
-        if is_news:
+        is_new = held is not None and self.order(held) < self.order(deletion)
+        if is_new:
             self.drop(slot)
         horizon = self.horizons.get(deletion.writer)
         if horizon is None or self.order(horizon) < self.order(deletion):
             self._set_horizon(deletion.writer, deletion)
-            is_news = True
-        return Outcome.STORED if is_news else Outcome.KNOWN
+            is_new = True
+        return Outcome.STORED if is_new else Outcome.KNOWN
 
     def _set_horizon(self, owner: str, horizon: Record | None) -> None:
         before = self.horizons.pop(owner, None)
@@ -266,13 +268,13 @@ class OwnStore(Store):
     def forget(self, owner: str) -> None:
         """See :class:`Store`."""
         if owner != self.name:
-            self._end_life(owner)
+            self._end_generation(owner)
             del self.sums[owner]
 
-    def leave_future(self, now_ms: int) -> None:
+    def on_clock_corrected(self, now_ms: int) -> None:
         """Rewrite our records from the future, and drop those of others until they do the same."""
         for owner, horizon in list(self.horizons.items()):
-            if not self.is_over(horizon, now_ms):
+            if not self.is_expired(horizon, now_ms):
                 self._set_horizon(owner, None)
         ours: list[Record] = []
         for slot, held in list(self.slots.held.items()):
@@ -280,7 +282,7 @@ class OwnStore(Store):
                 self.drop(slot)
                 if held.record.writer == self.name:
                     ours.append(held.record)
-        if self.gen >> CHANCE_BITS > now_ms + self.limits.clock_skew_ms:
+        if self.gen >> RANDOM_BITS > now_ms + self.limits.clock_skew_ms:
             self.start_new_generation(first_generation(now_ms, self.rng), now_ms)
         for record in ours:
             self._write(self._next(record.key, record.value, now_ms), now_ms)

@@ -6,16 +6,16 @@ from typing import Final
 
 from trio_gossip._util.lru import LRUDict
 
-ANSWERS_BURST: Final = 4096.0
+WORK_BURST: Final = 4096.0
 """Units of work for one peer without a pause: enough for all that two scopes hold."""
 
-ANSWERS_RATE: Final = 256.0
+WORK_RATE: Final = 256.0
 """Units of work for one peer each second after that."""
 
-BYTES_OF_UNIT: Final = 4096
+BYTES_PER_UNIT: Final = 4096
 """A question costs one unit, and one for each so many bytes of it, since they are read..."""
 
-RECORDS_OF_UNIT: Final = 512
+RECORDS_PER_UNIT: Final = 512
 """...and one for each so many records that are looked at to answer it: a peer that has everything
 and asks again and again would otherwise cost most."""
 
@@ -23,7 +23,7 @@ PEERS_MAX: Final = 1024
 """Peers whose units of work are counted; the one not heard for longest is forgotten."""
 
 
-class Allowance:
+class RateLimiter:
     """A bucket of work for each peer. A question may use more than is left, and then the next ones
     are refused until that is made up for.
     """
@@ -44,9 +44,9 @@ class Allowance:
 
     def charge(self, peer: str, now: float, *, size: int = 0, records: int = 0) -> None:
         """A question of so many bytes came, or so many records were looked at for one."""
-        cost = size / BYTES_OF_UNIT + records / RECORDS_OF_UNIT
+        cost = size / BYTES_PER_UNIT + records / RECORDS_PER_UNIT
         self._left.put(peer, (self._now(peer, now) - cost, now), PEERS_MAX)
 
     def _now(self, peer: str, now: float) -> float:
-        left, before = self._left.get(peer, (ANSWERS_BURST, now))
-        return min(ANSWERS_BURST, left + ANSWERS_RATE * (now - before))
+        left, before = self._left.get(peer, (WORK_BURST, now))
+        return min(WORK_BURST, left + WORK_RATE * (now - before))

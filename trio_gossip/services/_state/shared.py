@@ -18,8 +18,8 @@ import attrs
 
 from trio_gossip._util.lru import LRUDict
 from trio_gossip.services._state.records import (
-    CHANCE_BITS,
     COUNTER_BITS,
+    RANDOM_BITS,
     Outcome,
     Record,
     Scope,
@@ -157,9 +157,9 @@ class SharedStore(Store):
     def forget(self, owner: str) -> None:
         """Drop nothing: shared keys outlive their writer."""
 
-    def leave_future(self, now_ms: int) -> None:
+    def on_clock_corrected(self, now_ms: int) -> None:
         """Keep all keys, but give up a generation and stamps that other members refuse."""
-        if self.gen >> CHANCE_BITS > now_ms + self.limits.clock_skew_ms:
+        if self.gen >> RANDOM_BITS > now_ms + self.limits.clock_skew_ms:
             self.gen = first_generation(now_ms, self.rng)  # some released versions refuse it
             self._version = 0
         highest = (now_ms + CENTURY_MS) << COUNTER_BITS
