@@ -138,7 +138,7 @@ def run_seeds(
     seeds: Iterator[int],
     jobs: int,
     end: float,
-    say: Callable[[str], None],
+    print_line: Callable[[str], None],
     wire: Wire = "native",
 ) -> tuple[Totals, float]:
     """Play seeds on several cores until they or the time are over; returns the real seconds too."""
@@ -150,12 +150,14 @@ def run_seeds(
                 for report in pool.imap_unordered(partial(run_seed, wire=wire), batch):
                     totals.add(report)
                     if report.violations:
-                        say("\n".join(report.lines()))
+                        print_line("\n".join(report.lines()))
                     now = time.monotonic()
                     if now - spoken >= _PROGRESS_SECONDS:
                         spoken = now
                         hours = totals.node_seconds / 3600.0
-                        say(f"  {totals.runs} runs, {hours:.0f} node-hours, {now - began:.0f} s")
+                        print_line(
+                            f"  {totals.runs} runs, {hours:.0f} node-hours, {now - began:.0f} s"
+                        )
                     if now - began >= end:
                         return totals, now - began
     except KeyboardInterrupt:
@@ -180,11 +182,11 @@ def _pool(jobs: int) -> Generator[Pool]:
 
 
 def show_failures(
-    totals: Totals, folder: Path, say: Callable[[str], None], wire: Wire = "native"
+    totals: Totals, folder: Path, print_line: Callable[[str], None], wire: Wire = "native"
 ) -> None:
     """Shrink, print and save the first failing runs."""
     for report in sorted(totals.failing, key=lambda report: report.seed)[:SHRUNK_MOST]:
-        say(f"shrinking seed {report.seed} ...")
+        print_line(f"shrinking seed {report.seed} ...")
         failed_at = min(each.time for each in report.violations if each.checker == report.broken[0])
         scenario = random_scenario(report.seed, wire=wire)
         small = shrink(scenario, fails_like(report), failed_at=failed_at)
@@ -192,17 +194,17 @@ def show_failures(
         path = folder / f"seed-{report.seed}.json"
         what = str(again.violations[0]) if again.violations else str(report.violations[0])
         saved = attrs.evolve(small, about=f"seed {report.seed}: {what}")
-        say(f"{small.nodes} members, {small.profile}, {small.links}, {dict(small.config)}")
+        print_line(f"{small.nodes} members, {small.profile}, {small.links}, {dict(small.config)}")
         for step in small.steps:
-            say(f"  {step}")
-        say("\n".join(again.lines()))
+            print_line(f"  {step}")
+        print_line("\n".join(again.lines()))
         try:
             folder.mkdir(parents=True, exist_ok=True)
             saved.save(path)
         except OSError as error:  # hours of work must not be lost with it
-            say(f"cannot save {path}: {error.strerror}; the scenario:\n{saved.to_json()}")
+            print_line(f"cannot save {path}: {error.strerror}; the scenario:\n{saved.to_json()}")
         else:
-            say(f"saved: {path}  (trio-gossip simulate --replay {path})")
+            print_line(f"saved: {path}  (trio-gossip simulate --replay {path})")
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -213,7 +215,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except KeyboardInterrupt:  # before there was anything to tell, or in the middle of telling it
         totals = Totals(interrupted=True)
     if totals.interrupted:
-        say("interrupted")
+        print_line("interrupted")
         return EXIT_INTERRUPTED
     return 1 if totals.failing else 0
 
@@ -224,19 +226,19 @@ def _soak(options: argparse.Namespace) -> Totals:
         first = time.time_ns() // 1_000_000
     seeds = range(first, min(first + options.seeds, SEED_END) if options.seeds else SEED_END)
     end = float("inf") if options.seeds else 60.0 * options.minutes
-    say(f"seeds from {first} on, {options.jobs} processes")
-    totals, seconds = run_seeds(iter(seeds), options.jobs, end, say, options.wire)
+    print_line(f"seeds from {first} on, {options.jobs} processes")
+    totals, seconds = run_seeds(iter(seeds), options.jobs, end, print_line, options.wire)
     for line in totals.lines(seconds):
-        say(line)
+        print_line(line)
     if not totals.interrupted:
         try:  # takes minutes for each, and may well be cut short
-            show_failures(totals, options.save, say, options.wire)
+            show_failures(totals, options.save, print_line, options.wire)
         except KeyboardInterrupt:
             totals.interrupted = True
     return totals
 
 
-def say(line: str) -> None:
+def print_line(line: str) -> None:
     """Print at once, also into a pipe."""
     sys.stdout.write(f"{line}\n")
     sys.stdout.flush()

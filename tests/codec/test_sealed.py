@@ -65,8 +65,8 @@ def test_every_kind_of_packet_of_the_native_format_is_recognised():
 
 
 def test_plain_messages_of_memberlist_are_not_called_sealed():
-    for begin in (0x80, 0x8F, 0xDE, 0xDF):
-        assert not is_sealed_packet(bytes((1, begin)) + bytes(50))
+    for map_header in (0x80, 0x8F, 0xDE, 0xDF):
+        assert not is_sealed_packet(bytes((1, map_header)) + bytes(50))
     assert not is_sealed_packet(b"\x01" + bytes(27))
     assert is_sealed_packet(b"\x01" + bytes(28))
     assert not is_sealed_packet(b"\xf4\x04town\x01\x86" + bytes(50))

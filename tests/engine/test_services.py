@@ -117,23 +117,23 @@ class ServiceBench(Bench):
 
 
 def test_a_request_is_answered_by_the_service_of_the_other_member():
-    asking, answering = ServiceBench(name="a"), ServiceBench(name="b")
-    asking.know("b")
-    outgoing, answers = asking.ask(b"hello", "b")
-    assert asking.opened()[-1].address == address_of("b")
-    frames = asking.frames_sent(outgoing)
+    client, server = ServiceBench(name="a"), ServiceBench(name="b")
+    client.know("b")
+    outgoing, answers = client.ask(b"hello", "b")
+    assert client.opened()[-1].address == address_of("b")
+    frames = client.frames_sent(outgoing)
     assert frames == [ServiceRequest("a", "b", ECHO, b"hello")]
-    incoming = answering.accept("a")
-    answering.frames(incoming, *frames)
-    assert answering.echo.asked == [(b"hello", "a")]
-    [answer] = answering.frames_sent(incoming)
+    incoming = server.accept("a")
+    server.frames(incoming, *frames)
+    assert server.echo.asked == [(b"hello", "a")]
+    [answer] = server.frames_sent(incoming)
     assert answer == ServiceAnswer(b"HELLO")
-    assert answering.outputs[-1] == CloseExchange(incoming)
+    assert server.outputs[-1] == CloseExchange(incoming)
     assert answers == []
-    asking.frames(outgoing, answer)
+    client.frames(outgoing, answer)
     assert answers == [b"HELLO"]
-    assert asking.outputs[-1] == CloseExchange(outgoing)
-    assert answering.engine.statistics().exchanges == asking.engine.statistics().exchanges == 0
+    assert client.outputs[-1] == CloseExchange(outgoing)
+    assert server.engine.statistics().exchanges == client.engine.statistics().exchanges == 0
 
 
 @pytest.mark.parametrize(
@@ -222,7 +222,7 @@ def test_requests_under_way_are_bounded_and_each_end_makes_room():
         ),
     )
     for number, end in enumerate(ends):
-        bench.take(end())
+        bench.handle_outputs(end())
         bench_token(bench, 1000 + number)
         with pytest.raises(LocalProtocolError, match="under way"):
             bench_token(bench, 2000 + number)

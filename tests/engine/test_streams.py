@@ -189,10 +189,10 @@ def test_tables_are_exchanged_periodically_and_rarer_in_large_clusters():
 
 def test_an_exchange_with_ourselves_is_harmless():
     bench = Bench()
-    asking = join(bench, "me")
+    outgoing = join(bench, "me")
     answering = bench.accept("me")
-    bench.frames(answering, *bench.frames_sent(asking))
-    bench.frames(asking, *bench.frames_sent(answering))
+    bench.frames(answering, *bench.frames_sent(outgoing))
+    bench.frames(outgoing, *bench.frames_sent(answering))
     assert bench.results[1].result == 1
     assert bench.engine.members() == (Member("me", address_of("me"), MemberState.ALIVE, 10),)
 
@@ -438,7 +438,7 @@ def pinging():
     streams = bench.engine._components.streams
     bench.wait(0.0)
     exchange = streams.ping(member, 0.2, lambda found: found is None and answers.append("a"))
-    bench.take(bench.engine._context.outbox.drain())
+    bench.handle_outputs(bench.engine._context.outbox.drain())
     return bench, exchange, answers
 
 

@@ -11,8 +11,8 @@ from tests.mutants.catalogue import CATALOGUE, POINTS, Mutant
 from tests.mutants.patching import Patch, PatchError
 
 THEMES = (
-    "claims rows presence trust lifeguard evidence relaying gossip mail repair lost state"
-    " machinery reporting wire"
+    "claims entries presence trust lifeguard evidence relaying gossip messaging anti_entropy"
+    " lost state machinery reporting wire"
 )
 
 for _theme in THEMES.split():

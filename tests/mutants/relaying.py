@@ -39,9 +39,9 @@ def anybody_may_nack(patch):
     """A nack counts without a look at who sent it, and as often as it comes."""
 
     def on_nack(original, self, nack):
-        asking = self._numbers.get(nack.sequence)
-        for sequence, helper in asking.helpers.items() if asking else ():
-            if helper.name not in asking.nacks:
+        probe = self._numbers.get(nack.sequence)
+        for sequence, helper in probe.helpers.items() if probe else ():
+            if helper.name not in probe.nacks:
                 nack.sequence = sequence
         original(self, nack)
 

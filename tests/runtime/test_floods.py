@@ -9,7 +9,7 @@ import random
 import pytest
 import trio
 
-from tests.runtime.talking import CODEC, FAR, encoded, read_all, record, table
+from tests.runtime.raw_streams import CODEC, FAR, encoded, read_all, record, table
 from tests.runtime.world import address_of, host_of, seed_of, state_at, until
 from tests.runtime.wrapping import WrappedTransport
 from trio_gossip import Address, MemberFailed, MemberState, MemberSuspected, Packet

@@ -69,7 +69,7 @@ def descriptors():
     )
 
 
-async def test_two_members_meet_talk_and_part():
+async def test_two_members_meet_exchange_messages_and_part():
     with trio.fail_after(PATIENCE):
         async with member("a") as a:
             async with member("b") as b:

@@ -4,7 +4,7 @@ import pytest
 import trio
 import trio.testing
 
-from tests.runtime.talking import CODEC, FAR, encoded, frames_in, read_all, record, table
+from tests.runtime.raw_streams import CODEC, FAR, encoded, frames_in, read_all, record, table
 from tests.runtime.world import address_of, names_of, seed_of, until
 from trio_gossip import (
     Delivery,
@@ -334,6 +334,6 @@ async def test_a_seed_that_refuses_is_quoted(world, nursery, reason, words):
 @pytest.mark.parametrize(
     "garbage", [b"HTTP/1.1 400 Bad Request\r\n\r\n", encoded([StreamAck(1)]), b"\0\0\0\2\xff\xff"]
 )
-async def test_a_seed_that_talks_nonsense_was_no_seed(world, nursery, garbage):
+async def test_a_seed_that_sends_nonsense_was_no_seed(world, nursery, garbage):
     error = await error_of_join(world, nursery, garbage)
     assert str(error).startswith(f"{FAR}: no member answers there")

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from tests.runtime.talking import FAR, encoded, read_all, record, table
+from tests.runtime.raw_streams import FAR, encoded, read_all, record, table
 from tests.runtime.world import address_of, host_of
 from tests.runtime.wrapping import WrappedTransport
 from tests.transports.encrypted_helpers import K1

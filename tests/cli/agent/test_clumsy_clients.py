@@ -13,7 +13,7 @@ import trio
 
 from tests.cli.control.control_helpers import ask_it
 from tests.cli.processes import PATIENCE, agent
-from tests.runtime.talking import encoded, read_all
+from tests.runtime.raw_streams import encoded, read_all
 from trio_gossip._control.wire import pack
 from trio_gossip._model.addresses import parse_address
 from trio_gossip.codec.messages import StreamPing

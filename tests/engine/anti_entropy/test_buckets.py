@@ -39,12 +39,12 @@ def ids(*names):
     return b"".join(id_of(mark_of(name)).to_bytes(3, "big") for name in names)
 
 
-def begin(made, peer="a"):
+def start_comparison(made, peer="a"):
     """Begin a comparison; returns its number, and what it will come to."""
     made.clear()
     ended = []
     made.engine._components.buckets.start(peer, ended.append)
-    made.take(made.engine._context.outbox.drain())
+    made.handle_outputs(made.engine._context.outbox.drain())
     ((sent, sums),) = [(sent, message) for sent in made.sent for message in sent.messages]
     assert sent.address == address_of(peer)
     assert sums == BucketSums(sums.sequence, "me", sums_of(made))
@@ -160,7 +160,7 @@ def test_rows_are_compared_and_both_hear_what_they_lack():
     made = Bench()
     for name, incarnation in (("a", 1), ("b", 5), ("c", 5), ("d", 5)):
         made.know(name, incarnation=incarnation)
-    sequence, ended = begin(made)
+    sequence, ended = start_comparison(made)
     everybody = bits("me", "a", "b", "c", "d", "new")
     rows = row("me", 10) + row("a", 1) + row("b", 4) + row("c", 6) + row("new", 1)
     made.receive("a", BucketRows(sequence, "a", everybody, rows))
@@ -175,7 +175,7 @@ def test_rows_are_compared_and_both_hear_what_they_lack():
 def test_incarnations_are_compared_as_serial_numbers():
     made = Bench()
     made.know("a", incarnation=2**32 + 5)
-    sequence, _ = begin(made)
+    sequence, _ = start_comparison(made)
     made.receive("a", BucketRows(sequence, "a", bits("a"), row("a", 2**32 - 5)))
     (want,) = made.messages(BucketWants)
     assert (want.wanted, want.told[:3]) == (b"", ids("a"))
@@ -183,7 +183,7 @@ def test_incarnations_are_compared_as_serial_numbers():
 
 def test_nothing_found_is_said_so():
     made = settled("a")
-    sequence, ended = begin(made)
+    sequence, ended = start_comparison(made)
     made.receive("a", BucketRows(sequence, "a", 0, b""))
     assert ended == [False]
     assert not made.sent
@@ -191,7 +191,7 @@ def test_nothing_found_is_said_so():
 
 def test_so_much_that_a_stream_is_better_goes_over_a_stream():
     made = settled("a")
-    sequence, ended = begin(made)
+    sequence, ended = start_comparison(made)
     made.receive("a", BucketRows(sequence, "a", ALL_BUCKETS, b""))
     (opened,) = made.opened()
     assert (opened.address, opened.peer_name) == (address_of("a"), "a")
@@ -203,8 +203,8 @@ def test_so_much_that_a_stream_is_better_goes_over_a_stream():
 def test_rows_of_others_or_too_many_are_refused(monkeypatch):
     monkeypatch.setattr(buckets, "COMPARISONS_MAX", 1)
     made = settled("a", "b")
-    begin(made)
-    sequence, ended = begin(made)
+    start_comparison(made)
+    sequence, ended = start_comparison(made)
     rows = BucketRows(sequence, "a", bits("new"), row("new", 1))
     made.receive("a", BucketRows(sequence + 1, "a", bits("new"), row("new", 1)))
     made.receive("b", BucketRows(sequence, "b", bits("new"), row("new", 1)))

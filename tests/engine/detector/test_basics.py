@@ -5,7 +5,7 @@ from itertools import pairwise
 import pytest
 
 from tests.engine.bench import Bench
-from tests.engine.detecting import CALM, asking, doubt, last_ping, look, watching
+from tests.engine.detecting import CALM, doubt, last_ping, look, probe_targets, watching
 from trio_gossip._model.config.settings import Config
 from trio_gossip.codec.messages import Ack, Broadcast, Dead, Ping, Suspect
 from trio_gossip.engine._detector.probe_round import ProbeRound
@@ -180,7 +180,7 @@ def test_a_loop_whose_last_attempt_goes_on_is_left_out_and_counted():
     bench.know("a", "b", "c", "d", "e", "f")
     bench.wait(10.0)
     assert bench.count("probe_skipped") >= 5
-    assert len(asking(bench, ProbeRound)) == 1
+    assert len(probe_targets(bench, ProbeRound)) == 1
 
 
 def test_after_a_stall_each_loop_asks_once_and_does_not_catch_up():

@@ -35,7 +35,7 @@ GHOSTS = tuple(f"ghost{number}" for number in range(ACCUSERS_MAX - 1))
 MEMBERS = ("a", "b", "c", "d", "liar", "x")
 
 
-def tell(world, name, *lies):
+def inject_lies(world, name, *lies):
     """A packet of the liar arrives at a member."""
     source = world.processes["liar"].engine.local.address
     world.inject(name, CODEC.pack([CODEC.encode(lie) for lie in lies]), source)
@@ -63,7 +63,7 @@ def test_accusing_everybody_all_the_time_made_them_wait_for_the_dead_six_times_a
         for name, process in world.processes.items():
             incarnation = process.engine.local.incarnation
             lies = [Suspect(incarnation + number, name, "liar") for number in range(8)]
-            tell(world, name, *lies)
+            inject_lies(world, name, *lies)
 
     keep_lying(world, 20.0, 0.5, accuse)
     world.run(5.0)
@@ -85,7 +85,7 @@ def test_who_speaks_for_a_dead_member_delays_its_failure_while_it_goes_on(accuse
         said[0] += 1
         lie = Suspect(said[0], "x", "liar") if accused else alive("x", said[0], address=where)
         for process in honest:
-            tell(world, process.name, lie)
+            inject_lies(world, process.name, lie)
 
     world.crash("x", host=True)
     keep_lying(world, 20.0, 2.0, speak)
@@ -290,24 +290,24 @@ def play(bench, kind, who, what):
     elif kind == "receive":
         bench.receive(str(who), what)
     elif kind == "refuse":
-        bench.take(engine.packet_refused(address_of(str(who)), now=bench.now))
+        bench.handle_outputs(engine.packet_refused(address_of(str(who)), now=bench.now))
     elif kind == "stream":
         for exchange in list(engine._components.streams._open)[:1]:
             if who == "open":
-                bench.take(engine.exchange_opened(exchange, now=bench.now))
+                bench.handle_outputs(engine.exchange_opened(exchange, now=bench.now))
             else:
                 failure = DialFailure.REFUSED if who == "refuse" else DialFailure.RESET
-                bench.take(engine.exchange_failed(exchange, failure, now=bench.now))
+                bench.handle_outputs(engine.exchange_failed(exchange, failure, now=bench.now))
     elif kind == "wait":
         bench.wait(who)
     elif kind == "stall":
         due = min(bench.now + 5.0, engine.next_deadline)
         bench.now = max(bench.now, due) + who
-        bench.take(engine.handle_timeout(now=bench.now))
+        bench.handle_outputs(engine.handle_timeout(now=bench.now))
     else:
         token = 2 * len(bench.outputs)
-        bench.take(engine.leave(token=token, now=bench.now))
-        bench.take(engine.join(address_of("a"), token=token + 1, now=bench.now))
+        bench.handle_outputs(engine.leave(token=token, now=bench.now))
+        bench.handle_outputs(engine.join(address_of("a"), token=token + 1, now=bench.now))
 
 
 def check(bench):

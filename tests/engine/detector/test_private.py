@@ -12,7 +12,6 @@ from tests.engine.detecting import (
     STALLED,
     accuse,
     ack,
-    asking,
     at_rest,
     helpers_of,
     in_private,
@@ -20,6 +19,7 @@ from tests.engine.detecting import (
     look,
     nack,
     number_of,
+    probe_targets,
     rechecking,
     recovered,
     stream_connects,
@@ -100,7 +100,7 @@ def test_neither_loop_nor_a_doubt_asks_for_a_private_suspect():
         entry = context.table.next_in_walk(scheduler._wanted, context.rng)
         assert entry.member.name in "abc"
     scheduler.look(context.table.get("x"), 1)
-    assert not asking(bench, ProbeRound)
+    assert not probe_targets(bench, ProbeRound)
 
 
 # -- what makes it public at once -------------------------------------------------------
@@ -115,7 +115,7 @@ def test_what_we_find_of_a_suspect_of_others_is_told_at_once():
     assert not suspicion.private
     assert set(suspicion.found) == {"g", "me", *names}
     assert suspicion.patience == 0.0, "we are an accuser now"
-    assert "x" in asking(bench, Reprobe)
+    assert "x" in probe_targets(bench, Reprobe)
 
 
 def test_an_accusation_by_others_makes_a_private_suspicion_public():
@@ -140,7 +140,7 @@ def test_a_higher_accusation_replaces_a_private_suspicion():
     suspicion = suspicion_of(bench, "x")
     assert (suspicion.incarnation, list(suspicion.found)) == (3, ["g"])
     assert not bench.engine._components.claims.policy._private
-    assert not asking(bench, Reprobe), "we have not asked this incarnation"
+    assert not probe_targets(bench, Reprobe), "we have not asked this incarnation"
 
 
 def test_a_process_that_is_gone_is_told_at_once():
@@ -218,7 +218,7 @@ def test_an_accusation_by_others_ends_the_second_round():
     assert not suspicion_of(bench, "x").private
     nack(bench, ping.sequence)
     assert bench.count("nack_late") == 3, "what it would find is known"
-    assert not asking(bench, ProbeRound)
+    assert not probe_targets(bench, ProbeRound)
 
 
 def test_unconfirmed_three_times_it_is_let_go():
@@ -312,7 +312,7 @@ def test_whatever_ends_a_private_suspicion_leaves_nothing_behind(end, rechecked)
         bench.do("leave", token=2)
         bench.wait(20.0)
     assert not timers(bench, "suspicion")
-    assert not asking(bench, Reprobe)
+    assert not probe_targets(bench, Reprobe)
     at_rest(bench)
     bench.wait(30.0)
 

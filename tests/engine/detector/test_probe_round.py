@@ -9,7 +9,6 @@ from tests.engine.detecting import (
     ROUND,
     SILENT,
     STALLED,
-    asking,
     at_rest,
     doubt,
     helpers_of,
@@ -17,6 +16,7 @@ from tests.engine.detecting import (
     look,
     nack,
     number_of,
+    probe_targets,
     probing,
     refuse_packet,
     stream_connects,
@@ -363,7 +363,7 @@ def test_leaving_ends_all_attempts_and_their_streams():
     for name in ("x", "a", "b"):
         look(bench, name)
     bench.do("leave", token=1)
-    assert not asking(bench, ProbeRound)
+    assert not probe_targets(bench, ProbeRound)
     assert not bench.engine.statistics().exchanges
     bench.clear()
     refuse_packet(bench, "x")

@@ -45,7 +45,7 @@ def outcome(held, kind, incarnation):
     engine = engine_that_holds(held)
     before = dict(engine.statistics().counters)
     known = engine.member("x")
-    outputs = tell(engine, claim(kind, incarnation))
+    outputs = deliver(engine, claim(kind, incarnation))
     events = [type(output.event).__name__ for output in outputs if isinstance(output, Notify)]
     if events == ["MemberJoined"]:
         return Verdict.JOINED if known is None else Verdict.RETURNED
@@ -69,13 +69,13 @@ def engine_that_holds(held):
     )
     engine.start(now=0.0)
     for number, name in enumerate("bcd", start=2):
-        tell(engine, alive(name, number, INCARNATION))
+        deliver(engine, alive(name, number, INCARNATION))
     if held is not None:
-        tell(engine, alive("x", 9, INCARNATION))
+        deliver(engine, alive("x", 9, INCARNATION))
     if held == "suspect":
-        tell(engine, Suspect(INCARNATION, "x", "b"))
+        deliver(engine, Suspect(INCARNATION, "x", "b"))
     elif held in ("failed", "left"):
-        tell(engine, Dead(INCARNATION, "x", "b" if held == "failed" else "x"))
+        deliver(engine, Dead(INCARNATION, "x", "b" if held == "failed" else "x"))
     return engine
 
 
@@ -91,6 +91,6 @@ def alive(name, number, incarnation):
     return Alive(incarnation, name, Address(f"10.0.0.{number}", 7946), b"", VERSIONS_DEFAULT)
 
 
-def tell(engine, message):
+def deliver(engine, message):
     packet = CODEC.pack([CODEC.encode(message)])
     return engine.receive_packet(packet, Address("10.0.0.2", 7946), now=0.0)

@@ -26,7 +26,7 @@ from trio_gossip.engine._queue.pace import overtaking_time
 QUESTION, GONE = 0, 1
 
 
-def say(bench, *counters, epoch=1, source="b"):
+def receive_broadcasts(bench, *counters, epoch=1, source="b"):
     bench.receive(source, *(Broadcast("a", epoch, each, b"%d" % each) for each in counters))
 
 
@@ -56,13 +56,13 @@ def tries(bench, count):
 
 def test_a_broadcast_that_later_ones_have_overtaken_is_asked_of_its_origin():
     bench = bench_of_three()
-    say(bench, 5, 6, 8, 11)
+    receive_broadcasts(bench, 5, 6, 8, 11)
     assert not words(bench, "a"), "it may be on its way"
     tries(bench, 1)
     assert words(bench, "a") == [(QUESTION, 1, 7, 1), (QUESTION, 1, 9, 3)]
     assert not words(bench, "b")
     assert bench.count("broadcast_asked") == 3
-    say(bench, 7, 9, 10, source="a")
+    receive_broadcasts(bench, 7, 9, 10, source="a")
     tries(bench, 3)
     assert len(words(bench, "a")) == 2
     assert sorted(got(bench), key=int) == [b"5", b"6", b"7", b"8", b"9", b"10", b"11"]
@@ -70,9 +70,9 @@ def test_a_broadcast_that_later_ones_have_overtaken_is_asked_of_its_origin():
 
 def test_nothing_is_asked_for_that_came_a_little_later():
     bench = bench_of_three()
-    say(bench, 1, 4)
+    receive_broadcasts(bench, 1, 4)
     bench.wait(overtaking_time(bench.config) / 2)
-    say(bench, 3, 2)
+    receive_broadcasts(bench, 3, 2)
     tries(bench, 2)
     assert not words(bench, "a")
     assert "service" not in str(bench.engine.statistics().next_deadline_reason)
@@ -80,7 +80,7 @@ def test_nothing_is_asked_for_that_came_a_little_later():
 
 def test_what_never_comes_is_asked_for_a_few_times_and_given_up():
     bench = bench_of_three()
-    say(bench, 1, 3)
+    receive_broadcasts(bench, 1, 3)
     tries(bench, gaps.TRIES + 3)
     assert words(bench, "a") == [(QUESTION, 1, 2, 1)] * gaps.TRIES
     assert bench.count("broadcast_missed") == 1
@@ -88,7 +88,7 @@ def test_what_never_comes_is_asked_for_a_few_times_and_given_up():
 
 def test_what_the_origin_has_not_got_any_more_is_not_asked_for_again():
     bench = bench_of_three()
-    say(bench, 1, 5)
+    receive_broadcasts(bench, 1, 5)
     tries(bench, 1)
     bench.receive("b", word(GONE, 1, 2, 7))  # only the origin can know
     bench.receive("a", word(GONE, 1, 2, 5))
@@ -98,7 +98,7 @@ def test_what_the_origin_has_not_got_any_more_is_not_asked_for_again():
 
 def test_who_was_away_for_long_asks_for_the_last_ones_alone():
     bench = bench_of_three()
-    say(bench, 1, 10_000)
+    receive_broadcasts(bench, 1, 10_000)
     tries(bench, 1)
     asked = words(bench, "a")
     assert sum(mask.bit_count() for _, _, _, mask in asked) == gaps.ASKED_MAX
@@ -107,15 +107,15 @@ def test_who_was_away_for_long_asks_for_the_last_ones_alone():
 
 def test_nothing_is_asked_of_an_origin_that_is_gone_nor_of_its_former_life():
     bench = bench_of_three()
-    say(bench, 1, 3)
+    receive_broadcasts(bench, 1, 3)
     bench.receive("b", Dead(1, "a", "a"))
     tries(bench, gaps.TRIES + 1)
     assert not words(bench, "a")
     assert bench.count("broadcast_missed") == 1
     bench = bench_of_three()
-    say(bench, 1, 3)
+    receive_broadcasts(bench, 1, 3)
     bench.know("a", incarnation=7)
-    say(bench, 1, epoch=7)
+    receive_broadcasts(bench, 1, epoch=7)
     tries(bench, 2)
     assert not words(bench, "a")
 
@@ -123,7 +123,7 @@ def test_nothing_is_asked_of_an_origin_that_is_gone_nor_of_its_former_life():
 def test_no_more_is_watched_than_there_may_be(monkeypatch):
     monkeypatch.setattr(gaps, "GAPS_MAX", 5)
     bench = bench_of_three()
-    say(bench, *range(1, 15, 2))
+    receive_broadcasts(bench, *range(1, 15, 2))
     assert bench.count("broadcast_not_asked") == 1
     tries(bench, 1)
     assert len(words(bench, "a")) == 5
@@ -133,7 +133,7 @@ def test_a_question_beyond_the_rate_waits_and_is_no_vain_try(monkeypatch):
     """A member that came back to many senders gave up half of what it lacked without asking."""
     monkeypatch.setattr(gaps, "ASK_RATE", 3.0)
     bench = bench_of_three()
-    say(bench, *range(1, 61, 2))
+    receive_broadcasts(bench, *range(1, 61, 2))
     tries(bench, 1)
     assert [first for _, _, first, _ in words(bench, "a")] == [2, 4, 6]
     bench.wait(1.0)
@@ -237,11 +237,11 @@ def test_a_packet_with_questions_brings_only_a_few_packets():
 
 def test_a_question_that_brought_something_is_no_vain_one():
     bench = bench_of_three()
-    say(bench, 1, 50)
+    receive_broadcasts(bench, 1, 50)
     for _ in range(48):
         tries(bench, 1)
         _, _, first, mask = words(bench, "a")[-1]
-        say(bench, first + (mask & -mask).bit_length() - 1)
+        receive_broadcasts(bench, first + (mask & -mask).bit_length() - 1)
     assert len(got(bench)) == 50
     assert bench.count("broadcast_missed") == 0
 
@@ -298,11 +298,11 @@ def ordered():
 
 def test_what_overtakes_others_is_held_back_until_they_have_come():
     bench = ordered()
-    say(bench, 1, 3, 5)
+    receive_broadcasts(bench, 1, 3, 5)
     assert got(bench) == [b"1"]
-    say(bench, 4)
+    receive_broadcasts(bench, 4)
     assert got(bench) == [b"1"]
-    say(bench, 2)
+    receive_broadcasts(bench, 2)
     assert got(bench) == [b"1", b"2", b"3", b"4", b"5"]
     assert bench.engine._components.messaging.in_order.held == 0
     assert bench.engine._components.messaging.in_order.bytes == 0
@@ -310,7 +310,7 @@ def test_what_overtakes_others_is_held_back_until_they_have_come():
 
 def test_other_senders_do_not_wait():
     bench = ordered()
-    say(bench, 1, 3)
+    receive_broadcasts(bench, 1, 3)
     bench.receive("b", Broadcast("c", 1, 1, b"of c"), Broadcast("c", 1, 3, b"last of c"))
     tries(bench, 1)
     assert got(bench) == [b"1", b"of c"]
@@ -320,12 +320,12 @@ def test_other_senders_do_not_wait():
 
 def test_a_missing_one_is_waited_for_while_it_is_asked_for_and_no_longer():
     bench = ordered()
-    say(bench, 1, 3, 5)
+    receive_broadcasts(bench, 1, 3, 5)
     tries(bench, gaps.TRIES)
     assert got(bench) == [b"1"]
     tries(bench, 1)
     assert got(bench) == [b"1", b"3", b"5"]
-    say(bench, 2)
+    receive_broadcasts(bench, 2)
     assert got(bench) == [b"1", b"3", b"5"], "later than a later one is not in order"
     assert bench.count("broadcast_too_late") == 1
 
@@ -333,11 +333,11 @@ def test_a_missing_one_is_waited_for_while_it_is_asked_for_and_no_longer():
 def test_a_message_that_is_lost_for_good_blocks_nothing_for_longer_than_the_limit():
     """A long one counts as come when it is announced, and then it may take its time."""
     bench = ordered()
-    say(bench, 1)
+    receive_broadcasts(bench, 1)
     bench.receive("b", Announce("a", 1, 2, len(LONG)))
-    say(bench, 3)
+    receive_broadcasts(bench, 3)
     bench.wait(1.0)
-    say(bench, 4, 6)
+    receive_broadcasts(bench, 4, 6)
     bench.wait(ordering.HOLD_BACK_SECONDS - 1.1)
     assert got(bench) == [b"1"]
     bench.wait(0.2)
@@ -350,9 +350,9 @@ def test_a_message_that_is_lost_for_good_blocks_nothing_for_longer_than_the_limi
 def test_each_gap_is_given_up_at_its_own_time():
     bench = ordered()
     bench.receive("b", Announce("a", 1, 2, 5), Announce("a", 1, 4, 5))
-    say(bench, 1, 3)
+    receive_broadcasts(bench, 1, 3)
     bench.wait(2.0)
-    say(bench, 5)
+    receive_broadcasts(bench, 5)
     bench.receive("b", Announce("c", 1, 2, 5), Broadcast("c", 1, 1, b"c1"))
     bench.receive("b", Broadcast("c", 1, 3, b"c3"))
     bench.wait(ordering.HOLD_BACK_SECONDS - 1.9)
@@ -363,20 +363,20 @@ def test_each_gap_is_given_up_at_its_own_time():
 
 def test_a_long_broadcast_has_its_place_in_the_order():
     bench = ordered()
-    say(bench, 1)
+    receive_broadcasts(bench, 1)
     bench.receive("b", Announce("a", 1, 2, len(LONG)))
-    say(bench, 3)
+    receive_broadcasts(bench, 3)
     give(bench)
     assert got(bench) == [b"1", LONG, b"3"]
 
 
 def test_what_the_sender_has_replaced_is_not_waited_for():
     bench = ordered()
-    say(bench, 1, 5)
+    receive_broadcasts(bench, 1, 5)
     tries(bench, 1)
     bench.receive("a", word(GONE, 1, 2, 0b110))
     assert got(bench) == [b"1"]
-    say(bench, 3)  # a last copy under way
+    receive_broadcasts(bench, 3)  # a last copy under way
     bench.receive("a", word(GONE, 1, 2, 0b001))
     assert got(bench) == [b"1", b"3", b"5"]
     assert bench.engine._components.messaging.in_order.held == 0
@@ -385,12 +385,12 @@ def test_what_the_sender_has_replaced_is_not_waited_for():
 def test_what_came_before_the_word_that_it_is_gone_is_not_lost():
     """It was delivered never, and its bytes counted as held for ever."""
     bench = ordered()
-    say(bench, 1, 5)
+    receive_broadcasts(bench, 1, 5)
     tries(bench, 1)
-    say(bench, 3)
+    receive_broadcasts(bench, 3)
     bench.receive("b", Announce("a", 1, 4, len(LONG)))
     bench.receive("a", word(GONE, 1, 2, 0b110))
-    say(bench, 2)
+    receive_broadcasts(bench, 2)
     assert got(bench) == [b"1", b"2", b"3"]
     give(bench)
     assert got(bench) == [b"1", b"2", b"3", LONG, b"5"]
@@ -401,19 +401,19 @@ def test_what_came_before_the_word_that_it_is_gone_is_not_lost():
 def test_what_nobody_asks_for_is_waited_for_no_longer_than_it_may_be_late(monkeypatch):
     """A returning member got all that it asked for at once, and delivered it 5 s later."""
     bench = ordered()
-    say(bench, 1)
+    receive_broadcasts(bench, 1)
     bench.receive("b", Announce("a", 1, 2, len(LONG)))
-    say(bench, 1000)
-    say(bench, 500)
+    receive_broadcasts(bench, 1000)
+    receive_broadcasts(bench, 500)
     tries(bench, 1)
     for start in range(1000 - gaps.ASKED_MAX, 1000, gaps.BITS):
-        say(bench, *range(start, start + gaps.BITS))
+        receive_broadcasts(bench, *range(start, start + gaps.BITS))
     assert got(bench) == [b"1"], "a long one is being fetched"
     give(bench)
     later = [500, *range(1000 - gaps.ASKED_MAX, 1001)]
     assert got(bench) == [b"1", LONG, *(b"%d" % each for each in later)]
     monkeypatch.setattr(gaps, "GAPS_MAX", 0)
-    say(bench, 1002)
+    receive_broadcasts(bench, 1002)
     assert got(bench)[-1] == b"1000"
     tries(bench, 1)
     assert got(bench)[-1] == b"1002"
@@ -422,29 +422,29 @@ def test_what_nobody_asks_for_is_waited_for_no_longer_than_it_may_be_late(monkey
 
 def test_what_is_held_is_not_replaced_even_if_its_window_was_forgotten():
     bench = ordered()
-    say(bench, 1, 3)
+    receive_broadcasts(bench, 1, 3)
     bench.engine._components.messaging.gaps._seen._windows.clear()
-    say(bench, 3, 2)
+    receive_broadcasts(bench, 3, 2)
     assert got(bench) == [b"1", b"2", b"3"]
     assert bench.engine._components.messaging.in_order.bytes == 0
 
 
 def test_the_first_one_of_a_sender_waits_for_a_moment_alone():
     bench = ordered()
-    say(bench, 7, 6)
+    receive_broadcasts(bench, 7, 6)
     assert got(bench) == []
     bench.wait(overtaking_time(bench.config) + 0.01)
     assert got(bench) == [b"6", b"7"]
-    say(bench, 8)
+    receive_broadcasts(bench, 8)
     assert got(bench) == [b"6", b"7", b"8"]
     assert bench.count("broadcast_not_awaited") == 0
 
 
 def test_a_new_life_of_a_sender_begins_anew_after_all_of_the_former():
     bench = ordered()
-    say(bench, 1, 3, 4)
+    receive_broadcasts(bench, 1, 3, 4)
     bench.know("a", incarnation=7)
-    say(bench, 1, 2, epoch=7)
+    receive_broadcasts(bench, 1, 2, epoch=7)
     assert got(bench) == [b"1", b"3", b"4", b"1", b"2"]
 
 
@@ -452,7 +452,7 @@ def test_a_new_life_of_a_sender_begins_anew_after_all_of_the_former():
 def test_when_too_much_is_held_back_who_waits_for_longest_waits_no_more(monkeypatch, limit, value):
     monkeypatch.setattr(ordering, limit, value)
     bench = ordered()
-    say(bench, 1, 3)
+    receive_broadcasts(bench, 1, 3)
     bench.wait(0.1)
     bench.receive("b", *(Broadcast("c", 1, each, b"c") for each in (1, 3, 4)))
     assert got(bench) == [b"1", b"c"]
@@ -463,7 +463,7 @@ def test_when_too_much_is_held_back_who_waits_for_longest_waits_no_more(monkeypa
 def test_senders_are_forgotten_when_there_are_too_many(monkeypatch):
     monkeypatch.setattr(ordering, "ORIGINS_MAX", 1)
     bench = ordered()
-    say(bench, 1, 3)
+    receive_broadcasts(bench, 1, 3)
     bench.receive("b", Broadcast("c", 1, 1, b"of c"))
     assert got(bench) == [b"1", b"3", b"of c"]
 
@@ -480,7 +480,7 @@ def test_whatever_comes_late_or_never_the_order_is_kept_and_nothing_is_held_for_
     began = bench.now
     for at, counter in arrivals:
         bench.wait(max(0.0, began + at - bench.now))
-        say(bench, counter)
+        receive_broadcasts(bench, counter)
     bench.wait(ordering.HOLD_BACK_SECONDS + 1.0)
     delivered = [int(payload) for payload in got(bench)]
     assert delivered == sorted(set(delivered))

@@ -26,12 +26,12 @@ class Relayer:
         self.engine = Engine(config, me, rng=random.Random(1), packet_limit=1400, incarnation=1)
         self.now = 0.0
         self.sent, self.targets, self.delivered = [], set(), []
-        self.take(self.engine.start(now=0.0))
+        self.handle_outputs(self.engine.start(now=0.0))
         for peer in peers:
             self.receive(Alive(1, peer.host, peer, b"", bytes((1, 5, 2, 0, 0, 0))), source=peer)
         self.run(3)
 
-    def take(self, outputs):
+    def handle_outputs(self, outputs):
         for output in outputs:
             if isinstance(output, Notify) and isinstance(output.event, MessageReceived):
                 self.delivered.append(output.event.payload)
@@ -45,19 +45,19 @@ class Relayer:
 
     def receive(self, *messages, source=PEERS[0]):
         packet = CODEC.pack([CODEC.encode(each) for each in messages])
-        self.take(self.engine.receive_packet(packet, source, now=self.now))
+        self.handle_outputs(self.engine.receive_packet(packet, source, now=self.now))
 
     def hear(self, *payloads, source=PEERS[0]):
         self.receive(*(Broadcast("", 0, 0, each) for each in payloads), source=source)
 
     def broadcast(self, payload):
-        self.take(self.engine.broadcast(payload, now=self.now))
+        self.handle_outputs(self.engine.broadcast(payload, now=self.now))
 
     def run(self, seconds):
         end = self.now + seconds
         while self.engine.next_deadline <= end:
             self.now = max(self.now, self.engine.next_deadline)
-            self.take(self.engine.handle_timeout(now=self.now))
+            self.handle_outputs(self.engine.handle_timeout(now=self.now))
         self.now = end
 
     def count(self, name):

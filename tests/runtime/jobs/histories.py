@@ -34,7 +34,7 @@ class Ledger:
         self.periods = []
         self._since = {}
 
-    def note(self, key, who, *, begins):
+    def record(self, key, who, *, begins):
         now, runners = trio.current_time(), self.at[key]
         before = len(runners)
         if begins:
@@ -94,7 +94,7 @@ class World:
 
     async def _job(self, cluster, key):
         ledger = self.ledger
-        ledger.note(key, cluster, begins=True)
+        ledger.record(key, cluster, begins=True)
         token = trio_gossip.current_job().token
         ledger.falling += token <= ledger.tokens.get(key, 0)
         ledger.tokens[key] = token
@@ -105,13 +105,13 @@ class World:
         finally:
             with trio.CancelScope(shield=True):
                 await trio.sleep(self.chance.uniform(0, 0.5))
-            ledger.note(key, cluster, begins=False)
+            ledger.record(key, cluster, begins=False)
 
     async def end(self, name):
         """End a process, and its jobs with it."""
         cluster = self.network.cluster_of(name)
         for key in self.keys:
-            self.ledger.note(key, cluster, begins=False)
+            self.ledger.record(key, cluster, begins=False)
         await self.network.crash(name)
 
     async def start(self, name, **options):

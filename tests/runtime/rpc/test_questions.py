@@ -149,7 +149,7 @@ async def test_all_are_asked_and_who_did_not_answer_is_known(gossip_network, tri
 
 
 @pytest.mark.long
-async def test_a_talk_that_is_not_needed_ends_and_begins_again(gossip_network, trio_of):
+async def test_a_connection_that_is_not_needed_ends_and_begins_again(gossip_network, trio_of):
     a, b, *_ = trio_of
     await a.ask("b", "slow")
     streams = b.statistics().streams

@@ -162,7 +162,7 @@ async def answer(payload):
 # -- liars ------------------------------------------------------------------------------
 
 
-async def talk(network, member, *frames):
+async def connect_and_send(network, member, *frames):
     """Send frames as somebody who asks; returns the stream."""
     stream = await network.transport("liar").open_stream(member.local.address)
     await stream.send_all(CODEC.encode_frame(wire.ServiceRequest("liar", "b", 3, b"")))
@@ -186,7 +186,7 @@ LIES = {
 @pytest.mark.parametrize("lie", LIES)
 async def test_frames_that_make_no_sense_end_the_stream(gossip_network, members, lie, caplog):
     a, b = members
-    stream = await talk(gossip_network, b, *LIES[lie])
+    stream = await connect_and_send(gossip_network, b, *LIES[lie])
     while await stream.receive_some():
         pass
     assert counters(b)["asker_malformed"] == 1
@@ -200,7 +200,7 @@ async def test_frames_that_make_no_sense_end_the_stream(gossip_network, members,
 async def test_harmless_nonsense_is_passed_over(gossip_network, members):
     _, b = members
     nonsense = [wire.Withdraw(7), wire.Piece(7, b"x"), wire.Ask(8, "none", b"", 1 << 31)]
-    stream = await talk(gossip_network, b, *nonsense, wire.Ask(9, "echo", b"hi"))
+    stream = await connect_and_send(gossip_network, b, *nonsense, wire.Ask(9, "echo", b"hi"))
     answers = CODEC.stream_decoder(accepted=False)
     frames = []
     while len(frames) < 2:
@@ -216,7 +216,7 @@ async def test_who_asks_and_does_not_read_is_given_up(gossip_network, members):
     _, b = members
     questions = [wire.Ask(number, "echo", bytes(10_000)) for number in range(100)]
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(talk, gossip_network, b, *questions)
+        nursery.start_soon(connect_and_send, gossip_network, b, *questions)
         await gossip_network.run_for(30)
         assert b.statistics().streams == 0
         nursery.cancel_scope.cancel()

@@ -95,7 +95,7 @@ class KeyWorld(Hosts):
         self.rings[name] = Ring(*secrets)
         self.attach(name, Keys(self.rings[name]))
 
-    def begin(self, name, operation, key=b"", **more):
+    def start_operation(self, name, operation, key=b"", **more):
         """Call; returns the token."""
         if operation in (USE, REMOVE):
             key = id_of(key)
@@ -105,7 +105,7 @@ class KeyWorld(Hosts):
 
     def run(self, name, operation, key=b"", **more):
         """Call and deliver everything; returns the report or raises."""
-        token = self.begin(name, operation, key, **more)
+        token = self.start_operation(name, operation, key, **more)
         self.settle()
         return self.report(token)
 
@@ -118,7 +118,7 @@ class KeyWorld(Hosts):
     def error(self, token):
         return self.results[token][1]
 
-    def say(self, target, source, operation, phase, change, key, secret=b""):
+    def send_request(self, target, source, operation, phase, change, key, secret=b""):
         """Have a member hear one request of another one."""
         request = KeyRequest(operation, phase, change, id_of(key), secret)
         self.services[target].answer_untrusted(encode_request(request), source)

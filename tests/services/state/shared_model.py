@@ -136,7 +136,7 @@ class SharedModel:
         if name in self.judged and life.deleted.get(key) == self.last_deletion.get(key):
             self.owed[key] = record
 
-    def _tell(self, name, news):
+    def _broadcast(self, name, news):
         for record in news:
             payload = wire.encode_update(records.Scope.SHARED, record)
             for other in self.names:
@@ -153,7 +153,7 @@ class SharedModel:
                 continue
             _, record = life.version.wire.parse_update_untrusted(payload)
             if life.keys.receive(record, now_ms=self.wall(name)).name == "STORED":
-                self._tell(name, [record])
+                self._broadcast(name, [record])
 
     def _open(self, asker, giver):
         life = self.lives[asker]
@@ -191,7 +191,7 @@ class SharedModel:
         self._deliver()
         for name, life in self.lives.items():
             life.keys.collect(now_ms=self.wall(name))
-            self._tell(name, life.keys.drain_updates())
+            self._broadcast(name, life.keys.drain_updates())
             self._look(life)
 
     def run(self, steps=200):

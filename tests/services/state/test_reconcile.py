@@ -20,9 +20,9 @@ from trio_gossip.services.base import RequestRefusedError
 def test_a_comparison_ends_with_whether_it_found_anything(scope):
     world = StateWorld()
     world.write("a", "k", b"v", scope)
-    found = [world.begin(*pair, scope) for pair in ("ba",) if not world.settle()]
+    found = [world.start_reconcile(*pair, scope) for pair in ("ba",) if not world.settle()]
     world.settle()
-    found.append(world.begin("b", "a", scope))
+    found.append(world.start_reconcile("b", "a", scope))
     world.settle()
     assert found == [[True], [False]]
     assert world.hosts["b"].counters["state_exchanged"] == 2
@@ -30,8 +30,8 @@ def test_a_comparison_ends_with_whether_it_found_anything(scope):
 
 def test_a_peer_that_is_gone_or_answers_nonsense_ends_it():
     world = StateWorld()
-    assert world.begin("b", "z") == [False]
-    ended = world.begin("b", "a")
+    assert world.start_reconcile("b", "z") == [False]
+    ended = world.start_reconcile("b", "a")
     world.letters.popleft().answered(b"nonsense")
     assert ended == [False]
     assert world.hosts["b"].counters["state_exchange_failed"] == 1
@@ -40,7 +40,7 @@ def test_a_peer_that_is_gone_or_answers_nonsense_ends_it():
 
 def test_a_peer_that_answers_with_our_own_cursor_is_asked_no_further():
     world = StateWorld()
-    ended = world.begin("b", "a")
+    ended = world.start_reconcile("b", "a")
     record = Record("a", 5, 1, "k", 5, b"v")
     world.letters.popleft().answered(encode_chunk(Chunk(Scope.STATE, 0, 1, 0, (record,), False)))
     assert ended
@@ -52,7 +52,7 @@ def test_a_member_of_before_refuses_sums_and_is_asked_for_everything(scope):
     world.write("a", "k", b"v", scope)
     world.exchange_all("b", "a", scope)
     world.write("a", "l", b"v", scope)
-    world.begin("b", "a", scope)
+    world.start_reconcile("b", "a", scope)
     letter = world.letters.popleft()
     assert is_sheet(letter.payload)
     letter.answered(RemoteProtocolError("that is no question about state"))
@@ -63,11 +63,11 @@ def test_a_member_of_before_refuses_sums_and_is_asked_for_everything(scope):
 
 def test_only_so_many_comparisons_run_at_once_and_old_ones_give_way():
     world = StateWorld("abcdefg")
-    ended = [world.begin("a", name) for name in "bbcdefg"]
+    ended = [world.start_reconcile("a", name) for name in "bbcdefg"]
     assert len(world.letters) == COMPARED_MAX
     assert world.hosts["a"].counters["state_exchange_busy"] == 7 - COMPARED_MAX
     world.now += HELD_SECONDS + 1.0
-    world.begin("a", "g")
+    world.start_reconcile("a", "g")
     assert ended[0] == [False]
     world.settle()
 

@@ -7,7 +7,15 @@ import attrs
 import pytest
 
 from tests.services.state.shared_model import THIS, SharedModel
-from tests.services.state.test_store import COUNTS, LATER, NOW, compare, made, shown, tell
+from tests.services.state.test_store import (
+    COUNTS,
+    LATER,
+    NOW,
+    compare,
+    deliver_updates,
+    made,
+    shown,
+)
 from tests.services.state.world import START_MS, StateWorld
 from tests.tiers import first_quick
 from trio_gossip.services._state.reconcile import answer_untrusted
@@ -43,7 +51,7 @@ def test_a_member_that_was_alone_deletes_only_what_it_deleted():
 def test_a_key_comes_back_only_when_its_deletion_is_old_and_not_among_the_newest(further, expected):
     a, away = made("a", deletions=2), made("b", deletions=2)
     a.set("k", b"v", now_ms=NOW)
-    tell(a, away)
+    deliver_updates(a, away)
     come_and_go(a, "k" + further)
     assert a.collect(now_ms=NOW + 999) == 0
     a.collect(now_ms=NOW + HOUR)
@@ -56,13 +64,13 @@ def test_a_write_wins_over_what_its_writer_saw_whatever_the_clocks_say(wrong):
     a, b = made("a"), made("b")
     for number, (writer, other, by) in enumerate([(a, b, wrong), (b, a, 0), (a, b, wrong)]):
         writer.set("k", b"%d" % number, now_ms=10 * HOUR + by)
-        assert tell(writer, other, now_ms=10 * HOUR + wrong - by) == [Outcome.STORED]
+        assert deliver_updates(writer, other, now_ms=10 * HOUR + wrong - by) == [Outcome.STORED]
 
 
 def test_a_stamp_from_the_future_stays_with_its_key():
     a, b = made("a"), made("b")
     a.set("k", b"v", now_ms=NOW + HOUR)
-    tell(a, b)
+    deliver_updates(a, b)
     assert b.set("l", b"v", now_ms=NOW).stamp >> 16 == NOW
     far = Record("a", 10, 2, "k", (NOW + CENTURY_MS + 1) << 16, None)
     assert b.receive(far, now_ms=NOW) is Outcome.REJECTED
@@ -85,7 +93,7 @@ def test_keys_can_come_and_go_for_ever_and_only_the_newest_deletions_are_kept():
     come_and_go(a, "klmnop")
     assert COUNTS["state_deletion_evicted"] == 3
     a.set("q", b"v", now_ms=NOW)
-    tell(a, b)
+    deliver_updates(a, b)
     assert [key for _, key in a.slots.held] == [key for _, key in b.slots.held] == list("nopq")
 
 
@@ -120,21 +128,21 @@ def test_deletions_that_only_outbid_those_of_a_fast_clock_blame_nobody_else():
     blamed = set()
     watcher._ahead = lambda writer, _: blamed.add(writer)
     come_and_go(fast, "lmno", NOW + 2 * HOUR)
-    tell(fast, honest, watcher)
+    deliver_updates(fast, honest, watcher)
     assert come_and_go(honest, "k").stamp >> 16 == NOW + 2 * HOUR
-    tell(honest, watcher)
+    deliver_updates(honest, watcher)
     assert blamed == {"a"}
 
 
 def test_a_write_from_the_next_century_is_repeated_when_the_clock_is_right():
     a, b = made("a"), made("b")
     a.set("k", b"v", now_ms=NOW + 2 * CENTURY_MS)
-    assert tell(a, b) == [Outcome.REJECTED]
+    assert deliver_updates(a, b) == [Outcome.REJECTED]
     a.clock.rewind(NOW)
     a.on_clock_corrected(NOW)
-    assert tell(a, b) == [Outcome.STORED]
+    assert deliver_updates(a, b) == [Outcome.STORED]
     b.set("k", b"w", now_ms=NOW)
-    tell(b, a)
+    deliver_updates(b, a)
     assert shown(a) == shown(b) == {"k": b"w"}
 
 
@@ -195,11 +203,11 @@ def test_an_old_deletion_is_believed_only_of_who_makes_up_none():
 def test_a_deletion_that_was_made_for_another_key_is_undone():
     a, b = made("a"), made("b")
     a.set("config", b"v", now_ms=NOW)
-    tell(a, b)
+    deliver_updates(a, b)
     horizon = attrs.evolve(come_and_go(a, "k"), key="config")
     a.drain_updates()
     for keys in (a, b):
         keys.receive(horizon, now_ms=NOW)
     assert shown(b) == {}, "it cannot know"
-    tell(a, b)
+    deliver_updates(a, b)
     assert shown(a) == shown(b) == {"config": b"v"}

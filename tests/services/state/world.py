@@ -38,7 +38,7 @@ class StateWorld(Hosts):
             for target in targets:
                 self.services[target].news_untrusted(payload, source)
 
-    def begin(self, asker, giver, scope=Scope.STATE):
+    def start_reconcile(self, asker, giver, scope=Scope.STATE):
         """Begin an exchange; returns a list for whether it found anything, when it has ended."""
         found = []
         self.plane(asker, scope).reconcile(giver, found.append)
@@ -46,7 +46,7 @@ class StateWorld(Hosts):
 
     def exchange_all(self, asker, giver, scope=Scope.STATE):
         """A whole exchange, and whatever it brings about; returns how many requests that took."""
-        self.begin(asker, giver, scope)
+        self.start_reconcile(asker, giver, scope)
         return self.settle()
 
     def replica(self, name, scope=Scope.STATE):

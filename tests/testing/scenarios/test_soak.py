@@ -155,7 +155,7 @@ def test_an_interrupt_ends_the_runs_and_prints_the_totals(monkeypatch, capsys, t
             raise KeyboardInterrupt
 
     monkeypatch.setattr(soak, "_PROGRESS_SECONDS", 0.0)
-    monkeypatch.setattr(soak, "say", say)
+    monkeypatch.setattr(soak, "print_line", say)
     arguments = ["--seeds", "50", "--first", "7", "--jobs", "1", "--save", str(tmp_path)]
     assert soak.main(arguments) == soak.EXIT_INTERRUPTED == 130
     assert told[2].startswith("1 runs, ")
