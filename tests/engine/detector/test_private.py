@@ -60,7 +60,7 @@ def test_others_see_a_private_suspect_as_alive():
     assert bench.state("x") is MemberState.SUSPECT
     assert parts.merge.shown(bench.member("x")).state is MemberState.ALIVE
     assert parts.merge.shown(bench.member("a")) == bench.member("a")
-    claim = parts.buckets._claims_of.current_claim("x")
+    claim = parts.buckets._claim_builder.current_claim("x")
     assert isinstance(claim, Alive)
     assert claim.incarnation == 1
 
