@@ -205,7 +205,9 @@ def test_a_claim_beyond_the_bound_at_first_hand_is_not_asked_for_again():
     """Question and answer went on at the speed of the network: 16,000 packets in five seconds."""
     world = cluster("x", "v")
     engine = world.processes["v"].engine
-    engine._components.refutation.bid(engine.local.incarnation + 2 * INCARNATION_JUMP_MAX)
+    engine._components.refutation.raise_incarnation(
+        engine.local.incarnation + 2 * INCARNATION_JUMP_MAX
+    )
     world.do("v", "handle_timeout")
     assert packets(world, 5.0) < 200
     assert active(world, "x") == {"x", "v"}

@@ -93,10 +93,10 @@ def refutation_wraps_at_32_bits(patch):
     member back to the lowest number there is.
     """
 
-    def bid(original, self, incarnation):
+    def raise_incarnation(original, self, incarnation):
         return original(self, max(1, incarnation & 0xFFFFFFFF))
 
-    patch.wrap(Refutation, "bid", bid)
+    patch.wrap(Refutation, "raise_incarnation", raise_incarnation)
 
 
 @mutant("slip: an alive claim about oneself is taken for an echo", point=3)
@@ -104,7 +104,7 @@ def an_older_life_is_not_outbid(patch):
     """A restarted member that meets claims of its former life at a higher incarnation lets them
     stand, so that others keep the former life's address and metadata.
     """
-    patch.returns(Refutation, "alive_about_me")
+    patch.returns(Refutation, "on_own_alive")
 
 
 @mutant(

@@ -17,7 +17,7 @@ from trio_gossip.engine._turn.health import Guard
 @mutant("slip: one of two loops is started and never ticks")
 def the_ring_does_not_turn(patch):
     """Nobody asks the member behind it: the wait for the first suspicion has no bound."""
-    patch.returns(ProbeScheduler, "_near", False)
+    patch.returns(ProbeScheduler, "_is_ring_target", False)
 
 
 @mutant("foca 26: the next round is only scheduled when one begins")
@@ -39,18 +39,18 @@ def a_long_attempt_ends_its_loop(patch):
 @mutant("slip: a port that one firewall rejects is a dead process for all")
 def one_refusal_is_enough(patch):
     """A single finding makes a suspicion *refused*."""
-    patch.wrap(suspicion, "class_of", lambda original, found, wanted: original(found, 0))
+    patch.wrap(suspicion, "classify", lambda original, found, wanted: original(found, 0))
 
 
 @mutant("slip: the classes are ordered as they were added, and the last one is forgotten", point=8)
 def a_stalled_process_is_a_silent_one(patch):
     """A process that is paused has as long as a host that is gone."""
 
-    def class_of(original, found, wanted):
+    def classify(original, found, wanted):
         evidence = original(found, wanted)
         return Evidence.SILENT if evidence is Evidence.STALLED else evidence
 
-    patch.wrap(suspicion, "class_of", class_of)
+    patch.wrap(suspicion, "classify", classify)
 
 
 @mutant("detector study, rule P4: an entry kept through a refutation made others declare at once")
@@ -63,10 +63,10 @@ def any_age_is_believed(patch):
 def there_is_no_last_ping(patch):
     """A suspect whose refutation was lost is not asked once more."""
 
-    def ask_finally(original, self, name, suspicion):
+    def send_final_ping(original, self, name, suspicion):
         self._declare(name, suspicion)
 
-    patch.wrap(SuspicionTracker, "_ask_finally", ask_finally)
+    patch.wrap(SuspicionTracker, "_send_final_ping", send_final_ping)
 
 
 @mutant("slip: the guard counts and nobody asks it")
@@ -79,9 +79,9 @@ def who_is_cut_off_judges_others(patch):
 def nothing_is_private(patch):
     """Each short outage is told to all."""
 
-    def accuse(original, self, attempt):
-        original(self, attempt)
-        name = attempt.target.name
+    def accuse(original, self, probe):
+        original(self, probe)
+        name = probe.target.name
         suspicion = self._claims.suspicions.get(name)
         if suspicion is not None and suspicion.private:
             self.publish(name, suspicion)
@@ -126,10 +126,10 @@ def a_broken_lifeline_is_a_verdict(patch):
 
     def start(original, self, name):
         original(self, name)
-        look = self._looks.get(name)
-        if look is not None:
-            look.findings[self._context.name] = Evidence.REFUSED
-            look._finish(is_gone=True)
+        probe = self._rounds.get(name)
+        if probe is not None:
+            probe.findings[self._context.name] = Evidence.REFUSED
+            probe._finish(is_gone=True)
 
     patch.wrap(FastProbe, "start", start)
 

@@ -3,7 +3,7 @@
 from tests.mutants.catalogue import mutant
 from trio_gossip._model.members import Member
 from trio_gossip.codec.messages import Alive
-from trio_gossip.engine._claims.leave import Goodbye, Leaving
+from trio_gossip.engine._claims.leave import LeaveNotice, Leaving
 from trio_gossip.engine._context import Context
 from trio_gossip.engine._lifecycle import Lifecycle
 
@@ -50,7 +50,7 @@ def a_goodbye_waits_its_turn(patch):
         self._context.timers.set(("leave_timeout", 0), self._context.now + 0.01)
 
     patch.wrap(Leaving, "start", start)
-    patch.wrap(Goodbye, "step", step)
+    patch.wrap(LeaveNotice, "step", step)
 
 
 @mutant("slip: the join is thought to be enough, and the newcomer's own news is dropped")

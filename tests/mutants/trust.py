@@ -18,7 +18,7 @@ from trio_gossip.engine._detector.responder import PingResponder
 )
 def any_incarnation_is_plausible(patch):
     """A claim counts in full, however far it is above what is known of the member."""
-    patch.wrap(Claims, "_bounded", lambda original, self, claim: claim)
+    patch.wrap(Claims, "_clamp", lambda original, self, claim: claim)
 
 
 @mutant("memberlist pings any address for anybody, which makes it a tool to send packets at others")

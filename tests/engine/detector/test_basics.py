@@ -157,7 +157,7 @@ def _waits_between_pings(bench, *names, expected):
 
 def next_of(bench):
     """Whom the ring would ask now."""
-    near = bench.engine._components.detector._near
+    near = bench.engine._components.detector._is_ring_target
     return bench.engine._context.successors(bench.now, near)[0].member.name
 
 

@@ -117,7 +117,7 @@ def test_who_has_left_looks_into_nothing():
 
 
 def test_an_icmp_answer_beyond_that_number_begins_nothing(monkeypatch):
-    monkeypatch.setattr("trio_gossip.engine._detector.scheduler.LOOKS_MAX", 1)
+    monkeypatch.setattr("trio_gossip.engine._detector.scheduler.ROUNDS_MAX", 1)
     bench = watching("x", "y", "a")
     look(bench, "x")
     bench.clear()
@@ -233,26 +233,26 @@ def test_a_helper_asks_again_at_once_on_an_icmp_answer():
 
 def test_what_a_helper_said_is_its_own_word_for_a_minute():
     bench, _ = helping()
-    said_of = bench.engine._components.responder.said_of
-    assert not said_of("x")
+    recently_nacked = bench.engine._components.responder.recently_nacked
+    assert not recently_nacked("x")
     bench.wait(1.0)
-    assert said_of("x")
+    assert recently_nacked("x")
     bench.receive("a", Suspect(1, "x", "a", others=(("me", 0),)))
     assert not bench.count("accuser_is_me")
     assert list(suspicion_of(bench, "x").found) == ["a"], "it adds nothing to what we know"
     bench.wait(60.0)
     bench.know("later")
-    assert not said_of("x")
+    assert not recently_nacked("x")
 
 
 def test_so_many_members_of_which_a_helper_spoke_are_remembered(monkeypatch):
-    monkeypatch.setattr("trio_gossip.engine._detector.responder.SAID_MAX", 2)
+    monkeypatch.setattr("trio_gossip.engine._detector.responder.NACKED_MAX", 2)
     bench = watching("x", "y", "z", "a")
     for number, name in enumerate(("x", "y", "x", "z")):
         bench.receive("a", IndirectPing(number, name, address_of(name), "a", 10))
         bench.wait(0.1)
     relay = bench.engine._components.responder
-    assert [relay.said_of(name) for name in ("x", "y", "z")] == [True, False, True]
+    assert [relay.recently_nacked(name) for name in ("x", "y", "z")] == [True, False, True]
 
 
 def test_a_helper_without_streams_still_answers_in_time():

@@ -97,9 +97,9 @@ def test_neither_loop_nor_a_doubt_asks_for_a_private_suspect():
     scheduler = bench.engine._components.detector
     context = bench.engine._context
     for _ in range(20):
-        entry = context.table.next_in_walk(scheduler._wanted, context.rng)
+        entry = context.table.next_in_walk(scheduler._is_scan_target, context.rng)
         assert entry.member.name in "abc"
-    scheduler.look(context.table.get("x"), 1)
+    scheduler.probe_now(context.table.get("x"), 1)
     assert not probe_targets(bench, ProbeRound)
 
 

@@ -18,7 +18,7 @@ from trio_gossip.engine._detector.suspicion import (
     SPARE_ACCUSERS,
     GradedSuspicion,
     Stage,
-    class_of,
+    classify,
 )
 
 SILENT, STALLED, REFUSED = Evidence.SILENT, Evidence.STALLED, Evidence.REFUSED
@@ -74,7 +74,7 @@ def test_two_refusals_make_it_refused_and_one_that_accepts_makes_it_stalled(
     found, wanted, expected
 ):
     for order in permutations(found):
-        assert class_of({f"n{at}": each for at, each in enumerate(order)}, wanted) is expected
+        assert classify({f"n{at}": each for at, each in enumerate(order)}, wanted) is expected
 
 
 # -- the time ---------------------------------------------------------------------------
@@ -231,7 +231,7 @@ def test_the_steps_tell_what_led_here_and_nothing_that_did_not_happen():
     assert made.grounds(13.0).steps == (("suspected", 3.0),)
     made.probed = 9.0
     assert made.grounds(13.0).steps == (("probed", 4.0), ("suspected", 3.0))
-    made.stage = Stage.LAST_QUESTION
+    made.stage = Stage.FINAL_PING
     made.final = 12.5
     steps = made.grounds(13.0).steps
     assert steps == (("probed", 4.0), ("suspected", 3.0), ("told", 1.0), ("final_ping", 0.5))

@@ -136,7 +136,7 @@ def death_is_accepted(monkeypatch):
 
 @breaks("refutation")
 def nobody_refutes(monkeypatch):
-    monkeypatch.setattr(Refutation, "bid", lambda self, incarnation: False)
+    monkeypatch.setattr(Refutation, "raise_incarnation", lambda self, incarnation: False)
     return "form isolate settle"
 
 

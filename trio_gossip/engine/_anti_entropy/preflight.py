@@ -141,7 +141,7 @@ class JoinPreflight:
                 self._name_check.ask(held, partial(on_name_checked, held))
                 return
             if held is not None and (held.incarnation, held.state) > (local.incarnation, 0):
-                self._refutation.bid(held.incarnation + 1)
+                self._refutation.raise_incarnation(held.incarnation + 1)
             if joining:
                 table = self._push_pull.table_sender(True, PUSH_PULL, answer=False)
                 self._peek(address, peer_name, on_sent, table, after=peek)

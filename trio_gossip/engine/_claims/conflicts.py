@@ -56,7 +56,7 @@ class _Pending:
     names: tuple[str, ...]
     old: Address
     may_announce: bool
-    call: SimpleProbe
+    probe: SimpleProbe
 
 
 class Takeover:
@@ -82,12 +82,12 @@ class Takeover:
         self._context = probes.context
         self._probes = probes
         self._accept = accept
-        self._ask = ask
+        self._push_pull = ask
         self._admission = admission
         self._refutation = refutation
         self._pending: dict[str, _Pending] = {}
         self._verdicts: LRUDict[tuple[str, Address], float] = LRUDict()
-        self._unasked: LRUDict[str, tuple[Address, float]] = LRUDict()
+        self._unverified_moves: LRUDict[str, tuple[Address, float]] = LRUDict()
         """Where members were that have moved without a question, and when they did."""
 
     def must_verify(self, claim: Alive, entry: Entry, origin: Origin) -> bool:
@@ -95,7 +95,7 @@ class Takeover:
         itself: at second hand anybody could name a voucher.
         """
         member = entry.member
-        if claim.address == member.address or not member.is_active or self._takes_back(claim):
+        if claim.address == member.address or not member.is_active or self._is_moving_back(claim):
             return False
         if origin.is_of(member) and claim.life == member.life:
             return False  # the same process says so itself, on the host where it was before
@@ -107,18 +107,18 @@ class Takeover:
             or voucher.member.address != origin.address
         )
 
-    def _takes_back(self, claim: Alive) -> bool:
-        former, moved = self._unasked.get(claim.name, (None, -math.inf))
+    def _is_moving_back(self, claim: Alive) -> bool:
+        former, moved = self._unverified_moves.get(claim.name, (None, -math.inf))
         return former == claim.address and self._context.now - moved < TAKE_BACK_SECONDS
 
-    def unasked(self, claim: Alive, old: Address) -> None:
+    def record_unverified_move(self, claim: Alive, old: Address) -> None:
         """A claim is believed, of which the old address was not asked here."""
         if claim.address == old:
             return
-        if not self._takes_back(claim):
-            self._unasked.put(claim.name, (old, self._context.now), MOVES_MAX)
+        if not self._is_moving_back(claim):
+            self._unverified_moves.put(claim.name, (old, self._context.now), MOVES_MAX)
         else:
-            del self._unasked[claim.name]
+            del self._unverified_moves[claim.name]
 
     def verify(self, claim: Alive, entry: Entry, origin: Origin) -> None:
         """Begin to ask the old address, unless that is being done or was done just now."""
@@ -146,11 +146,11 @@ class Takeover:
     def _start(
         self, claim: Alive, names: tuple[str, ...], old: Member, *, may_announce: bool
     ) -> None:
-        call = SimpleProbe(self._probes, old.name, old.address)
-        self._pending[old.name] = _Pending(claim, names, old.address, may_announce, call)
+        probe = SimpleProbe(self._probes, old.name, old.address)
+        self._pending[old.name] = _Pending(claim, names, old.address, may_announce, probe)
         seconds = self._context.config.probe_timeout
-        call.dial(old, seconds)
-        call.start(partial(self._called, old.name), seconds, PINGS)
+        probe.dial(old, seconds)
+        probe.start(partial(self._probe_ended, old.name), seconds, PINGS)
 
     def _may_notify(self, claim: Alive, old: Address, origin: Origin) -> bool:
         """True when a verdict may be sent to the claimant, who is a stranger: it has a stream
@@ -164,14 +164,14 @@ class Takeover:
     def forget(self, name: str) -> None:
         """The row of ``name`` is gone."""
         if name in self._pending:
-            self._pending.pop(name).call.end()
+            self._pending.pop(name).probe.end()
 
     def clear(self) -> None:
         """Forget everything that is being verified."""
         for name in list(self._pending):
             self.forget(name)
 
-    def _called(self, name: str, has_answered: bool) -> None:
+    def _probe_ended(self, name: str, has_answered: bool) -> None:
         pending, entry = self._pending.pop(name), self._context.table.get(name)
         assert entry is not None, "a name was verified after its row had gone"
         (self._answered if has_answered else self._silent)(pending, entry)
@@ -186,7 +186,9 @@ class Takeover:
         if not self._admission.admits(claim, entry, pending.names):
             return
         context.counters.increment("takeover_accepted")
-        self.unasked(claim, entry.member.address)  # as all others note it, which believe us
+        self.record_unverified_move(
+            claim, entry.member.address
+        )  # as all others note it, which believe us
         self._accept(attrs.evolve(claim, vouched_by=context.name), Reason.TAKEOVER)
 
     @staticmethod
@@ -205,7 +207,7 @@ class Takeover:
         self._verdicts.put((name, claim.address), context.now, PENDING_MAX)
         if is_new and claim.life and claim.life == entry.member.life:
             # Perhaps one process at two addresses of its host: it says itself where it is.
-            self._ask(pending.old, name)
+            self._push_pull(pending.old, name)
             return
         context.counters.increment("takeover_refused")
         holder = entry.member.address
@@ -227,20 +229,20 @@ class NameCheck:
 
     def __init__(self, probes: ProbeTable) -> None:
         self._probes = probes
-        self._asked: set[Address] = set()
+        self._probing: set[Address] = set()
 
     def ask(self, record: Record, done: Callable[[bool], None]) -> None:
         """Call ``done`` with whether somebody answers there to our name."""
         at = record.address
-        if at in self._asked:
+        if at in self._probing:
             done(False)  # another seed has told of it, and the join by that one hears
             return
 
-        def called(is_taken: bool) -> None:
-            self._asked.remove(at)
+        def probe_ended(is_taken: bool) -> None:
+            self._probing.remove(at)
             done(is_taken)
 
-        self._asked.add(at)
-        call = SimpleProbe(self._probes, record.name, at)
-        call.dial(claimed_member(claim_of(record)), NAME_CHECK_SECONDS)
-        call.start(called, NAME_CHECK_SECONDS, PINGS)
+        self._probing.add(at)
+        probe = SimpleProbe(self._probes, record.name, at)
+        probe.dial(claimed_member(claim_of(record)), NAME_CHECK_SECONDS)
+        probe.start(probe_ended, NAME_CHECK_SECONDS, PINGS)

@@ -24,7 +24,7 @@ TOLD_MAX: Final = 32
 """Members told directly that this one leaves; in larger clusters gossip tells the others."""
 
 
-class Goodbye(Probe):
+class LeaveNotice(Probe):
     """Tells one member, again and again until it has heard. ``changed`` hears of the attributes.
 
     Attributes:
@@ -35,7 +35,7 @@ class Goodbye(Probe):
     def __init__(self, probes: ProbeTable, member: Member, changed: Callable[[], None]) -> None:
         super().__init__(probes, member.name, member.address)
         self._changed = changed
-        self.is_heard = self.is_gone = False
+        self.is_acked = self.is_gone = False
 
     def step(self) -> None:
         context, sequence = self._context, self.number()
@@ -46,7 +46,7 @@ class Goodbye(Probe):
 
     def answered(self, way: Way) -> None:
         self.end()
-        self.is_heard = True
+        self.is_acked = True
         self._changed()
 
     def port_closed(self) -> None:
@@ -65,11 +65,11 @@ class Leaving:
         self._claims = claims
         self._tokens: list[Token] = []
         """The commands that wait; none when no leave is under way."""
-        self._goodbyes: list[Goodbye] = []
+        self._notices: list[LeaveNotice] = []
 
     @property
-    def _heard(self) -> int:
-        return sum(goodbye.is_heard for goodbye in self._goodbyes)
+    def _acks(self) -> int:
+        return sum(goodbye.is_acked for goodbye in self._notices)
 
     def start(self, token: Token) -> None:
         """Leave, or wait for the leave that is under way."""
@@ -78,13 +78,13 @@ class Leaving:
             if self._tokens:
                 self._tokens.append(token)
             else:
-                context.outbox.complete(token, self._heard)
+                context.outbox.complete(token, self._acks)
             return
         context.leaving = True
         self._tokens = [token]
         # The others would take the goodbye of a twin for that of the member that has the name.
         peers = [] if context.is_duplicate else context.peers(TOLD_MAX)
-        self._goodbyes = [Goodbye(self._probes, each.member, self._changed) for each in peers]
+        self._notices = [LeaveNotice(self._probes, each.member, self._changed) for each in peers]
         mine = context.me.member
         context.table.replace(
             context.me, with_state(mine, MemberState.LEFT, mine.incarnation), now=context.now
@@ -96,7 +96,7 @@ class Leaving:
             context.queue.urgent.put(mine.name, context.codec.encode(goodbye))
             context.wake_gossip()
         context.timers.set(("leave_timeout", 0), context.now + context.config.leave_timeout)
-        for each in self._goodbyes:
+        for each in self._notices:
             each.step()
         if not min(context.config.leave_acks, len(peers)):
             self.finish()
@@ -104,8 +104,8 @@ class Leaving:
     def _changed(self) -> None:
         """Linger as soon as enough members have heard it."""
         context = self._context
-        there = sum(each.is_heard or not each.is_gone for each in self._goodbyes)
-        if self._heard < min(context.config.leave_acks, there):
+        there = sum(each.is_acked or not each.is_gone for each in self._notices)
+        if self._acks < min(context.config.leave_acks, there):
             return
         if ("leave_linger", 0) not in context.timers:
             context.timers.set(("leave_linger", 0), context.now + context.config.leave_linger)
@@ -117,12 +117,12 @@ class Leaving:
         context = self._context
         context.timers.cancel(("leave_linger", 0))
         context.timers.cancel(("leave_timeout", 0))
-        for goodbye in self._goodbyes:
+        for goodbye in self._notices:
             goodbye.end()
         context.queue.urgent.clear()
         tokens, self._tokens = self._tokens, []
         for token in tokens:
-            context.outbox.complete(token, self._heard)
+            context.outbox.complete(token, self._acks)
 
     def on_leave(self, message: Leave, source: Address) -> None:
         """Another member tells us that it leaves."""

@@ -83,7 +83,7 @@ class SuspicionPolicy(ABC):
         accusation by us.
         """
 
-    def to_be_told(self, claim: Suspect) -> tuple[str, ...]:
+    def refutation_recipients(self, claim: Suspect) -> tuple[str, ...]:
         """The members that should hear our refutation of an accusation directly."""
         del claim
         return ()

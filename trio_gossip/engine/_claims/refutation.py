@@ -39,8 +39,8 @@ class Refutation:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._next_bid = -math.inf
-        self._next_blame = -math.inf
+        self._next_refutation = -math.inf
+        self._next_health_penalty = -math.inf
         self._reported: LRUDict[tuple[str, Address], float] = LRUDict()
 
     def accused(self, incarnation: int, origin: Origin, accusers: Iterable[str] = ()) -> None:
@@ -56,9 +56,9 @@ class Refutation:
             context.counters.increment("accusation_stale")
             origin.answer(context, None, context.own_claim())
             return
-        if self.bid(incarnation + 1):
+        if self.raise_incarnation(incarnation + 1):
             context.counters.increment("refuted")
-            self._blame()
+            self._worsen_health()
             origin.answer(context, None, context.own_claim())
             self._send_claims(accusers, besides=origin.address)
 
@@ -72,16 +72,16 @@ class Refutation:
             text = f"{claim.accuser} has declared this member failed: {reason}"
             context.outbox.remark("declared failed", text)
 
-    def _blame(self) -> None:
+    def _worsen_health(self) -> None:
         """A member that has to refute may be slow itself. Once for each probe, whose answer takes
         it back: a peer that accuses all members without end would otherwise have them all wait for
         the dead.
         """
         context = self._context
-        if context.now >= self._next_blame:
+        if context.now >= self._next_health_penalty:
             context.awareness.apply(+1)
             if context.config.detector != "memberlist":
-                self._next_blame = context.now + context.config.scan_interval
+                self._next_health_penalty = context.now + context.config.scan_interval
 
     def _send_claims(self, accusers: Iterable[str], *, besides: Address | None) -> None:
         context = self._context
@@ -92,7 +92,7 @@ class Refutation:
             if entry.member.is_active and context.spend_answer():
                 context.outbox.packet(entry.member.address, name, context.own_claim())
 
-    def alive_about_me(self, claim: Alive, origin: Origin) -> None:
+    def on_own_alive(self, claim: Alive, origin: Origin) -> None:
         """Somebody passes on an alive message of this name: an echo, an older life, or a twin."""
         context = self._context
         mine = context.me.member
@@ -108,13 +108,13 @@ class Refutation:
         # this one. The members that hold the other address find out whether it was a former life or
         # is a live twin; a twin is reported by `conflict`. No direct answer, and not in a hurry:
         # two twins would outbid each other as fast as the network is.
-        if context.now >= self._next_bid and self.bid(claim.incarnation + 1):
-            self._next_bid = context.now + context.config.gossip_interval
+        if context.now >= self._next_refutation and self.raise_incarnation(claim.incarnation + 1):
+            self._next_refutation = context.now + context.config.gossip_interval
             context.counters.increment("refuted")
             if is_different_process(claim, mine):  # which may have numbered its broadcasts further
                 context.epoch = context.me.member.incarnation
 
-    def bid(self, incarnation: int) -> bool:
+    def raise_incarnation(self, incarnation: int) -> bool:
         """Announce this member at ``incarnation``; False beyond the last one there is, or when
         one packet makes us do it too often.
         """

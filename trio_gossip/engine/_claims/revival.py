@@ -43,7 +43,7 @@ TRIES: Final = 4
 """Packets to each buried member; at 25 % loss one of 250 members gets none. Without an answer it
 stays buried until the next exchange tells of it."""
 
-AGAIN: Final = 0.5
+RETRY_SECONDS: Final = 0.5
 """Seconds between two of them."""
 
 BY_STREAM: Final = 2
@@ -69,7 +69,7 @@ AWAY_SECONDS: Final = 30.0
 before."""
 
 
-class _Asked(Probe):
+class _RevivalProbe(Probe):
     """One member that may be back.
 
     Attributes:
@@ -83,10 +83,10 @@ class _Asked(Probe):
         name: str,
         address: Address,
         held: Claim | None,
-        is_there: Callable[[_Asked], None],
+        on_ack: Callable[[_RevivalProbe], None],
     ) -> None:
         super().__init__(probes, name, address, RESERVED)
-        self._is_there = is_there
+        self._on_ack = on_ack
         self.held = held
         self.claim: Alive | None = None
         self.names: tuple[str, ...] = ()
@@ -95,7 +95,7 @@ class _Asked(Probe):
         self.due = self.began
 
     def answered(self, way: Way) -> None:
-        self._is_there(self)
+        self._on_ack(self)
 
 
 class RevivalCheck:
@@ -113,19 +113,19 @@ class RevivalCheck:
         self._known = known
         self._accept = accept
         self._admission = admission
-        self._asked: OrderedDict[str, _Asked] = OrderedDict()
-        self._back: LRUDict[str, float] = LRUDict()
+        self._pending: OrderedDict[str, _RevivalProbe] = OrderedDict()
+        self._returned: LRUDict[str, float] = LRUDict()
         self._appeared: LRUDict[str, float] = LRUDict()
-        self._brief: LRUDict[str, int] = LRUDict()
+        self._short_lived: LRUDict[str, int] = LRUDict()
         """Members that were here for a moment only, and their lives."""
         self._next = -math.inf
 
     def __contains__(self, name: str) -> bool:
         """True while ``name`` is asked whether it is there."""
-        return name in self._asked
+        return name in self._pending
 
     def __len__(self) -> int:
-        return len(self._asked)
+        return len(self._pending)
 
     # -- what is said of the buried -----------------------------------------------------
 
@@ -155,10 +155,10 @@ class RevivalCheck:
             return False
         if stone is not None and origin.reason is Reason.SYNCED:
             return True
-        teller = origin.peer
+        sender = origin.peer
         if origin.address is not None:
-            teller = self._context.table.name_at(origin.address)
-        back = self._back.get(teller) if teller is not None else None
+            sender = self._context.table.name_at(origin.address)
+        back = self._returned.get(sender) if sender is not None else None
         return back is not None and self._context.now - back < AWAY_SECONDS
 
     def is_from_elsewhere(self, claim: Alive, origin: Origin) -> bool:
@@ -177,42 +177,44 @@ class RevivalCheck:
         if state is not MemberState.FAILED or not claim.life:
             return False
         is_reached = origin.called and origin.is_of(claim)
-        return self._brief.get(claim.name) == claim.life and not is_reached
+        return self._short_lived.get(claim.name) == claim.life and not is_reached
 
     def verify(self, claim: Alive, stone: Tombstone | None, origin: Origin) -> None:
         """Ask the member before the claim is believed."""
         held = None
         if stone is not None and stone.state is MemberState.FAILED:
             held = self._known.claim_to_refute(claim.name)
-        asked = self._asked.get(claim.name)
-        if asked is None:
-            asked = self._start(claim.name, claim.address, held)
-        if asked is not None and (
-            asked.claim is None or asked.claim.incarnation < claim.incarnation
+        probe = self._pending.get(claim.name)
+        if probe is None:
+            probe = self._start(claim.name, claim.address, held)
+        if probe is not None and (
+            probe.claim is None or probe.claim.incarnation < claim.incarnation
         ):
-            if asked.address != claim.address:
-                asked.end()  # an answer from the address before says nothing of this one
-            asked.claim = claim
-            asked.address = claim.address
-            asked.names = origin.vouches_for(claim.name)
-            asked.reason = origin.reason
+            if probe.address != claim.address:
+                probe.end()  # an answer from the address before says nothing of this one
+            probe.claim = claim
+            probe.address = claim.address
+            probe.names = origin.vouches_for(claim.name)
+            probe.reason = origin.reason
 
     def ask(self, held: Claim, address: Address) -> None:
         """Tell a member what is held against it, until it speaks up or was told often enough."""
-        if held.name not in self._asked:
+        if held.name not in self._pending:
             self._start(held.name, address, held)
 
-    def _start(self, name: str, address: Address, held: Claim | None) -> _Asked | None:
+    def _start(self, name: str, address: Address, held: Claim | None) -> _RevivalProbe | None:
         context = self._context
-        if len(self._asked) >= ASKED_MAX:
+        if len(self._pending) >= ASKED_MAX:
             context.counters.increment("returns_full")
             return None
-        asked = self._asked[name] = _Asked(self._probes, name, address, held, self._answered)
-        self._asked.move_to_end(name, last=False)
+        probe = self._pending[name] = _RevivalProbe(
+            self._probes, name, address, held, self._answered
+        )
+        self._pending.move_to_end(name, last=False)
         soon = max(context.now, self._next)
         if context.timers.deadline(("returns", 0)) > soon:
             context.timers.set(("returns", 0), soon)
-        return asked
+        return probe
 
     # -- asking -------------------------------------------------------------------------
 
@@ -220,39 +222,39 @@ class RevivalCheck:
         """Timer: ask the next few, and first those that were not asked yet."""
         context = self._context
         self._next = context.now + PACE
-        for _ in range(min(BATCH, len(self._asked))):
-            name, asked = next(iter(self._asked.items()))
-            if asked.due > context.now:
+        for _ in range(min(BATCH, len(self._pending))):
+            name, probe = next(iter(self._pending.items()))
+            if probe.due > context.now:
                 break
             entry = context.table.get(name)
             if entry is not None and entry.member.is_active:
                 self._drop(name)
-            elif asked.tries == TRIES:
+            elif probe.tries == TRIES:
                 self._drop(name)
                 context.counters.increment("return_unanswered")
-                if name in self._brief and entry is not None:
-                    text = f"{name} calls others and does not answer at {asked.address}"
+                if name in self._short_lived and entry is not None:
+                    text = f"{name} calls others and does not answer at {probe.address}"
                     context.outbox.remark("deaf", f"{text}, so that it stays failed")
             else:
-                self._send(name, asked)
-        if self._asked:
-            first = next(iter(self._asked.values()))
+                self._send(name, probe)
+        if self._pending:
+            first = next(iter(self._pending.values()))
             context.timers.set(("returns", 0), max(first.due, self._next))
 
-    def _send(self, name: str, asked: _Asked) -> None:
+    def _send(self, name: str, probe: _RevivalProbe) -> None:
         context = self._context
-        asked.tries += 1
-        asked.due = context.now + AGAIN
-        self._asked.move_to_end(name)
-        if asked.claim is not None and asked.tries == BY_STREAM and name in self._brief:
-            asked.dial(claimed_member(asked.claim), TRIES * AGAIN)
-        asked.ping(asked.held)
+        probe.tries += 1
+        probe.due = context.now + RETRY_SECONDS
+        self._pending.move_to_end(name)
+        if probe.claim is not None and probe.tries == BY_STREAM and name in self._short_lived:
+            probe.dial(claimed_member(probe.claim), TRIES * RETRY_SECONDS)
+        probe.ping(probe.held)
 
-    def _answered(self, asked: _Asked) -> None:
+    def _answered(self, probe: _RevivalProbe) -> None:
         """It is there, wherever its packets come from. Whether its own claim found room beside the
         ack, the table tells.
         """
-        context, name, claim = self._context, asked.name, asked.claim
+        context, name, claim = self._context, probe.name, probe.claim
         if claim is None:
             return  # without hearsay only its own claim says at which incarnation it is
         self._drop(name)
@@ -264,16 +266,16 @@ class RevivalCheck:
         stone = context.table.tombstone(name, now=context.now)
         if stone is not None and claim.incarnation <= stone.incarnation:
             return
-        if self._admission.admits(claim, entry, asked.names):
+        if self._admission.admits(claim, entry, probe.names):
             context.counters.increment("return_verified")
-            self._accept(claim, asked.reason)
+            self._accept(claim, probe.reason)
 
     def _drop(self, name: str) -> None:
-        self._asked.pop(name).end()
+        self._pending.pop(name).end()
 
     def clear(self) -> None:
         """Ask nobody any more; those that came back stay remembered."""
-        for name in list(self._asked):
+        for name in list(self._pending):
             self._drop(name)
         self._context.timers.cancel(("returns", 0))
 
@@ -285,11 +287,11 @@ class RevivalCheck:
         if member.is_active:
             self._appeared.put(name, now, BACK_MAX)
             if was is MemberState.FAILED:
-                self._back.put(name, now, BACK_MAX)
-                if name in self._asked:
+                self._returned.put(name, now, BACK_MAX)
+                if name in self._pending:
                     self._drop(name)
         elif member.state is MemberState.FAILED:
             if now - self._appeared.get(name, -math.inf) < BRIEF_SECONDS:
-                self._brief.put(name, member.life, BACK_MAX)
+                self._short_lived.put(name, member.life, BACK_MAX)
             else:
-                self._brief.pop(name, None)
+                self._short_lived.pop(name, None)

@@ -63,16 +63,18 @@ class Claims:
         self._writer = writer
         self._admission = admission
         self._refutation = refutation
-        self.takeover = Takeover(probes, admission, refutation, accept=self.accept, ask=self._ask)
+        self.takeover = Takeover(
+            probes, admission, refutation, accept=self.accept, ask=self._push_pull
+        )
         self.suspicions = writer.suspicions
         self.known = ClaimBuilder(context, self.suspicions)
         self.revival = RevivalCheck(probes, admission, self.known, self.accept)
 
-    def _ask(self, address: Address, name: str) -> None:
+    def _push_pull(self, address: Address, name: str) -> None:
         """Have a member say by stream what is true of it."""
         self.search.open(address, name)
 
-    def _bounded(self, claim: Claim) -> Claim:
+    def _clamp(self, claim: Claim) -> Claim:
         """What a claim counts for: :data:`~trio_gossip._model.members.INCARNATION_JUMP_MAX`. The
         member is asked by stream, where its own word counts whole.
         """
@@ -92,7 +94,7 @@ class Claims:
             return claim
         context.counters.increment("incarnation_far")
         if entry not in (None, context.me) and not context.leaving and context.spend_answer():
-            self._ask(entry.member.address, claim.name)
+            self._push_pull(entry.member.address, claim.name)
         return attrs.evolve(claim, incarnation=known + jump)
 
     # -- alive --------------------------------------------------------------------------
@@ -101,9 +103,9 @@ class Claims:
         """A member is said to be alive, at this incarnation, address and meta."""
         context = self._context
         if not origin.is_of(claim):
-            claim = self._bounded(claim)
+            claim = self._clamp(claim)
         if claim.name == context.name:
-            self._refutation.alive_about_me(claim, origin)
+            self._refutation.on_own_alive(claim, origin)
             return
         entry = context.table.get(claim.name)
         if entry is None:
@@ -121,7 +123,7 @@ class Claims:
         elif self.takeover.must_verify(claim, entry, origin):
             self.takeover.verify(claim, entry, origin)
         elif self._is_admitted(claim, entry, origin):
-            self.takeover.unasked(claim, entry.member.address)
+            self.takeover.record_unverified_move(claim, entry.member.address)
             self.accept(claim, origin.reason)
 
     @staticmethod
@@ -144,8 +146,8 @@ class Claims:
         held = entry.member
         # Only what makes the other side move: answering an equal claim with our own view lets
         # two members that were told different addresses of a third answer each other for ever.
-        news = entry.proven > claim.incarnation or held.state is not MemberState.ALIVE
-        if held.state is MemberState.FAILED or (news and origin.address == claim.address):
+        is_newer = entry.proven > claim.incarnation or held.state is not MemberState.ALIVE
+        if held.state is MemberState.FAILED or (is_newer and origin.address == claim.address):
             self.revival.on_stale_claim(claim, held.address, origin)
         contradicts = claim.incarnation == held.incarnation and not describes_same_process(
             claim, held
@@ -183,7 +185,7 @@ class Claims:
     ) -> None:
         """A member is accused of not answering, or declared failed, or says itself that it left."""
         context = self._context
-        claim = self._bounded(claim)
+        claim = self._clamp(claim)
         entry = context.table.get(claim.name)
         verdict = verdict_on(claim, entry)
         if entry is None:
@@ -210,7 +212,7 @@ class Claims:
 
     def _accused(self, claim: Suspect | Dead, origin: Origin) -> None:
         """It is this member that is accused."""
-        accusers = self.policy.to_be_told(claim) if isinstance(claim, Suspect) else ()
+        accusers = self.policy.refutation_recipients(claim) if isinstance(claim, Suspect) else ()
         if isinstance(claim, Dead):
             self._refutation.declared_failed(claim)
         self._refutation.accused(claim.incarnation, origin, accusers)
@@ -248,8 +250,8 @@ class Claims:
         name, now = entry.member.name, self._context.now
         self.suspicions[name] = suspicion
         suspect = with_state(entry.member, MemberState.SUSPECT, suspicion.incarnation)
-        news = None if suspicion.private else suspicion.accusation(name, now)
-        self._writer.write(suspect, reason, news, suspicion.grounds(now))
+        update = None if suspicion.private else suspicion.accusation(name, now)
+        self._writer.write(suspect, reason, update, suspicion.grounds(now))
 
     def clear_suspicion(self, name: str, reason: Reason) -> None:
         """End a suspicion that nobody else was told of: the member is alive as it was."""

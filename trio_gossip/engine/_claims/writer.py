@@ -100,7 +100,7 @@ class TableWriter:
         self,
         member: Member,
         reason: Reason,
-        news: Claim | None = None,
+        update: Claim | None = None,
         grounds: Grounds = NO_GROUNDS,
     ) -> None:
         """Believe this of a member from now on.
@@ -115,7 +115,7 @@ class TableWriter:
         held = before or context.table.tombstone(name, now=context.now)
         was = None if held is None else held.state
         was_active = before is not None and before.is_active
-        has_come = member.is_active and not was_active
+        has_joined = member.is_active and not was_active
         has_ended = not member.is_active and state is not was
         if before is not None and before.address != member.address:
             reason = Reason.TAKEOVER
@@ -126,23 +126,25 @@ class TableWriter:
             context.table.insert(member, now=context.now, rng=context.rng)
         else:
             context.table.replace(entry, member, now=context.now)
-        if has_come:
+        if has_joined:
             context.timers.cancel(("reap", name))
         elif has_ended:
             context.timers.set(("reap", name), context.now + context.config.reap_time)
-        if has_come or has_ended:
+        if has_joined or has_ended:
             context.members_changed()
-        if news is not None and (before is not None or self.newcomers.may_announce()):
-            context.enqueue_broadcast(news)
+        if update is not None and (before is not None or self.newcomers.may_announce()):
+            context.enqueue_broadcast(update)
         if before is not None and was_active and state is MemberState.ALIVE:
-            self._goes_on(before, member, reason, grounds)
+            self._notify_still_active(before, member, reason, grounds)
         elif state is not was:
             self._notify(_EVENTS[state], member, reason, grounds)
-        if has_come or has_ended:
+        if has_joined or has_ended:
             for follower in self.followers:
                 follower.member_changed(member, was)
 
-    def _goes_on(self, before: Member, member: Member, reason: Reason, grounds: Grounds) -> None:
+    def _notify_still_active(
+        self, before: Member, member: Member, reason: Reason, grounds: Grounds
+    ) -> None:
         """Tell the application what is new of a member that was active and is alive."""
         if is_different_process(member, before):
             ended = with_state(before, MemberState.FAILED, before.incarnation)

@@ -18,7 +18,7 @@ from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Dead, Suspect
 from trio_gossip.engine._claims.origin import OWN
 from trio_gossip.engine._claims.policy import BaseSuspicion, Detector, Grounds, SuspicionPolicy
-from trio_gossip.engine._detector.probe_round import Probing
+from trio_gossip.engine._detector.probe_round import DetectorProbe
 from trio_gossip.engine._queue.pace import confirmations_wanted, suspicion_minimum
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Entry
 
 
-class LifeguardProbe(Probing):
+class LifeguardProbe(DetectorProbe):
     """One round. ``ended`` hears whether it has failed."""
 
     def __init__(
@@ -65,7 +65,7 @@ class LifeguardProbe(Probing):
             self._ended(self, True)
             return
         self._is_late = True
-        self.judge_network(lost=True)
+        self.record_loss(lost=True)
         self.wait(self._ends)
         helpers = context.peers(context.config.indirect_probes, besides=self.target)
         self.ping_indirect(helpers, self._ends - context.now, piggyback=True)
@@ -73,7 +73,7 @@ class LifeguardProbe(Probing):
 
     def answered(self, way: Way) -> None:
         self._context.awareness.apply(-1)
-        self.count(way, is_prompt=not self._is_late)
+        self.record_ack(way, is_prompt=not self._is_late)
         self._ended(self, False)
 
 

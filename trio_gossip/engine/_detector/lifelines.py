@@ -60,7 +60,7 @@ SILENCES: Final = (DialFailure.TIMED_OUT, DialFailure.UNREACHABLE)
 """How our own host gives one up, after it has asked the other one in vain."""
 
 
-class _Line(Session):
+class _Lifeline(Session):
     """One lifeline, seen from one of its ends.
 
     Attributes:
@@ -98,7 +98,7 @@ class _Line(Session):
     def refused(self, exchange: Exchange, refusal: Refusal) -> None:
         # An older member does not know the frame, and one that wants no lifelines says the same.
         is_unknown = refusal.reason == RefusalReason.MALFORMED
-        self._lines.over(self, PAUSE_MAX if is_unknown else PAUSE_MIN)
+        self._lines.back_off(self, PAUSE_MAX if is_unknown else PAUSE_MIN)
 
     def failed(self, exchange: Exchange, failure: DialFailure) -> None:
         self._lines.failed(self, failure)
@@ -118,9 +118,11 @@ class Lifelines:
         config = context.config
         is_on = watches and config.kernel_evidence and config.detector != "memberlist"
         self._wanted_count = config.lifelines if is_on else 0
-        self._is_in_time = config.floor_silent >= config.lifeline_idle + UNANSWERED_SECONDS
-        self._ours: dict[str, _Line] = {}
-        self._theirs: dict[str, _Line] = {}
+        self._is_keepalive_fast_enough = (
+            config.floor_silent >= config.lifeline_idle + UNANSWERED_SECONDS
+        )
+        self._ours: dict[str, _Lifeline] = {}
+        self._theirs: dict[str, _Lifeline] = {}
         self._next: list[str] = []
         self._pauses: dict[str, tuple[float, float]] = {}
         self._ended: LRUDict[str, tuple[float, int]] = LRUDict()
@@ -135,7 +137,7 @@ class Lifelines:
         That is never so if ``floor_silent`` is shorter than keepalive takes.
         """
         watched = [name in self._ours and self._ours[name].is_watched for name in self._next]
-        return self._is_in_time and bool(watched) and all(watched)
+        return self._is_keepalive_fast_enough and bool(watched) and all(watched)
 
     def has_ended(self, name: str) -> bool:
         """Whether the host of a member has lately closed the lifeline that we dialled, in order and
@@ -172,7 +174,7 @@ class Lifelines:
         if not self._wanted_count:
             return
         before = self._next
-        found = context.successors(context.now, self._is_there, self._wanted_count)
+        found = context.successors(context.now, self._is_eligible, self._wanted_count)
         self._next = [entry.member.name for entry in found]
         self._pauses = {name: self._pauses[name] for name in self._next if name in self._pauses}
         for name, line in list(self._ours.items()):
@@ -196,11 +198,11 @@ class Lifelines:
                 self._dial(member)
                 return
 
-    def _is_there(self, entry: Entry) -> bool:
+    def _is_eligible(self, entry: Entry) -> bool:
         return entry is not self._context.me and entry.member.state is MemberState.ALIVE
 
     def _dial(self, member: Member) -> None:
-        line = self._ours[member.name] = _Line(self, member.name, is_ours=True)
+        line = self._ours[member.name] = _Lifeline(self, member.name, is_ours=True)
         line.exchange = self._streams.dial(
             line, member.address, member.name, self._context.config.stream_timeout
         )
@@ -214,7 +216,7 @@ class Lifelines:
             self._release(line)
         self._next.clear()
 
-    def _release(self, line: _Line) -> None:
+    def _release(self, line: _Lifeline) -> None:
         """Close a lifeline on purpose: that says nothing of this process."""
         self._forget(line)
         exchange = self._streams.find(line.exchange)
@@ -223,14 +225,14 @@ class Lifelines:
                 self._streams.send(exchange, LineReleased())
             self._streams.close(exchange)
 
-    def _forget(self, line: _Line) -> None:
+    def _forget(self, line: _Lifeline) -> None:
         lines = self._ours if line.is_ours else self._theirs
         if lines.get(line.name) is line:
             del lines[line.name]
 
     # -- what others want ---------------------------------------------------------------
 
-    def asked(self, exchange: Exchange, frame: LineOpen) -> None:
+    def on_open(self, exchange: Exchange, frame: LineOpen) -> None:
         """Another member wants to hold on to us: one that we know, and from its own host, or one
         from which its packets come, unless the transport vouches for it.
         """
@@ -252,13 +254,13 @@ class Lifelines:
             or not (exchange.names or context.sends_from(entry.member, exchange.address.host))
         ):
             self._streams.refuse(exchange, RefusalReason.NOT_ADMITTED, "not known here")
-        elif not self._has_room(frame.source):
+        elif not self._make_room(frame.source):
             self._streams.refuse(exchange, RefusalReason.BUSY, "too many lifelines")
         else:
             former = self._theirs.get(frame.source)
             if former is not None:
                 self._release(former)
-            line = self._theirs[frame.source] = _Line(self, frame.source, is_ours=False)
+            line = self._theirs[frame.source] = _Lifeline(self, frame.source, is_ours=False)
             line.exchange = exchange.id
             line.since = context.now
             exchange.session = line
@@ -266,7 +268,7 @@ class Lifelines:
             self._streams.send(exchange, LineHeld())
             self._streams.keep_idle(exchange, CLEANING_IDLE)
 
-    def _has_room(self, name: str) -> bool:
+    def _make_room(self, name: str) -> bool:
         """Whether there is a place for a member. Where all are taken, a member that is nearer
         before us on the ring gets that of the farthest one, which wants it by mistake or is a
         stranger: nothing but its name says who it is, and a lifeline may be held for ever.
@@ -285,34 +287,34 @@ class Lifelines:
 
     # -- what becomes of them -----------------------------------------------------------
 
-    def opened(self, exchange: Exchange, line: _Line) -> None:
+    def opened(self, exchange: Exchange, line: _Lifeline) -> None:
         """The member has taken our stream."""
         self._streams.send(exchange, LineOpen(self._context.name, line.name))
 
-    def on_frame(self, exchange: Exchange, line: _Line, frame: Frame) -> None:
+    def on_frame(self, exchange: Exchange, line: _Lifeline, frame: Frame) -> None:
         """The other end is held, and from now on nothing is sent; or it is let go on purpose."""
         if isinstance(frame, LineHeld) and not line.is_held:
             line.since = self._context.now
             self._streams.keep_idle(exchange, self._context.config.lifeline_idle)
         elif isinstance(frame, LineReleased) and line.is_held:
             self._streams.close(exchange)
-            self.over(line, PAUSE_MIN)
+            self.back_off(line, PAUSE_MIN)
         else:
             self._streams.unexpected(exchange, frame)
 
-    def over(self, line: _Line, pause: float) -> None:
+    def back_off(self, line: _Lifeline, pause: float) -> None:
         """There is none for now. As long as that is so, the ring asks this member itself."""
         self._forget(line)
         if line.is_ours:
             self._pauses[line.name] = (self._context.now + pause, pause)
 
-    def failed(self, line: _Line, failure: DialFailure) -> None:
+    def failed(self, line: _Lifeline, failure: DialFailure) -> None:
         """A lifeline broke, or could not be had."""
         context = self._context
         lasted = context.now - line.since
         _, before = self._pauses.get(line.name, (0.0, 0.0))
         again = PAUSE_MIN if lasted > PAUSE_MAX else min(max(2 * before, PAUSE_MIN), PAUSE_MAX)
-        self.over(line, again)
+        self.back_off(line, again)
         if not line.is_held:
             return
         context.counters.increment(f"lifeline_{failure.value}")
@@ -323,14 +325,14 @@ class Lifelines:
             context.timers.set(("unheard", line.name), context.now)
         elif failure is DialFailure.ENDED:
             key = ("lifeline", line.name)
-            at = context.now + self._turn(line) * TURN_SECONDS
+            at = context.now + self._probe_rank(line) * TURN_SECONDS
             context.timers.set(key, min(at, context.timers.deadline(key)))
         elif failure is DialFailure.RESET and line.is_ours:
             # A firewall does that for a host that lives, and refuses the next stream as well: the
             # member is tried at once, but has the time of a suspect.
             context.timers.set(("port_closed", line.name), context.now)
 
-    def _turn(self, line: _Line) -> int:
+    def _probe_rank(self, line: _Lifeline) -> int:
         """The direct predecessor looks at once, the one before it next, and then the others."""
         if line.is_ours and line.name in self._next:
             return self._next.index(line.name)

@@ -30,11 +30,11 @@ class Step(Enum):
 
     REPEAT = auto()
     """Ping again: one packet may be lost."""
-    WIDEN = auto()
+    INDIRECT = auto()
     """No answer: ask helpers, and try a stream."""
-    REPEAT_WIDE = auto()
+    REPEAT_INDIRECT = auto()
     """Ping again while the helpers try."""
-    JUDGE = auto()
+    EVALUATE = auto()
     """The time of all of them is over."""
 
 
@@ -49,7 +49,7 @@ class Outcome(Enum):
     """Nobody at all answered, and by now that says more of us than of the member."""
 
 
-class Probing(Probe):
+class DetectorProbe(Probe):
     """A probe, by whatever rules: what it finds also says something of the network.
 
     Attributes:
@@ -62,7 +62,7 @@ class Probing(Probe):
         super().__init__(probes, target.name, target.address)
         self.target = target
 
-    def count(self, way: Way, *, is_prompt: bool) -> None:
+    def record_ack(self, way: Way, *, is_prompt: bool) -> None:
         """Note an answer. If only streams work, that is worth a counter that somebody may watch."""
         context = self._context
         if way is not Way.DIRECT:
@@ -74,15 +74,15 @@ class Probing(Probe):
         context.counters.increment("probe_acked")
         context.answer_times.record(context.now - self.began)
         if is_prompt:
-            self.judge_network(lost=False)
+            self.record_loss(lost=False)
 
-    def judge_network(self, *, lost: bool) -> None:
+    def record_loss(self, *, lost: bool) -> None:
         """Of a suspect there may be no answer at all: its silence says nothing of the network."""
         if self.target.state is MemberState.ALIVE:
             self._context.record_probe(lost=lost)
 
 
-class ProbeRound(Probing):
+class ProbeRound(DetectorProbe):
     """A member is asked directly, then through helpers and by stream.
 
     Args:
@@ -120,8 +120,8 @@ class ProbeRound(Probing):
         self._used: Collection[str] = ()
         self.accused = accused
         self.own = Evidence.SILENT
-        self.broke = self.closed = False
-        self.unheard = 0.0
+        self.lifeline_broke = self.closed = False
+        self.silent_for = 0.0
 
     def start(
         self, *, wide: bool = False, accuses: bool = False, besides: Collection[str] = ()
@@ -137,29 +137,29 @@ class ProbeRound(Probing):
             return False
         self._accuses, self._used = accuses, tuple(besides)
         if wide:
-            self._widen()
+            self._start_indirect_stage()
         else:
-            self._ask(Step.REPEAT, self.began + self._rto / 2)
+            self._ping_and_wait(Step.REPEAT, self.began + self._rto / 2)
         return True
 
     def step(self) -> None:
         match self._next:
             case Step.REPEAT:
-                self.judge_network(lost=True)
-                self._ask(Step.WIDEN, self.began + self._rto)
-            case Step.WIDEN:
-                self._widen()
-            case Step.REPEAT_WIDE:
-                self._ask(Step.JUDGE, self._context.now + self._rto + GRACE)
+                self.record_loss(lost=True)
+                self._ping_and_wait(Step.INDIRECT, self.began + self._rto)
+            case Step.INDIRECT:
+                self._start_indirect_stage()
+            case Step.REPEAT_INDIRECT:
+                self._ping_and_wait(Step.EVALUATE, self._context.now + self._rto + GRACE)
             case _:
-                self._policy()
+                self._evaluate()
 
-    def hurry(self) -> None:
+    def escalate(self) -> None:
         """Something says that no answer will come: do not wait for it."""
         if not self._stages:
-            self._widen()
+            self._start_indirect_stage()
 
-    def _ask(self, then: Step, at: float) -> None:
+    def _ping_and_wait(self, then: Step, at: float) -> None:
         context = self._context
         entry = context.table.get(self.name)
         member = self.target if entry is None else entry.member
@@ -174,11 +174,11 @@ class ProbeRound(Probing):
         self._next = then
         self.wait(at)
 
-    def _widen(self) -> None:
+    def _start_indirect_stage(self) -> None:
         """Ask helpers, and try a stream beside them."""
         context = self._context
         self._stages += 1
-        self._ask(Step.REPEAT_WIDE, context.now + self._rto)
+        self._ping_and_wait(Step.REPEAT_INDIRECT, context.now + self._rto)
         helpers = context.peers(context.config.helpers, besides=self.target, after=self._used)
         self._stage = self.ping_indirect(helpers, 2 * self._rto, piggyback=True)
         self._used = (*self._used, *self._stage)
@@ -188,7 +188,7 @@ class ProbeRound(Probing):
 
     def answered(self, way: Way) -> None:
         context = self._context
-        self.count(way, is_prompt=self._next is Step.REPEAT)
+        self.record_ack(way, is_prompt=self._next is Step.REPEAT)
         if way is Way.DIRECT:
             context.round_trips.record(
                 self.name, context.now - self.began, is_late=self._stages > 0
@@ -200,16 +200,16 @@ class ProbeRound(Probing):
         self._finish(Outcome.ANSWERED)
 
     def helper_failed(self, helper: str) -> None:
-        if self._have_all_failed or self.is_clear:
-            self._policy()
+        if self._have_all_failed or self.is_conclusive:
+            self._evaluate()
 
     def stream_failed(self, found: Evidence) -> None:
         self.own = max(self.own, self._context.effective_evidence(found))
-        if self.is_clear:
-            self._policy()
+        if self.is_conclusive:
+            self._evaluate()
 
     def port_closed(self) -> None:
-        self.hurry()
+        self.escalate()
 
     # -- what it means ------------------------------------------------------------------
 
@@ -219,7 +219,7 @@ class ProbeRound(Probing):
         return bool(self._stage) and all(name in self.nacks for name in self._stage)
 
     @property
-    def is_clear(self) -> bool:
+    def is_conclusive(self) -> bool:
         """True when more answers would change nothing: two paths say that the process is gone."""
         return self.own is Evidence.REFUSED and Evidence.REFUSED in self.nacks.values()
 
@@ -233,7 +233,7 @@ class ProbeRound(Probing):
         """Each accuser, this node first, and what it found."""
         return {self._context.name: self._finding, **self.nacks}
 
-    def _policy(self) -> None:
+    def _evaluate(self) -> None:
         """No answer. What does that say of the target, and what of us?
 
         Helpers of all stages count: if nobody is left to be asked after others were silent, this
@@ -251,7 +251,7 @@ class ProbeRound(Probing):
             context.guard.silent(context.now)
             if self._stages <= UNVERIFIED_STAGES:
                 context.counters.increment("probe_unverified")
-                self._widen()
+                self._start_indirect_stage()
                 return
             if context.now < context.guard.trusted_at:
                 self._finish(Outcome.NOTHING)

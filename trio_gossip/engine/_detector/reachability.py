@@ -30,16 +30,16 @@ if TYPE_CHECKING:
     from trio_gossip.engine._probe import ProbeTable
     from trio_gossip.engine.membership._table import Entry
 
-SOON: Final = 3.0
+FIRST_CHECK_SECONDS: Final = 3.0
 """Seconds until the first look. While others do not call, each pause is twice as long."""
 
-SETTLED: Final = 1.0
+SETTLE_SECONDS: Final = 1.0
 """Seconds after a change of address in which pings may still come to the former one."""
 
-AGAIN: Final = 10.0
+RECHECK_SECONDS: Final = 10.0
 """Most seconds until the look that confirms another finding."""
 
-REST: Final = 30.0
+CHECK_INTERVAL_MAX: Final = 30.0
 """Longest time between two looks, and for which the calls of others count."""
 
 WITNESSES: Final = 2
@@ -58,7 +58,7 @@ TRIALS_MAX: Final = 32
 served."""
 
 
-class _Round(Probe):
+class _SelfProbe(Probe):
     """Helpers are asked for this member itself.
 
     Attributes:
@@ -104,28 +104,28 @@ class Reach:
         self._streams = probes.streams
         self.verdict = Reached.UNKNOWN
         self.trouble = ""
-        self._seems = Reached.UNKNOWN
+        self._last_result = Reached.UNKNOWN
         """What the last look has found."""
-        self._pause = SOON
+        self._pause = FIRST_CHECK_SECONDS
         self._since = 0.0
         self._was_held = False
         """Whether others held streams to us: if not any more, we ask again, once."""
-        self._streams_come: bool | None = None
+        self._streams_work: bool | None = None
         self._pinged: LRUDict[str, tuple[float, Address]] = LRUDict()
         """Members that have sent us a ping, and when and from where."""
-        self._round = _Round(probes, self._pinged)
+        self._round = _SelfProbe(probes, self._pinged)
 
     def start(self) -> None:
         """This member has appeared, or has another address: nothing is known yet."""
         self.stop()
         if not self.can_ask:
             return
-        self.verdict = self._seems = Reached.UNKNOWN
+        self.verdict = self._last_result = Reached.UNKNOWN
         self.trouble = ""
-        self._pause = SOON
+        self._pause = FIRST_CHECK_SECONDS
         self._since = self._context.now
-        self._streams_come = None
-        self._context.timers.set(("reach", 0), self._context.now + SOON)
+        self._streams_work = None
+        self._context.timers.set(("reach", 0), self._context.now + FIRST_CHECK_SECONDS)
 
     @property
     def can_ask(self) -> bool:
@@ -146,28 +146,34 @@ class Reach:
     def tick(self) -> None:
         """Timer: do others call us? If not, have some try."""
         context = self._context
-        wanted = self._wanted
-        before = self._seems
-        is_well = wanted > 0 and self._policy(wanted)
+        wanted = self._quorum
+        before = self._last_result
+        is_reachable = wanted > 0 and self._evaluate(wanted)
         if not wanted:
             self._since = context.now  # from now on somebody could call
         self._end_round()
-        if not is_well:
-            helpers = self._afar(WITNESSES) or context.peers(WITNESSES)
+        if not is_reachable:
+            helpers = self._pick_remote(WITNESSES) or context.peers(WITNESSES)
             for _ in self._round.ping_indirect(helpers, TRY_SECONDS, piggyback=False):
                 context.counters.increment("reach_asked")
-        pause = self._pause if is_well or self._seems is before else min(self._pause, AGAIN)
+        pause = (
+            self._pause
+            if is_reachable or self._last_result is before
+            else min(self._pause, RECHECK_SECONDS)
+        )
         context.timers.set(("reach", 0), context.now + pause)
-        self._pause = REST if is_well else min(2 * self._pause, REST)
+        self._pause = (
+            CHECK_INTERVAL_MAX if is_reachable else min(2 * self._pause, CHECK_INTERVAL_MAX)
+        )
 
     @property
-    def _wanted(self) -> int:
+    def _quorum(self) -> int:
         """Members that have to find the same."""
         table, is_remote = self._context.table, self._context.is_remote
         afar = (each for each in table if each.member.is_active and is_remote(each.member.address))
         return len([*islice(afar, WITNESSES)]) or min(WITNESSES, table.active - 1)
 
-    def _afar(self, count: int) -> Sequence[Entry]:
+    def _pick_remote(self, count: int) -> Sequence[Entry]:
         """Some alive members on other hosts."""
         context = self._context
 
@@ -179,50 +185,54 @@ class Reach:
 
     def _end_round(self) -> None:
         self._round.end()
-        self._round = _Round(self._probes, self._pinged)
+        self._round = _SelfProbe(self._probes, self._pinged)
 
     # -- what it means ------------------------------------------------------------------
 
-    def _policy(self, wanted: int) -> bool:
+    def _evaluate(self, wanted: int) -> bool:
         """Compare all that is known; trouble has to be found twice. True when all is well."""
-        datagrams = self._do_datagrams_pass(wanted)
-        streams = self._do_streams_come(wanted)
-        if datagrams is False and streams is None and self._context.now - self._since > REST:
+        datagrams = self._check_datagrams(wanted)
+        streams = self._check_streams(wanted)
+        if (
+            datagrams is False
+            and streams is None
+            and self._context.now - self._since > CHECK_INTERVAL_MAX
+        ):
             streams = False  # others whose datagrams we do not answer open streams
         match datagrams, streams:
             case True, True:
-                seems = Reached.YES
+                result = Reached.YES
             case True, False:
-                seems = Reached.DATAGRAMS
+                result = Reached.DATAGRAMS
             case False, True:
-                seems = Reached.STREAMS
+                result = Reached.STREAMS
             case False, False:
-                seems = Reached.NO
+                result = Reached.NO
             case _:
                 return False
-        is_certain = seems in (self._seems, Reached.YES)
-        self._seems = seems
-        if is_certain and seems is not self.verdict:
-            self._conclude(seems)
-        return seems is Reached.YES
+        is_certain = result in (self._last_result, Reached.YES)
+        self._last_result = result
+        if is_certain and result is not self.verdict:
+            self._conclude(result)
+        return result is Reached.YES
 
     @property
     def _recent(self) -> float:
         """Since when the calls of others count."""
-        return max(self._context.now - REST, self._since + SETTLED)
+        return max(self._context.now - CHECK_INTERVAL_MAX, self._since + SETTLE_SECONDS)
 
-    def _do_streams_come(self, wanted: int) -> bool | None:
+    def _check_streams(self, wanted: int) -> bool | None:
         """Whether others can open streams to us; None if that is not known."""
         is_called = self._streams.had_inbound(self._recent)
         found = [trial.streams is not False for trial in self._round.found.values()]
         if is_called or found or self._was_held:  # else nothing is new
-            tried = _agreed(found, wanted)
+            tried = _combine(found, wanted)
             # A call may come to another address of ours than the one that was tried.
-            self._streams_come = (is_called or None) if tried is None else tried
+            self._streams_work = (is_called or None) if tried is None else tried
         self._was_held = self._streams.has_inbound or (self._was_held and not found)
-        return self._streams_come
+        return self._streams_work
 
-    def _do_datagrams_pass(self, wanted: int) -> bool | None:
+    def _check_datagrams(self, wanted: int) -> bool | None:
         """Both ways; None if that is not known."""
         context = self._context
         by_stream = [
@@ -235,9 +245,9 @@ class Reach:
         since = self._recent
         callers = [source for at, source in self._pinged.values() if at > since]
         # A call from our own host says how others reach us only if there are no other hosts.
-        if any(map(context.is_remote, callers)) or (callers and not self._afar(1)):
+        if any(map(context.is_remote, callers)) or (callers and not self._pick_remote(1)):
             return True
-        return _agreed([trial.datagrams for trial in self._round.found.values()], wanted)
+        return _combine([trial.datagrams for trial in self._round.found.values()], wanted)
 
     def _conclude(self, verdict: Reached) -> None:
         """Tell a person, once."""
@@ -265,7 +275,7 @@ class Reach:
                 )
             case Reached.NO:
                 seen = [trial.seen and trial.seen.host for trial in self._round.found.values()]
-                agree = len(seen) >= self._wanted and len(set(seen)) == 1
+                agree = len(seen) >= self._quorum and len(set(seen)) == 1
                 host = seen[0] if agree else None  # no single member proposes one
                 proposal = f": its packets come from {host}" if host else ""
                 return (
@@ -277,7 +287,7 @@ class Reach:
                 return ""
 
 
-def _agreed(found: Sequence[bool | None], wanted: int) -> bool | None:
+def _combine(found: Sequence[bool | None], wanted: int) -> bool | None:
     """What helpers say together: one that got through is enough, and for the contrary all of them
     are needed.
     """
@@ -286,7 +296,7 @@ def _agreed(found: Sequence[bool | None], wanted: int) -> bool | None:
     return False if found.count(False) >= wanted else None
 
 
-class _Trying(Probe):
+class _DialBack(Probe):
     """Two pings and a stream. ``ended`` hears whether datagrams pass, and whether streams do."""
 
     def start(
@@ -331,7 +341,7 @@ class Witness:
         self._requesters: set[Address] = set()
         """From where the requests came that are being served."""
 
-    def asked(self, request: IndirectPing) -> None:
+    def on_request(self, request: IndirectPing) -> None:
         """Try the address of this member, if that is the one that we know.
 
         The answer goes to where the request came from, as no other one may lead to that member. A
@@ -358,8 +368,8 @@ class Witness:
             answer = Ack(request.sequence, pack_trial(Trial(datagrams, streams, source)))
             context.outbox.packet(source, request.target, answer, piggyback=False)
 
-        trying = _Trying(self._probes, request.target, request.address)
-        if trying.number() is not None:
+        dial_back = _DialBack(self._probes, request.target, request.address)
+        if dial_back.number() is not None:
             self._requesters.add(source)
             seconds = NACK_FRACTION * request.budget / 1000
-            trying.start(entry.member, min(max(seconds, RELAY_SECONDS_MIN), TRY_SECONDS), ended)
+            dial_back.start(entry.member, min(max(seconds, RELAY_SECONDS_MIN), TRY_SECONDS), ended)

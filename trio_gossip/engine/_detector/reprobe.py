@@ -19,14 +19,14 @@ if TYPE_CHECKING:
     from trio_gossip.engine._probe import ProbeTable
     from trio_gossip.engine.membership._table import Entry
 
-HASTY: Final = 2
+FAST_PINGS: Final = 2
 """Pings of a private suspect that follow each other in half of the time: most outages are short."""
 
-PATIENT: Final = 8
+BACKOFF_AFTER: Final = 8
 """Pings after which an accuser asks at a slower pace: a process that stands still for long must
 not find its queues full."""
 
-SLOWER: Final = 4
+BACKOFF_FACTOR: Final = 4
 """By how much slower."""
 
 RECHECKS: Final = 3
@@ -86,17 +86,17 @@ class Reprobe(Probe):
         context, is_private = self._context, self._suspicion.private
         pause = context.config.reprobe
         if is_private:
-            pause /= 2 if self._pings < HASTY else 1
-        elif self._pings >= PATIENT:
-            pause *= SLOWER
-        self.ask()
+            pause /= 2 if self._pings < FAST_PINGS else 1
+        elif self._pings >= BACKOFF_AFTER:
+            pause *= BACKOFF_FACTOR
+        self.ping_suspect()
         if not is_private and self._pings % 2 == 1:
             rto = context.round_trips.timeout(self.name, context.awareness.score)
             self.dial(self._entry.member, 2 * rto)
         self._pings += 1
         self.wait(context.now + pause)
 
-    def ask(self) -> None:
+    def ping_suspect(self) -> None:
         """Ping the suspect once, with the accusation if that is public."""
         if self._suspicion.private:
             self.ping(piggyback=True)
@@ -125,14 +125,14 @@ class Reprobe(Probe):
 
     # -- is it only we who fail to reach it? --------------------------------------------
 
-    def ask_others(self) -> None:
+    def start_recheck(self) -> None:
         """Ask other helpers than before; what comes of it is told, or the suspicion ends."""
         suspicion, member = self._suspicion, self._entry.member
-        attempt = ProbeRound(
-            self._probes, self._claims, member, suspicion.incarnation, self._checked
+        probe = ProbeRound(
+            self._probes, self._claims, member, suspicion.incarnation, self._recheck_ended
         )
-        if attempt.start(wide=True, besides=suspicion.found):
-            self.recheck = attempt
+        if probe.start(wide=True, besides=suspicion.found):
+            self.recheck = probe
         else:
             self._unconfirmed()
 
@@ -141,21 +141,19 @@ class Reprobe(Probe):
             self.recheck.end()
             self.recheck = None
 
-    def _checked(self, attempt: ProbeRound, outcome: Outcome) -> None:
+    def _recheck_ended(self, probe: ProbeRound, outcome: Outcome) -> None:
         self.recheck = None
         suspicion, guard = self._suspicion, self._context.guard
         if outcome is Outcome.ANSWERED:
             self._claims.clear_suspicion(self.name, Reason.ANSWERED)
             return
         if outcome is Outcome.FOUND:
-            for accuser, evidence in attempt.findings.items():
+            for accuser, evidence in probe.findings.items():
                 suspicion.confirm(accuser, evidence)
             # Found although we are cut off: nobody has confirmed anything for too long. A closed
             # port that we alone have seen is no reason to wait less for that.
-            alone = not attempt.helpers or (
-                guard.isolated and self._context.now >= guard.trusted_at
-            )
-            if alone or attempt.nacks or suspicion.evidence is Evidence.REFUSED:
+            alone = not probe.helpers or (guard.isolated and self._context.now >= guard.trusted_at)
+            if alone or probe.nacks or suspicion.evidence is Evidence.REFUSED:
                 self._listener.publish(self.name, suspicion)
                 return
         self._unconfirmed()

@@ -37,10 +37,10 @@ make us send a few dozen to the member named in them, as often as it comes."""
 STREAM_SECONDS_MIN: Final = 0.01
 """Least patience of a relay's stream; it is closed with the relay in any case."""
 
-SAID_SECONDS: Final = 60.0
+NACKED_SECONDS: Final = 60.0
 """Seconds for which this node remembers that it reported a member as not answering."""
 
-SAID_MAX: Final = 256
+NACKED_MAX: Final = 256
 """Members of which this one, as a helper, said that they do not answer. Beyond it the oldest is
 forgotten."""
 
@@ -52,7 +52,7 @@ RELAYS_MAX: Final = 256
 """Pings made for others at once; further requests are counted and not served."""
 
 
-class _Relayed(Probe):
+class _RelayedProbe(Probe):
     """We ask for another member. ``ended`` hears what was found; None if the target answered.
 
     By memberlist's rules one ping is all. Otherwise a second one and a stream follow halfway, so
@@ -124,9 +124,9 @@ class PingResponder:
         self._known = known
         self._lifelines = lifelines
         self._anti_entropy = anti_entropy
-        self._asked_by = Counter["Address | None"]()
+        self._relays = Counter["Address | None"]()
         """How many pings are made for whom; None stands for all at addresses that nobody tells."""
-        self._said: LRUDict[str, float] = LRUDict()
+        self._nacked: LRUDict[str, float] = LRUDict()
 
     def ping(self, message: Ping, source: Address) -> None:
         """Somebody asks whether we are there."""
@@ -135,10 +135,10 @@ class PingResponder:
             context.counters.increment("ping_for_another")
             return
         context.is_duplicate = False
-        asker = context.table.get(message.source)
+        sender = context.table.get(message.source)
         reply_to = message.reply_to
         to = source if reply_to is None or not context.table.knows_address(reply_to) else reply_to
-        if asker is None or asker.member.state is MemberState.FAILED:
+        if sender is None or sender.member.state is MemberState.FAILED:
             # It lives, perhaps at another port, and we missed its return: let it speak up. This
             # goes before the ack, for at an address that we do not know there may be no
             # room for both, and only this one mends anything. One that is reaped would stay unknown
@@ -162,13 +162,13 @@ class PingResponder:
         """
         context = self._context
         entry = context.table.get(message.target)
-        taker = source if context.table.knows_address(source) else None
+        slot_key = source if context.table.knows_address(source) else None
         requester = self._requester(message, source)
         if (
             entry is context.me
             or requester is None
-            or self._asked_by[taker] >= RELAYS_EACH_MAX
-            or self._asked_by.total() >= RELAYS_MAX
+            or self._relays[slot_key] >= RELAYS_EACH_MAX
+            or self._relays.total() >= RELAYS_MAX
         ):
             context.counters.increment("relay_refused")
             return
@@ -182,10 +182,10 @@ class PingResponder:
         config = context.config
         longest = config.awareness_max * config.probe_interval
         patience = min(max(NACK_FRACTION * message.budget / 1000, RELAY_SECONDS_MIN), longest)
-        ended = partial(self._ended, message, requester, taker)
-        relayed = _Relayed(self._probes, entry.member, patience, ended)
+        ended = partial(self._ended, message, requester, slot_key)
+        relayed = _RelayedProbe(self._probes, entry.member, patience, ended)
         if relayed.number() is not None:
-            self._asked_by[taker] += 1
+            self._relays[slot_key] += 1
             relayed.start(has_ended=self._lifelines.has_ended(message.target))
 
     def _requester(self, request: IndirectPing, source: Address) -> Address | None:
@@ -197,32 +197,32 @@ class PingResponder:
         table = self._context.table
         if table.knows_address(source):
             return source
-        asker = table.get(request.source)
-        if asker is not None and asker.member.is_active:
-            return asker.member.address
-        was_here = asker or table.tombstone(request.source, now=self._context.now)
+        sender = table.get(request.source)
+        if sender is not None and sender.member.is_active:
+            return sender.member.address
+        was_here = sender or table.tombstone(request.source, now=self._context.now)
         longest = Nack(request.sequence, int(Evidence.REFUSED))
         return source if was_here and self._context.spend_allowance(longest) else None
 
     def _ended(
-        self, request: IndirectPing, to: Address, taker: Address | None, found: Evidence | None
+        self, request: IndirectPing, to: Address, slot_key: Address | None, found: Evidence | None
     ) -> None:
         """Tell the requester what came of it."""
         context, name = self._context, request.target
-        self._asked_by[taker] -= 1
-        if not self._asked_by[taker]:
-            del self._asked_by[taker]
+        self._relays[slot_key] -= 1
+        if not self._relays[slot_key]:
+            del self._relays[slot_key]
         reply: Ack | Nack = Ack(request.sequence)
         if found is not None:
             if found is Evidence.SILENT and self._lifelines.has_ended(name):
                 found = Evidence.REFUSED  # the last word of its host
-            self._said.put(name, context.now, SAID_MAX)
+            self._nacked.put(name, context.now, NACKED_MAX)
             reply = Nack(request.sequence, int(context.effective_evidence(found)))
         if found is None or request.want_nack:
             context.outbox.packet(
                 to, request.source, reply, piggyback=context.table.knows_address(to)
             )
 
-    def said_of(self, name: str) -> bool:
+    def recently_nacked(self, name: str) -> bool:
         """Whether this node told somebody lately that it could not reach a member."""
-        return self._context.now - self._said.get(name, -math.inf) <= SAID_SECONDS
+        return self._context.now - self._nacked.get(name, -math.inf) <= NACKED_SECONDS

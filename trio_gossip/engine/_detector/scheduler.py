@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from trio_gossip.engine._probe import ProbeTable
     from trio_gossip.engine.membership._table import Entry
 
-LOOKS_MAX: Final = 32
+ROUNDS_MAX: Final = 32
 """Attempts under way beyond which a doubt alone begins no further one. The member is told what is
 held against it, and the scan comes by anyway."""
 
@@ -57,7 +57,7 @@ class ProbeScheduler(Detector):
         context = self._context = probes.context
         self._probes = probes
         self._claims = claims
-        self.tracker = SuspicionTracker(probes, claims, responder, self.look)
+        self.tracker = SuspicionTracker(probes, claims, responder, self.probe_now)
         self._lifelines = lifelines
         self._closed_ports = TokenBucket(CLOSED_PORTS_PER_SECOND, CLOSED_PORTS_PER_SECOND)
         self._busy: dict[str, ProbeRound] = {}
@@ -77,8 +77,8 @@ class ProbeScheduler(Detector):
         self._context.timers.cancel(("probe_tick", 0))
         self._lifelines.stop()
         self.tracker.stop()
-        for attempt in self._busy.values():
-            attempt.end()
+        for probe in self._busy.values():
+            probe.end()
         self._busy.clear()
         self._loops.clear()
 
@@ -90,19 +90,19 @@ class ProbeScheduler(Detector):
         self._lifelines.tick()
         # Suspects need witnesses, and answers are what makes a bad score of our own good again.
         is_calm = not context.awareness.score and not self.tracker.suspects
-        rests = is_calm and self._lifelines.are_watched
+        is_relaxed = is_calm and self._lifelines.are_watched
         for loop, due in self._due.items():
             if due <= context.now:
                 self._due[loop] = context.now + self._intervals[loop] * (
-                    REST_FACTOR if rests else 1
+                    REST_FACTOR if is_relaxed else 1
                 )
                 if loop is SCAN and context.config.ring_interval == context.config.scan_interval:
                     self._due[SCAN] = self._due[RING]
-                if loop is SCAN or not rests:
-                    self._round(loop, rests=rests)
+                if loop is SCAN or not is_relaxed:
+                    self._round(loop, is_relaxed=is_relaxed)
         context.timers.set(("probe_tick", 0), min(self._due.values()))
 
-    def _round(self, loop: int, *, rests: bool) -> None:
+    def _round(self, loop: int, *, is_relaxed: bool) -> None:
         """Ask somebody; one that comes while the last attempt of its loop goes on is left out."""
         context = self._context
         if loop in self._loops:
@@ -110,19 +110,19 @@ class ProbeScheduler(Detector):
             return
         self._rounds += loop is SCAN
         entry = None
-        if loop is RING or (rests and self._rounds % RING_EVERY == 0):
-            entry = next(iter(context.successors(context.now, self._near, 1)), None)
+        if loop is RING or (is_relaxed and self._rounds % RING_EVERY == 0):
+            entry = next(iter(context.successors(context.now, self._is_ring_target, 1)), None)
         if entry is None and loop is SCAN:
-            entry = context.table.next_in_walk(self._wanted, context.rng)
+            entry = context.table.next_in_walk(self._is_scan_target, context.rng)
         if entry is not None:
             if context.awareness.score:
                 context.counters.increment("probe_degraded")
-            if (attempt := self._start(entry, entry.member.incarnation)) is not None:
-                self._loops[loop] = attempt
+            if (probe := self._start(entry, entry.member.incarnation)) is not None:
+                self._loops[loop] = probe
         elif self._busy:  # the ring is asking the only one that there is: take turns
             self._due[loop] = context.now + self._intervals[loop] / 2
 
-    def _wanted(self, entry: Entry) -> bool:
+    def _is_scan_target(self, entry: Entry) -> bool:
         """Everybody who takes part, but for those that are being asked."""
         name = entry.member.name
         return (
@@ -132,22 +132,22 @@ class ProbeScheduler(Detector):
             and not self._claims.is_private(name)
         )
 
-    def _near(self, entry: Entry) -> bool:
+    def _is_ring_target(self, entry: Entry) -> bool:
         """A suspect has its accusers; the ring goes on to the next one behind it."""
-        return entry.member.state is MemberState.ALIVE and self._wanted(entry)
+        return entry.member.state is MemberState.ALIVE and self._is_scan_target(entry)
 
     def _start(
         self, entry: Entry, accused: int, *, wide: bool = False, accuses: bool = False
     ) -> ProbeRound | None:
-        attempt = ProbeRound(self._probes, self._claims, entry.member, accused, self._ended)
-        if not attempt.start(wide=wide, accuses=accuses):
+        probe = ProbeRound(self._probes, self._claims, entry.member, accused, self._ended)
+        if not probe.start(wide=wide, accuses=accuses):
             return None
-        self._busy[attempt.name] = attempt
-        return attempt
+        self._busy[probe.name] = probe
+        return probe
 
     # -- doubts -------------------------------------------------------------------------
 
-    def look(self, entry: Entry, accused: int, *, wide: bool = False) -> None:
+    def probe_now(self, entry: Entry, accused: int, *, wide: bool = False) -> None:
         """There is a doubt about a member: see for ourselves, now.
 
         A live member hears of what is held against it, and answers with a higher incarnation.
@@ -158,7 +158,7 @@ class ProbeScheduler(Detector):
         if context.leaving:
             return
         busy = name in self._busy or self._claims.is_private(name)
-        if not busy and len(self._busy) >= LOOKS_MAX:
+        if not busy and len(self._busy) >= ROUNDS_MAX:
             context.counters.increment("looks_full")
             busy = True
         if busy:
@@ -169,30 +169,32 @@ class ProbeScheduler(Detector):
         if self._start(entry, accused, wide=wide, accuses=not wide) is not None:
             context.counters.increment("looks")
 
-    def doubt(self, name: str) -> None:
+    def on_fast_probe_unclear(self, name: str) -> None:
         """A lifeline has broken, and a quick look was not clear: try all ways, with patience."""
-        self._try_all_ways(name, broke=True)
+        self._probe_all_paths(name, lifeline_broke=True)
 
-    def unheard(self, name: str) -> None:
+    def on_keepalive_failed(self, name: str) -> None:
         """Timer: our own host has given up a lifeline, since the other one does not answer."""
-        self._try_all_ways(name, unheard=UNHEARD_SECONDS)
+        self._probe_all_paths(name, silent_for=UNHEARD_SECONDS)
 
-    def _try_all_ways(self, name: str, *, broke: bool = False, unheard: float = 0.0) -> None:
+    def _probe_all_paths(
+        self, name: str, *, lifeline_broke: bool = False, silent_for: float = 0.0
+    ) -> None:
         context = self._context
         entry = context.table.get(name)
         if entry is None or not entry.member.is_active or context.leaving:
             return
-        attempt = self._busy.get(name)
-        if attempt is not None:
-            attempt.hurry()
+        probe = self._busy.get(name)
+        if probe is not None:
+            probe.escalate()
         elif entry.member.state is MemberState.SUSPECT:
-            self.tracker.date_back(name, unheard)
+            self.tracker.backdate(name, silent_for)
         else:
-            attempt = self._start(entry, entry.member.incarnation, wide=True)
-        if attempt is not None:
-            attempt.unheard = unheard
-            attempt.broke = broke
-            attempt.closed = self._lifelines.has_ended(name)
+            probe = self._start(entry, entry.member.incarnation, wide=True)
+        if probe is not None:
+            probe.silent_for = silent_for
+            probe.lifeline_broke = lifeline_broke
+            probe.closed = self._lifelines.has_ended(name)
 
     def port_closed(self, address: Address) -> None:
         """An ICMP answer: only a reason to look sooner, since anybody can forge one. Where there
@@ -223,17 +225,17 @@ class ProbeScheduler(Detector):
             and entry.member.state is MemberState.ALIVE
             and entry.changed_at <= self._context.now - CLOSED_SECONDS
         ):
-            self.look(entry, entry.member.incarnation, wide=True)
+            self.probe_now(entry, entry.member.incarnation, wide=True)
 
     # -- results ------------------------------------------------------------------------
 
-    def _ended(self, attempt: ProbeRound, outcome: Outcome) -> None:
-        name = attempt.target.name
+    def _ended(self, probe: ProbeRound, outcome: Outcome) -> None:
+        name = probe.target.name
         del self._busy[name]
         for loop, running in list(self._loops.items()):
-            if running is attempt:
+            if running is probe:
                 del self._loops[loop]
-        if outcome is Outcome.FOUND and attempt.broke and attempt.is_clear:
-            self.tracker.convict(attempt.target, attempt.findings, attempt.began)
+        if outcome is Outcome.FOUND and probe.lifeline_broke and probe.is_conclusive:
+            self.tracker.declare_ended(probe.target, probe.findings, probe.began)
         elif outcome is Outcome.FOUND:
-            self.tracker.accuse(attempt)
+            self.tracker.accuse(probe)

@@ -30,7 +30,7 @@ SPARE_ACCUSERS: Final = 2
 found the port *refused*, as many are kept as one accusation can name."""
 
 
-def class_of(found: dict[str, Evidence], wanted: int) -> Evidence:
+def classify(found: dict[str, Evidence], wanted: int) -> Evidence:
     """What a silence is taken for: *refused* needs two accusers on different paths, where there are
     two; one that saw the kernel accept makes it *stalled*, which has the longest time.
     """
@@ -50,7 +50,7 @@ class Stage(Enum):
     """Nobody else was told. Next, other helpers are asked."""
     PUBLIC = auto()
     """All were told. Next comes the final ping."""
-    LAST_QUESTION = auto()
+    FINAL_PING = auto()
     """The final ping is out. Without an answer the verdict comes next."""
 
 
@@ -93,7 +93,7 @@ class GradedSuspicion(BaseSuspicion):
     @property
     def evidence(self) -> Evidence:
         """What the silence is taken for."""
-        return class_of(self.found, self.wanted)
+        return classify(self.found, self.wanted)
 
     @property
     def accusers(self) -> list[str]:
@@ -169,7 +169,7 @@ class GradedSuspicion(BaseSuspicion):
             ("probed", self.probed),
             ("suspected", self.started),
             ("told", math.inf if self.private else self.received),
-            ("final_ping", self.final if self.stage is Stage.LAST_QUESTION else math.inf),
+            ("final_ping", self.final if self.stage is Stage.FINAL_PING else math.inf),
         ]
         return Grounds(
             tuple(self.found),

@@ -47,13 +47,13 @@ class SuspicionTracker(SuspicionPolicy):
         probes: ProbeTable,
         claims: Claims,
         responder: PingResponder,
-        look: Callable[[Entry, int], None],
+        probe_now: Callable[[Entry, int], None],
     ) -> None:
         self._context = probes.context
         self._probes = probes
         self._claims = claims
         self._responder = responder
-        self._look = look
+        self._probe_now = probe_now
         """Begins an attempt to reach a member that others doubt."""
         self._private = 0
         self._reprobes: dict[str, Reprobe] = {}
@@ -76,33 +76,33 @@ class SuspicionTracker(SuspicionPolicy):
 
     # -- what this node found itself ----------------------------------------------------
 
-    def accuse(self, attempt: ProbeRound) -> None:
+    def accuse(self, probe: ProbeRound) -> None:
         """An attempt has ended without an answer of its target."""
         context = self._context
-        name = attempt.target.name
+        name = probe.target.name
         entry = context.table.get(name)
         if (
             entry is None
             or not entry.member.is_active
-            or entry.member.incarnation > attempt.accused
+            or entry.member.incarnation > probe.accused
             # The name was reaped and forgotten, and began anew far below.
-            or attempt.accused - entry.proven > INCARNATION_JUMP_MAX
+            or probe.accused - entry.proven > INCARNATION_JUMP_MAX
         ):
             context.counters.increment("findings_outdated")
             return
         suspicion = self._claims.suspicions.get(name)
-        fresh = self._suspicion(entry, attempt.accused, attempt.findings, attempt.unheard)
-        fresh.probed = attempt.began
-        fresh.tried = attempt.tried()
+        fresh = self._suspicion(entry, probe.accused, probe.findings, probe.silent_for)
+        fresh.probed = probe.began
+        fresh.tried = probe.tried()
         if (
             suspicion is not None
             or fresh.evidence is Evidence.REFUSED
             or not context.config.quiet
-            or attempt.accused > entry.member.incarnation
+            or probe.accused > entry.member.incarnation
         ):
             self._claims.accusation(fresh.accusation(name, context.now), OWN, fresh.tried)
             public = self._find(name)
-            public.probed = min(public.probed, attempt.began)
+            public.probed = min(public.probed, probe.began)
         elif self._private >= PRIVATE_MAX:
             context.counters.increment("private_full")
         else:
@@ -113,7 +113,7 @@ class SuspicionTracker(SuspicionPolicy):
             context.timers.set(("suspicion", name), max(soon, fresh.started + context.config.quiet))
             self._reprobe(entry, fresh).wait(context.now + context.config.reprobe / 2)
 
-    def date_back(self, name: str, seconds: float) -> None:
+    def backdate(self, name: str, seconds: float) -> None:
         """Nothing has been heard of a suspect for so long, as our host knows."""
         suspicion = self._find(name)
         suspicion.started = min(suspicion.started, self._context.now - seconds)
@@ -121,7 +121,7 @@ class SuspicionTracker(SuspicionPolicy):
             health = self._context.awareness.score
             self._arm(name, suspicion, suspicion.deadline(self._context.config, health))
 
-    def convict(self, target: Member, findings: dict[str, Evidence], began: float) -> None:
+    def declare_ended(self, target: Member, findings: dict[str, Evidence], began: float) -> None:
         """A process has ended, as this node saw for itself and a helper as well. It has no time to
         refute, for nobody is there; the others hear at once, with the reasons.
         """
@@ -185,7 +185,7 @@ class SuspicionTracker(SuspicionPolicy):
         config = self._context.config
         return config.quiet + 4 * config.rto_ceil
 
-    def to_be_told(self, claim: Suspect) -> tuple[str, ...]:
+    def refutation_recipients(self, claim: Suspect) -> tuple[str, ...]:
         return (claim.accuser, *(name for name, _ in claim.others))
 
     # -- what others say ----------------------------------------------------------------
@@ -208,7 +208,7 @@ class SuspicionTracker(SuspicionPolicy):
             elif accuser is context.me:
                 # As a helper we may have said so. It adds nothing to what we know, unless it is
                 # that the process is gone.
-                if not self._responder.said_of(claim.name):
+                if not self._responder.recently_nacked(claim.name):
                     context.counters.increment("accuser_is_me")
                 elif evidence == Evidence.REFUSED:
                     found[name] = evidence
@@ -264,11 +264,11 @@ class SuspicionTracker(SuspicionPolicy):
         context = self._context
         before = suspicion.evidence
         accuser = context.name in suspicion.found
-        news = [suspicion.confirm(who, evidence) for who, evidence in found.items()]
+        changes = [suspicion.confirm(who, evidence) for who, evidence in found.items()]
         if context.name in suspicion.found and not accuser:
             suspicion.patience = 0.0
             self._reprobes[name].wait(context.now)
-        if any(news):
+        if any(changes):
             context.enqueue_broadcast(suspicion.accusation(name, context.now))
             context.counters.increment("suspicion_confirmed")
         due = suspicion.deadline(context.config, context.awareness.score)
@@ -292,7 +292,7 @@ class SuspicionTracker(SuspicionPolicy):
         ):
             return False
         if entry.member.state is MemberState.ALIVE:
-            self._look(entry, record.incarnation)
+            self._probe_now(entry, record.incarnation)
         return True
 
     # -- the verdict --------------------------------------------------------------------
@@ -311,12 +311,12 @@ class SuspicionTracker(SuspicionPolicy):
         context = self._context
         suspicion = self._find(name)
         if suspicion.stage is Stage.PRIVATE:
-            self._reprobes[name].ask_others()
+            self._reprobes[name].start_recheck()
         elif context.now < (not_before := self._trusted_at()):
             suspicion.stage = Stage.PUBLIC
             context.timers.set(("suspicion", name), not_before)
         elif suspicion.stage is Stage.PUBLIC:
-            self._ask_finally(name, suspicion)
+            self._send_final_ping(name, suspicion)
         elif self._reprobes[name].heard >= suspicion.final:
             context.counters.increment("suspicion_extended")
             suspicion.started = context.now
@@ -335,7 +335,7 @@ class SuspicionTracker(SuspicionPolicy):
             context.guard.hold, min(context.guard.trusted_at, context.now + context.config.reprobe)
         )
 
-    def _ask_finally(self, name: str, suspicion: GradedSuspicion) -> None:
+    def _send_final_ping(self, name: str, suspicion: GradedSuspicion) -> None:
         context = self._context
         rto = context.round_trips.timeout(name, context.awareness.score)
         # Our health may have become worse since this was computed last.
@@ -343,9 +343,9 @@ class SuspicionTracker(SuspicionPolicy):
         if due - rto > context.now + 0.001 and due > suspicion.due:
             self._arm(name, suspicion, due)
             return
-        suspicion.stage, suspicion.final = Stage.LAST_QUESTION, context.now
+        suspicion.stage, suspicion.final = Stage.FINAL_PING, context.now
         context.timers.set(("suspicion", name), max(suspicion.due, context.now + rto))
-        self._reprobes[name].ask()
+        self._reprobes[name].ping_suspect()
 
     def _declare(self, name: str, suspicion: GradedSuspicion) -> None:
         context = self._context

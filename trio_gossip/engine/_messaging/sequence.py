@@ -59,7 +59,7 @@ class BroadcastSequence:
         if is_gone or context.now < self._next_bid:
             return
         incarnation = context.me.proven + 1
-        if self._refutation.bid(incarnation):
+        if self._refutation.raise_incarnation(incarnation):
             self._next_bid = context.now + context.config.gossip_interval
             context.epoch = incarnation
             context.counters.increment("broadcast_outnumbered")

@@ -23,7 +23,7 @@ from trio_gossip.codec.messages import (
     ServiceNews,
     Suspect,
 )
-from trio_gossip.engine._detector.fast_probe import Look
+from trio_gossip.engine._detector.fast_probe import FastProbeRound
 from trio_gossip.engine._detector.lifeguard import Suspicion
 from trio_gossip.engine._detector.scheduler import ProbeScheduler
 from trio_gossip.engine._detector.tracker import SuspicionTracker
@@ -180,7 +180,9 @@ def probes_with_timers(process: Process) -> list[Probe]:
 def fast_probes_of(process: Process) -> dict[int, str]:
     """Return the targets of fast probes, which follow a broken lifeline, by sequence number."""
     numbers = process.engine._components.probes._numbers
-    return {number: each.name for number, each in numbers.items() if isinstance(each, Look)}
+    return {
+        number: each.name for number, each in numbers.items() if isinstance(each, FastProbeRound)
+    }
 
 
 def holds_lifeline(process: Process, name: str) -> bool:
@@ -196,7 +198,7 @@ def is_checking_revival(process: Process, address: Address, tries: int) -> bool:
 
     Only the first ``tries`` attempts count.
     """
-    asked = process.engine._components.revival._asked
+    asked = process.engine._components.revival._pending
     return any(each.address == address and each.tries <= tries for each in asked.values())
 
 
