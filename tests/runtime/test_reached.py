@@ -161,7 +161,7 @@ async def test_a_member_that_tells_an_address_of_others_is_told_its_own(
 
     async with telling(gossip_network, {wrong: address}) as members:
         assert [member.reached == "no" for member in members] == [name == wrong for name in "abcd"]
-        [text] = [text for text in caplog.messages if "with advertise" in text]
+        [text] = [text for text in caplog.messages if "set advertise to" in text]
         assert f"at {address}:7946" in text
         assert f"its packets come from {wrong}" in text
         calm = gossip_network.now

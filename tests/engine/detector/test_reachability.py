@@ -159,7 +159,7 @@ def test_a_seed_that_is_called_at_another_address_tells_one_that_leads_nowhere()
         bench.do("exchange_failed", bench.accept("a"), DialFailure.OTHER)
         find(bench, NEITHER, NEITHER)
     assert bench.engine.reached is Reached.NO
-    assert "with advertise" in remarks(bench)[0]
+    assert "set advertise to" in remarks(bench)[0]
 
 
 def test_a_single_liar_changes_nothing():

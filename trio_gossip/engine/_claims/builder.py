@@ -1,4 +1,9 @@
-"""What this node has to say of a member, as claims: to others, and to the member itself."""
+"""Conversion of table entries and tombstones into claims, for other members or for the subject.
+
+The results are ordinary claims, to which the receiver applies the usual rules.
+:meth:`ClaimBuilder.current_claim` never reveals a private suspicion, and reports an old failure
+only as a suspicion, so that a healed partition does not make live members fail.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +21,13 @@ if TYPE_CHECKING:
 
 
 DEATH_SECONDS: Final = 10.0
-"""For how long a failure that we know of is told as one. Later it is only a reason to look: the
-peer may come from a part of the cluster that was cut off, in which that member lives."""
+"""Seconds for which a failure is reported to peers as a failure. After that it is reported as a
+suspicion, because the peer may come from the other side of a partition, where the member is alive.
+"""
 
 
 class ClaimBuilder:
-    """Makes claims out of rows and tombstones. They are ordinary ones, and weighed as such."""
+    """A builder of claims from this member's table entries and tombstones."""
 
     __slots__ = ("_context", "_suspicions")
 
@@ -30,9 +36,10 @@ class ClaimBuilder:
         self._suspicions = suspicions
 
     def claim_to_refute(self, name: str) -> Alive | Suspect | Dead | None:
-        """The claim that makes a member bid higher; None when nothing is remembered of it. It must
-        answer whatever is not below its own incarnation, so what was ``proven`` is what it has to
-        exceed.
+        """Return the claim that makes a member raise its incarnation, or None if it is unknown.
+
+        A member refutes any accusation at or above its own incarnation. The accusation uses the
+        entry's ``proven`` incarnation, because the refutation must exceed that to be accepted here.
         """
         context = self._context
         entry = context.table.get(name)
@@ -49,7 +56,7 @@ class ClaimBuilder:
         return dead_claim(name, entry.proven, state, context.name)
 
     def current_claim(self, name: str) -> Alive | Suspect | Dead | None:
-        """The claim about a member; None when nothing is remembered of it."""
+        """Return the claim that tells a peer a member's state, or None if the member is unknown."""
         context = self._context
         entry = context.table.get(name)
         if entry is None:
@@ -63,8 +70,10 @@ class ClaimBuilder:
         if member.state is MemberState.SUSPECT:
             suspicion = self._suspicions[name]
             if suspicion.private:
-                return claim_of(member)  # in its own words, at the incarnation that it said
-            # Otherwise never as alive: of a higher incarnation we may not have its words.
+                # The member's own alive claim, at the incarnation that it announced.
+                return claim_of(member)
+            # Never report a public suspect as alive: the accusation may be at a higher incarnation,
+            # for which we have not seen the member's own alive claim.
             return suspicion.accusation(name, context.now)
         recent = context.now - entry.changed_at <= DEATH_SECONDS
         return self._gone(name, member.incarnation, member.state, recent=recent)

@@ -1,9 +1,15 @@
-"""One name at two addresses: which process has it?
+"""Address changes and name conflicts: decide which process owns a name that has two addresses.
 
-A name turns up at a new address while the old one counts as alive. A restarted pod, or two
-processes with one name? Ask the old address. Silence: the name has moved, and the news says who
-checked, so that not every member has to ask again. An answer: a conflict, and both claimants hear
-of it. memberlist refuses the new address until the old record is reaped.
+An alive claim may give a new address for a member that is still active. That is either a restart,
+such as a rescheduled pod, or a second process with the same name. memberlist rejects the new
+address until the old entry is reaped. Here the old address is probed instead:
+
+- If it is silent, the name has moved. The gossiped claim names the member that verified the move
+  (``vouched_by``), so that its direct receivers need not probe again.
+- If it acks, there is a conflict. The old address keeps the name, and both processes are notified.
+
+At most one verification runs per name. A move that was accepted without verification can be undone
+for ``TAKE_BACK_SECONDS``, so that a forged move cannot lock the real member out.
 """
 
 from __future__ import annotations
@@ -32,22 +38,27 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Entry
 
 PENDING_MAX: Final = 64
-"""Moved names that are verified at once; further ones come again with the next exchange. Of
-verdicts as many are remembered, and the oldest is forgotten."""
+"""Maximum number of address changes that are verified concurrently. Further changes are dropped,
+and arrive again with the next push/pull. The same number of detected conflicts is remembered, and
+the oldest is forgotten first.
+"""
 
 PINGS: Final = 3
-"""Pings of the other address, spread over the time that it has."""
+"""Number of pings to the address being verified, spread evenly over the timeout."""
 
 TAKE_BACK_SECONDS: Final = 10.0
-"""Seconds for which a member may go back to where it was, if it moved without a question of ours.
-A member that was only said to be dead or elsewhere speaks up long before."""
+"""Seconds for which a member may return to its previous address without verification, after a move
+that this member accepted. A member that was falsely reported as dead or moved refutes much sooner
+than that.
+"""
 
 MOVES_MAX: Final = 4096
-"""Members that moved without a question of ours and are remembered. The oldest is forgotten: if it
-goes back to where it was, it is verified."""
+"""Maximum number of members whose previous address is remembered after a move. The oldest is
+forgotten first, and its return to the previous address is then verified like any other move.
+"""
 
 VERDICT_QUIET: Final = 10.0
-"""Seconds for which a conflict that was found is not looked into again."""
+"""Seconds for which a detected conflict is not verified again."""
 
 
 @attrs.define
@@ -60,14 +71,14 @@ class _Pending:
 
 
 class Takeover:
-    """Verifies the old address of a name before a new one is believed.
+    """The verifier that probes a member's old address before its new address is accepted.
 
     Args:
-        askings: leads the answers here.
-        admission: the rules for being in the table.
-        refutation: tells of conflicts.
-        accept: believes a claim.
-        ask: exchanges tables with an address.
+        probes: The table that routes acks and timers to the probes.
+        admission: The checks that the claim must still pass after verification.
+        refutation: The reporter of name conflicts.
+        accept: Callback that applies a verified claim.
+        ask: Callback that starts a push/pull with an address.
     """
 
     def __init__(
@@ -88,17 +99,19 @@ class Takeover:
         self._pending: dict[str, _Pending] = {}
         self._verdicts: LRUDict[tuple[str, Address], float] = LRUDict()
         self._unverified_moves: LRUDict[str, tuple[Address, float]] = LRUDict()
-        """Where members were that have moved without a question, and when they did."""
+        """The previous address of each member that moved, and the time of the move."""
 
     def must_verify(self, claim: Alive, entry: Entry, origin: Origin) -> bool:
-        """True when the claim moves a live member, unless a member that has checked says so
-        itself: at second hand anybody could name a voucher.
+        """Return whether a claim changes an active member's address and must be verified.
+
+        A claim that another member has verified is exempt only if it comes directly from that
+        member, because anyone could put a name into ``vouched_by``.
         """
         member = entry.member
         if claim.address == member.address or not member.is_active or self._is_moving_back(claim):
             return False
         if origin.is_of(member) and claim.life == member.life:
-            return False  # the same process says so itself, on the host where it was before
+            return False  # The same process reports the move itself, from its previous host.
         voucher = self._context.table.get(claim.vouched_by) if claim.vouched_by else None
         return (
             voucher is None
@@ -112,7 +125,7 @@ class Takeover:
         return former == claim.address and self._context.now - moved < TAKE_BACK_SECONDS
 
     def record_unverified_move(self, claim: Alive, old: Address) -> None:
-        """A claim is believed, of which the old address was not asked here."""
+        """Remember the previous address of a member that moved, so that the move can be undone."""
         if claim.address == old:
             return
         if not self._is_moving_back(claim):
@@ -121,7 +134,7 @@ class Takeover:
             del self._unverified_moves[claim.name]
 
     def verify(self, claim: Alive, entry: Entry, origin: Origin) -> None:
-        """Begin to ask the old address, unless that is being done or was done just now."""
+        """Start probing the old address, unless a probe is running or recently found a conflict."""
         context = self._context
         verdict = self._verdicts.get((claim.name, claim.address))
         if verdict is not None and context.now - verdict < VERDICT_QUIET:
@@ -129,7 +142,8 @@ class Takeover:
             return
         pending = self._pending.get(claim.name)
         if pending is not None and pending.old != entry.member.address:
-            # Somebody else's check has moved it meanwhile: what we asked was the address before.
+            # Another member's verification has moved the name, so our probe targets an outdated
+            # address.
             self.forget(claim.name)
         elif pending is not None:
             if claim.incarnation > pending.claim.incarnation:
@@ -153,8 +167,10 @@ class Takeover:
         probe.start(partial(self._probe_ended, old.name), seconds, PINGS)
 
     def _may_notify(self, claim: Alive, old: Address, origin: Origin) -> bool:
-        """True when a verdict may be sent to the claimant, who is a stranger: it has a stream
-        with us from that host, or it sent us at least as many bytes itself.
+        """Return whether a conflict message may be sent to the new, unverified address.
+
+        To prevent amplification, the claim must have arrived on a stream from that host, or in a
+        packet from that address that was at least as large as the message.
         """
         if origin.host == claim.address.host:
             return True
@@ -162,24 +178,24 @@ class Takeover:
         return origin.address == claim.address and self._context.spend_allowance(message)
 
     def forget(self, name: str) -> None:
-        """The row of ``name`` is gone."""
+        """Cancel any verification of ``name``."""
         if name in self._pending:
             self._pending.pop(name).probe.end()
 
     def clear(self) -> None:
-        """Forget everything that is being verified."""
+        """Cancel all verifications."""
         for name in list(self._pending):
             self.forget(name)
 
     def _probe_ended(self, name: str, has_answered: bool) -> None:
         pending, entry = self._pending.pop(name), self._context.table.get(name)
-        assert entry is not None, "a name was verified after its row had gone"
+        assert entry is not None, "a verification outlived its entry"
         (self._answered if has_answered else self._silent)(pending, entry)
 
     def _silent(self, pending: _Pending, entry: Entry) -> None:
         context, claim = self._context, pending.claim
         if claim.incarnation <= entry.proven:
-            return  # the member has spoken up meanwhile
+            return  # A claim at least as new has arrived in the meantime.
         if self._is_elsewhere(pending, entry):
             self._start(claim, pending.names, entry.member, may_announce=pending.may_announce)
             return
@@ -188,12 +204,12 @@ class Takeover:
         context.counters.increment("takeover_accepted")
         self.record_unverified_move(
             claim, entry.member.address
-        )  # as all others note it, which believe us
+        )  # Record the move as do the members that rely on our verification.
         self._accept(attrs.evolve(claim, vouched_by=context.name), Reason.TAKEOVER)
 
     @staticmethod
     def _is_elsewhere(pending: _Pending, entry: Entry) -> bool:
-        """True when the row is by now at a third address, which nobody has asked yet."""
+        """Return whether the member has since moved to a third address, which was not probed."""
         member = entry.member
         return member.is_active and member.address not in (pending.old, pending.claim.address)
 
@@ -206,7 +222,8 @@ class Takeover:
         is_new = (name, claim.address) not in self._verdicts
         self._verdicts.put((name, claim.address), context.now, PENDING_MAX)
         if is_new and claim.life and claim.life == entry.member.life:
-            # Perhaps one process at two addresses of its host: it says itself where it is.
+            # This may be one process with two addresses on its host. A push/pull gets the right
+            # address from the process itself.
             self._push_pull(pending.old, name)
             return
         context.counters.increment("takeover_refused")
@@ -219,12 +236,14 @@ class Takeover:
 
 
 NAME_CHECK_SECONDS: Final = 1.5
-"""Seconds for which a process that joins waits for another one that may have its name."""
+"""Seconds for which a joining process waits for an ack from another process with its name."""
 
 
 class NameCheck:
-    """Asks, for a process that joins, whether its name is taken: others say that a member of this
-    name is alive elsewhere. Perhaps that was this member before it was restarted.
+    """The check, during a join, of whether another process is using this member's name.
+
+    It runs when a peer lists the name as alive at another address. That entry may simply describe
+    this member before a restart.
     """
 
     def __init__(self, probes: ProbeTable) -> None:
@@ -232,10 +251,10 @@ class NameCheck:
         self._probing: set[Address] = set()
 
     def ask(self, record: Record, done: Callable[[bool], None]) -> None:
-        """Call ``done`` with whether somebody answers there to our name."""
+        """Probe the address in ``record``, and call ``done`` with whether the name is taken."""
         at = record.address
         if at in self._probing:
-            done(False)  # another seed has told of it, and the join by that one hears
+            done(False)  # Another seed reported the same address, and that join gets the result.
             return
 
         def probe_ended(is_taken: bool) -> None:

@@ -1,4 +1,14 @@
-"""Saying goodbye so that it is heard: told directly, acknowledged, then a while of lingering."""
+"""Graceful leave: notify members directly, wait for their acks, and then linger.
+
+As in memberlist, a leave is gossiped as a dead message whose accuser is the member itself.
+memberlist queues that message behind other updates, never gossips to members that have left, and
+considers it delivered once it has been *sent* often enough. Here it has priority over other gossip,
+and is also sent directly and retransmitted until it is acked. The member then lingers, so that
+probes already in flight are still acked.
+
+A leave always completes within ``leave_timeout``. A process that has lost a name conflict announces
+nothing, because the name belongs to another process.
+"""
 
 from __future__ import annotations
 
@@ -21,15 +31,20 @@ if TYPE_CHECKING:
     from trio_gossip.engine.outputs import Token
 
 TOLD_MAX: Final = 32
-"""Members told directly that this one leaves; in larger clusters gossip tells the others."""
+"""Maximum number of members that are notified directly of a leave. In a larger cluster, the others
+learn of it by gossip.
+"""
 
 
 class LeaveNotice(Probe):
-    """Tells one member, again and again until it has heard. ``changed`` hears of the attributes.
+    """A leave message to one member, retransmitted until it is acked.
+
+    ``changed`` is called whenever one of the attributes is set.
 
     Attributes:
-        is_heard: whether it has acknowledged.
-        is_gone: whether its host says that it is not there; it is told on, but not waited for.
+        is_acked: True once the member has acked.
+        is_gone: True once ICMP has reported the member's port closed. Retransmission continues, but
+            the leave does not wait for this member.
     """
 
     def __init__(self, probes: ProbeTable, member: Member, changed: Callable[[], None]) -> None:
@@ -55,16 +70,14 @@ class LeaveNotice(Probe):
 
 
 class Leaving:
-    """Runs one goodbye. memberlist queues it behind other news, never gossips to members that have
-    left, and counts it as told when it was *sent* often enough.
-    """
+    """The state of this member's leave, and the handler of other members' leave messages."""
 
     def __init__(self, probes: ProbeTable, claims: Claims) -> None:
         self._context = probes.context
         self._probes = probes
         self._claims = claims
         self._tokens: list[Token] = []
-        """The commands that wait; none when no leave is under way."""
+        """Tokens of the commands that wait for the leave; empty if no leave is in progress."""
         self._notices: list[LeaveNotice] = []
 
     @property
@@ -72,7 +85,7 @@ class Leaving:
         return sum(goodbye.is_acked for goodbye in self._notices)
 
     def start(self, token: Token) -> None:
-        """Leave, or wait for the leave that is under way."""
+        """Start leaving, or wait for the leave in progress. ``token`` gets the number of acks."""
         context = self._context
         if context.leaving:
             if self._tokens:
@@ -82,7 +95,7 @@ class Leaving:
             return
         context.leaving = True
         self._tokens = [token]
-        # The others would take the goodbye of a twin for that of the member that has the name.
+        # After a lost name conflict, peers would apply our leave to the member that owns the name.
         peers = [] if context.is_duplicate else context.peers(TOLD_MAX)
         self._notices = [LeaveNotice(self._probes, each.member, self._changed) for each in peers]
         mine = context.me.member
@@ -102,7 +115,7 @@ class Leaving:
             self.finish()
 
     def _changed(self) -> None:
-        """Linger as soon as enough members have heard it."""
+        """Start the linger period once enough members have acked."""
         context = self._context
         there = sum(each.is_acked or not each.is_gone for each in self._notices)
         if self._acks < min(context.config.leave_acks, there):
@@ -111,8 +124,10 @@ class Leaving:
             context.timers.set(("leave_linger", 0), context.now + context.config.leave_linger)
 
     def finish(self) -> None:
-        """End the leave that is under way: nobody can be in the middle of probing us any more, it
-        has taken as long as it may, or this member joins again.
+        """Complete the leave in progress.
+
+        This is called when the linger period ends, so that no probe of this member can still be in
+        flight; when ``leave_timeout`` expires; or when this member joins again.
         """
         context = self._context
         context.timers.cancel(("leave_linger", 0))
@@ -125,7 +140,7 @@ class Leaving:
             context.outbox.complete(token, self._acks)
 
     def on_leave(self, message: Leave, source: Address) -> None:
-        """Another member tells us that it leaves."""
+        """Apply and ack another member's leave message."""
         goodbye = Dead(message.incarnation, message.name, message.name)
         self._claims.accusation(goodbye, Origin(Reason.GOODBYE, source))
         self._context.reply(source, message.name, Ack(message.sequence))

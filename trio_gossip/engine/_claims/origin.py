@@ -1,4 +1,8 @@
-"""Where a claim came from, and who may be answered."""
+"""The provenance of a claim, which determines how far it is trusted and where a response goes.
+
+The source address of a datagram can be forged. The peer host of an established stream cannot be
+forged by an off-path attacker, and a transport with certificates also authenticates names.
+"""
 
 from __future__ import annotations
 
@@ -17,15 +21,15 @@ if TYPE_CHECKING:
 
 @attrs.define(slots=True, weakref_slot=False)
 class Origin:
-    """The way on which a claim reached us.
+    """The path on which a claim arrived.
 
     Attributes:
-        reason: what an event caused by it says.
-        address: source of the packet; None when there is nobody to answer by datagram.
-        host: host of the peer of an established stream, which nobody can forge.
-        peer: what the peer of an exchange calls itself.
-        called: whether we have opened that exchange ourselves, so that the peer can be reached.
-        names: those of that peer for which the transport vouches; empty where it does not.
+        reason: The reason given in the events that the claim causes.
+        address: Source address of the packet; None if no response can be sent by datagram.
+        host: Peer host of the established stream, if the claim arrived on a stream.
+        peer: The name that the stream's peer gave for itself.
+        called: True if this member opened the stream, which proves that the peer is reachable.
+        names: The peer's names that the transport has authenticated; empty if there are none.
     """
 
     reason: Reason
@@ -36,20 +40,21 @@ class Origin:
     called: bool = False
 
     def vouches_for(self, name: str) -> tuple[str, ...]:
-        """The names of the peer, if it is the member of this name; empty for hearsay."""
+        """Return the peer's authenticated names if they include ``name``, else an empty tuple."""
         return self.names if name in self.names else ()
 
     def is_of(self, member: Member | Alive) -> bool:
-        """A stream that comes from where that member lives, and bears its name. No stranger can
-        forge that from elsewhere, as it can a packet.
+        """Return whether the claim arrived on a stream from ``member``'s host, under its name.
+
+        Unlike a packet, such a stream cannot be forged from another host.
         """
         return self.peer == member.name and self.host == member.address.host
 
     def answer(self, context: Context, peer_name: str | None, message: Message) -> None:
-        """Send a message back to the source of the packet, if there is one."""
+        """Send a message to the source of the packet, if the claim arrived in a packet."""
         if self.address is not None:
             context.reply(self.address, peer_name, message)
 
 
 OWN: Final = Origin(Reason.PROBE_FAILED)
-"""Claims that this node makes itself."""
+"""The origin of the claims that this member makes itself."""

@@ -1,5 +1,8 @@
-"""What the rest of an engine asks of a failure detector: of the side that looks for failures, and
-of the side that judges, which says how long a suspect has and who knows.
+"""The interfaces between the membership rules and a failure detector.
+
+They follow SWIM's division into probing and suspicion. A :class:`Detector` probes members. A
+:class:`SuspicionPolicy` decides how long a suspicion lasts and when it is gossiped. ``_detector``
+implements each twice: for the evidence detector, and for memberlist's rules.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ if TYPE_CHECKING:
 
 @attrs.frozen(slots=True)
 class Grounds:
-    """Why a member is suspected or failed; the attributes are those of events."""
+    """The basis of a suspicion or failure. The attributes match those of membership events."""
 
     accusers: tuple[str, ...] = ()
     tried: tuple[str, ...] = ()
@@ -30,10 +33,10 @@ class Grounds:
 
 
 class BaseSuspicion(ABC):
-    """One suspicion of one incarnation, by whatever rules.
+    """Base class for a suspicion of one incarnation of a member.
 
     Attributes:
-        incarnation: the incarnation that is suspected.
+        incarnation: The suspected incarnation.
     """
 
     __slots__ = ()
@@ -42,71 +45,77 @@ class BaseSuspicion(ABC):
 
     @property
     def private(self) -> bool:
-        """Whether nobody else was told yet."""
+        """Return whether the suspicion has not been gossiped yet."""
         return False
 
     @abstractmethod
     def accusation(self, name: str, now: float) -> Suspect:
-        """The accusation as others are to hear it."""
+        """Return the suspect message to gossip."""
 
     @abstractmethod
     def grounds(self, now: float) -> Grounds:
-        """What an event says of it."""
+        """Return the details of this suspicion for a membership event."""
 
 
 class SuspicionPolicy(ABC):
-    """Suspicions begin, are confirmed and end here; the table is the business of ``Claims``."""
+    """The rules by which suspicions start, are confirmed and expire.
+
+    A policy owns the suspicion timers. It changes the membership table only through ``Claims``.
+    """
 
     @abstractmethod
     def admitted(self, claim: Suspect, origin: Origin) -> Suspect | None:
-        """An accusation without those accusers who cannot be believed; None if nobody is left."""
+        """Return the accusation without its untrusted accusers, or None if no accuser remains."""
 
     @abstractmethod
     def start(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> BaseSuspicion:
-        """Begin a suspicion and set its timer."""
+        """Create a suspicion and set its timer."""
 
     @abstractmethod
     def confirm(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> None:
-        """Another accusation of the same incarnation."""
+        """Handle a further accusation of the suspected incarnation."""
 
     @abstractmethod
     def expired(self, name: str) -> None:
-        """Timer: the time of a suspect is over, or a step of it is."""
+        """Handle the expiry of a suspicion, or of one of its stages (timer callback)."""
 
     @abstractmethod
     def dropped(self, name: str, suspicion: BaseSuspicion) -> None:
-        """A suspicion has ended, in whatever way."""
+        """Release the timers and probes of a suspicion that has ended for any reason."""
 
     @abstractmethod
     def listed(self, record: Record, entry: Entry | None, origin: Origin) -> bool:
-        """A peer's table has a member suspect or failed; False to have it weighed as an
-        accusation by us.
+        """Handle a member that a peer's table lists as suspect or failed.
+
+        Return False to have the caller treat the record as an accusation by this member.
         """
 
     def refutation_recipients(self, claim: Suspect) -> tuple[str, ...]:
-        """The members that should hear our refutation of an accusation directly."""
+        """Return the names of the members that get our refutation of ``claim`` directly."""
         del claim
         return ()
 
     def shown(self, member: Member) -> Member:
-        """A member as others are to hear of it."""
+        """Return ``member`` as it is reported to peers, which hides a private suspicion."""
         return member
 
 
 class Detector(ABC):
-    """Probes the other members while this one takes part."""
+    """The component that probes other members while this member is in the cluster."""
 
     silent_rounds = 0
-    """Probes in a row in which no helper spoke either, under rules that draw nothing from that."""
+    """Number of consecutive probes in which no intermediary responded either. Only memberlist's
+    rules, which have no notion of isolation, maintain it.
+    """
 
     @abstractmethod
     def start(self) -> None:
-        """Begin, at a random moment so that members do not probe in step."""
+        """Start probing at a random offset, so that members do not synchronize."""
 
     @abstractmethod
     def stop(self) -> None:
-        """Stop; what is under way comes to nothing."""
+        """Stop probing, and abandon the probes in progress."""
 
     def port_closed(self, address: Address) -> None:
-        """The network says that nobody listens at the address of a member (ICMP)."""
+        """Handle an ICMP "port unreachable" error for ``address``."""
         del address

@@ -1,4 +1,16 @@
-"""What this member says when others are wrong about it."""
+"""Refutation: this member's response to false claims about itself.
+
+As in SWIM, a member refutes an accusation by gossiping an alive claim with a higher incarnation. As
+in Lifeguard, having to refute worsens its own health score. In addition, the refutation is sent
+directly to the sender and to the accusers, because they would declare the failure first. This
+module also reports name conflicts to the application.
+
+Invariants:
+
+- This member's incarnation never decreases, and never exceeds the wire format's maximum.
+- A member that is leaving refutes no accusation.
+- One packet causes a bounded number of refutations (``Context.spend_answer``).
+"""
 
 from __future__ import annotations
 
@@ -24,18 +36,19 @@ if TYPE_CHECKING:
     from trio_gossip.engine._context import Context
 
 CONFLICT_QUIET: Final = 60.0
-"""Seconds during which one other claimant of a name makes no second event."""
+"""Seconds during which a conflict with the same name and address causes no second event."""
 
 ACCUSERS_TOLD: Final = 4
-"""Accusers that get a refutation directly; the others hear it by gossip."""
+"""Maximum number of accusers that get a refutation directly. The others get it by gossip."""
 
 CONFLICTS_MAX: Final = 64
-"""Name conflicts that were reported in the last minute. With as many, further ones are not
-reported."""
+"""Maximum number of name conflicts that are reported per minute. Further conflicts are counted but
+not reported.
+"""
 
 
 class Refutation:
-    """Raises this member's incarnation above whatever is held against it."""
+    """The component that raises this member's incarnation above any false claim about it."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -44,15 +57,16 @@ class Refutation:
         self._reported: LRUDict[tuple[str, Address], float] = LRUDict()
 
     def accused(self, incarnation: int, origin: Origin, accusers: Iterable[str] = ()) -> None:
-        """Somebody suspects this member or says that it is dead. ``accusers`` hear from us
-        directly: it is they who would declare us failed.
+        """Refute a claim that this member is suspect or dead.
+
+        ``accusers`` get the refutation directly, because they would declare the failure.
         """
         context = self._context
         mine = context.me.member
         if context.leaving or mine.state is MemberState.LEFT:
             return
         if incarnation < mine.incarnation:
-            # An old accusation: the refutation has not reached that member yet.
+            # The accusation is already refuted, but the sender has not received the refutation.
             context.counters.increment("accusation_stale")
             origin.answer(context, None, context.own_claim())
             return
@@ -63,9 +77,13 @@ class Refutation:
             self._send_claims(accusers, besides=origin.address)
 
     def declared_failed(self, claim: Dead) -> None:
-        """For a person: if this goes on, it is the address that is wrong."""
+        """Log that this member was declared failed.
+
+        If the message recurs, the advertised address is probably wrong.
+        """
         context = self._context
-        if not context.leaving and claim.accuser != context.name:  # its former life left
+        # A dead message from our own name is the leave of an earlier process.
+        if not context.leaving and claim.accuser != context.name:
             reason = f"no answer from {context.me.member.address}"
             if context.now < context.guard.hold:
                 reason = f"this process stood still for {context.guard.stall:.1f} s"
@@ -73,9 +91,11 @@ class Refutation:
             context.outbox.remark("declared failed", text)
 
     def _worsen_health(self) -> None:
-        """A member that has to refute may be slow itself. Once for each probe, whose answer takes
-        it back: a peer that accuses all members without end would otherwise have them all wait for
-        the dead.
+        """Worsen the local health score, because a member that must refute may itself be slow.
+
+        The evidence detector does this at most once per ``scan_interval``, so that each acked probe
+        can undo it. Otherwise a peer that kept accusing everyone would raise all health scores, and
+        delay the detection of real failures.
         """
         context = self._context
         if context.now >= self._next_health_penalty:
@@ -93,7 +113,10 @@ class Refutation:
                 context.outbox.packet(entry.member.address, name, context.own_claim())
 
     def on_own_alive(self, claim: Alive, origin: Origin) -> None:
-        """Somebody passes on an alive message of this name: an echo, an older life, or a twin."""
+        """Handle an alive claim with this member's name.
+
+        It is an echo of our own claim, or describes an earlier process or a second live process.
+        """
         context = self._context
         mine = context.me.member
         if (
@@ -104,19 +127,23 @@ class Refutation:
             return
         if claim.incarnation == mine.incarnation and describes_same_process(claim, mine):
             return
-        # A former life of this name with as high an incarnation must be outbid, or nobody believes
-        # this one. The members that hold the other address find out whether it was a former life or
-        # is a live twin; a twin is reported by `conflict`. No direct answer, and not in a hurry:
-        # two twins would outbid each other as fast as the network is.
+        # An earlier process with this name reached at least our incarnation. We must exceed it, or
+        # our claims will be ignored. The members that know the other address verify whether that
+        # process is still alive, and report it to `conflict` if so. This refutation is rate-limited
+        # and gets no direct response, or two live processes would outbid each other at network
+        # speed.
         if context.now >= self._next_refutation and self.raise_incarnation(claim.incarnation + 1):
             self._next_refutation = context.now + context.config.gossip_interval
             context.counters.increment("refuted")
-            if is_different_process(claim, mine):  # which may have numbered its broadcasts further
+            # The earlier process may have used higher broadcast numbers, so start a new epoch.
+            if is_different_process(claim, mine):
                 context.epoch = context.me.member.incarnation
 
     def raise_incarnation(self, incarnation: int) -> bool:
-        """Announce this member at ``incarnation``; False beyond the last one there is, or when
-        one packet makes us do it too often.
+        """Announce this member as alive at ``incarnation``, and return whether that was done.
+
+        It is not done if the incarnation exceeds the wire format's maximum, or if the current
+        packet has already caused too many responses.
         """
         context = self._context
         if incarnation > context.traits.incarnation_max:
@@ -126,20 +153,20 @@ class Refutation:
             return False
         mine = context.me.member
         if incarnation > mine.incarnation + 1:
-            # A former life of this name reached a higher incarnation. If a member remembers the
-            # broadcasts of that life, it must not take ours for repeats.
+            # An earlier process with this name reached a higher incarnation. Start a new epoch, so
+            # that members that remember its broadcasts do not drop ours as duplicates.
             context.epoch = incarnation
         self.announce(with_state(mine, MemberState.ALIVE, incarnation))
         return True
 
     def announce(self, member: Member) -> None:
-        """Make ``member`` the truth about this member and tell everybody."""
+        """Store ``member`` as this member's own entry, and gossip it."""
         context = self._context
         context.table.replace(context.me, member, now=context.now)
         context.enqueue_broadcast(context.own_claim())
 
     def conflict(self, message: Conflict, source: Address) -> None:
-        """A member found that this name is claimed at two addresses that both answer."""
+        """Handle a peer's report that two live processes use this member's name."""
         context = self._context
         mine = context.me.member
         known = context.table.knows_address(source)
@@ -152,15 +179,16 @@ class Refutation:
             self.report(mine, other, message.holder)
 
     def met(self, address: Address) -> None:
-        """Somebody at ``address`` exchanges tables with us under our name: a twin, unless it is
-        ourselves. There may be no third member to find that out.
+        """Report a conflict with a push/pull peer that uses our name, unless the peer is ourselves.
+
+        There may be no third member that could detect the conflict.
         """
         mine = self._context.me.member
         if address != mine.address:
             self.report(mine, address, None)
 
     def report(self, existing: Member, other: Address, holder: Address | None) -> None:
-        """Tell the application of a conflict, once in a while for each claimant."""
+        """Emit a ``NameConflict`` event, at most once per ``CONFLICT_QUIET`` for each claimant."""
         context = self._context
         key = (existing.name, other)
         reported, since = self._reported, context.now - CONFLICT_QUIET

@@ -1,15 +1,21 @@
-"""Members that are said to be back are asked themselves.
+"""Revival check: probe a member that is reported alive after it has failed or been reaped here.
 
-Others hold a member alive that this node has declared failed. Two ways lead here. A peer's table
-says alive what we hold dead at that incarnation: a partition has healed, or the peer is behind. And
-hearsay says alive, above its tombstone, a member that we have reaped: perhaps it is back, perhaps
-the teller was away and does not know of its end. In both cases the member itself is asked, at a low
-rate, until it speaks. It answers the accusation with its own claim, at first hand; or it
-acknowledges the ping, and then the hearsay is believed. So nothing is gossiped about the dead half
-of a cluster, and nobody is admitted on the word of a sleeper.
+SWIM accepts any alive claim with a higher incarnation and ignores the rest. That is not enough in
+two cases:
 
-The search for lost members (``repair/rejoin``) could ask these too. But it exchanges tables with
-each member that answers: 30 members would heal as fast, with fifteen times as many exchanges.
+- A peer's table lists a member as alive at the incarnation at which it failed here. Either a
+  partition has healed, or the peer is out of date.
+- A second-hand claim lists a reaped member as alive above its tombstone. Either the member is back,
+  or the sender was away and missed the failure.
+
+In both cases the member itself is pinged, at a limited rate. Either it refutes the attached
+accusation with a first-hand claim, or it acks, and then the second-hand claim is accepted. So
+nothing is gossiped about the dead half of a cluster, and a member that wakes up with a stale table
+cannot resurrect dead members.
+
+The search for lost members (``_anti_entropy/rejoin.py``) could cover these members too, but it runs
+a push/pull with each member that responds. A cluster of 30 would heal equally fast, with fifteen
+times as many push/pulls.
 """
 
 from __future__ import annotations
@@ -36,45 +42,52 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Tombstone
 
 ASKED_MAX: Final = 4096
-"""Buried members that are asked at once whether they are back; further ones are asked when the next
-exchange tells of them."""
+"""Maximum number of failed or reaped members that are checked concurrently. Further members are
+checked when a later push/pull reports them.
+"""
 
 TRIES: Final = 4
-"""Packets to each buried member; at 25 % loss one of 250 members gets none. Without an answer it
-stays buried until the next exchange tells of it."""
+"""Number of pings to each member. At 25 % packet loss, about one member in 250 receives none of
+them. A member that does not respond stays failed or reaped until a push/pull reports it again.
+"""
 
 RETRY_SECONDS: Final = 0.5
-"""Seconds between two of them."""
+"""Seconds between two pings to the same member."""
 
 BY_STREAM: Final = 2
-"""With which of them a stream is opened as well to a member that was here for a moment only:
-perhaps no datagrams pass."""
+"""The ping, counted from 1, that is accompanied by a stream ping if the member failed soon after it
+joined. Datagrams to such a member may be blocked.
+"""
 
 PACE: Final = 0.05
-"""Seconds between two batches."""
+"""Seconds between two batches of pings."""
 
 BATCH: Final = 10
-"""Packets of a batch: 200 a second, whatever the size of the lost half."""
+"""Number of pings per batch. This gives 200 per second, however many members were lost."""
 
 BACK_MAX: Final = 4096
-"""Returned members that are remembered. Beyond it the oldest return is forgotten: what that member
-tells of strangers is believed at once."""
+"""Maximum number of recently returned members that are remembered. The oldest is forgotten first,
+and its claims about unknown members are then accepted without a check. The same limit applies to
+recently joined members, and to members that failed soon after joining.
+"""
 
 BRIEF_SECONDS: Final = 60.0
-"""A member that fails so soon after it has appeared may be able to call others while nobody can
-call it. That process has to answer before it counts as alive once more."""
+"""Seconds after joining within which a failure suggests one-way connectivity: the member can reach
+others, but they cannot reach it. That process must ack a probe before it is accepted again.
+"""
 
 AWAY_SECONDS: Final = 30.0
-"""Seconds for which a member that is back may spread stale news: its rumours and its table are from
-before."""
+"""Seconds after a member's return during which its claims about unknown members are checked,
+because its gossip queue and its table may date from before its absence.
+"""
 
 
 class _RevivalProbe(Probe):
-    """One member that may be back.
+    """The probe of one member that may have returned.
 
     Attributes:
-        held: what it has to refute.
-        claim, names, reason: the hearsay that is believed when it answers, and where it came from.
+        held: The claim that the member must refute, if any.
+        claim, names, reason: The alive claim to accept if the member acks, and its provenance.
     """
 
     def __init__(
@@ -99,7 +112,7 @@ class _RevivalProbe(Probe):
 
 
 class RevivalCheck:
-    """Asks members that may be back, and notes those that are."""
+    """The component that probes members that may have returned, and tracks recent returns."""
 
     def __init__(
         self,
@@ -117,33 +130,39 @@ class RevivalCheck:
         self._returned: LRUDict[str, float] = LRUDict()
         self._appeared: LRUDict[str, float] = LRUDict()
         self._short_lived: LRUDict[str, int] = LRUDict()
-        """Members that were here for a moment only, and their lives."""
+        """The ``life`` of each member that failed soon after it joined, by name."""
         self._next = -math.inf
 
     def __contains__(self, name: str) -> bool:
-        """True while ``name`` is asked whether it is there."""
+        """Return whether ``name`` is being checked."""
         return name in self._pending
 
     def __len__(self) -> int:
         return len(self._pending)
 
-    # -- what is said of the buried -----------------------------------------------------
+    # -- claims about failed and reaped members -----------------------------------------
 
     def on_stale_claim(self, claim: Alive, address: Address, origin: Origin) -> None:
-        """Old news of a member that was last at this address. If it comes from the member itself,
-        restarted with a low incarnation, it must hear what is held against it, or it stays out for
-        ever. If a peer's table has it, the member is asked.
+        """Handle a stale alive claim about a member that was last known at ``address``.
+
+        If the claim comes from the member itself, it has probably restarted with a low incarnation.
+        It is sent the claim to refute, or it could never rejoin. If the claim comes from a peer's
+        table, the member is probed.
         """
         held = self._known.claim_to_refute(claim.name)
-        assert held is not None, "old news of nobody"
+        assert held is not None, "a stale claim has neither an entry nor a tombstone"
         if origin.address == claim.address:
             origin.answer(self._context, claim.name, held)
         elif origin.reason is Reason.SYNCED and address == claim.address:
             self.ask(held, address)
 
     def must_verify(self, claim: Alive, stone: Tombstone | None, origin: Origin) -> bool:
-        """True for hearsay of a newcomer that may be long gone: an exchange brought it, and we
-        have reaped the name; or the teller was away itself.
+        """Return whether an alive claim about a member without an entry must be checked first.
+
+        A second-hand claim may describe a member that is long gone. It is checked if it comes from
+        a push/pull and the name has a tombstone, or if its sender has just returned itself. A
+        reaped member is also checked if it may be unreachable; see :meth:`has_to_answer` and
+        :meth:`is_from_elsewhere`.
         """
         if stone is not None and self.has_to_answer(claim, stone.state, origin):
             return True
@@ -162,8 +181,10 @@ class RevivalCheck:
         return back is not None and self._context.now - back < AWAY_SECONDS
 
     def is_from_elsewhere(self, claim: Alive, origin: Origin) -> bool:
-        """True when a member says itself where it is, and says so from another place. Perhaps its
-        host has another address by now, and nobody can reach it where it believes to be.
+        """Return whether a member seems to send its own claim from an address other than it claims.
+
+        Its host's address may have changed, leaving it unreachable at the address that it
+        advertises.
         """
         if origin.peer == claim.name:
             return origin.host != claim.address.host
@@ -171,8 +192,10 @@ class RevivalCheck:
         return source not in (None, claim.address) and not self._context.table.knows_address(source)
 
     def has_to_answer(self, claim: Alive, state: MemberState, origin: Origin) -> bool:
-        """True for a process that failed when it had been here for a moment only, unless we have
-        called it. Else one that nobody can call would join and fail for ever.
+        """Return whether the claim is from a process that failed soon after it joined.
+
+        Such a process must ack a probe, unless the claim arrived on a stream that we opened to it.
+        Otherwise an unreachable process would join and fail in an endless cycle.
         """
         if state is not MemberState.FAILED or not claim.life:
             return False
@@ -180,7 +203,7 @@ class RevivalCheck:
         return self._short_lived.get(claim.name) == claim.life and not is_reached
 
     def verify(self, claim: Alive, stone: Tombstone | None, origin: Origin) -> None:
-        """Ask the member before the claim is believed."""
+        """Probe the member, and accept the claim if it acks."""
         held = None
         if stone is not None and stone.state is MemberState.FAILED:
             held = self._known.claim_to_refute(claim.name)
@@ -191,14 +214,15 @@ class RevivalCheck:
             probe.claim is None or probe.claim.incarnation < claim.incarnation
         ):
             if probe.address != claim.address:
-                probe.end()  # an answer from the address before says nothing of this one
+                # An ack from the previous address would prove nothing about the new address.
+                probe.end()
             probe.claim = claim
             probe.address = claim.address
             probe.names = origin.vouches_for(claim.name)
             probe.reason = origin.reason
 
     def ask(self, held: Claim, address: Address) -> None:
-        """Tell a member what is held against it, until it speaks up or was told often enough."""
+        """Send a member the claim to refute, until it refutes or ``TRIES`` pings have been sent."""
         if held.name not in self._pending:
             self._start(held.name, address, held)
 
@@ -216,10 +240,10 @@ class RevivalCheck:
             context.timers.set(("returns", 0), soon)
         return probe
 
-    # -- asking -------------------------------------------------------------------------
+    # -- probing ------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Timer: ask the next few, and first those that were not asked yet."""
+        """Send the next batch of pings, starting with members not yet pinged (timer callback)."""
         context = self._context
         self._next = context.now + PACE
         for _ in range(min(BATCH, len(self._pending))):
@@ -251,12 +275,15 @@ class RevivalCheck:
         probe.ping(probe.held)
 
     def _answered(self, probe: _RevivalProbe) -> None:
-        """It is there, wherever its packets come from. Whether its own claim found room beside the
-        ack, the table tells.
+        """Handle an ack, which proves that the member is alive whatever its source address.
+
+        The member's own claim may have arrived with the ack, if the byte allowance covered both.
+        The stored claim is therefore applied only if it is still newer than the table.
         """
         context, name, claim = self._context, probe.name, probe.claim
         if claim is None:
-            return  # without hearsay only its own claim says at which incarnation it is
+            # There is no stored claim, so only the member's refutation can give its incarnation.
+            return
         self._drop(name)
         entry = context.table.get(name)
         if entry is not None and (
@@ -274,15 +301,15 @@ class RevivalCheck:
         self._pending.pop(name).end()
 
     def clear(self) -> None:
-        """Ask nobody any more; those that came back stay remembered."""
+        """Cancel all checks, but keep the record of recent returns."""
         for name in list(self._pending):
             self._drop(name)
         self._context.timers.cancel(("returns", 0))
 
-    # -- those that are back ------------------------------------------------------------
+    # -- recent returns -----------------------------------------------------------------
 
     def member_changed(self, member: Member, was: MemberState | None) -> None:
-        """Note who comes, who comes back, and who fails as soon as it has come."""
+        """Record joins, returns, and failures that occur soon after a join."""
         now, name = self._context.now, member.name
         if member.is_active:
             self._appeared.put(name, now, BACK_MAX)

@@ -1,7 +1,18 @@
-"""The rules of membership: what an alive, a suspect or a dead message changes.
+"""The membership state machine: how alive, suspect and dead claims change the table.
 
-Claims are ordered by incarnation, which only the member itself raises; at one incarnation
-dead beats suspect beats alive. ``membership/_transitions.py`` has the table.
+The ordering is SWIM's. Claims are ordered by incarnation, which only the member itself raises. At
+equal incarnations, dead overrides suspect, and suspect overrides alive. As in memberlist, an alive
+claim with a higher incarnation also overrides dead. ``membership/_transitions.py`` has the table.
+
+The additions protect against stale and forged claims:
+
+- An alive claim must exceed every incarnation that was seen for the member (``Entry.proven``),
+  including those of accusations that changed nothing.
+- One claim can raise an incarnation only by a bounded amount, so a forgery can be refuted.
+- A changed address (``conflicts``) or a doubtful return (``revival``) is probed first.
+- A member that sends a stale claim of its own is sent the newer claim directly.
+
+Claims about this member go to ``refutation``, and accepted claims are applied by ``writer``.
 """
 
 from __future__ import annotations
@@ -40,21 +51,25 @@ Claim = TypeVar("Claim", Alive, Suspect | Dead)
 
 
 class Search(Protocol):
-    """Looks for members that are lost."""
+    """The search for lost members, which opens push/pull streams."""
 
     def open(self, address: Address, name: str | None) -> object:
-        """Have a member say by stream at which incarnation it is."""
+        """Start a push/pull, in which the member at ``address`` reports its own incarnation."""
         ...
 
 
 class Claims:
-    """Weighs what is said of members, and has the table changed by what counts."""
+    """The entry point for all claims, which decides whether to apply, verify or ignore each."""
 
     policy: SuspicionPolicy
-    """Says how long suspects have. It is made later, as it needs these rules."""
+    """The suspicion policy. It is assigned after construction, because it depends on this
+    object.
+    """
 
     search: Search
-    """Finds members again. It is made later, as what it finds comes here."""
+    """The search for lost members. It is assigned after construction, because its results come
+    here.
+    """
 
     def __init__(
         self, probes: ProbeTable, writer: TableWriter, admission: Admission, refutation: Refutation
@@ -71,12 +86,15 @@ class Claims:
         self.revival = RevivalCheck(probes, admission, self.known, self.accept)
 
     def _push_pull(self, address: Address, name: str) -> None:
-        """Have a member say by stream what is true of it."""
+        """Start a push/pull with a member, to get its state first-hand."""
         self.search.open(address, name)
 
     def _clamp(self, claim: Claim) -> Claim:
-        """What a claim counts for: :data:`~trio_gossip._model.members.INCARNATION_JUMP_MAX`. The
-        member is asked by stream, where its own word counts whole.
+        """Return the claim with its incarnation limited to a plausible increase.
+
+        The limit is :data:`~trio_gossip._model.members.INCARNATION_JUMP_MAX`, or less for
+        accusations in some wire formats. If the claim exceeds it, a push/pull with the member is
+        started, in which the member's own claim is not limited.
         """
         context = self._context
         whole, jump = context.traits.accusation_whole, context.traits.accusation_jump
@@ -100,7 +118,7 @@ class Claims:
     # -- alive --------------------------------------------------------------------------
 
     def alive(self, claim: Alive, origin: Origin) -> None:
-        """A member is said to be alive, at this incarnation, address and meta."""
+        """Handle a claim that a member is alive with a given incarnation, address and metadata."""
         context = self._context
         if not origin.is_of(claim):
             claim = self._clamp(claim)
@@ -128,24 +146,30 @@ class Claims:
 
     @staticmethod
     def _is_elsewhere(claim: Alive, member: Member) -> bool:
-        """Whether a name that did not say goodbye is claimed at another address."""
+        """Return whether the claim gives a new address for a member that has not left."""
         return claim.address != member.address and member.state is not MemberState.LEFT
 
     def _learn_life(self, claim: Alive, entry: Entry) -> None:
-        """Older members passed on a member without its life, and now somebody knows it."""
+        """Fill in a member's ``life``, which peers that do not know the field omit when
+        relaying.
+        """
         member = entry.member
         if claim.incarnation == member.incarnation and claim.life and not member.life:
             self._writer.write(attrs.evolve(member, life=claim.life), Reason.ANNOUNCED)
 
     def _stale_alive(self, claim: Alive, entry: Entry, origin: Origin) -> None:
-        """What we know is as new or newer. Only the member itself is told so; and of a claim that
-        contradicts ours at the same incarnation, for neither of the two can win: it has to bid.
+        """Handle an alive claim that is no newer than the table.
+
+        Only the claim's subject is corrected, never a member that relayed the claim. If the claim
+        contradicts the table at the same incarnation, neither can win, so it is forwarded to the
+        subject, which then raises its incarnation.
         """
         context = self._context
         context.counters.increment("alive_stale")
         held = entry.member
-        # Only what makes the other side move: answering an equal claim with our own view lets
-        # two members that were told different addresses of a third answer each other for ever.
+        # Respond only with a claim that changes the receiver's state. If an equal claim got our own
+        # view in response, two members with different addresses for a third would respond to each
+        # other forever.
         is_newer = entry.proven > claim.incarnation or held.state is not MemberState.ALIVE
         if held.state is MemberState.FAILED or (is_newer and origin.address == claim.address):
             self.revival.on_stale_claim(claim, held.address, origin)
@@ -153,7 +177,8 @@ class Claims:
             claim, held
         )
         if contradicts and held.is_active and context.spend_answer():
-            # After a restart at once it may be ours that is of the life before.
+            # After a quick restart, it may be our entry that describes the earlier process, so send
+            # both.
             ours = (claim_of(held),) if is_different_process(claim, held) else ()
             context.outbox.packet(held.address, held.name, claim, *ours, piggyback=False)
 
@@ -174,7 +199,7 @@ class Claims:
         return self._admission.admits(claim, entry, origin.vouches_for(claim.name))
 
     def accept(self, claim: Alive, reason: Reason) -> None:
-        """Believe a newer alive claim, of a member that is known or not."""
+        """Apply and gossip a newer alive claim, for a known or a new member."""
         writer = self._writer
         writer.write(claimed_member(claim), reason, claim, writer.grounds(claim.name))
 
@@ -183,7 +208,7 @@ class Claims:
     def accusation(
         self, claim: Suspect | Dead, origin: Origin, tried: tuple[str, ...] = ()
     ) -> None:
-        """A member is accused of not answering, or declared failed, or says itself that it left."""
+        """Handle a suspect or dead claim. A dead claim by the member itself is a leave."""
         context = self._context
         claim = self._clamp(claim)
         entry = context.table.get(claim.name)
@@ -198,8 +223,8 @@ class Claims:
         elif verdict is Verdict.OLD:
             self._stale_accusation(claim, entry, origin)
         elif verdict is Verdict.WITNESSED:
-            # It changes nothing, but proves that this incarnation exists: an alive at or below it
-            # is stale.
+            # The state stays the same, but the claim proves that this incarnation exists. An alive
+            # claim at or below it is stale.
             context.table.witness(entry, claim.incarnation)
         elif isinstance(claim, Dead):
             self._ended(claim, entry, origin)
@@ -211,14 +236,14 @@ class Claims:
             self._start_suspicion(admitted, entry, origin, tried)
 
     def _accused(self, claim: Suspect | Dead, origin: Origin) -> None:
-        """It is this member that is accused."""
+        """Refute an accusation against this member."""
         accusers = self.policy.refutation_recipients(claim) if isinstance(claim, Suspect) else ()
         if isinstance(claim, Dead):
             self._refutation.declared_failed(claim)
         self._refutation.accused(claim.incarnation, origin, accusers)
 
     def _stale_accusation(self, claim: Suspect | Dead, entry: Entry, origin: Origin) -> None:
-        """The accuser has not heard of the refutation: tell it, if it told us itself."""
+        """Send the refutation to an accuser that has missed it, if the accuser is the sender."""
         context = self._context
         context.counters.increment("accusation_stale")
         accuser = context.table.get(claim.accuser)
@@ -232,8 +257,10 @@ class Claims:
     def _start_suspicion(
         self, claim: Suspect, entry: Entry, origin: Origin, tried: tuple[str, ...]
     ) -> None:
-        """Suspect a member, or suspect it anew: an accusation at a higher incarnation proves
-        that it refuted the former one, so its time starts again.
+        """Start a suspicion, replacing any suspicion of a lower incarnation.
+
+        An accusation at a higher incarnation proves that the member refuted the previous
+        accusation, so the timeout starts again.
         """
         context = self._context
         self._writer.drop_suspicion(claim.name)
@@ -243,7 +270,7 @@ class Claims:
         self._suspect(self.policy.start(claim, entry, tried), entry, reason)
 
     def suspect_privately(self, suspicion: BaseSuspicion, entry: Entry) -> None:
-        """Suspect a member in private: the application hears of it, and nobody else."""
+        """Start a private suspicion, which the application sees but other members do not."""
         self._suspect(suspicion, entry, Reason.PROBE_FAILED)
 
     def _suspect(self, suspicion: BaseSuspicion, entry: Entry, reason: Reason) -> None:
@@ -254,24 +281,25 @@ class Claims:
         self._writer.write(suspect, reason, update, suspicion.grounds(now))
 
     def clear_suspicion(self, name: str, reason: Reason) -> None:
-        """End a suspicion that nobody else was told of: the member is alive as it was."""
+        """End a private suspicion, and mark the member alive at the same incarnation."""
         entry = self._context.table.get(name)
-        assert entry is not None, "a suspicion outlived its row"
+        assert entry is not None, "a suspicion outlived its entry"
         alive = with_state(entry.member, MemberState.ALIVE, entry.member.incarnation)
         self._writer.write(alive, reason, None, self._writer.grounds(name))
 
     def is_private(self, name: str) -> bool:
-        """Whether this node suspects a member and nobody else was told."""
+        """Return whether ``name`` is under a suspicion that has not been gossiped."""
         suspicion = self.suspicions.get(name)
         return suspicion is not None and suspicion.private
 
     def _ended(self, claim: Dead, entry: Entry, origin: Origin) -> None:
         context, member = self._context, entry.member
-        if claim.is_goodbye:  # its own word counts more than what others said of it before
+        if claim.is_goodbye:  # A member's own leave overrides earlier accusations by others.
             left = with_state(member, MemberState.LEFT, claim.incarnation)
             self._writer.write(left, Reason.GOODBYE, claim)
             return
-        # With the accusation in one packet: the member that found out that a process has ended.
+        # An accusation and a dead claim in one packet come from the member that confirmed a crash,
+        # which notifies the others directly.
         is_sudden = member.state is MemberState.SUSPECT and entry.changed_at == context.now
         accuser = context.table.get(claim.accuser)
         self.fail(claim, Reason.REPORTED)
@@ -279,9 +307,11 @@ class Claims:
             context.skip_eager_copies(claim.name)
 
     def fail(self, claim: Dead, reason: Reason) -> None:
-        """A member has failed: others say so, or the time of a suspect is over."""
+        """Mark a member as failed, on another member's report or on the local detector's
+        decision.
+        """
         entry = self._context.table.get(claim.name)
-        assert entry is not None, "a suspicion outlived its row"
+        assert entry is not None, "a suspicion outlived its entry"
         grounds = self._writer.grounds(claim.name)
         if reason is Reason.REPORTED:
             accusers = tuple(dict.fromkeys((*grounds.accusers, claim.accuser)))

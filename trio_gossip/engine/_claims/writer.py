@@ -1,4 +1,15 @@
-"""The one writer of what is believed of other members, and all that follows from a change."""
+"""The single place where other members' entries change, with all the side effects of a change.
+
+``rules`` decides whether a claim is accepted; this module applies it. Having one writer keeps the
+table, timers, gossip and events consistent:
+
+- An entry has a suspicion exactly while its state is ``SUSPECT``.
+- An entry of a member that has failed or left has a reap timer.
+- The table is updated before the event is emitted, and each event has a new table version.
+
+A restart is reported as a failure followed by a join, even if it was too quick to be detected. SWIM
+would see only a higher incarnation.
+"""
 
 from __future__ import annotations
 
@@ -43,58 +54,68 @@ _EVENTS: Final[dict[MemberState, type[_Event]]] = {
     MemberState.FAILED: MemberFailed,
     MemberState.LEFT: MemberLeft,
 }
-"""What the application hears when a member comes into a state. If it was active and is alive, it
-hears what :meth:`TableWriter._goes_on` says."""
+"""The event for a member that enters each state. For a member that was active and is now alive,
+:meth:`TableWriter._notify_still_active` chooses the events instead.
+"""
 
 NO_GROUNDS: Final = Grounds()
-"""Of changes that need none."""
+"""The grounds of a change that involves no suspicion."""
 
 
 class Newcomers(Protocol):
-    """Decides how the others hear of a newcomer."""
+    """The policy for gossiping newly discovered members."""
 
     def may_announce(self) -> bool:
-        """Whether to tell them of the one just learned."""
+        """Return whether to gossip the member that was just discovered."""
         ...
 
 
 class Follower(Protocol):
-    """Has something to do when members come and go."""
+    """An observer of members that join, fail or leave."""
 
     def member_changed(self, member: Member, was: MemberState | None) -> None:
-        """A member has come or ended. ``was`` is its state before, also if its row was forgotten
-        since; None for a stranger.
+        """Handle a member that has become active, failed or left.
+
+        ``was`` is its previous state, taken from the tombstone if it was reaped, or None if the
+        member was unknown.
         """
         ...
 
 
 class Keeper(Protocol):
-    """Keeps something of each member for as long as that has a row."""
+    """A component that keeps state for each member in the table."""
 
     def forget(self, name: str) -> None:
-        """The row of ``name`` is gone."""
+        """Drop the state for ``name``, whose entry was reaped."""
         ...
 
 
 class TableWriter:
-    """Writes the rows of other members. Of its own the member writes itself, see ``presence``."""
+    """The writer of other members' entries.
+
+    This member's own entry is written by ``Lifecycle``, ``Refutation`` and ``Leaving``.
+    """
 
     policy: SuspicionPolicy
-    """Says how long suspects have. It is made later, as it needs the rules."""
+    """The suspicion policy. It is assigned after construction, because it depends on ``Claims``."""
 
     newcomers: Newcomers
-    """Keeps a crowd of them out of gossip. It is made later, as it compares tables."""
+    """The policy that keeps a burst of joins out of gossip. It is assigned after construction,
+    because it depends on anti-entropy.
+    """
 
     followers: Sequence[Follower]
-    """Hear of changes in this order. They are made later, as some of them write rows."""
+    """The observers of changes, in calling order. They are assigned after construction, because
+    some of them write entries.
+    """
 
     keepers: Sequence[Keeper]
-    """Have to forget a member together with its row."""
+    """The components to notify when an entry is reaped."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self.suspicions: dict[str, BaseSuspicion] = {}
-        """Of each row that is suspect."""
+        """The suspicion of each suspect, by name."""
 
     def write(
         self,
@@ -103,11 +124,16 @@ class TableWriter:
         update: Claim | None = None,
         grounds: Grounds = NO_GROUNDS,
     ) -> None:
-        """Believe this of a member from now on.
+        """Store a member's new state, and apply the side effects.
 
-        What follows comes in this order: its suspicion ends; the row and its timer; the number of
-        members, on which paces depend; the others hear ``news``; the application hears of it; the
-        followers.
+        The order is:
+
+        - End the member's suspicion, unless it is still a suspect.
+        - Update the entry and its reap timer.
+        - Update the intervals and limits that depend on the cluster size.
+        - Queue ``update`` for gossip.
+        - Emit the events for the application.
+        - Notify the followers.
         """
         context, name, state = self._context, member.name, member.state
         entry = context.table.get(name)
@@ -145,7 +171,7 @@ class TableWriter:
     def _notify_still_active(
         self, before: Member, member: Member, reason: Reason, grounds: Grounds
     ) -> None:
-        """Tell the application what is new of a member that was active and is alive."""
+        """Emit the events for an active member that is now alive: restart, recovery or update."""
         if is_different_process(member, before):
             ended = with_state(before, MemberState.FAILED, before.incarnation)
             self._notify(MemberFailed, ended, Reason.RESTARTED, grounds)
@@ -165,10 +191,10 @@ class TableWriter:
             )
 
     def reap(self, name: str) -> None:
-        """Timer: forget a member that was failed or left for the reap time; its tombstone stays."""
+        """Replace a member's entry with a tombstone after ``reap_time`` (timer callback)."""
         context = self._context
         entry = context.table.get(name)
-        assert entry is not None, "a row went without its reap timer"
+        assert entry is not None, "a reap timer outlived its entry"
         if context.table.tombstones_full:
             context.counters.increment("tombstone_dropped")
         context.table.bury(entry, now=context.now, keep=context.config.tombstone_time)
@@ -185,11 +211,11 @@ class TableWriter:
             self.policy.dropped(name, suspicion)
 
     def grounds(self, name: str) -> Grounds:
-        """Why a member is suspected, if it is."""
+        """Return the details of a member's suspicion, or ``NO_GROUNDS`` if it is not a suspect."""
         suspicion = self.suspicions.get(name)
         return NO_GROUNDS if suspicion is None else suspicion.grounds(self._context.now)
 
-    # -- inside -------------------------------------------------------------------------
+    # -- events -------------------------------------------------------------------------
 
     def _notify(
         self, event: type[_Event], member: Member, reason: Reason, grounds: Grounds = NO_GROUNDS

@@ -1,7 +1,17 @@
-"""The quick look: has a process ended whose host has just closed a lifeline?
+"""Crash confirmation: a short probe of a member whose host has just closed a lifeline.
 
-Its host says so twice, to us and to a helper, by refusing a stream; and it answers no ping. Then
-there is nothing to wait for. Anything less clear becomes an ordinary attempt with its usual times.
+SWIM cannot tell a crashed process from a slow one, so every failure waits for a suspicion timeout.
+The host of a crashed process can tell, because it refuses connections. The fast probe, which has no
+counterpart in SWIM or Lifeguard, uses this to declare the failure within a few round trips.
+
+A fast probe declares a failure only if all of these hold:
+
+- The host refused this member's connection.
+- The host refused an intermediary's connection, so the refusal is not specific to one path.
+- No ping was acked, and either an ICMP error arrived or the ack timeout expired.
+
+Any ack ends the probe without a suspicion. Every other result is passed to the scheduler, which
+runs an ordinary probe round with the usual timeouts.
 """
 
 from __future__ import annotations
@@ -22,29 +32,40 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Entry
 
 FAST_PROBES_PER_SECOND: Final = 20.0
-"""Quick looks that may begin in a second; the probes find the members left out."""
+"""Maximum number of fast probes started per second. Failures beyond this rate are found by the
+periodic probes.
+"""
 
 PING_SECONDS: Final = 0.01
-"""Seconds between two pings at least: a single one may get lost, and an answer to any of them is a
-sign of life."""
+"""Minimum seconds between two pings. Pings are repeated because a single ping may be lost, and an
+ack to any of them proves that the member is alive.
+"""
 
 PINGS_MAX: Final = 8
-"""Pings of one quick look within the time that a live member needs to answer; the next one
-waits."""
+"""Maximum number of pings that a fast probe sends per ack timeout. Further pings are delayed to
+keep to this rate.
+"""
 
 NEIGHBOURS: Final = 2
-"""Helpers that have lifelines to the same member, where there are such: they have heard of it."""
+"""Number of intermediaries chosen among this member's lifeline peers, if it has any. They are
+likely to have a lifeline to the target too, and so to have seen it close.
+"""
 
 REDIALS: Final = 3
-"""Further streams when the first one was taken and broke at once: a host closes the sockets of a
-process one after another, and the one that listens may be the last."""
+"""Number of further connection attempts after a connection was accepted and then broke immediately.
+A kernel closes the sockets of a process one by one, and the listener may be last.
+"""
 
 LOSSY_FACTOR: Final = 8
-"""By how much longer an answer is waited for where much gets lost."""
+"""Factor by which the wait for an ack is extended while packet loss is high."""
 
 
 class FastProbeRound(Probe):
-    """One quick look. ``ended`` hears whether the process is gone; None if that is not clear."""
+    """A single fast probe of one member.
+
+    ``ended`` is called with True if the process is gone, False if it responded, and None if the
+    result is inconclusive.
+    """
 
     def __init__(
         self,
@@ -56,20 +77,20 @@ class FastProbeRound(Probe):
         self.target = target
         self._ended = ended
         self._timeout = self._context.round_trips.quick(target.name)
-        """Seconds in which a member that lives has answered."""
+        """Seconds within which a live member is expected to ack."""
         self._is_udp_port_closed = False
-        """Whether its host has said that nobody takes packets there either."""
+        """True once ICMP has reported that the target's UDP port is closed."""
         self.findings: dict[str, Evidence] = {}
-        """Those that found the port closed to streams."""
+        """The members whose connections to the target were refused, by name."""
 
     def start(self, helpers: list[Entry]) -> None:
-        """Ask in all ways at once."""
+        """Probe on all paths in parallel: through intermediaries, by stream, and directly."""
         self.ping_indirect(helpers, 2 * self._timeout, piggyback=False)
         self.dial(self.target, 2 * self._timeout)
         self.step()
 
     def step(self) -> None:
-        """Ping again, until it is clear or takes too long to be."""
+        """Finish if the result is conclusive or the refusals are overdue; otherwise ping again."""
         now = self._context.now
         if self._is_conclusive:
             self._finish(is_gone=True)
@@ -80,7 +101,7 @@ class FastProbeRound(Probe):
             self.wait(now + max(PING_SECONDS, self._timeout / PINGS_MAX))
 
     def answered(self, way: Way) -> None:
-        """It lives, whatever its host says of streams."""
+        """Finish with the target alive. An ack outweighs any refused connection."""
         self._context.guard.heard()
         self._finish(is_gone=False)
 
@@ -102,7 +123,7 @@ class FastProbeRound(Probe):
 
     @property
     def _is_refusal_confirmed(self) -> bool:
-        """We and a helper found its port closed: all that is missing is its silence."""
+        """Return whether both this member and an intermediary had a connection refused."""
         return self._context.name in self.findings and len(self.findings) > 1
 
     @property
@@ -123,7 +144,7 @@ class FastProbeRound(Probe):
 
 
 class FastProbe:
-    """Looks at members whose lifelines have broken, and hands on what is not clear."""
+    """The runner of fast probes. It allows one per target, and limits their rate."""
 
     def __init__(self, probes: ProbeTable, lifelines: Lifelines, scheduler: ProbeScheduler) -> None:
         self._context = probes.context
@@ -134,7 +155,7 @@ class FastProbe:
         self._rounds: dict[str, FastProbeRound] = {}
 
     def start(self, name: str) -> None:
-        """Timer: the host of a member has closed a lifeline, and it is our turn to look."""
+        """Start a fast probe of a member whose host closed a lifeline (timer callback)."""
         context = self._context
         entry = context.table.get(name)
         if entry is None or not entry.member.is_active or context.leaving or name in self._rounds:

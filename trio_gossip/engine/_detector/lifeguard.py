@@ -1,9 +1,15 @@
-"""memberlist's rules: whom to probe, when to ask helpers, what a silence means, how long a suspect
-has.
+"""The SWIM and Lifeguard failure detector as memberlist implements it (``detector="memberlist"``).
 
-Its schedule (``docs/detector_rules`` has the timeline): one round per probe interval, in a shuffled
-round robin; direct ping, then helpers and a stream, then suspicion. The time of a suspect falls
-with the logarithm of its accusers (Lifeguard's LHA-Suspicion).
+Each protocol period probes one member, in shuffled round-robin order: first a direct ping, then
+ping-reqs and a stream ping in parallel. If none is acked, the member is suspected. All three parts
+of Lifeguard apply:
+
+- LHA-Probe: a bad local health score lengthens the protocol period.
+- LHA-Suspicion: the suspicion timeout falls with the logarithm of the number of accusers.
+- The buddy system: a ping to a suspect carries the accusation.
+
+At most one probe runs at a time, and every suspicion is gossiped immediately. These rules use no
+lifelines and no kernel evidence. ``docs/detector_rules`` has the timeline.
 """
 
 from __future__ import annotations
@@ -34,7 +40,7 @@ if TYPE_CHECKING:
 
 
 class LifeguardProbe(DetectorProbe):
-    """One round. ``ended`` hears whether it has failed."""
+    """The probe of one protocol period. ``ended`` is called with True if the probe failed."""
 
     def __init__(
         self, probes: ProbeTable, target: Member, ended: Callable[[LifeguardProbe, bool], None]
@@ -43,10 +49,10 @@ class LifeguardProbe(DetectorProbe):
         self._ended = ended
         self._ends = self.began + self._context.awareness.scale(self._context.config.probe_interval)
         self._is_late = False
-        """Whether the time for a direct answer is over."""
+        """True once the timeout for a direct ack has expired."""
 
     def start(self) -> None:
-        """Ping. A suspect learns of it from the very ping that it can answer: the buddy system."""
+        """Send the direct ping, with the accusation if the target is a suspect (buddy system)."""
         context, target = self._context, self.target
         self.wait(min(context.now + context.config.probe_timeout, self._ends))
         if target.state is MemberState.SUSPECT:
@@ -55,12 +61,12 @@ class LifeguardProbe(DetectorProbe):
             self.ping(piggyback=True)
 
     def step(self) -> None:
-        """No answer in time: ask helpers and try a stream, or judge when that was done."""
+        """Handle a timeout: probe indirectly and by stream the first time, and fail the second."""
         context = self._context
         if self._is_late:
             context.counters.increment("probe_failed")
-            # Each helper that stayed silent is a sign that it is we who cannot hear. Without
-            # helpers, the failure itself is one.
+            # Each missing nack suggests that the fault is local, and worsens the health score.
+            # Without intermediaries, the failed probe itself counts once.
             context.awareness.apply(len(self.helpers) - len(self.nacks) if self.helpers else 1)
             self._ended(self, True)
             return
@@ -78,7 +84,7 @@ class LifeguardProbe(DetectorProbe):
 
 
 class Prober(Detector):
-    """Runs one probe after another; a failed one becomes a suspicion."""
+    """The probe loop, which runs one probe at a time and suspects each target that fails."""
 
     def __init__(self, probes: ProbeTable, claims: Claims) -> None:
         self._context = probes.context
@@ -88,20 +94,24 @@ class Prober(Detector):
         self._tick_missed = False
 
     def start(self) -> None:
-        """Begin, at a random moment of the interval so that members do not probe in step."""
+        """Start probing at a random offset in the interval, so that members do not synchronize."""
         context = self._context
         delay = context.rng.random() * context.config.probe_interval
         context.timers.set(("probe_tick", 0), context.now + delay)
 
     def stop(self) -> None:
-        """Stop probing; a running probe comes to nothing."""
+        """Stop probing, and abandon the running probe without suspecting its target."""
         self._context.timers.cancel(("probe_tick", 0))
         self._tick_missed = False
         if self._probe is not None:
             self._ended(self._probe, False)
 
     def tick(self) -> None:
-        """Timer: start the next round. One tick that falls into a long round is made up for."""
+        """Start the next probe (timer callback).
+
+        If the previous probe is still running, the next starts as soon as that probe ends. Several
+        missed ticks count as one.
+        """
         context = self._context
         context.timers.set(("probe_tick", 0), context.now + context.config.probe_interval)
         if self._probe is not None:
@@ -138,18 +148,18 @@ class Prober(Detector):
 
 @attrs.define(slots=True, weakref_slot=False)
 class Suspicion(BaseSuspicion):
-    """One suspicion of one incarnation.
+    """A Lifeguard suspicion of one incarnation of a member.
 
-    The deadline is *computed* from what is known, so there is no timer to be re-armed wrongly:
-    it falls with the logarithm of the number of independent accusers.
+    The deadline falls with the logarithm of the number of independent accusers. It is computed from
+    the attributes on demand, so there is no stored deadline that could get out of date.
 
     Attributes:
-        incarnation: the incarnation that is suspected.
-        started: engine time of the first accusation.
-        minimum, maximum: seconds with ``wanted`` confirmations and with none.
-        wanted: confirmations after which nothing more is gained (K).
-        accusers: their names in order; the first does not count as a confirmation.
-        tried: the ways in which this node itself tried to reach the suspect.
+        incarnation: The suspected incarnation.
+        started: Engine time of the first accusation.
+        minimum, maximum: The timeout in seconds with ``wanted`` confirmations, and with none.
+        wanted: Number of confirmations at which the timeout reaches its minimum (Lifeguard's K).
+        accusers: Names of the accusers, in order. The first does not count as a confirmation.
+        tried: The paths on which this member itself probed the suspect.
     """
 
     incarnation: int
@@ -162,11 +172,11 @@ class Suspicion(BaseSuspicion):
 
     @property
     def confirmations(self) -> int:
-        """Independent accusers beside the first."""
+        """Return the number of independent accusers besides the first."""
         return len(self.accusers) - 1
 
     def confirm(self, accuser: str) -> bool:
-        """Count an accuser; False when that is no news: known already, or enough of them."""
+        """Add an accuser. Return False if it is already known, or no more are needed."""
         if self.confirmations >= self.wanted or accuser in self.accusers:
             return False
         self.accusers.append(accuser)
@@ -174,7 +184,7 @@ class Suspicion(BaseSuspicion):
 
     @property
     def timeout(self) -> float:
-        """Seconds from the start to the verdict, cut to milliseconds as memberlist does."""
+        """Return the suspicion timeout in seconds, truncated to milliseconds as in memberlist."""
         if self.wanted < 1:
             return self.minimum
         share = math.log(self.confirmations + 1) / math.log(self.wanted + 1)
@@ -183,22 +193,22 @@ class Suspicion(BaseSuspicion):
 
     @property
     def deadline(self) -> float:
-        """Engine time at which the suspect is declared failed."""
+        """Return the engine time at which the suspect is declared failed."""
         return self.started + self.timeout
 
     def accusation(self, name: str, now: float) -> Suspect:
-        """The first accusation, as it came."""
+        """Return the suspect message of the first accuser."""
         del now
         return Suspect(self.incarnation, name, self.accusers[0])
 
     def grounds(self, now: float) -> Grounds:
-        """What an event says of it."""
+        """Return the details of this suspicion for a membership event."""
         del now
         return Grounds(tuple(self.accusers), self.tried)
 
 
 class Lifeguard(SuspicionPolicy):
-    """Lifeguard's LHA-Suspicion, as memberlist has it."""
+    """Lifeguard's LHA-Suspicion, as memberlist implements it."""
 
     def __init__(self, context: Context, claims: Claims) -> None:
         self._context = context
@@ -231,16 +241,18 @@ class Lifeguard(SuspicionPolicy):
             suspicion.tried = tried
         accuser = context.table.get(claim.accuser)
         if accuser is None or not accuser.member.is_active:
-            context.counters.increment("accuser_unknown")  # names are free: they must not add up
+            # Anyone can invent names, so only active members can shorten the timeout.
+            context.counters.increment("accuser_unknown")
             return
         if suspicion.confirm(claim.accuser):
-            # Never in the past: a deadline that a wake-up could not have met looks like a stall.
+            # Never set a timer in the past: firing late would be mistaken for a stall of this
+            # process.
             context.timers.set(("suspicion", claim.name), max(context.now, suspicion.deadline))
             context.enqueue_broadcast(claim)
             context.counters.increment("suspicion_confirmed")
 
     def expired(self, name: str) -> None:
-        """Timer: a suspect did not refute in time. Declare it failed."""
+        """Declare a suspect failed because it did not refute in time (timer callback)."""
         suspicion = self._of(name)
         if suspicion.confirmations < suspicion.wanted:
             self._context.counters.increment("suspicion_unconfirmed")
@@ -255,5 +267,5 @@ class Lifeguard(SuspicionPolicy):
 
     def _of(self, name: str) -> Suspicion:
         suspicion = self._claims.suspicions[name]
-        assert isinstance(suspicion, Suspicion), "a suspicion by other rules"
+        assert isinstance(suspicion, Suspicion), "the suspicion belongs to another policy"
         return suspicion

@@ -1,7 +1,17 @@
-"""Lifelines: idle streams to neighbours on the ring, which hosts close when their processes end.
+"""Lifelines: idle TCP connections that reveal a crash as soon as the peer's kernel closes them.
 
-Each member dials the next ones after it. Nothing is sent on a lifeline while it is held, so that
-it costs no process anything; its end is a reason to look at once, and never a verdict.
+SWIM and Lifeguard notice a failure only when a periodic probe times out. Here each member also
+connects to its successors on the ring of hashed names. An established lifeline carries no data, so
+it costs neither process any work. The kernel closes it when the process ends, and TCP keepalive
+breaks it when the host vanishes.
+
+Invariants:
+
+- A broken lifeline triggers a probe. It never causes a failure by itself.
+- A member that closes an established lifeline on purpose first sends ``LineReleased``, so that the
+  close is not mistaken for a crash.
+- There is at most one lifeline per peer in each direction.
+- While a successor has no working lifeline, the scheduler's ring probes run instead.
 """
 
 from __future__ import annotations
@@ -25,51 +35,61 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Entry
 
 HOLDERS_MAX: Final = 8
-"""Lifelines of others that are held here, one for each name. Further ones are refused as busy, and
-dialled again later. It leaves room for the time in which tables disagree."""
+"""Maximum number of inbound lifelines, at most one per member. Further lifelines are refused as
+busy and retried later, unless they come from a nearer predecessor, which replaces the farthest. The
+limit leaves room for periods in which membership tables disagree.
+"""
 
 CLEANING_IDLE: Final = 30.0
-"""Seconds without a sign of the host that dialled after which ours asks it: only to clean up."""
+"""Seconds that an inbound lifeline may be idle before TCP keepalive probes it. This only serves to
+clean up after a host that has vanished.
+"""
 
 SPARE_SECONDS: Final = 5.0
-"""Seconds for which a lifeline to a member that is not next any more is kept: tables settle."""
+"""Seconds for which a lifeline is kept after its peer has ceased to be a successor, because the
+membership tables may still be converging.
+"""
 
 PAUSE_MIN: Final = 2.0
-"""Seconds until a lifeline that cannot be had, or that broke although its member lives, is dialled
-again; twice as long each time."""
+"""Initial delay in seconds before reconnecting a lifeline that was refused, or that broke although
+its peer is alive. The delay doubles with each connection failure.
+"""
 
 PAUSE_MAX: Final = 300.0
-"""Longest pause before a lifeline is dialled again, and the only one where lifelines are not known
-or not wanted. That member is probed meanwhile."""
+"""Maximum delay in seconds before reconnecting a lifeline. It applies from the start if the peer
+does not support lifelines or has disabled them. The peer is probed in the meantime.
+"""
 
 TURN_SECONDS: Final = 0.05
-"""Seconds by which each further neighbour looks later at one whose lifeline has broken: the first
-look is enough, unless the member that looks has ended as well."""
+"""Seconds between the fast probes of successive neighbours of a member whose lifelines closed. The
+first probe is enough, unless the member that should run it has crashed too.
+"""
 
 UNANSWERED_SECONDS: Final = 2.0
 """Seconds of unanswered TCP keepalive probes after which a lifeline breaks."""
 
 ENDED_SECONDS: Final = 30.0
-"""Seconds for which it is remembered that the host of a member closed a lifeline in order."""
+"""Seconds for which the orderly close of a lifeline counts as evidence that its peer crashed."""
 
 ENDED_MAX: Final = 64
-"""Members whose lifelines ended lately that are remembered; the one that ended first is
-forgotten."""
+"""Maximum number of recently closed lifelines that are remembered. The oldest is forgotten
+first.
+"""
 
 SILENCES: Final = (DialFailure.TIMED_OUT, DialFailure.UNREACHABLE)
-"""How our own host gives one up, after it has asked the other one in vain."""
+"""The errors with which the local kernel drops a connection whose peer does not respond."""
 
 
 class _Lifeline(Session):
-    """One lifeline, seen from one of its ends.
+    """One end of a lifeline.
 
     Attributes:
-        name: of the member at the other end.
-        is_ours: whether this member dialled it.
-        exchange: the id of its stream.
-        is_watched: whether our host finds out when the other one is gone.
-        since: engine time from which it is held; ``inf`` before.
-        wanted: engine time at which its member was next the last time.
+        name: Name of the member at the other end.
+        is_ours: True if this member opened the connection.
+        exchange: ID of the stream.
+        is_watched: True if TCP keepalive is active, so that a vanished host will be noticed.
+        since: Engine time at which the lifeline was established; ``inf`` until then.
+        wanted: Engine time at which the peer was last found to be a successor.
     """
 
     def __init__(self, lines: Lifelines, name: str, *, is_ours: bool) -> None:
@@ -83,7 +103,7 @@ class _Lifeline(Session):
 
     @property
     def is_held(self) -> bool:
-        """Whether both ends have agreed on it."""
+        """Return whether the lifeline is established, that is, accepted by both ends."""
         return self.since < math.inf
 
     def opened(self, exchange: Exchange) -> None:
@@ -96,7 +116,7 @@ class _Lifeline(Session):
         self.is_watched = works
 
     def refused(self, exchange: Exchange, refusal: Refusal) -> None:
-        # An older member does not know the frame, and one that wants no lifelines says the same.
+        # MALFORMED comes from a peer that does not know the frame, or that has disabled lifelines.
         is_unknown = refusal.reason == RefusalReason.MALFORMED
         self._lines.back_off(self, PAUSE_MAX if is_unknown else PAUSE_MIN)
 
@@ -105,11 +125,11 @@ class _Lifeline(Session):
 
 
 class Lifelines:
-    """All lifelines of this member, those that it dialled and those that it holds for others.
+    """The outbound and inbound lifelines of this member.
 
-    When one breaks, a timer is set for the member that is to look: ``lifeline`` where the other
-    host has closed it in order, ``port_closed`` where it was reset, ``unheard`` where TCP keepalive
-    failed.
+    A broken lifeline sets a timer that starts a probe. The timer's key depends on the cause:
+    ``lifeline`` for an orderly close, ``port_closed`` for a reset, and ``unheard`` for a failure of
+    TCP keepalive.
     """
 
     def __init__(self, context: Context, streams: Streams, *, watches: bool) -> None:
@@ -128,20 +148,24 @@ class Lifelines:
         self._ended: LRUDict[str, tuple[float, int]] = LRUDict()
 
     def __len__(self) -> int:
-        """How many there are in both directions, with those that are being dialled."""
+        """Return the number of lifelines in both directions, including those still connecting."""
         return len(self._ours) + len(self._theirs)
 
     @property
     def are_watched(self) -> bool:
-        """Whether TCP keepalive watches all next members, so that this one need not ping them.
-        That is never so if ``floor_silent`` is shorter than keepalive takes.
+        """Return whether TCP keepalive monitors all successors, making ring probes unnecessary.
+
+        This is always False if ``floor_silent`` is shorter than the time keepalive needs to fail.
         """
         watched = [name in self._ours and self._ours[name].is_watched for name in self._next]
         return self._is_keepalive_fast_enough and bool(watched) and all(watched)
 
     def has_ended(self, name: str) -> bool:
-        """Whether the host of a member has lately closed the lifeline that we dialled, in order and
-        without a word of the process: no router does that for it.
+        """Return whether a member's host recently closed our outbound lifeline without notice.
+
+        An orderly close without ``LineReleased`` is strong evidence of a crash, because a router
+        does not close a connection that way on a host's behalf. The evidence applies only to the
+        process lifetime in which the lifeline closed.
         """
         at, life = self._ended.get(name, (-math.inf, 0))
         return self._context.now - at < ENDED_SECONDS and life == self._life_of(name)
@@ -151,8 +175,10 @@ class Lifelines:
         return 0 if entry is None else entry.member.life
 
     def neighbours(self, member: Member) -> list[Entry]:
-        """Members that may have lifelines to a member that is next to us as well: they know most of
-        it.
+        """Return the alive lifeline peers of this member, except those at ``member``'s address.
+
+        If ``member`` is near us on the ring, these peers may have lifelines to it too, which makes
+        them the best-informed intermediaries.
         """
         entries = map(self._context.table.get, (*self._theirs, *self._ours))
         return [
@@ -163,12 +189,14 @@ class Lifelines:
             and entry.member.address != member.address
         ]
 
-    # -- whom to hold on to -------------------------------------------------------------
+    # -- outbound lifelines -------------------------------------------------------------
 
     def tick(self) -> None:
-        """With each round of probes, and soon after members have come or gone: drop members that
-        are not next any more, and dial one that is. A member that was not next at the last look has
-        to wait: tables that differ for a moment cost nothing.
+        """Release lifelines to former successors, and open at most one missing lifeline.
+
+        This runs with every probe tick, and shortly after members join or leave. A member must be a
+        successor in two consecutive calls before it is dialled, so that a brief disagreement
+        between membership tables opens no connections.
         """
         context = self._context
         if not self._wanted_count:
@@ -209,7 +237,7 @@ class Lifelines:
         self._context.counters.increment("lifeline_dialled")
 
     def stop(self) -> None:
-        """This member leaves, and says so on each lifeline."""
+        """Release all lifelines, because this member is leaving."""
         self._context.timers.cancel(("lifelines", 0))
         for line in (*self._ours.values(), *self._theirs.values()):
             self._context.timers.cancel(("lifeline", line.name))
@@ -217,7 +245,7 @@ class Lifelines:
         self._next.clear()
 
     def _release(self, line: _Lifeline) -> None:
-        """Close a lifeline on purpose: that says nothing of this process."""
+        """Close a lifeline on purpose, notifying the peer so that it does not suspect a crash."""
         self._forget(line)
         exchange = self._streams.find(line.exchange)
         if exchange is not None:
@@ -230,11 +258,13 @@ class Lifelines:
         if lines.get(line.name) is line:
             del lines[line.name]
 
-    # -- what others want ---------------------------------------------------------------
+    # -- inbound lifelines --------------------------------------------------------------
 
     def on_open(self, exchange: Exchange, frame: LineOpen) -> None:
-        """Another member wants to hold on to us: one that we know, and from its own host, or one
-        from which its packets come, unless the transport vouches for it.
+        """Accept or refuse an inbound lifeline.
+
+        The peer must be an active member. Unless the transport has authenticated it, it must
+        connect from its advertised host, or from a host that its packets are known to come from.
         """
         context = self._context
         entry = context.table.get(frame.source)
@@ -269,9 +299,11 @@ class Lifelines:
             self._streams.keep_idle(exchange, CLEANING_IDLE)
 
     def _make_room(self, name: str) -> bool:
-        """Whether there is a place for a member. Where all are taken, a member that is nearer
-        before us on the ring gets that of the farthest one, which wants it by mistake or is a
-        stranger: nothing but its name says who it is, and a lifeline may be held for ever.
+        """Return whether there is a slot for a lifeline from ``name``, freeing a slot if needed.
+
+        If all slots are taken, a nearer predecessor on the ring evicts the farthest, which has a
+        stale table or is an impostor. Without eviction it could keep the slot forever: a lifeline
+        never expires, and a peer may be identified by nothing but the name it claims.
         """
         if name in self._theirs or len(self._theirs) < HOLDERS_MAX:
             return True
@@ -282,17 +314,17 @@ class Lifelines:
         return True
 
     def _distance(self, name: str) -> int:
-        """From a member to this one, the way that the ring goes."""
+        """Return the distance along the ring from the member ``name`` to this member."""
         return (mark_of(self._context.name) - mark_of(name)) % MARKS
 
-    # -- what becomes of them -----------------------------------------------------------
+    # -- connection events --------------------------------------------------------------
 
     def opened(self, exchange: Exchange, line: _Lifeline) -> None:
-        """The member has taken our stream."""
+        """Send the opening frame on a newly connected outbound lifeline."""
         self._streams.send(exchange, LineOpen(self._context.name, line.name))
 
     def on_frame(self, exchange: Exchange, line: _Lifeline, frame: Frame) -> None:
-        """The other end is held, and from now on nothing is sent; or it is let go on purpose."""
+        """Handle the peer's acceptance or release of a lifeline. No other frame is valid."""
         if isinstance(frame, LineHeld) and not line.is_held:
             line.since = self._context.now
             self._streams.keep_idle(exchange, self._context.config.lifeline_idle)
@@ -303,13 +335,16 @@ class Lifelines:
             self._streams.unexpected(exchange, frame)
 
     def back_off(self, line: _Lifeline, pause: float) -> None:
-        """There is none for now. As long as that is so, the ring asks this member itself."""
+        """Forget a lifeline and, if it is outbound, wait ``pause`` seconds before reconnecting.
+
+        The ring probes cover the peer in the meantime.
+        """
         self._forget(line)
         if line.is_ours:
             self._pauses[line.name] = (self._context.now + pause, pause)
 
     def failed(self, line: _Lifeline, failure: DialFailure) -> None:
-        """A lifeline broke, or could not be had."""
+        """Handle a lifeline that failed to connect or broke, and schedule a probe if it broke."""
         context = self._context
         lasted = context.now - line.since
         _, before = self._pauses.get(line.name, (0.0, 0.0))
@@ -319,7 +354,8 @@ class Lifelines:
             return
         context.counters.increment(f"lifeline_{failure.value}")
         if failure is DialFailure.ENDED and line.is_ours:
-            # Where we were dialled we do not know whose host it was: others may live there too.
+            # Only outbound lifelines count. An inbound lifeline may have come from another process
+            # on the same host.
             self._ended.put(line.name, (context.now, self._life_of(line.name)), ENDED_MAX)
         if failure in SILENCES:
             context.timers.set(("unheard", line.name), context.now)
@@ -328,12 +364,15 @@ class Lifelines:
             at = context.now + self._probe_rank(line) * TURN_SECONDS
             context.timers.set(key, min(at, context.timers.deadline(key)))
         elif failure is DialFailure.RESET and line.is_ours:
-            # A firewall does that for a host that lives, and refuses the next stream as well: the
-            # member is tried at once, but has the time of a suspect.
+            # A firewall may reset the connection to a live process, and refuse the next connection
+            # too. So probe immediately, but allow the usual suspicion timeout.
             context.timers.set(("port_closed", line.name), context.now)
 
     def _probe_rank(self, line: _Lifeline) -> int:
-        """The direct predecessor looks at once, the one before it next, and then the others."""
+        """Return this member's position in the order in which neighbours probe a lifeline's peer.
+
+        The direct predecessor is first, followed by earlier predecessors, and then by all others.
+        """
         if line.is_ours and line.name in self._next:
             return self._next.index(line.name)
         return max(self._wanted_count, 1)

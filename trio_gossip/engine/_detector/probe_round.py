@@ -1,4 +1,18 @@
-"""An attempt to reach a member on all paths: the time of each step, and what was found."""
+"""One probe of the evidence detector: direct pings, then ping-reqs and a stream ping.
+
+The sequence is SWIM's, with Lifeguard's nacks and buddy system and memberlist's stream ping. It
+differs in these ways:
+
+- The ack timeout adapts to the target's round-trip time. The round is not tied to a protocol
+  period, and ends as soon as its result is known.
+- Each stage pings twice, so that one lost packet does not escalate the probe.
+- The stream ping and each nack report evidence: ``REFUSED``, ``STALLED`` or ``SILENT``.
+- If no intermediary responds either, the fault is probably local. The round then tries other
+  intermediaries, and accuses nobody while this member has just become isolated.
+
+An ack on any path ends the round. A round changes no member's state: it reports an :class:`Outcome`
+to its owner, at most once.
+"""
 
 from __future__ import annotations
 
@@ -18,42 +32,44 @@ if TYPE_CHECKING:
     from trio_gossip.engine._probe import ProbeTable
 
 UNVERIFIED_STAGES: Final = 2
-"""Further stages with other helpers when neither the target nor any helper was heard of. After them
-nobody is accused."""
+"""Number of further indirect stages, with other intermediaries, when neither the target nor any
+intermediary responds. If this member has recently become isolated, the round then ends without an
+accusation.
+"""
 
 GRACE: Final = 0.01
-"""Seconds beyond twice the timeout for nacks that were sent at their last moment."""
+"""Extra seconds to wait after twice the ack timeout, for nacks sent at the last moment."""
 
 
 class Step(Enum):
-    """What an attempt does when its timer fires."""
+    """The action that a round takes when its timer fires."""
 
     REPEAT = auto()
-    """Ping again: one packet may be lost."""
+    """Ping again, in case a packet was lost."""
     INDIRECT = auto()
-    """No answer: ask helpers, and try a stream."""
+    """Start an indirect stage: send ping-reqs and a stream ping."""
     REPEAT_INDIRECT = auto()
-    """Ping again while the helpers try."""
+    """Ping again while the intermediaries are probing."""
     EVALUATE = auto()
-    """The time of all of them is over."""
+    """Evaluate the results, because all paths have timed out."""
 
 
 class Outcome(Enum):
-    """How an attempt ended."""
+    """The result of a probe round."""
 
     ANSWERED = auto()
-    """The member lives."""
+    """The target acked."""
     FOUND = auto()
-    """It did not answer; ``findings`` has the witnesses."""
+    """The target did not ack. ``findings`` has the accusers and their evidence."""
     NOTHING = auto()
-    """Nobody at all answered, and by now that says more of us than of the member."""
+    """Nobody responded and this member is isolated, so the fault is more likely local."""
 
 
 class DetectorProbe(Probe):
-    """A probe, by whatever rules: what it finds also says something of the network.
+    """Base class for the probes of both detectors, which also feed the packet loss estimate.
 
     Attributes:
-        target: the member as it was at the beginning.
+        target: The member's state when the probe started.
     """
 
     compares = True
@@ -63,7 +79,10 @@ class DetectorProbe(Probe):
         self.target = target
 
     def record_ack(self, way: Way, *, is_prompt: bool) -> None:
-        """Note an answer. If only streams work, that is worth a counter that somebody may watch."""
+        """Record an ack in the statistics.
+
+        Each path has its own counter, so that operators can notice when only streams work.
+        """
         context = self._context
         if way is not Way.DIRECT:
             by_stream = way is Way.STREAM
@@ -77,26 +96,29 @@ class DetectorProbe(Probe):
             self.record_loss(lost=False)
 
     def record_loss(self, *, lost: bool) -> None:
-        """Of a suspect there may be no answer at all: its silence says nothing of the network."""
+        """Update the packet loss estimate, unless the target is a suspect and may be dead."""
         if self.target.state is MemberState.ALIVE:
             self._context.record_probe(lost=lost)
 
 
 class ProbeRound(DetectorProbe):
-    """A member is asked directly, then through helpers and by stream.
+    """A probe of one member: first directly, then through intermediaries and by stream.
 
     Args:
-        askings: leads the answers here.
-        claims: knows which suspicions are private.
-        target: the member as it is at the beginning.
-        accused: the incarnation that is in doubt.
-        ended: hears when it is over, unless it was ended from outside.
+        probes: The table that routes acks, nacks and timers to this round.
+        claims: The membership rules, which know whether a suspicion is private.
+        target: The member's state when the round starts.
+        accused: The incarnation to accuse if the round fails.
+        ended: Called with the outcome, unless the round is cancelled with ``end``.
 
     Attributes:
-        own: what this node itself found by stream.
-        broke: whether its host has closed a lifeline to us, and a quick look got no answer.
-        closed: whether the host did so in order, which is its last word if it is silent now.
-        unheard: seconds for which nothing had been heard of the target at the beginning.
+        own: The evidence from this member's own stream pings.
+        lifeline_broke: True if the target's host closed a lifeline and the fast probe was
+            inconclusive.
+        closed: True if the host closed our outbound lifeline in an orderly way. Silence then counts
+            as ``REFUSED``.
+        silent_for: Seconds by which to backdate a suspicion, because TCP keepalive shows that the
+            target was already silent.
     """
 
     def __init__(
@@ -116,7 +138,7 @@ class ProbeRound(DetectorProbe):
         self._accuses = False
         self._stages = 0
         self._stage: Collection[str] = ()
-        """The helpers that were asked last. Those before them may still say something."""
+        """The intermediaries of the current stage. Those of earlier stages may still respond."""
         self._used: Collection[str] = ()
         self.accused = accused
         self.own = Evidence.SILENT
@@ -126,12 +148,12 @@ class ProbeRound(DetectorProbe):
     def start(
         self, *, wide: bool = False, accuses: bool = False, besides: Collection[str] = ()
     ) -> bool:
-        """Ask for the first time; False when too many questions are open.
+        """Send the first ping. Return False if too many pings are already awaiting an ack.
 
         Args:
-            wide: ask helpers at once.
-            accuses: each ping brings what is held against the target, so that it refutes.
-            besides: names of helpers that were asked before; others know more.
+            wide: Skip the direct stage, and probe on all paths immediately.
+            accuses: Attach the accusation to each ping, so that a live target refutes it.
+            besides: Names of intermediaries to avoid, because they have already reported.
         """
         if self.number() is None:
             return False
@@ -155,7 +177,7 @@ class ProbeRound(DetectorProbe):
                 self._evaluate()
 
     def escalate(self) -> None:
-        """Something says that no answer will come: do not wait for it."""
+        """Skip the rest of the direct stage, because there is evidence that no ack will arrive."""
         if not self._stages:
             self._start_indirect_stage()
 
@@ -163,11 +185,11 @@ class ProbeRound(DetectorProbe):
         context = self._context
         entry = context.table.get(self.name)
         member = self.target if entry is None else entry.member
-        # What was held against it may have been refuted since, and others told us.
+        # Check the current entry: a refutation may have arrived since the round started.
         if (self._accuses and self.accused >= member.incarnation) or (
             member.state is MemberState.SUSPECT and not self._claims.is_private(self.name)
         ):
-            # The buddy system: the suspect learns of it from the very ping that it can answer.
+            # Lifeguard's buddy system: the ping itself tells the suspect what to refute.
             self.ping(Suspect(max(self.accused, member.incarnation), self.name, context.name))
         else:
             self.ping(piggyback=True)
@@ -175,7 +197,7 @@ class ProbeRound(DetectorProbe):
         self.wait(at)
 
     def _start_indirect_stage(self) -> None:
-        """Ask helpers, and try a stream beside them."""
+        """Ping again, send ping-reqs to new intermediaries, and start a stream ping."""
         context = self._context
         self._stages += 1
         self._ping_and_wait(Step.REPEAT_INDIRECT, context.now + self._rto)
@@ -184,7 +206,7 @@ class ProbeRound(DetectorProbe):
         self._used = (*self._used, *self._stage)
         self.dial(self.target, 2 * self._rto)
 
-    # -- what comes back ----------------------------------------------------------------
+    # -- responses ----------------------------------------------------------------------
 
     def answered(self, way: Way) -> None:
         context = self._context
@@ -211,33 +233,36 @@ class ProbeRound(DetectorProbe):
     def port_closed(self) -> None:
         self.escalate()
 
-    # -- what it means ------------------------------------------------------------------
+    # -- evaluation ---------------------------------------------------------------------
 
     @property
     def _have_all_failed(self) -> bool:
-        """True when every helper of this stage failed: all that can come has come."""
+        """Return whether every intermediary of the current stage has sent a nack."""
         return bool(self._stage) and all(name in self.nacks for name in self._stage)
 
     @property
     def is_conclusive(self) -> bool:
-        """True when more answers would change nothing: two paths say that the process is gone."""
+        """Return whether both this member and an intermediary found the port closed.
+
+        Further nacks could not change the result.
+        """
         return self.own is Evidence.REFUSED and Evidence.REFUSED in self.nacks.values()
 
     @property
     def _finding(self) -> Evidence:
-        """What this node says of the target."""
+        """Return this member's own evidence, taking a closed lifeline into account."""
         return Evidence.REFUSED if self.closed and self.own is Evidence.SILENT else self.own
 
     @property
     def findings(self) -> dict[str, Evidence]:
-        """Each accuser, this node first, and what it found."""
+        """Return the evidence of each accuser by name, this member first."""
         return {self._context.name: self._finding, **self.nacks}
 
     def _evaluate(self) -> None:
-        """No answer. What does that say of the target, and what of us?
+        """Decide whether the missing ack is the target's fault or ours, and finish or retry.
 
-        Helpers of all stages count: if nobody is left to be asked after others were silent, this
-        node is not the only witness.
+        Intermediaries of all stages count. If earlier intermediaries were silent and none is left
+        to try, this member must not act as if it were the only possible witness.
         """
         context = self._context
         if self.is_stalled:
@@ -245,7 +270,7 @@ class ProbeRound(DetectorProbe):
         if self.nacks:
             context.guard.heard()
             if self._have_all_failed:
-                context.awareness.apply(-1)  # we work; it is the target that does not
+                context.awareness.apply(-1)  # Our network works, so the fault is the target's.
         elif self.helpers and self._finding is not Evidence.REFUSED:
             context.awareness.apply(+1)
             context.guard.silent(context.now)

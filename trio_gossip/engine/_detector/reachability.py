@@ -1,10 +1,16 @@
-"""How this member is reached: a member that can call others need not be one that others can call.
+"""Reachability self-check: find out whether other members can reach the advertised address.
 
-Soon after its start, and after each change of its address, a member asks two others to try the
-address that it tells; later only if few others ping it, or nobody holds a stream to it any more. At
-rest this costs nothing. That is the request with which helpers are asked for a third member, with
-the asker as that one, so that older members help as well. libp2p calls the like AutoNAT, and Serf
-has ``serf reachability``.
+A member behind a firewall or NAT may reach others while they cannot reach it. In SWIM this shows
+only as repeated false failures. Here a member asks two others to dial it back, by datagram and by
+stream, and logs what to fix. libp2p's AutoNAT and ``serf reachability`` serve a similar purpose.
+
+A dial-back is requested soon after startup and after each change of address, unless inbound traffic
+already proves reachability. Later it is requested only if inbound pings or streams cease, so a
+healthy member sends nothing. The request is an ordinary ping-req whose target is the requester, so
+a peer without dial-back support still gives a useful response.
+
+The result is diagnostic, and never changes membership. One success proves that a path works,
+whereas a problem must be found in two consecutive checks.
 """
 
 from __future__ import annotations
@@ -31,38 +37,43 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Entry
 
 FIRST_CHECK_SECONDS: Final = 3.0
-"""Seconds until the first look. While others do not call, each pause is twice as long."""
+"""Seconds until the first check. The interval doubles while reachability is not confirmed."""
 
 SETTLE_SECONDS: Final = 1.0
-"""Seconds after a change of address in which pings may still come to the former one."""
+"""Seconds after a change of address during which inbound traffic is ignored, because it may have
+been sent to the previous address.
+"""
 
 RECHECK_SECONDS: Final = 10.0
-"""Most seconds until the look that confirms another finding."""
+"""Maximum seconds until the check that confirms a changed result."""
 
 CHECK_INTERVAL_MAX: Final = 30.0
-"""Longest time between two looks, and for which the calls of others count."""
+"""Maximum seconds between two checks. Inbound traffic counts as evidence for the same time."""
 
 WITNESSES: Final = 2
-"""Members that have to find the same, so that no single one can lie. If there is but one on another
-host, it is enough."""
+"""Number of members that must agree on a problem, so that a single liar cannot cause a report. If
+only one member runs on another host, that member is enough.
+"""
 
 CALLERS_MAX: Final = 8
-"""Members whose pings are remembered, and whose answers to ours are looked at; the oldest is
-forgotten."""
+"""Maximum number of members whose latest pings are remembered, and whose acks are considered. The
+oldest is forgotten first.
+"""
 
 TRY_SECONDS: Final = 1.0
-"""Seconds that a helper has to try an address."""
+"""Seconds that an intermediary has for a dial-back."""
 
 TRIALS_MAX: Final = 32
-"""Addresses that a helper tries at once for those that live there; further requests are not
-served."""
+"""Maximum number of dial-backs that a member runs concurrently for others. Further requests are
+dropped.
+"""
 
 
 class _SelfProbe(Probe):
-    """Helpers are asked for this member itself.
+    """A set of ping-reqs whose target is this member itself.
 
     Attributes:
-        found: what each of them says.
+        found: The result from each intermediary, by name.
     """
 
     def __init__(self, probes: ProbeTable, pinged: Mapping[str, tuple[float, Address]]) -> None:
@@ -72,11 +83,13 @@ class _SelfProbe(Probe):
         self.found: dict[str, Trial] = {}
 
     def answered(self, way: Way) -> None:
-        raise AssertionError("a member has asked itself")
+        raise AssertionError("a self-probe has no direct ping to ack")
 
     def helper_answered(self, helper: str, ack: Ack) -> None:
-        """An older helper says no more than that it has got our answer: to its ping, if one has
-        come, or else by stream.
+        """Record an intermediary's result.
+
+        A peer without dial-back support sends an empty ack, which means only that it reached this
+        member. It did so by datagram if its ping arrived here, and otherwise by stream.
         """
         is_pinged = helper in self._pinged and self._pinged[helper][0] >= self.began
         trial = Trial(is_pinged, None if is_pinged else True)
@@ -91,11 +104,11 @@ class _SelfProbe(Probe):
 
 
 class Reach:
-    """Finds out how this member is reached, and tells a person if that is not well.
+    """The periodic check of this member's reachability, which logs any problem that it finds.
 
     Attributes:
-        verdict: what two looks in a row have found.
-        trouble: what is wrong, and what a person can do; empty while nothing is.
+        verdict: The confirmed result. A problem needs two consecutive checks.
+        trouble: A description of the problem and its remedy; empty if there is no problem.
     """
 
     def __init__(self, probes: ProbeTable) -> None:
@@ -105,18 +118,22 @@ class Reach:
         self.verdict = Reached.UNKNOWN
         self.trouble = ""
         self._last_result = Reached.UNKNOWN
-        """What the last look has found."""
+        """The result of the latest check, which may be unconfirmed."""
         self._pause = FIRST_CHECK_SECONDS
         self._since = 0.0
         self._was_held = False
-        """Whether others held streams to us: if not any more, we ask again, once."""
+        """True if other hosts had streams open to us. When the last closes, streams are rechecked
+        once.
+        """
         self._streams_work: bool | None = None
         self._pinged: LRUDict[str, tuple[float, Address]] = LRUDict()
-        """Members that have sent us a ping, and when and from where."""
+        """The time and source address of the latest ping from each member."""
         self._round = _SelfProbe(probes, self._pinged)
 
     def start(self) -> None:
-        """This member has appeared, or has another address: nothing is known yet."""
+        """Discard all results and schedule the first check, at startup or on a change of
+        address.
+        """
         self.stop()
         if not self.can_ask:
             return
@@ -129,28 +146,28 @@ class Reach:
 
     @property
     def can_ask(self) -> bool:
-        """Whether members of this cluster try addresses for each other."""
+        """Return whether the cluster's wire format supports dial-backs."""
         return self._context.traits.has_services
 
     def stop(self) -> None:
-        """Ask nobody any more."""
+        """Stop checking."""
         self._end_round()
         self._context.timers.cancel(("reach", 0))
 
     def pinged(self, name: str, source: Address) -> None:
-        """A member has reached us with a ping."""
+        """Record an inbound ping."""
         self._pinged.put(name, (self._context.now, source), CALLERS_MAX)
 
-    # -- asking -------------------------------------------------------------------------
+    # -- requests -----------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Timer: do others call us? If not, have some try."""
+        """Evaluate the evidence, and request dial-backs unless all paths work (timer callback)."""
         context = self._context
         wanted = self._quorum
         before = self._last_result
         is_reachable = wanted > 0 and self._evaluate(wanted)
         if not wanted:
-            self._since = context.now  # from now on somebody could call
+            self._since = context.now  # With no peers, a lack of inbound traffic means nothing.
         self._end_round()
         if not is_reachable:
             helpers = self._pick_remote(WITNESSES) or context.peers(WITNESSES)
@@ -168,13 +185,13 @@ class Reach:
 
     @property
     def _quorum(self) -> int:
-        """Members that have to find the same."""
+        """Return the number of members that must agree on a problem."""
         table, is_remote = self._context.table, self._context.is_remote
         afar = (each for each in table if each.member.is_active and is_remote(each.member.address))
         return len([*islice(afar, WITNESSES)]) or min(WITNESSES, table.active - 1)
 
     def _pick_remote(self, count: int) -> Sequence[Entry]:
-        """Some alive members on other hosts."""
+        """Return up to ``count`` random alive members on other hosts."""
         context = self._context
 
         def wanted(entry: Entry) -> bool:
@@ -187,10 +204,13 @@ class Reach:
         self._round.end()
         self._round = _SelfProbe(self._probes, self._pinged)
 
-    # -- what it means ------------------------------------------------------------------
+    # -- evaluation ---------------------------------------------------------------------
 
     def _evaluate(self, wanted: int) -> bool:
-        """Compare all that is known; trouble has to be found twice. True when all is well."""
+        """Update the verdict, and return whether both datagrams and streams work.
+
+        A problem becomes the verdict only when it is found twice in a row.
+        """
         datagrams = self._check_datagrams(wanted)
         streams = self._check_streams(wanted)
         if (
@@ -198,7 +218,7 @@ class Reach:
             and streams is None
             and self._context.now - self._since > CHECK_INTERVAL_MAX
         ):
-            streams = False  # others whose datagrams we do not answer open streams
+            streams = False  # Peers that get no ack open a stream ping, and no stream has arrived.
         match datagrams, streams:
             case True, True:
                 result = Reached.YES
@@ -218,22 +238,23 @@ class Reach:
 
     @property
     def _recent(self) -> float:
-        """Since when the calls of others count."""
+        """Return the engine time from which inbound traffic counts as evidence."""
         return max(self._context.now - CHECK_INTERVAL_MAX, self._since + SETTLE_SECONDS)
 
     def _check_streams(self, wanted: int) -> bool | None:
-        """Whether others can open streams to us; None if that is not known."""
+        """Return whether other members can open streams to this member, or None if unknown."""
         is_called = self._streams.had_inbound(self._recent)
         found = [trial.streams is not False for trial in self._round.found.values()]
-        if is_called or found or self._was_held:  # else nothing is new
+        if is_called or found or self._was_held:  # Otherwise there is no new evidence.
             tried = _combine(found, wanted)
-            # A call may come to another address of ours than the one that was tried.
+            # A dial-back outranks an inbound stream, which may have reached another of our
+            # addresses.
             self._streams_work = (is_called or None) if tried is None else tried
         self._was_held = self._streams.has_inbound or (self._was_held and not found)
         return self._streams_work
 
     def _check_datagrams(self, wanted: int) -> bool | None:
-        """Both ways; None if that is not known."""
+        """Return whether datagrams pass in both directions, or None if unknown."""
         context = self._context
         by_stream = [
             context.paths.lacks_datagrams(name)
@@ -244,13 +265,13 @@ class Reach:
             return False
         since = self._recent
         callers = [source for at, source in self._pinged.values() if at > since]
-        # A call from our own host says how others reach us only if there are no other hosts.
+        # A ping from our own host counts only if no member runs on another host.
         if any(map(context.is_remote, callers)) or (callers and not self._pick_remote(1)):
             return True
         return _combine([trial.datagrams for trial in self._round.found.values()], wanted)
 
     def _conclude(self, verdict: Reached) -> None:
-        """Tell a person, once."""
+        """Store a changed verdict, and log the problem or the recovery."""
         context = self._context
         had_trouble = bool(self.trouble)
         self.verdict = verdict
@@ -265,8 +286,8 @@ class Reach:
         match verdict:
             case Reached.STREAMS:
                 return (
-                    f"no datagrams pass between this member at {at} and {others}, only streams,"
-                    f" which makes all news slow: let UDP through to and from port {at.port}"
+                    f"only streams work between this member at {at} and {others}, not datagrams,"
+                    f" which delays all gossip: let UDP through to and from port {at.port}"
                 )
             case Reached.DATAGRAMS:
                 return (
@@ -276,33 +297,35 @@ class Reach:
             case Reached.NO:
                 seen = [trial.seen and trial.seen.host for trial in self._round.found.values()]
                 agree = len(seen) >= self._quorum and len(set(seen)) == 1
-                host = seen[0] if agree else None  # no single member proposes one
+                # Suggest a host only if all intermediaries agree.
+                host = seen[0] if agree else None
                 proposal = f": its packets come from {host}" if host else ""
                 return (
-                    f"{others} cannot reach this member at {at}, though it reaches them: let UDP"
-                    f" and TCP through to port {at.port}, or tell others an address that leads to"
-                    f" it, with advertise{proposal}"
+                    f"{others} cannot reach this member at {at}, although it can reach them: let"
+                    f" UDP and TCP through to port {at.port}, or set advertise to an address that"
+                    f" they can reach{proposal}"
                 )
             case _:
                 return ""
 
 
 def _combine(found: Sequence[bool | None], wanted: int) -> bool | None:
-    """What helpers say together: one that got through is enough, and for the contrary all of them
-    are needed.
-    """
+    """Combine dial-back results: True if any succeeded, False if ``wanted`` failed, else None."""
     if any(found):
         return True
     return False if found.count(False) >= wanted else None
 
 
 class _DialBack(Probe):
-    """Two pings and a stream. ``ended`` hears whether datagrams pass, and whether streams do."""
+    """A dial-back for another member: up to two pings and a stream ping.
+
+    ``ended`` is called with whether datagrams work, and whether streams work (None if not tried).
+    """
 
     def start(
         self, member: Member, seconds: float, ended: Callable[[bool, bool | None], None]
     ) -> None:
-        """Try both ways at once."""
+        """Send the first ping and the stream ping in parallel."""
         self._ends = self.began + seconds
         self._ended = ended
         self._ways: set[Way] = set()
@@ -333,19 +356,20 @@ class _DialBack(Probe):
 
 
 class Witness:
-    """Tries the addresses of members that ask how they are reached."""
+    """The server side of the reachability check, which dials members back on request."""
 
     def __init__(self, probes: ProbeTable) -> None:
         self._context = probes.context
         self._probes = probes
         self._requesters: set[Address] = set()
-        """From where the requests came that are being served."""
+        """Source addresses of the requests in progress."""
 
     def on_request(self, request: IndirectPing) -> None:
-        """Try the address of this member, if that is the one that we know.
+        """Dial a member back, if the requested address is the address in our table.
 
-        The answer goes to where the request came from, as no other one may lead to that member. A
-        stranger gets no more bytes than it sent, and nobody can have us try another address.
+        The response goes to the source of the request, because no other address may reach that
+        member. An unknown source gets no more bytes than it sent, and a request cannot direct
+        traffic to an address outside the table.
         """
         context = self._context
         entry = context.table.get(request.target)

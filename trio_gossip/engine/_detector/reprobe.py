@@ -1,5 +1,12 @@
-"""A suspect is asked again and again by those who accuse it; and before anybody is told of it,
-others are asked if only we fail to reach it.
+"""Repeated probing of a suspect by its accusers.
+
+In SWIM, a suspect is cleared only by its own refutation, and is probed no more often than any other
+member. Here each accuser keeps pinging it, so a short outage ends the suspicion quickly and the
+evidence stays current. Before a private suspicion is gossiped, a *recheck* through new
+intermediaries tests whether only this member is unable to reach the suspect.
+
+An ack clears a private suspicion. A public suspicion is cleared only by a refutation, because other
+members hold it too, but an ack to the final ping postpones the failure.
 """
 
 from __future__ import annotations
@@ -20,40 +27,45 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Entry
 
 FAST_PINGS: Final = 2
-"""Pings of a private suspect that follow each other in half of the time: most outages are short."""
+"""Number of initial pings to a private suspect that are followed by half the usual interval,
+because most outages are short.
+"""
 
 BACKOFF_AFTER: Final = 8
-"""Pings after which an accuser asks at a slower pace: a process that stands still for long must
-not find its queues full."""
+"""Number of pings to a public suspect after which an accuser slows down, so that a long pause does
+not fill the suspect's receive queues.
+"""
 
 BACKOFF_FACTOR: Final = 4
-"""By how much slower."""
+"""Factor by which the ping interval grows after ``BACKOFF_AFTER`` pings."""
 
 RECHECKS: Final = 3
-"""Times that helpers are asked about a private suspect before it is let go as ``unconfirmed``."""
+"""Number of rechecks of a private suspicion before it is cleared as ``unconfirmed``."""
 
 
 class Listener(Protocol):
-    """Hears what an interview finds."""
+    """The receiver of a reprobe's results."""
 
     def publish(self, name: str, suspicion: GradedSuspicion) -> None:
-        """A private suspicion is confirmed."""
+        """Gossip a private suspicion that a recheck has confirmed."""
         ...
 
     def add_confirmations(
         self, name: str, suspicion: GradedSuspicion, found: dict[str, Evidence]
     ) -> None:
-        """A stream to a public suspect came to this."""
+        """Record the evidence from a failed stream ping to a public suspect."""
         ...
 
 
 class Reprobe(Probe):
-    """Asks one suspect for as long as it is one. The answer to any of the pings is a sign of life:
-    nobody who has not seen a ping can make it up.
+    """The probe of one suspect, which lasts as long as the suspicion.
+
+    An ack to any of the pings proves that the suspect is alive: the sequence number is random, so
+    only a receiver of the ping can produce the ack.
 
     Attributes:
-        heard: when the suspect last answered this node.
-        recheck: the attempt in which helpers are asked about a private suspect.
+        heard: Engine time of the suspect's latest ack.
+        recheck: The running probe round that rechecks a private suspicion, if any.
     """
 
     def __init__(
@@ -74,14 +86,16 @@ class Reprobe(Probe):
         self.recheck: ProbeRound | None = None
 
     def go_public(self) -> None:
-        """The cluster was told: helpers are not asked any more, and the pace begins anew."""
+        """Cancel any recheck and restart the ping schedule, because the suspicion is now public."""
         self._end_recheck()
         self._pings = 0
         self.step()
 
     def step(self) -> None:
-        """An accuser asks again. A stream shows whether a stalled process has gone meanwhile, or a
-        silent one has come to accept.
+        """Ping the suspect, and schedule the next ping.
+
+        Every second ping to a public suspect is accompanied by a stream ping. That reveals whether
+        a stalled process has since exited, or a silent host has begun to accept connections.
         """
         context, is_private = self._context, self._suspicion.private
         pause = context.config.reprobe
@@ -97,15 +111,17 @@ class Reprobe(Probe):
         self.wait(context.now + pause)
 
     def ping_suspect(self) -> None:
-        """Ping the suspect once, with the accusation if that is public."""
+        """Send one ping, with the accusation attached if the suspicion is public."""
         if self._suspicion.private:
             self.ping(piggyback=True)
         else:
             self.ping(Suspect(self._suspicion.incarnation, self.name, self._context.name))
 
     def answered(self, way: Way) -> None:
-        """The suspect lives: what nobody else heard of is over. The rest is not over before its
-        refutation, but cannot end in a verdict now.
+        """Record an ack, and clear the suspicion if it is private.
+
+        A public suspicion remains until the suspect refutes it, but the tracker does not declare a
+        failure if the final ping was acked.
         """
         self.heard = self._context.now
         if way is Way.DIRECT:
@@ -123,10 +139,10 @@ class Reprobe(Probe):
         self._end_recheck()
         super().end()
 
-    # -- is it only we who fail to reach it? --------------------------------------------
+    # -- rechecking a private suspicion -------------------------------------------------
 
     def start_recheck(self) -> None:
-        """Ask other helpers than before; what comes of it is told, or the suspicion ends."""
+        """Probe through new intermediaries, to decide whether to gossip the suspicion."""
         suspicion, member = self._suspicion, self._entry.member
         probe = ProbeRound(
             self._probes, self._claims, member, suspicion.incarnation, self._recheck_ended
@@ -150,8 +166,9 @@ class Reprobe(Probe):
         if outcome is Outcome.FOUND:
             for accuser, evidence in probe.findings.items():
                 suspicion.confirm(accuser, evidence)
-            # Found although we are cut off: nobody has confirmed anything for too long. A closed
-            # port that we alone have seen is no reason to wait less for that.
+            # Publish without confirmation if there is no intermediary, or if this member has been
+            # isolated for so long that all the others may be gone. A closed port that only this
+            # member has seen does not shorten that wait.
             alone = not probe.helpers or (guard.isolated and self._context.now >= guard.trusted_at)
             if alone or probe.nacks or suspicion.evidence is Evidence.REFUSED:
                 self._listener.publish(self.name, suspicion)
@@ -159,7 +176,10 @@ class Reprobe(Probe):
         self._unconfirmed()
 
     def _unconfirmed(self) -> None:
-        """Nobody else failed to reach it: perhaps it is us. Try again a little later, or let go."""
+        """Schedule another recheck, or clear the suspicion after the last.
+
+        No other member confirmed the suspicion, so the fault may be local.
+        """
         context = self._context
         self._rechecks += 1
         if self._rechecks < RECHECKS:

@@ -1,4 +1,15 @@
-"""Answering pings, and asking on behalf of a member that cannot reach another one."""
+"""The responding side of the failure detector: acks to pings, and indirect probes (ping-req).
+
+Acks and ping-reqs are SWIM's, and nacks are Lifeguard's. Unlike memberlist, an intermediary times
+its nack by the requester's remaining time, so that the nack arrives before the probe ends. With the
+evidence detector, the intermediary also tries a stream and reports its evidence in the nack.
+
+Source addresses can be forged, so these invariants prevent reflection and amplification:
+
+- An intermediary probes only a member in its own table, at the address in that table.
+- An unknown address receives no more bytes than it sent.
+- Concurrent indirect probes are limited, both per requester and in total.
+"""
 
 from __future__ import annotations
 
@@ -25,41 +36,51 @@ if TYPE_CHECKING:
     from trio_gossip.engine._probe import ProbeTable, Way
 
 NACK_FRACTION: Final = 0.8
-"""A relay answers "I could not reach it either" at this share of the time that its requester
-has left (Lifeguard paper, section IV-A). memberlist waits its whole probe timeout, so that
-at its defaults no nack is ever in time."""
+"""Fraction of the requester's remaining time after which an intermediary sends its nack (Lifeguard
+paper, section IV-A). memberlist waits for its whole probe timeout, so with its defaults no nack
+ever arrives in time.
+"""
 
 RELAY_SECONDS_MIN: Final = 0.04
-"""Least seconds for which a relay keeps its place, however little time its requester claims to
-have. Otherwise places would be free again at once, and one packet of requests without time would
-make us send a few dozen to the member named in them, as often as it comes."""
+"""Minimum seconds for which an unanswered indirect probe keeps its slot, however little time the
+requester claims to have. Otherwise slots would be freed immediately, and each packet full of
+zero-timeout requests would make this member send a few dozen packets to their target.
+"""
 
 STREAM_SECONDS_MIN: Final = 0.01
-"""Least patience of a relay's stream; it is closed with the relay in any case."""
+"""Minimum timeout in seconds of an intermediary's stream ping. The stream is closed when the
+indirect probe ends in any case.
+"""
 
 NACKED_SECONDS: Final = 60.0
-"""Seconds for which this node remembers that it reported a member as not answering."""
+"""Seconds for which an intermediary remembers that it reported a member as unreachable."""
 
 NACKED_MAX: Final = 256
-"""Members of which this one, as a helper, said that they do not answer. Beyond it the oldest is
-forgotten."""
+"""Maximum number of members that an intermediary remembers having reported as unreachable. The
+oldest is forgotten first.
+"""
 
 RELAYS_EACH_MAX: Final = 16
-"""Pings made at once for one requester, who has a few doubts at a time and asks others as well;
-further requests are not served."""
+"""Maximum number of concurrent indirect probes for one requester. Further requests are dropped. A
+requester normally probes only a few members at a time, and uses other intermediaries too.
+"""
 
 RELAYS_MAX: Final = 256
-"""Pings made for others at once; further requests are counted and not served."""
+"""Maximum number of concurrent indirect probes for all requesters together. Further requests are
+counted and dropped.
+"""
 
 
 class _RelayedProbe(Probe):
-    """We ask for another member. ``ended`` hears what was found; None if the target answered.
+    """A probe on behalf of another member.
 
-    By memberlist's rules one ping is all. Otherwise a second one and a stream follow halfway, so
-    that what we say confirms or refutes, and tells what the kernel said.
+    With memberlist's rules, this is a single ping. Otherwise a second ping and a stream ping follow
+    at half the timeout, so that a nack is reliable enough to confirm a suspicion and carries kernel
+    evidence. ``ended`` is called with the evidence, or with None if the target acked.
     """
 
-    compares = True  # a member that is asked through helpers hears little otherwise
+    # Send digests: a member that is only reachable indirectly gets few other updates.
+    compares = True
 
     def __init__(
         self,
@@ -76,7 +97,11 @@ class _RelayedProbe(Probe):
         self._found = Evidence.SILENT
 
     def start(self, *, has_ended: bool) -> None:
-        """Ask, and by stream at once if our own lifeline says that the process ``has_ended``."""
+        """Send the first ping.
+
+        If ``has_ended``, our own lifeline to the target has closed, so the stream ping starts
+        immediately too.
+        """
         if self._again and has_ended:
             self.step()
         else:
@@ -98,7 +123,7 @@ class _RelayedProbe(Probe):
     def stream_failed(self, found: Evidence) -> None:
         self._found = found
         if found is Evidence.REFUSED:
-            self._finish(found)  # a reset cannot be forged from afar: there is no more to know
+            self._finish(found)  # Conclusive: an off-path attacker cannot forge a TCP reset.
 
     def port_closed(self) -> None:
         if self._again:
@@ -110,7 +135,7 @@ class _RelayedProbe(Probe):
 
 
 class PingResponder:
-    """The answering side of the failure detector."""
+    """The handler of inbound pings and ping-reqs."""
 
     def __init__(
         self,
@@ -125,11 +150,13 @@ class PingResponder:
         self._lifelines = lifelines
         self._anti_entropy = anti_entropy
         self._relays = Counter["Address | None"]()
-        """How many pings are made for whom; None stands for all at addresses that nobody tells."""
+        """Number of running indirect probes by requester. All unknown addresses share the key
+        None.
+        """
         self._nacked: LRUDict[str, float] = LRUDict()
 
     def ping(self, message: Ping, source: Address) -> None:
-        """Somebody asks whether we are there."""
+        """Ack a ping that is addressed to this member."""
         context = self._context
         if message.target != context.name:
             context.counters.increment("ping_for_another")
@@ -139,10 +166,10 @@ class PingResponder:
         reply_to = message.reply_to
         to = source if reply_to is None or not context.table.knows_address(reply_to) else reply_to
         if sender is None or sender.member.state is MemberState.FAILED:
-            # It lives, perhaps at another port, and we missed its return: let it speak up. This
-            # goes before the ack, for at an address that we do not know there may be no
-            # room for both, and only this one mends anything. One that is reaped would stay unknown
-            # here for as long as its tombstone lasts.
+            # The sender is alive, perhaps at another port, and we missed its return. Send the claim
+            # that it must refute, or a reaped member would stay unknown here until its tombstone
+            # expires. The claim precedes the ack because the byte allowance of an unknown address
+            # may not cover both, and only the claim repairs the table.
             held = self._known.claim_to_refute(message.source)
             if held is not None:
                 context.reply(to, message.source, held)
@@ -150,15 +177,17 @@ class PingResponder:
         context.reply(to, message.source, Ack(message.sequence, summary=summary), explanation)
 
     def request(self, message: IndirectPing, source: Address) -> None:
-        """A member asks us to ping a third one: only one that we know, at its own address.
+        """Handle a ping-req, but probe only a known member at its known address.
 
-        A target address out of the request, or an answer to a stranger, would make us a tool to
-        send packets at anybody. And a requester that holds the member elsewhere must not hear that
-        it answers: it answers us, and a wrong address would be taken for a good one for ever. Of
-        one that we do not know we say that we cannot reach it: a requester that missed its end and
-        the time in which others remembered that would find no witness, and keep it for ever.
+        Trusting the address in the request, or responding to any source, would let an attacker aim
+        this member's packets at anyone. Also, a requester that has a different address for the
+        target must not get an ack, or it would keep the wrong address forever.
 
-        All requests from addresses that nobody tells share the places of one requester.
+        An unknown target or a different address gets a nack. Otherwise a requester that missed a
+        failure until the others had forgotten the member would never get a confirmation, and would
+        keep that member forever.
+
+        All requests from unknown addresses share the slots of a single requester.
         """
         context = self._context
         entry = context.table.get(message.target)
@@ -177,8 +206,8 @@ class PingResponder:
             if message.want_nack:
                 context.reply(requester, message.source, Nack(message.sequence))
             return
-        # The requester must have the nack before its round ends; memberlist's relay waits its
-        # own whole probe timeout, which at the defaults is always too late.
+        # The nack must arrive before the requester's round ends. memberlist's intermediary waits
+        # for its own whole probe timeout, which with the defaults is always too late.
         config = context.config
         longest = config.awareness_max * config.probe_interval
         patience = min(max(NACK_FRACTION * message.budget / 1000, RELAY_SECONDS_MIN), longest)
@@ -189,10 +218,12 @@ class PingResponder:
             relayed.start(has_ended=self._lifelines.has_ended(message.target))
 
     def _requester(self, request: IndirectPing, source: Address) -> Address | None:
-        """Where the answer to a request goes; None for a stranger, who gets none.
+        """Return the address for the response to a ping-req, or None if it gets no response.
 
-        That is where the member is reached that it names. If nobody reaches that one, it may live
-        nevertheless, and has to hear who is gone: it gets no more bytes than it sent.
+        This is the source if a member has that address, and otherwise the address of the active
+        member that the request names as its sender. A sender that has failed or left may be alive
+        but unreachable, and still needs to learn which members are gone. Its response goes to the
+        source, provided that it is no larger than the packet received.
         """
         table = self._context.table
         if table.knows_address(source):
@@ -207,7 +238,7 @@ class PingResponder:
     def _ended(
         self, request: IndirectPing, to: Address, slot_key: Address | None, found: Evidence | None
     ) -> None:
-        """Tell the requester what came of it."""
+        """Free the requester's slot, and send the ack or nack."""
         context, name = self._context, request.target
         self._relays[slot_key] -= 1
         if not self._relays[slot_key]:
@@ -215,7 +246,7 @@ class PingResponder:
         reply: Ack | Nack = Ack(request.sequence)
         if found is not None:
             if found is Evidence.SILENT and self._lifelines.has_ended(name):
-                found = Evidence.REFUSED  # the last word of its host
+                found = Evidence.REFUSED  # The host closed our lifeline before it fell silent.
             self._nacked.put(name, context.now, NACKED_MAX)
             reply = Nack(request.sequence, int(context.effective_evidence(found)))
         if found is None or request.want_nack:
@@ -224,5 +255,5 @@ class PingResponder:
             )
 
     def recently_nacked(self, name: str) -> bool:
-        """Whether this node told somebody lately that it could not reach a member."""
+        """Return whether this member recently failed to reach ``name`` as an intermediary."""
         return self._context.now - self._nacked.get(name, -math.inf) <= NACKED_SECONDS

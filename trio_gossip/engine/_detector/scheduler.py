@@ -1,4 +1,17 @@
-"""Whom to ask, and when: the ring, the scan, and members about which there is a doubt."""
+"""Probe scheduling for the evidence detector: which member to probe, and when.
+
+SWIM probes one member per protocol period in shuffled round-robin order, so a failed member may
+wait several periods for its first probe. That loop is kept here as the *scan*, which ensures that
+no member depends on a single monitor. Two sources of probes are added:
+
+- The *ring* probes the next member in the order of hashed names, so that every member is probed
+  once per interval. It pauses while lifelines monitor the successors.
+- On-demand probes follow a broken lifeline, an ICMP error, or a peer's table that lists a member as
+  suspect or failed. Such a hint only starts a probe, and is never an accusation by itself.
+
+The scheduler runs at most one round per target and one per loop. It does not probe private
+suspects, which ``reprobe`` covers.
+"""
 
 from __future__ import annotations
 
@@ -20,35 +33,42 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Entry
 
 ROUNDS_MAX: Final = 32
-"""Attempts under way beyond which a doubt alone begins no further one. The member is told what is
-held against it, and the scan comes by anyway."""
+"""Number of running probe rounds at which a hint, such as a peer's table or an ICMP error, starts
+no further round. The member is still sent any accusation to refute, and the scan probes it
+eventually.
+"""
 
 CLOSED_PORTS_PER_SECOND: Final = 20.0
-"""ICMP answers a second that may begin an attempt; more members than these do not die at once."""
+"""Maximum number of ICMP errors per second that may start a probe. More members than this are not
+expected to crash at the same time.
+"""
 
 CLOSED_SECONDS: Final = 0.2
-"""Seconds for which the neighbours of a member have time to find out why its port is
-closed."""
+"""Seconds to wait after an ICMP error before probing, so that the member's lifeline neighbours can
+report the crash first.
+"""
 
 UNHEARD_SECONDS: Final = 1.75
-"""Seconds of silence that a failed TCP keepalive on a lifeline stands for: two seconds, less some
-doubt, as the first probe may have been the only one that was lost."""
+"""Seconds of silence that a TCP keepalive failure implies. This is the two seconds of unanswered
+keepalive probes less a margin, because the first probe may have been lost by chance.
+"""
 
 REST_FACTOR: Final = 1.5
-"""By how much longer the intervals are while the hosts look after all who are next."""
+"""Factor by which the probe intervals grow while TCP keepalive monitors all successors."""
 
 RING_EVERY: Final = 2
-"""One scan in so many asks the next member then: a process may hang while its host holds on."""
+"""While the ring is paused, every n-th scan probes the successor instead, because a process may
+hang while its host still responds to keepalive probes.
+"""
 
 RING, SCAN = 0, 1
 
 
 class ProbeScheduler(Detector):
-    """Begins attempts and hands what they find to the inquiry.
+    """The scheduler of probe rounds, which passes failed rounds to the suspicion tracker.
 
-    Two loops with one timer. The ring asks the next member in the order of hashed names, so that
-    each is asked once in each interval; the scan asks one after another, so that no member depends
-    on a single watcher. While lifelines do the work of the ring, there is only a slower scan.
+    The ring and the scan share one timer. While lifelines do the work of the ring, only the scan
+    runs, at a slower rate.
     """
 
     def __init__(
@@ -83,12 +103,14 @@ class ProbeScheduler(Detector):
         self._loops.clear()
 
     def tick(self) -> None:
-        """Timer: begin the rounds that are due. Loops of one interval fire together, so that a
-        member wakes up once for both.
+        """Start the rounds that are due (timer callback).
+
+        Loops with equal intervals fire together, so that the process wakes up once for both.
         """
         context = self._context
         self._lifelines.tick()
-        # Suspects need witnesses, and answers are what makes a bad score of our own good again.
+        # Otherwise keep the full rate: suspicions need confirmations, and acks restore our health
+        # score.
         is_calm = not context.awareness.score and not self.tracker.suspects
         is_relaxed = is_calm and self._lifelines.are_watched
         for loop, due in self._due.items():
@@ -103,7 +125,7 @@ class ProbeScheduler(Detector):
         context.timers.set(("probe_tick", 0), min(self._due.values()))
 
     def _round(self, loop: int, *, is_relaxed: bool) -> None:
-        """Ask somebody; one that comes while the last attempt of its loop goes on is left out."""
+        """Start the next round of a loop, unless its previous round is still running."""
         context = self._context
         if loop in self._loops:
             context.counters.increment("probe_skipped")
@@ -119,11 +141,11 @@ class ProbeScheduler(Detector):
                 context.counters.increment("probe_degraded")
             if (probe := self._start(entry, entry.member.incarnation)) is not None:
                 self._loops[loop] = probe
-        elif self._busy:  # the ring is asking the only one that there is: take turns
+        elif self._busy:  # The other loop is probing the only candidate, so alternate with it.
             self._due[loop] = context.now + self._intervals[loop] / 2
 
     def _is_scan_target(self, entry: Entry) -> bool:
-        """Everybody who takes part, but for those that are being asked."""
+        """Return whether ``entry`` is another active member that is not already being probed."""
         name = entry.member.name
         return (
             entry is not self._context.me
@@ -133,7 +155,7 @@ class ProbeScheduler(Detector):
         )
 
     def _is_ring_target(self, entry: Entry) -> bool:
-        """A suspect has its accusers; the ring goes on to the next one behind it."""
+        """Return whether the ring may probe ``entry``. Suspects are left to their accusers."""
         return entry.member.state is MemberState.ALIVE and self._is_scan_target(entry)
 
     def _start(
@@ -145,12 +167,13 @@ class ProbeScheduler(Detector):
         self._busy[probe.name] = probe
         return probe
 
-    # -- doubts -------------------------------------------------------------------------
+    # -- on-demand probes ---------------------------------------------------------------
 
     def probe_now(self, entry: Entry, accused: int, *, wide: bool = False) -> None:
-        """There is a doubt about a member: see for ourselves, now.
+        """Probe a member immediately, because of a hint that it may have failed.
 
-        A live member hears of what is held against it, and answers with a higher incarnation.
+        Unless ``wide`` is set, the pings carry an accusation of incarnation ``accused``, which a
+        live member refutes. With ``wide``, the round starts on all paths and carries no accusation.
         """
         context = self._context
         member = entry.member
@@ -162,7 +185,7 @@ class ProbeScheduler(Detector):
             context.counters.increment("looks_full")
             busy = True
         if busy:
-            if not wide:  # it is being asked already, but not told what is held against it
+            if not wide:  # No round will carry the accusation, so send it by itself.
                 question = Suspect(accused, name, context.name)
                 context.outbox.packet(member.address, name, question, piggyback=False)
             return
@@ -170,11 +193,13 @@ class ProbeScheduler(Detector):
             context.counters.increment("looks")
 
     def on_fast_probe_unclear(self, name: str) -> None:
-        """A lifeline has broken, and a quick look was not clear: try all ways, with patience."""
+        """Run a full probe round, because the fast probe after a lifeline closed was
+        inconclusive.
+        """
         self._probe_all_paths(name, lifeline_broke=True)
 
     def on_keepalive_failed(self, name: str) -> None:
-        """Timer: our own host has given up a lifeline, since the other one does not answer."""
+        """Run a full probe round, because TCP keepalive failed on a lifeline (timer callback)."""
         self._probe_all_paths(name, silent_for=UNHEARD_SECONDS)
 
     def _probe_all_paths(
@@ -197,8 +222,10 @@ class ProbeScheduler(Detector):
             probe.closed = self._lifelines.has_ended(name)
 
     def port_closed(self, address: Address) -> None:
-        """An ICMP answer: only a reason to look sooner, since anybody can forge one. Where there
-        are lifelines, the neighbours of that member know more, and have a moment to say so.
+        """Handle an ICMP "port unreachable" error by scheduling a probe.
+
+        Anyone can forge ICMP, so the error is not evidence by itself. If lifelines are in use, the
+        probe is delayed briefly, because the member's neighbours have better evidence.
         """
         context = self._context
         name = context.table.name_at(address)
@@ -218,7 +245,7 @@ class ProbeScheduler(Detector):
             self.check_closed_port(name)
 
     def check_closed_port(self, name: str) -> None:
-        """Timer: nobody has said meanwhile that the member is gone, nor that it is back."""
+        """Probe a member after an ICMP error or a reset, unless its state has just changed."""
         entry = self._context.table.get(name)
         if (
             entry is not None

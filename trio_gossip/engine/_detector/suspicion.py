@@ -1,4 +1,14 @@
-"""How long a suspect has, by what its accusers found. ``docs/detector_rules`` has the rules."""
+"""Suspicion timeouts that depend on the accusers' evidence.
+
+As in Lifeguard's LHA-Suspicion, the timeout falls from a maximum to a minimum with the logarithm of
+the number of confirmations. Unlike in memberlist, the minimum does not grow with the size of the
+cluster. It depends on the evidence instead: short for a closed port, longer for silence, and
+longest for a paused process. It is also scaled by the local health score.
+
+An accuser's evidence only ever rises, in the order ``SILENT``, ``STALLED``, ``REFUSED``. A deadline
+is never earlier than ``min_public`` after the suspicion became public here. ``docs/detector_rules``
+has the formula.
+"""
 
 from __future__ import annotations
 
@@ -16,23 +26,30 @@ if TYPE_CHECKING:
     from trio_gossip._model.config.settings import Config
 
 CONFIRMATIONS: Final = 2
-"""Accusers beside the first after which nothing more is gained (K), as in memberlist."""
+"""Number of confirmations at which the timeout reaches its minimum (K), as in memberlist."""
 
 OTHERS_BYTES_MAX: Final = 320
-"""Room for accusers beside the first in one accusation; those who found least are left out. With
-names of any length it then fits the smallest packet: one that does not fit would never be told."""
+"""Maximum bytes for the accusers after the first in a suspect message. Those with the weakest
+evidence are omitted. The message then fits the smallest packet with names of any length, which
+matters because an oversized message would never be gossiped.
+"""
 
 NAME_HEAD_BYTES: Final = 3
-"""What a name takes beside its own bytes, with what its bearer found."""
+"""Bytes that an encoded accuser needs in addition to its name, including its evidence."""
 
 SPARE_ACCUSERS: Final = 2
-"""Accusers that are kept beyond those that count, should their evidence tell more. Of those that
-found the port *refused*, as many are kept as one accusation can name."""
+"""Number of accusers that are kept beyond those that shorten the timeout, in case their evidence
+changes the classification. Accusers that report ``REFUSED`` are kept up to the number that a
+suspect message can carry.
+"""
 
 
 def classify(found: dict[str, Evidence], wanted: int) -> Evidence:
-    """What a silence is taken for: *refused* needs two accusers on different paths, where there are
-    two; one that saw the kernel accept makes it *stalled*, which has the longest time.
+    """Return the overall evidence, given the evidence of each accuser.
+
+    ``REFUSED`` requires two accusers, and so two paths, unless no confirmation is possible
+    (``wanted`` is 0). Otherwise a single accuser whose connection was accepted makes it
+    ``STALLED``, which has the longest timeout.
     """
     values = list(found.values())
     refused = values.count(Evidence.REFUSED)
@@ -44,33 +61,37 @@ def classify(found: dict[str, Evidence], wanted: int) -> Evidence:
 
 
 class Stage(Enum):
-    """How far a suspicion has come, and so what the end of its time leads to."""
+    """The stage of a suspicion, which determines what happens when its timer fires."""
 
     PRIVATE = auto()
-    """Nobody else was told. Next, other helpers are asked."""
+    """The suspicion has not been gossiped. The timer starts a recheck through new
+    intermediaries.
+    """
     PUBLIC = auto()
-    """All were told. Next comes the final ping."""
+    """The suspicion has been gossiped. The timer sends the final ping."""
     FINAL_PING = auto()
-    """The final ping is out. Without an answer the verdict comes next."""
+    """The final ping has been sent. The timer declares the failure, unless an ack arrived."""
 
 
 @attrs.define(slots=True, weakref_slot=False, eq=False)
 class GradedSuspicion(BaseSuspicion):
-    """One suspicion of one incarnation. Only the inquiry changes its times and its stage.
+    """A suspicion of one incarnation of a member, with each accuser's evidence.
+
+    Only the ``SuspicionTracker`` changes the times and the stage.
 
     Attributes:
-        incarnation: the incarnation that is suspected.
-        started: engine time at which the first accuser began to suspect.
-        received: when the cluster could first hear of it, as far as this node knows.
-        wanted: confirmations after which nothing more is gained (K).
-        found: what each accuser found, first accuser first.
-        patience: seconds that are added at a member that is no accuser: accusers declare, others
-            only step in where those have vanished.
-        stage: how far it has come.
-        probed: when this node first asked in vain; ``inf`` where it never did.
-        final: when the final ping went out; it counts in the last stage alone.
-        due: the deadline, as it was last computed.
-        tried: the ways in which this node itself tried to reach the suspect.
+        incarnation: The suspected incarnation.
+        started: Engine time at which the first accuser began to suspect the member.
+        received: Engine time at which this member received or published the suspicion.
+        wanted: Number of confirmations at which the timeout reaches its minimum (Lifeguard's K).
+        found: The evidence of each accuser, in order of arrival.
+        patience: Extra seconds to wait if this member is not an accuser. The accusers declare the
+            failure, and other members do so only if the accusers have vanished.
+        stage: The current stage.
+        probed: Engine time at which this member's first failed probe began; ``inf`` if none.
+        final: Engine time of the final ping. It is meaningful only in the last stage.
+        due: The deadline as it was last computed.
+        tried: The paths on which this member itself probed the suspect.
     """
 
     incarnation: int
@@ -87,27 +108,29 @@ class GradedSuspicion(BaseSuspicion):
 
     @property
     def private(self) -> bool:
-        """Whether nobody else was told yet."""
+        """Return whether the suspicion has not been gossiped yet."""
         return self.stage is Stage.PRIVATE
 
     @property
     def evidence(self) -> Evidence:
-        """What the silence is taken for."""
+        """Return the overall evidence of all accusers."""
         return classify(self.found, self.wanted)
 
     @property
     def accusers(self) -> list[str]:
-        """The accusers, first one first."""
+        """Return the names of the accusers, in order of arrival."""
         return list(self.found)
 
     @property
     def confirmations(self) -> int:
-        """Independent accusers beside the first."""
+        """Return the number of independent accusers besides the first."""
         return len(self.found) - 1
 
     def confirm(self, name: str, evidence: Evidence) -> bool:
-        """Note what an accuser found; True when others should hear of it: it counts as a
-        confirmation, or what the silence is taken for has changed.
+        """Record an accuser's evidence, and return whether the change is worth gossiping.
+
+        It is if the accuser is one of the first ``wanted`` confirmations, or if the overall
+        evidence has changed.
         """
         before = self.evidence
         known = self.found.get(name)
@@ -126,11 +149,11 @@ class GradedSuspicion(BaseSuspicion):
         return self.evidence is not before
 
     def duration(self, config: Config, health: int) -> float:
-        """Seconds from the start to the verdict.
+        """Return the suspicion timeout in seconds, counted from ``started``.
 
         Args:
-            config: the floors.
-            health: our own health score; a slow member gives others more time.
+            config: The settings with the minimum timeouts.
+            health: The local health score. An unhealthy member gives suspects more time.
         """
         evidence = self.evidence
         floor = (config.floor_silent, config.floor_stalled, config.floor_refused)[evidence]
@@ -145,17 +168,18 @@ class GradedSuspicion(BaseSuspicion):
         return max(floor, longest - (longest - floor) * share)
 
     def deadline(self, config: Config, health: int) -> float:
-        """Engine time of the verdict."""
+        """Return the engine time at which the suspect is declared failed."""
         start = self.started + self.duration(config, health)
         return max(start, self.received + config.min_public) + self.patience
 
     def accusation(self, name: str, now: float) -> Suspect:
-        """The accusation as others are to hear it."""
+        """Return the suspect message to gossip, with the accusers, their evidence and the age."""
         (accuser, evidence), *others = self.found.items()
         age = min(max(int(1000 * (now - self.started)), 0), AGE_MS_MAX)
         room = OTHERS_BYTES_MAX
         rest: list[tuple[str, int]] = []
-        # Whatever found most first: a class that others cannot follow is of no use to them.
+        # Strongest evidence first, so that receivers reach the same classification even if the list
+        # is truncated.
         for other, found in sorted(others, key=lambda each: -each[1]):
             room -= len(other.encode()) + NAME_HEAD_BYTES
             if room < 0:
@@ -164,7 +188,7 @@ class GradedSuspicion(BaseSuspicion):
         return Suspect(self.incarnation, name, accuser, int(evidence), age, tuple(rest))
 
     def grounds(self, now: float) -> Grounds:
-        """What an event says of it."""
+        """Return the details of this suspicion for a membership event."""
         steps = [
             ("probed", self.probed),
             ("suspected", self.started),

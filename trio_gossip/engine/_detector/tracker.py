@@ -1,4 +1,22 @@
-"""What becomes of a suspect: asked in private, told to all, asked a last time, declared failed."""
+"""The life cycle of a suspicion in the evidence detector: private, public, final ping, failed.
+
+In SWIM and Lifeguard, a failed probe is gossiped immediately, and each member declares the failure
+when its own timer expires. The differences here are:
+
+- A suspicion starts in private, and its accuser keeps probing. Most outages are short, and then
+  cost no gossip and no new incarnation.
+- A suspect message carries the suspicion's age, so the private stage does not delay the failure. It
+  also carries each accuser's evidence, from which every member computes the deadline.
+- Each member sends a final ping before it declares the failure.
+- A confirmed crash skips the timeout (:meth:`SuspicionTracker.declare_ended`).
+
+Invariants:
+
+- Every suspicion has exactly one ``Reprobe``, and either a timer or a running recheck.
+- Other members see a private suspect as alive.
+- A received age is capped, so that a forged age cannot skip the whole timeout.
+- No suspicion expires just after this process has stalled, or early in a period of isolation.
+"""
 
 from __future__ import annotations
 
@@ -31,16 +49,13 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Entry
 
 PRIVATE_MAX: Final = 256
-"""Suspects that are asked in private at once; others are found again by later probes."""
+"""Maximum number of concurrent private suspicions. Further failed probes are discarded, and later
+probes find those members again.
+"""
 
 
 class SuspicionTracker(SuspicionPolicy):
-    """The rules for suspects of the evidence detector; ``docs/detector_rules`` has them in order.
-
-    A suspicion begins in private: its accuser goes on asking, since most outages are over soon.
-    Confirmed by a helper it is told to all, with its age. Each member computes the verdict's time
-    from what the accusers found, and asks once more before it declares anything.
-    """
+    """The suspicion policy of the evidence detector. ``docs/detector_rules`` lists its stages."""
 
     def __init__(
         self,
@@ -54,14 +69,14 @@ class SuspicionTracker(SuspicionPolicy):
         self._claims = claims
         self._responder = responder
         self._probe_now = probe_now
-        """Begins an attempt to reach a member that others doubt."""
+        """Callback that probes a member which a peer's table lists as suspect or failed."""
         self._private = 0
         self._reprobes: dict[str, Reprobe] = {}
-        """Of each suspect."""
+        """The reprobe of each suspect, by name."""
 
     @property
     def suspects(self) -> int:
-        """How many members are suspected."""
+        """Return the number of suspects, private and public."""
         return len(self._claims.suspicions)
 
     def shown(self, member: Member) -> Member:
@@ -70,14 +85,14 @@ class SuspicionTracker(SuspicionPolicy):
         return member
 
     def stop(self) -> None:
-        """This member leaves: it drops its private suspicions."""
+        """Clear all private suspicions, because this member is leaving."""
         for name in [name for name in self._claims.suspicions if self._claims.is_private(name)]:
             self._claims.clear_suspicion(name, Reason.UNCONFIRMED)
 
-    # -- what this node found itself ----------------------------------------------------
+    # -- results of our own probes ------------------------------------------------------
 
     def accuse(self, probe: ProbeRound) -> None:
-        """An attempt has ended without an answer of its target."""
+        """Start or confirm a suspicion, because a probe round ended without an ack."""
         context = self._context
         name = probe.target.name
         entry = context.table.get(name)
@@ -85,7 +100,7 @@ class SuspicionTracker(SuspicionPolicy):
             entry is None
             or not entry.member.is_active
             or entry.member.incarnation > probe.accused
-            # The name was reaped and forgotten, and began anew far below.
+            # The name was reaped and forgotten, and then rejoined at a far lower incarnation.
             or probe.accused - entry.proven > INCARNATION_JUMP_MAX
         ):
             context.counters.increment("findings_outdated")
@@ -114,7 +129,7 @@ class SuspicionTracker(SuspicionPolicy):
             self._reprobe(entry, fresh).wait(context.now + context.config.reprobe / 2)
 
     def backdate(self, name: str, seconds: float) -> None:
-        """Nothing has been heard of a suspect for so long, as our host knows."""
+        """Move a suspicion's start back to ``seconds`` ago, because TCP keepalive has failed."""
         suspicion = self._find(name)
         suspicion.started = min(suspicion.started, self._context.now - seconds)
         if not suspicion.private:
@@ -122,8 +137,11 @@ class SuspicionTracker(SuspicionPolicy):
             self._arm(name, suspicion, suspicion.deadline(self._context.config, health))
 
     def declare_ended(self, target: Member, findings: dict[str, Evidence], began: float) -> None:
-        """A process has ended, as this node saw for itself and a helper as well. It has no time to
-        refute, for nobody is there; the others hear at once, with the reasons.
+        """Declare a member failed immediately, because its crash is confirmed on two paths.
+
+        No process is left that could refute, so there is no suspicion timeout. The accusation,
+        which carries the evidence, and the dead message are sent directly to other members as well
+        as gossiped.
         """
         context = self._context
         entry = context.table.get(target.name)
@@ -152,7 +170,8 @@ class SuspicionTracker(SuspicionPolicy):
         self, entry: Entry, incarnation: int, found: dict[str, Evidence], age: float = 0.0
     ) -> GradedSuspicion:
         context = self._context
-        # A member that took over its address is no witness, and is never asked to be one.
+        # A member that has taken over the suspect's address is never chosen as an intermediary, so
+        # it cannot confirm.
         others = context.table.active - 2 - context.table.aliases(entry.member)
         wanted = max(0, min(CONFIRMATIONS, others))
         first = next(iter(found))
@@ -169,13 +188,13 @@ class SuspicionTracker(SuspicionPolicy):
         return reprobe
 
     def publish(self, name: str, suspicion: GradedSuspicion) -> None:
-        """Tell the cluster, with the age of the suspicion: the quiet time was not lost."""
+        """Gossip a private suspicion with its age, so that the private stage counts as waiting."""
         context = self._context
         self._private -= 1
         suspicion.stage = Stage.PUBLIC
         suspicion.received = context.now
-        # Longer than the quiet time and a few rounds it can only have lived by a fault: a member
-        # that believed such an age would declare at once.
+        # Only a fault keeps a suspicion private for longer than ``quiet`` plus a few rounds. A
+        # member that accepted such an age would declare the failure immediately.
         suspicion.started = max(suspicion.started, context.now - self._age_max())
         context.enqueue_broadcast(suspicion.accusation(name, context.now))
         self._arm(name, suspicion, suspicion.deadline(context.config, context.awareness.score))
@@ -188,12 +207,15 @@ class SuspicionTracker(SuspicionPolicy):
     def refutation_recipients(self, claim: Suspect) -> tuple[str, ...]:
         return (claim.accuser, *(name for name, _ in claim.others))
 
-    # -- what others say ----------------------------------------------------------------
+    # -- accusations from other members -------------------------------------------------
 
     def admitted(self, claim: Suspect, origin: Origin) -> Suspect | None:
-        """Names are free, so that only known members add to an accusation; one that is failed
-        here does not even begin one, nor does this node speak through others. An accuser that
-        is not known may have joined just now: it may begin one, as if it had found silence.
+        """Return the accusation without its untrusted accusers, or None if no accuser remains.
+
+        Anyone can invent names, so only active members can confirm a suspicion. A member that has
+        failed or left cannot even start a suspicion, and this member does not accept its own name
+        as an accuser from others. An unknown first accuser may have just joined, so it can start a
+        suspicion, but its evidence counts as ``SILENT``.
         """
         if origin is OWN:
             return claim
@@ -206,8 +228,8 @@ class SuspicionTracker(SuspicionPolicy):
             if name == claim.name:
                 context.counters.increment("suspect_of_itself")
             elif accuser is context.me:
-                # As a helper we may have said so. It adds nothing to what we know, unless it is
-                # that the process is gone.
+                # This may be our own nack, relayed by the requester. It adds nothing to what we
+                # know, unless it reports that the process is gone.
                 if not self._responder.recently_nacked(claim.name):
                     context.counters.increment("accuser_is_me")
                 elif evidence == Evidence.REFUSED:
@@ -260,7 +282,7 @@ class SuspicionTracker(SuspicionPolicy):
     def add_confirmations(
         self, name: str, suspicion: GradedSuspicion, found: dict[str, Evidence]
     ) -> None:
-        """Note what accusers found of a public suspect, and tell others what is new of it."""
+        """Add evidence to a public suspicion, gossip any change, and update the deadline."""
         context = self._context
         before = suspicion.evidence
         accuser = context.name in suspicion.found
@@ -277,8 +299,10 @@ class SuspicionTracker(SuspicionPolicy):
         self._arm(name, suspicion, due)
 
     def listed(self, record: Record, entry: Entry | None, origin: Origin) -> bool:
-        """A live member answers, and a dead one is found out by this: no table makes this
-        node an accuser of somebody it has not asked.
+        """Probe a member that a peer's table lists as suspect or failed, instead of accusing it.
+
+        A live member refutes, and a dead member fails the probe. A table therefore never makes this
+        member the accuser of an active member that it has not probed.
         """
         del origin
         state = STATE_BY_NUMBER[record.state]
@@ -295,10 +319,10 @@ class SuspicionTracker(SuspicionPolicy):
             self._probe_now(entry, record.incarnation)
         return True
 
-    # -- the verdict --------------------------------------------------------------------
+    # -- expiry -------------------------------------------------------------------------
 
     def _arm(self, name: str, suspicion: GradedSuspicion, due: float) -> None:
-        """Set the time of the final ping, one timeout before the verdict."""
+        """Store the deadline, and schedule the final ping one ack timeout before it."""
         context = self._context
         suspicion.due = due
         at = due - context.round_trips.timeout(name, context.awareness.score)
@@ -307,7 +331,7 @@ class SuspicionTracker(SuspicionPolicy):
             context.timers.set(("suspicion", name), max(context.now, at))
 
     def expired(self, name: str) -> None:
-        """Timer: the time of a stage is over."""
+        """Advance a suspicion whose current stage has timed out (timer callback)."""
         context = self._context
         suspicion = self._find(name)
         if suspicion.stage is Stage.PRIVATE:
@@ -326,11 +350,15 @@ class SuspicionTracker(SuspicionPolicy):
             self._declare(name, suspicion)
 
     def _trusted_at(self) -> float:
-        """From when this node may judge others: not just after a stall, nor while it is cut off."""
+        """Return the earliest engine time at which to consider declaring a failure.
+
+        This is in the future just after a stall of this process, and early in a period of
+        isolation.
+        """
         context = self._context
         if not context.guard.isolated:
             return context.guard.hold
-        # It may be over at any moment, so that this is looked at again and again.
+        # The isolation may end at any moment, so check again every ``reprobe`` seconds.
         return max(
             context.guard.hold, min(context.guard.trusted_at, context.now + context.config.reprobe)
         )
@@ -338,7 +366,7 @@ class SuspicionTracker(SuspicionPolicy):
     def _send_final_ping(self, name: str, suspicion: GradedSuspicion) -> None:
         context = self._context
         rto = context.round_trips.timeout(name, context.awareness.score)
-        # Our health may have become worse since this was computed last.
+        # Our health score may have worsened since the deadline was computed.
         due = suspicion.deadline(context.config, context.awareness.score)
         if due - rto > context.now + 0.001 and due > suspicion.due:
             self._arm(name, suspicion, due)
@@ -361,7 +389,7 @@ class SuspicionTracker(SuspicionPolicy):
 
     def _find(self, name: str) -> GradedSuspicion:
         suspicion = self._claims.suspicions[name]
-        assert isinstance(suspicion, GradedSuspicion), "a suspicion by other rules"
+        assert isinstance(suspicion, GradedSuspicion), "the suspicion belongs to another policy"
         return suspicion
 
 
