@@ -1,1 +1,1 @@
-"""The trio tasks of one member, which perform what the engine decides."""
+"""The I/O layer: trio tasks that drive one member's sans-IO engine and perform its outputs."""

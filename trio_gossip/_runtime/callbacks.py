@@ -1,4 +1,4 @@
-"""How an application may call a cluster, and be called by it."""
+"""Checks on calls between the application and a cluster: thread affinity and async callbacks."""
 
 from __future__ import annotations
 
@@ -11,13 +11,16 @@ Result = TypeVar("Result")
 
 
 class ThreadGuard:
-    """The thread that made this. A call from another one would break its trio run, or hang."""
+    """A guard that rejects calls from any thread except the thread that created it.
+
+    A call from another thread would corrupt the cluster's trio run, or hang.
+    """
 
     def __init__(self) -> None:
         self._ident = get_ident()
 
     def check(self) -> None:
-        """Raise RuntimeError in another thread."""
+        """Raise RuntimeError if called from another thread."""
         if get_ident() != self._ident:
             raise RuntimeError(
                 "this cluster lives in the trio run of another thread: call it"
@@ -26,7 +29,7 @@ class ThreadGuard:
 
 
 def check_function(function: object) -> None:
-    """Raise TypeError for what cannot be called."""
+    """Raise TypeError if ``function`` is not callable."""
     if not callable(function):
         raise TypeError(f"expected an async function, not {type(function).__name__}")
 
@@ -34,10 +37,10 @@ def check_function(function: object) -> None:
 async def call_async(
     function: Callable[P, Awaitable[Result]], *args: P.args, **kwargs: P.kwargs
 ) -> Result:
-    """Await what a function of the application returns.
+    """Call an application function and await its result.
 
     Raises:
-        TypeError: that cannot be awaited.
+        TypeError: The function did not return an awaitable.
     """
     result = function(*args, **kwargs)
     if not hasattr(result, "__await__"):

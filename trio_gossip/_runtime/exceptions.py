@@ -1,4 +1,4 @@
-"""Nurseries wrap every error in a group; people who wrote one ``try`` expect the error."""
+"""Unwrapping of nursery exception groups, so that callers can use a plain ``except`` clause."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ import trio
 
 
 def raise_unwrapped(group: BaseExceptionGroup[BaseException]) -> NoReturn:
-    """Raise the one error of a nursery's group as itself, or the group when it holds more.
+    """Raise the only error in a nursery's exception group, or the group if it has several.
 
-    Siblings that were merely cancelled do not count. Only one level is taken off: an error that
-    is a group itself (a ``JoinError``) arrives whole.
+    Cancellations of sibling tasks do not count. Only one level is unwrapped, so an error that is
+    itself a group (a ``JoinError``) is raised intact.
     """
     errors = [error for error in group.exceptions if not isinstance(error, trio.Cancelled)]
     if len(errors) > 1:

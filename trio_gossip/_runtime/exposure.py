@@ -1,4 +1,4 @@
-"""Says once, at the start, when a cluster listens where strangers can reach it, in the clear."""
+"""A startup warning for members that listen on a reachable address without encryption."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ logger = logging.getLogger("trio_gossip.exposure")
 
 
 def warn_if_exposed(transport: Transport) -> None:
-    """Log one warning if others can reach the transport and nothing protects it.
+    """Log a warning if other hosts can reach the transport and it is unprotected.
 
-    Private networks are no exception: anybody who shares an office, a cloud or a coffee house with
-    this host can send to it. Only loopback is.
+    Only loopback is exempt. Private networks are not: anybody on the same office, cloud or public
+    network as this host can send to it.
     """
     if transport.is_protected or not is_reachable(transport.local_address):
         return
@@ -32,13 +32,16 @@ def warn_if_exposed(transport: Transport) -> None:
 
 
 def is_reachable(address: Address) -> bool:
-    """Whether other hosts can send to it. Names are no addresses of the real network."""
+    """Return whether other hosts can send to ``address``.
+
+    A host that is not an IP address does not belong to a real network, and counts as unreachable.
+    """
     host = _parsed(address)
     return host is not None and not host.is_loopback
 
 
 def is_loopback(address: Address) -> bool:
-    """Whether it leads each host to itself."""
+    """Return whether ``address`` is a loopback IP address."""
     host = _parsed(address)
     return host is not None and host.is_loopback
 

@@ -1,4 +1,4 @@
-"""The last changes of each member, and the members that are gone: what a person asks for later."""
+"""Membership history for diagnostics: recent changes, and members that failed or left."""
 
 from __future__ import annotations
 
@@ -19,17 +19,20 @@ if TYPE_CHECKING:
     from trio_gossip._model.events import MemberEvent, Reason
 
 CHANGES_KEPT: Final = 8
-"""Changes of each member that ``explain`` knows; the oldest is forgotten."""
+"""Number of changes per member that ``explain`` remembers. The oldest change is dropped."""
 
 MEMBERS_KEPT: Final = 2048
-"""Members that ``explain`` knows; the one that did not change for longest is forgotten."""
+"""Number of members that ``explain`` remembers. The least recently changed member is dropped."""
 
 LINES_MAX: Final = 200
-"""Changes that ``explain`` tells without a name; of older ones it tells the number."""
+"""Maximum number of changes that ``explain`` lists without a name. Older changes are only
+counted.
+"""
 
 GONE_MAX: Final = 1024
-"""Failed members that stay listed, and as many that left. Beyond it the one that went first is
-forgotten (``gone_dropped``)."""
+"""Maximum number of failed members that stay listed; the same limit applies separately to members
+that left. Beyond it, the oldest entry is dropped (``gone_dropped``).
+"""
 
 
 _HOST_EVIDENCE: Final = (Evidence.REFUSED, Evidence.STALLED)
@@ -38,13 +41,13 @@ _HOST_EVIDENCE: Final = (Evidence.REFUSED, Evidence.STALLED)
 @exported_from("trio_gossip")
 @attrs.frozen
 class GoneMember:
-    """A member that has failed or left, and is not back.
+    """A member that has failed or left, and has not come back.
 
     Attributes:
-        member: as it was at its end.
-        since: when this process learned of that, in Unix seconds.
-        reason: that of its event.
-        why: the same with its evidence, for a person.
+        member: The member's record at the time that it failed or left.
+        since: The Unix time, in seconds, at which the local process learned of that.
+        reason: The reason in the member's :class:`MemberFailed` or :class:`MemberLeft` event.
+        why: A human-readable description of the reason and its evidence.
     """
 
     member: Member
@@ -59,15 +62,15 @@ class _Change(NamedTuple):
 
 
 class History:
-    """Bounded memory of member events. Times are seconds of any one clock.
+    """A bounded history of member events. Times are seconds on any single clock.
 
     Args:
-        gone_time: for how long members that are gone stay listed.
+        gone_time: Seconds for which failed and departed members stay listed.
 
     Attributes:
-        silent: the member that was lost last, if not even its host had a word for that.
-        forgetters: other lists of members, such as a snapshot. Each is called with a name that a
-            person wants forgotten, and returns whether it had that name.
+        silent: The name of the member that was lost last, if not even its host responded.
+        forgetters: Callbacks for other lists of members, such as a snapshot. Each is called with a
+            name that an operator wants forgotten, and returns whether its list had that name.
     """
 
     def __init__(self, gone_time: float) -> None:
@@ -75,18 +78,18 @@ class History:
         self.silent: str | None = None
         self.forgetters: list[Callable[[str], bool]] = []
         self._changes: LRUDict[str, tuple[_Change, ...]] = LRUDict()
-        # Apart, so that the pods of a rolling update do not push out the one that has failed.
+        # Separate lists, so that pods leaving in a rolling update do not evict a failed member.
         self._gone: dict[MemberState, LRUDict[str, tuple[_Change, float]]] = {
             MemberState.FAILED: LRUDict(),
             MemberState.LEFT: LRUDict(),
         }
 
     def record(self, event: MemberEvent, now: float) -> None:
-        """Remember a change."""
+        """Record a membership change."""
         name = event.member.name
         before = self._changes.get(name, ())
         if isinstance(event, MemberReaped):
-            changes = before[-1:]  # pods with ever new names leave only their ends behind
+            changes = before[-1:]  # pods with unique names keep only their last change
         else:
             changes = (*before, _Change(now, event))[-CHANGES_KEPT:]
             self._unlist(name)
@@ -96,13 +99,16 @@ class History:
             self.silent = None if has_responded else name
 
     def record_end(self, name: str, unix_time: float) -> bool:
-        """The last change of a member was its end. False if another member had to go for it."""
+        """List a member as gone, using its last change.
+
+        Return False if that evicted another member before its ``gone_time`` had passed.
+        """
         change = self._changes[name][-1]
         oldest = self._gone[change.event.member.state].put(name, (change, unix_time), GONE_MAX)
         return oldest is None or change.at - oldest[1][0].at >= self._gone_time
 
     def forget(self, name: str) -> bool:
-        """Take a member off every list at a person's request; return False if none had it."""
+        """Remove a member from every list on request; return False if no list had it."""
         had = [forget(name) for forget in (self._unlist, *self.forgetters)]
         return any(had)
 
@@ -110,7 +116,7 @@ class History:
         return any(gone.pop(name, None) for gone in self._gone.values())
 
     def gone(self, now: float) -> list[GoneMember]:
-        """The failed members and then those that left, each in the order in which they went."""
+        """Return the failed members, then the members that left, each group oldest first."""
         return [
             GoneMember(event.member, since, event.reason, why(event))
             for gone in self._gone.values()
@@ -119,8 +125,10 @@ class History:
         ]
 
     def explain(self, name: str, now: float, *, verbose: bool) -> str:
-        """One line for each remembered change of a member or, without a name, of all."""
-        # However much has happened since, the end of a member that is listed is known.
+        """Return one line per recorded change of a member, or of all members if ``name`` is
+        empty.
+        """
+        # The last change of a listed member is always available, however much has happened since.
         ends = {key: (end,) for gone in self._gone.values() for key, (end, _) in gone.items()}
         known = ends | {key: changes for key, changes in self._changes.items() if changes}
         found = list(known.get(name, ()) if name else (c for each in known.values() for c in each))

@@ -1,4 +1,4 @@
-"""What iterations for the application have in common: the reader waits; and they end."""
+"""The base class of the buffered async iterators that the application reads."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Item = TypeVar("Item")
 
 
 class _Waiting(Protocol):
-    """What was not read yet."""
+    """A buffer of unread items."""
 
     def __len__(self) -> int: ...
 
@@ -23,14 +23,14 @@ class _Waiting(Protocol):
 
 
 class BufferedIterator(ABC, Generic[Item]):
-    """A sync context manager and an async iterator over what is published meanwhile.
+    """A sync context manager and an async iterator over the items published while it is open.
 
-    An iteration that is cancelled has taken nothing. It may go on, also in another task.
+    A cancelled read consumes no item. Iteration can resume afterwards, also in another task.
 
     Args:
-        waiting: where :meth:`_take` takes from; it is empty when there is nothing to read.
-        removed: called with it when it is closed, also more than once. Code that keeps it for that
-            must not keep the iteration alive: one that nobody can read any more is to end.
+        waiting: The buffer that ``_pop_buffered`` reads. It is empty when there is nothing to read.
+        removed: Called with the iterator each time that it is closed. The registry behind this
+            callback must hold only a weak reference, so that an abandoned iterator is released.
     """
 
     def __init__(self, waiting: _Waiting, removed: Callable[[Any], None]) -> None:
@@ -52,13 +52,13 @@ class BufferedIterator(ABC, Generic[Item]):
         self.close()
 
     def close(self) -> None:
-        """Stop; what was not read is dropped."""
+        """End the iteration and discard the unread items."""
         self._unread.clear()
         self.end()
         self._removed(self)
 
     def end(self) -> None:
-        """No more will come; what waits can still be read."""
+        """Mark the end of the items. Buffered items can still be read."""
         self._closed = True
         self._arrived.unpark_all()
 
@@ -75,9 +75,9 @@ class BufferedIterator(ABC, Generic[Item]):
         return self._pop_buffered()
 
     def _wake(self) -> None:
-        """There is one more to read."""
+        """Wake one reader, because an item was added."""
         self._arrived.unpark()
 
     @abstractmethod
     def _pop_buffered(self) -> Item:
-        """The next one; there is one."""
+        """Remove and return the next item. The buffer is not empty."""

@@ -1,4 +1,4 @@
-"""What programs see of jobs: :func:`current_job`, :class:`JobRun` and :class:`JobStatus`."""
+"""The public objects of jobs: :func:`current_job`, :class:`JobRun` and :class:`JobStatus`."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ CURRENT_JOB: Final[ContextVar[JobRun]] = ContextVar("job")
 class JobRun:
     """One call of a job's function; see :func:`current_job`. It may be used from any thread.
 
-    A function that returns after :attr:`is_stopping` or :meth:`wait` has told it to stop counts as
-    cancelled, not as done: it is called again when the job comes back.
+    A function that returns after :attr:`is_stopping` or :meth:`wait` has signalled a stop counts as
+    cancelled, not as done: it is called again when the job returns to this member.
 
     Attributes:
-        key: the job's key.
-        period: for :meth:`~Cluster.run_every`, the start of the period that this run is for, in
-            seconds since 1970. Otherwise None.
+        key: The job's key.
+        period: For :meth:`~Cluster.run_every`, the start of the period that this run is for, in
+            Unix seconds. Otherwise None.
     """
 
     def __init__(self, key: str, job: Job | None, period: float | None = None) -> None:
@@ -52,10 +52,10 @@ class JobRun:
 
     @property
     def token(self) -> int:
-        """The fencing token: higher than that of each earlier runner of the job.
+        """Return the fencing token, which is higher than that of each earlier runner of the job.
 
-        Pass it to a resource that rejects tokens below the highest that it has seen. It is 0 on
-        the wires of Go programs.
+        Pass the token to a resource that rejects tokens below the highest that it has seen. It is 0
+        with the memberlist and Serf wire protocols.
         """
         if (job := self._job) is not None:
             job.is_token_read = True
@@ -64,17 +64,19 @@ class JobRun:
 
     @property
     def is_stopping(self) -> bool:
-        """Whether the function should end. The next runner waits until it has."""
+        """Return whether the function should stop. The next runner waits until it has stopped."""
         return self.wait(0.0)
 
     def wait(self, seconds: float) -> bool:
-        """Block this thread for up to ``seconds``; return True as soon as the run should end."""
+        """Block this thread for up to ``seconds``; return True as soon as the run should stop."""
         self._saw_stop |= self._stopping.wait(seconds)
         return self._saw_stop
 
     @property
     def _has_given_up(self) -> bool:
-        """Whether a return means that the function has stopped early, rather than finished."""
+        """Return whether the function, if it returns now, has stopped early instead of
+        finishing.
+        """
         return self._saw_stop or self._defers_to_owner
 
     async def _call(self, function: Callable[[], Awaitable[Result]]) -> Result:
@@ -106,19 +108,19 @@ class JobRun:
         self._scope.cancel()
 
     def _end(self) -> None:
-        """Fix the token, so that a thread that outlives the run cannot read a later one."""
+        """Freeze the token, so that a thread that outlives the run cannot read a later token."""
         if (job := self._job) is not None:
             self._token, self._job = job.token, None
 
 
 def current_job() -> JobRun:
-    """Return the run of the job whose function the caller is part of.
+    """Return the :class:`JobRun` of the job in which the caller is running.
 
-    It is kept in a context variable, so it is also available in tasks that the function starts,
-    and in :func:`trio.to_thread.run_sync` and :func:`asyncio.to_thread`.
+    The run is kept in a context variable, so it is also available in tasks that the job's function
+    starts, and in :func:`trio.to_thread.run_sync` and :func:`asyncio.to_thread`.
 
     Raises:
-        LocalProtocolError: the caller is not inside a job.
+        LocalProtocolError: The caller is not inside a job.
     """
     try:
         return CURRENT_JOB.get()
@@ -128,10 +130,11 @@ def current_job() -> JobRun:
 
 
 def record_owner_check(key: str, owners: Sequence[Member], local_name: str) -> None:
-    """Note that the calling job looks up its own key, as a thread does to find out when to stop.
+    """Record that the calling job looks up its own key, as a thread does to learn when to stop.
 
-    Its return then does not mean that the work is finished, so it must not hold back the owner.
-    If it was started in place of the owner, it returns at once, and its call has to keep waiting.
+    A return from such a job does not mean that the work is finished, so it must not keep the owner
+    from running the job. If the job was started as a substitute for the owner, its function returns
+    immediately, and the ``run_while_owner`` call has to keep waiting.
     """
     run = CURRENT_JOB.get(None)
     if run is not None and run.key == key:
@@ -152,16 +155,16 @@ def as_current(run: JobRun) -> Generator[None, None, None]:
 @exported_from("trio_gossip")
 @attrs.frozen
 class JobStatus:
-    """Who runs a job and who offers to; see :meth:`Cluster.jobs`.
+    """The runners of a job and the members that offer to run it; see :meth:`Cluster.jobs`.
 
     Attributes:
-        key: the job's key; truncated if it takes more than 200 bytes together with the tag.
-        tag: the tag as text, or an empty string.
-        runners: the runner's name and token. Empty during a handover and when the job is done;
-            two entries for a moment after a partition. A periodic job keeps its runner between
-            runs.
-        offers: the members that are willing to run it.
-        is_done: the function has returned at a member, and no member runs it.
+        key: The job's key, truncated if the key and the tag together exceed 200 bytes.
+        tag: The tag as text, or an empty string.
+        runners: The fencing token of each runner, by member name. Empty during a handover and when
+            the job is done; briefly two entries after a partition. A periodic job keeps its runner
+            between runs.
+        offers: The names of the members that are willing to run the job.
+        is_done: Whether the function has returned on some member, and no member runs it.
     """
 
     key: str

@@ -1,4 +1,4 @@
-"""Delivers a job's last writes to its next runner before the job is handed over."""
+"""Job handover: delivers a job's last writes to its next runner before the job moves."""
 
 from __future__ import annotations
 
@@ -22,30 +22,33 @@ FLUSH_SECONDS: Final = 2.0
 moves anyway, and ``job_flush_timeout`` is counted."""
 
 RECENT_SECONDS: Final = 60.0
-"""Seconds after the last change of state within which a handover flushes it. Gossip and repair have
-spread anything older."""
+"""Seconds after the last state change within which a handover flushes the state. Gossip and
+anti-entropy have spread older changes.
+"""
 
 SUCCESSORS: Final = 2
-"""Members next in line that get the writes: the second in case the first is leaving too."""
+"""Number of successors that get the writes. The second covers the case that the first is leaving
+too.
+"""
 
 FLUSHES_MAX: Final = 3
-"""Members to which state is flushed at once; further flushes wait."""
+"""Maximum number of members to which state is flushed concurrently. Further flushes wait."""
 
 _RETRY_SECONDS: Final = 0.02
 
 
 class Host(connection.Host, Protocol):
-    """What flushing needs of the driver."""
+    """The parts of the driver that flushing uses."""
 
     state: State
 
     async def command(self, call: Callable[..., list[Output]], *args: object) -> object:
-        """Run a command of the engine to its end."""
+        """Run an engine command to completion."""
         ...
 
 
 class WriteFlusher:
-    """Flushes state to other members. Jobs that move at the same time share one exchange."""
+    """A flusher of state to other members. Jobs that move at the same time share one exchange."""
 
     def __init__(self, driver: Host) -> None:
         self._driver = driver
@@ -54,7 +57,7 @@ class WriteFlusher:
         self._flushes: dict[str, _Flush] = {}
 
     def is_needed(self) -> bool:
-        """Return whether state has changed recently, here or at the runner before this one."""
+        """Return whether state has changed recently, on this member or on the previous runner."""
         state, now = self._driver.state, self._driver.engine.time
         return any(
             state.replica(scope).terms and now - plane.changed_at < RECENT_SECONDS
@@ -62,7 +65,7 @@ class WriteFlusher:
         )
 
     async def flush(self, successors: Callable[[], list[str]]) -> bool:
-        """Give the present state to a job's successors; return False if the first lacks it."""
+        """Send the current state to a job's successors; return False if the first lacks it."""
         after, flushed = self._exchanges, set[str]()
         with trio.move_on_after(FLUSH_SECONDS):
             # The line of succession may change while we wait.
@@ -73,7 +76,7 @@ class WriteFlusher:
         return flushed.issuperset(successors()[:1])
 
     async def _flush_to(self, name: str, after: int, flushed: set[str]) -> None:
-        """Wait for a successful exchange with a member that is newer than exchange ``after``."""
+        """Wait for a successful exchange with a member that started after exchange ``after``."""
         driver, engine = self._driver, self._driver.engine
         flush = self._flushes.setdefault(name, _Flush())
         flush.users += 1

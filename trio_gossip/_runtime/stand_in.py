@@ -1,4 +1,4 @@
-"""The two places where the test kit for asyncio takes over ``open_member``."""
+"""The two hooks through which the asyncio test kit takes over ``open_member``."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ if TYPE_CHECKING:
     Opened = AbstractAsyncContextManager[Any]
 
 TEST_HOSTS: Final[list[Callable[[Callable[[], Opened]], Opened]]] = []
-"""While a test on asyncio runs, the last one runs each opener in place of a member's thread."""
+"""A stack of test hosts. During an asyncio test, the last entry runs each member's opener, instead
+of a dedicated thread.
+"""
 
 TEST_NETWORK: Final[ContextVar[Callable[[Config, str], Opened] | None]] = ContextVar(
     "test_network", default=None

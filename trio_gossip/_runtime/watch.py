@@ -1,4 +1,4 @@
-"""What changes in versioned state, for the application: a snapshot, then every change."""
+"""Watches on versioned state: a snapshot, followed by every change, coalesced by key."""
 
 from __future__ import annotations
 
@@ -20,20 +20,21 @@ if TYPE_CHECKING:
     from trio_gossip.services._state.records import Record, Slot
 
 CHANGES_SUBSCRIPTIONS_MAX: Final = 1024
-"""Open iterations over changes, of both views of one cluster. One more raises
-``LocalProtocolError``."""
+"""Maximum number of open ``changes()`` iterators of one cluster, for per-member and shared state
+together. One more raises ``LocalProtocolError``.
+"""
 
 
 @exported_from("trio_gossip")
 @attrs.frozen
 class StateChange:
-    """A key has another value than before. Writing the same one again changes nothing.
+    """A change of a key's value. Writing the same value again is not a change.
 
     Attributes:
-        owner: the member whose key it is; for a shared key, the writer of the value, or of the
-            deleted value: the member that deleted it is not always known.
-        key: its name.
-        value: the present value; None if there is none any more.
+        owner: The member that owns the key. For a shared key, the writer of the value, or of the
+            deleted value, because the member that deleted it is not always known.
+        key: The key's name.
+        value: The current value, or None if the key was removed.
     """
 
     owner: str
@@ -43,12 +44,15 @@ class StateChange:
 
 @exported_from("trio_gossip")
 class StateChanges(BufferedIterator[StateChange]):
-    """An iteration over changes: first all keys as they are, then each that changes. A sync context
-    manager and an async iterator; it ends when the cluster stops or it is closed.
+    """A stream of state changes: first the current value of every key, then each change.
 
-    Nothing is missed, and nothing piles up: a key that changes again before the last change was
-    read is told once, with its newest value, and one that comes and goes meanwhile not at all. So a
-    reader that sleeps costs at most one entry for each key that it has seen or that there is.
+    It is a sync context manager and an async iterator. Iteration ends when the cluster stops or the
+    iterator is closed.
+
+    No key is missed, and the buffer stays bounded, because changes are coalesced. A key that
+    changes again before it was read is reported once, with its newest value. A key that is created
+    and removed between two reads is not reported. So a slow reader costs at most one entry for each
+    key that it has seen or that exists.
     """
 
     def __init__(self, registry: StateChangesRegistry, scope: Scope, prefix: str) -> None:
@@ -59,9 +63,9 @@ class StateChanges(BufferedIterator[StateChange]):
         super().__init__(self._pending, registry.remove)
 
     def publish(self, slot: Slot, change: StateChange) -> None:
-        """Note a change."""
+        """Queue a change, replacing any unread change of the same key."""
         if change.value is None and slot not in self._seen:
-            self._pending.pop(slot, None)  # the reader never knew of it
+            self._pending.pop(slot, None)  # the reader never saw this key
             return
         self._pending[slot] = change
         self._wake()
@@ -76,7 +80,7 @@ class StateChanges(BufferedIterator[StateChange]):
 
 
 class StateChangesRegistry:
-    """All iterations of one cluster that somebody can still read."""
+    """The registry of one cluster's open :class:`StateChanges`, held by weak reference."""
 
     def __init__(self) -> None:
         self._open: WeakKeyDictionary[StateChanges, None] = WeakKeyDictionary()
@@ -86,10 +90,10 @@ class StateChangesRegistry:
         return len(self._open)
 
     def add(self, scope: Scope, prefix: str, records: Iterable[Record]) -> StateChanges:
-        """Begin an iteration, with what there is.
+        """Open an iterator that starts with the existing ``records``.
 
         Raises:
-            LocalProtocolError: there are too many.
+            LocalProtocolError: Too many iterators are open.
         """
         if len(self._open) >= CHANGES_SUBSCRIPTIONS_MAX:
             raise LocalProtocolError(
@@ -108,13 +112,13 @@ class StateChangesRegistry:
         return changes
 
     def remove(self, changes: StateChanges) -> None:
-        """Forget an iteration."""
+        """Unregister an iterator."""
         self._open.pop(changes, None)
 
     def publish(
         self, scope: Scope, slot: Slot, before: Record | None, after: Record | None
     ) -> None:
-        """Tell every iteration that wants it; never blocks."""
+        """Pass a change to every iterator whose scope and prefix match, without blocking."""
         if not self._open or (before and after and before.value == after.value):
             return
         shown = after or before
@@ -125,7 +129,7 @@ class StateChangesRegistry:
                 changes.publish(slot, change)
 
     def end(self) -> None:
-        """The cluster has stopped: iterations end after what still waits."""
+        """End all iterators, because the cluster has stopped. Buffered changes stay readable."""
         self._ended = True
         for changes in self._open:
             changes.end()

@@ -1,8 +1,7 @@
 """A watchdog for the event loop of an asyncio program.
 
-Such a program's member has a thread of its own, so it goes on answering pings when the program
-deadlocks. The watchdog notices that, for ``/livez`` and for jobs. It costs nothing until one of
-them uses it.
+Such a program's member has its own thread, so it keeps acking pings when the program deadlocks. The
+watchdog detects that, for ``/livez`` and for jobs. It costs nothing until one of them uses it.
 """
 
 from __future__ import annotations
@@ -20,11 +19,11 @@ WATCHDOG_SECONDS: Final = 1.0
 
 
 class LoopWatchdog:
-    """Checks whether the program's event loop runs callbacks.
+    """A check of whether the program's event loop still runs callbacks.
 
     Attributes:
-        schedule: schedules a callback in that loop from any thread. None if the program has no
-            loop of its own: it runs on trio, beside its member, or in threads.
+        schedule: Schedules a callback in that loop from any thread. None if the program has no
+            separate loop: it runs on trio beside its member, or in threads.
     """
 
     def __init__(self) -> None:
@@ -40,7 +39,7 @@ class LoopWatchdog:
         return False
 
     async def _round_trip(self) -> None:
-        """Wait for the loop to run a callback. A loop that hangs is given only one."""
+        """Wait for the loop to run a callback. At most one callback is pending in a hung loop."""
         if self.schedule is None:
             await trio.lowlevel.checkpoint()
             return
@@ -57,12 +56,12 @@ class LoopWatchdog:
         await self._pending.wait()
 
     def watch(self, nursery: trio.Nursery, patience: float, report: Callable[..., None]) -> None:
-        """Start to watch the loop, unless that is under way.
+        """Start watching the loop, unless it is already being watched.
 
         Args:
-            nursery: runs the watching task.
-            patience: seconds without a response after which the loop counts as hung.
-            report: called with ``is_healthy`` when the loop hangs, and when it runs again.
+            nursery: Runs the watching task.
+            patience: Seconds without a response after which the loop counts as hung.
+            report: Called with ``is_healthy`` when the loop hangs, and when it runs again.
         """
         if self.schedule is not None and not self._is_watching:
             self._is_watching = True

@@ -1,1 +1,1 @@
-"""Messages of the application: reliable ones, and those that other threads hand in."""
+"""Application messages: reliable delivery, and messages posted from other threads."""

@@ -1,1 +1,1 @@
-"""The I/O of RPC: connections, handler tasks, and the choice of a member for a call."""
+"""The I/O side of RPC: connections, handler tasks, load balancing and routing."""

@@ -1,4 +1,4 @@
-"""Handlers that run in another event loop, so that no trio task has to wait for them."""
+"""RPC handlers that run in another event loop, so that no trio task has to wait for them."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ class ForeignCall(ABC):
     @property
     @abstractmethod
     def has_outcome(self) -> bool:
-        """Whether the function has ended before a cancellation could reach it."""
+        """Return whether the function ended before a cancellation could reach it."""
 
     @abstractmethod
     def result(self) -> Any:
-        """Return what the function has returned, or raise its error as an ``Exception``."""
+        """Return the function's result, or raise its error as an ``Exception``."""
 
     @abstractmethod
     def cancel(self) -> None:
@@ -40,7 +40,7 @@ class ForeignFunction(ABC):
     @property
     @abstractmethod
     def is_available(self) -> bool:
-        """Whether its loop can still run it."""
+        """Return whether the function's event loop can still run it."""
 
     @abstractmethod
     def start(self, context: Context, on_end: Callable[[], None], *args: Any) -> ForeignCall:

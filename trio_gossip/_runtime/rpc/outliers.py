@@ -1,7 +1,8 @@
-"""Outlier detection for ``ask_any``, after Envoy's ejection of hosts with consecutive errors.
+"""Outlier detection for ``ask_any``, modelled on Envoy's ejection after consecutive errors.
 
-A member whose handler raises at once never has an open call, so least-request balancing would send
-it nearly all calls. After a few errors in a row it is avoided, and is tried again later.
+A member whose handler raises immediately never has an open call, so least-request balancing would
+send it nearly all calls. After a few consecutive errors the member is avoided, and tried again
+later.
 """
 
 from __future__ import annotations
@@ -11,16 +12,20 @@ from typing import Final
 from trio_gossip._util.lru import LRUDict
 
 ERRORS_TOLERATED: Final = 2
-"""Errors in a row that a member's handler may raise before ``ask_any`` avoids that member."""
+"""Number of consecutive errors that a member's handler may raise before ``ask_any`` avoids that
+member.
+"""
 
 AVOID_SECONDS: Final = 1.0
-"""Seconds for which it is avoided at first. They double each time that it fails again."""
+"""Initial seconds for which ``ask_any`` avoids a failing member. The time doubles with each further
+failure.
+"""
 
 AVOID_SECONDS_MAX: Final = 30.0
-"""Most seconds for which ``ask_any`` avoids a failing member before it tries it again."""
+"""Maximum seconds for which ``ask_any`` avoids a failing member before trying it again."""
 
 OUTLIERS_MAX: Final = 1024
-"""Pairs of member and handler whose errors are remembered; the oldest is forgotten."""
+"""Maximum number of (member, handler) pairs whose errors are remembered. The oldest is dropped."""
 
 
 class Outliers:
@@ -47,5 +52,5 @@ class Outliers:
         self._failing.put((member, handler), (errors, now + seconds), OUTLIERS_MAX)
 
     def record_success(self, member: str, handler: str) -> None:
-        """Record that a handler answered, which ends any penalty."""
+        """Record that a handler succeeded, which ends any penalty."""
         self._failing.pop((member, handler), None)

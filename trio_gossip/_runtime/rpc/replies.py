@@ -1,4 +1,4 @@
-"""The responses to ``ask_all``, in the order of their arrival."""
+"""Scatter-gather for ``ask_all``: the responses, in order of arrival."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ if TYPE_CHECKING:
 
 @exported_from("trio_gossip")
 class Replies(BufferedIterator[tuple[str, bytes]]):
-    """An async iterator of member names and responses; see :meth:`.Cluster.ask_all`.
+    """An async iterator of ``(member name, response)`` pairs; see :meth:`.Cluster.ask_all`.
 
     Attributes:
-        missing: the members that have not responded, each with its error; None while it still may.
+        missing: The members that have not responded. Each maps to its error, or to None while its
+            response may still arrive.
     """
 
     def __init__(self, names: Iterable[str]) -> None:

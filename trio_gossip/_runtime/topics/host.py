@@ -1,4 +1,4 @@
-"""What topics need of the driver, and how members recognise each other's support for them."""
+"""The driver interface that topics use, and the capability bit that announces topic support."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.drain import Draining
 
 TOPICS_CAPABILITY: Final = 0x20
-"""The bit of its highest wire version with which a member announces that it has topics."""
+"""The bit of the highest wire version by which a member announces support for topics."""
 
 SUBSCRIPTION_QUERY: Final = b"?"
 """The payload of a request that only asks whether a member subscribes to anything."""
@@ -24,5 +24,5 @@ class Host(ConnectionHost, Protocol):
 
 
 def has_topics(member: Member) -> bool:
-    """Return whether a member is active and speaks the protocol."""
+    """Return whether a member is active and supports topics."""
     return member.is_active and bool(member.versions[1] & TOPICS_CAPABILITY)
