@@ -73,15 +73,15 @@ async def test_a_subscription_that_nobody_reads_is_named_where_it_is(world, capl
         with pytest.raises(PeerUnreachableError):
             await soon(a.send_reliable, "b", b"hello")
         await trio.sleep(30)
-    assert "a subscription to events is full, and not read" in caplog.text
+    assert "an event subscription is full; read or close it" in caplog.text
 
 
 @pytest.mark.parametrize(
     ("seed", "text"),
     [
-        ("300.1.1.1:7946", "is no IP address"),
-        ("10.0.0.256", "is no IP address"),
-        ("fe80::1", "needs its interface, like fe80::1%eth0"),
+        ("300.1.1.1:7946", "is not a valid IP address"),
+        ("10.0.0.256", "is not a valid IP address"),
+        ("fe80::1", "needs an interface, such as fe80::1%eth0"),
     ],
 )
 async def test_what_can_never_be_a_host_is_not_looked_up_again_and_again(world, seed, text):

@@ -117,7 +117,7 @@ async def test_of_too_many_changes_the_number_is_told(gossip_network, monkeypatc
         for number in range(LINES_MAX + 2):
             a.update_meta(b"%d" % number)
         first, *lines = a.explain().splitlines()
-        assert (first, len(lines)) == ("3 earlier changes are left out", LINES_MAX)
+        assert (first, len(lines)) == ("3 earlier changes omitted", LINES_MAX)
 
 
 @pytest.mark.long

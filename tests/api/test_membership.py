@@ -151,7 +151,7 @@ async def test_explain_tells_what_happened_and_who_said_so(world):
         assert "at 10.0.0.2:7946" in line
         assert "life 1000" in line
     assert "suspected by" in lines[2]
-    assert a.explain("stranger") == "stranger: nothing is remembered"
+    assert a.explain("stranger") == "stranger: no changes recorded"
 
 
 async def test_explain_shows_what_was_before_an_update(world):

@@ -112,7 +112,7 @@ async def test_a_question_takes_as_long_as_its_caller_waits(gossip_network, clus
         await trio.sleep(20)
         return b"done"
 
-    with pytest.raises(PeerUnreachableError, match="has got the question"):
+    with pytest.raises(PeerUnreachableError, match="received the query"):
         await clusters[0].ask(NAMES[1], "slow")
     with trio.fail_after(30):
         assert await clusters[0].ask(NAMES[1], "slow") == b"done"

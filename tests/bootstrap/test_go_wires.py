@@ -110,4 +110,4 @@ async def test_a_holder_that_was_only_silent_is_reported_later(gossip_network, c
         fault.end()
         with twin.events() as events, trio.fail_after(60):
             assert isinstance(await anext(events), NameConflict)
-        assert "b is claimed at" in caplog.text
+        assert "the name b is used at both" in caplog.text

@@ -101,7 +101,7 @@ def test_a_member_that_knows_no_questions_says_so(tmp_path_factory):
     with closing(MixedCluster(versions, size=1)) as cluster:
         cluster.complete()
         cluster.do("new-1", "ask", "between-1")
-        text = "between-1 takes no questions: between-1 has no service 3"
+        text = "between-1 refused the RPC connection: between-1 has no service 3"
         cluster.all_tell("QuestionRefusedError", text, but="between-1")
         cluster.all_count_each_other()
 

@@ -108,7 +108,7 @@ async def test_seeds_may_be_addresses_and_come_out_of_a_generator(world):
 async def test_an_address_that_nobody_can_dial_is_misuse(world):
     a = await world.start("a")
     for wrong in ("10.0.0.2:0", "0.0.0.0:7946"):
-        with pytest.raises(LocalProtocolError, match="no address that can be dialled"):
+        with pytest.raises(LocalProtocolError, match="not an address that can be dialled"):
             await a.join([wrong])
 
 
@@ -232,7 +232,7 @@ async def test_a_seed_that_hangs_costs_no_patience_when_another_one_answers(worl
     slow, good = await a.join([seed_of("b"), seed_of("c")])
     assert trio.current_time() - start < OTHER_SEEDS_SECONDS + 0.1
     assert good.joined
-    assert str(slow.error) == f"{seed_of('b')}: has not answered yet, and another seed has"
+    assert str(slow.error) == f"{seed_of('b')}: did not respond in time; another seed was joined"
     assert a.statistics().streams == 0
 
 

@@ -44,7 +44,11 @@ async def test_of_many_changes_the_log_has_the_number(world, caplog, monkeypatch
         a.update_meta(b"%d" % number)
     await trio.sleep(1)
     a.update_meta(b"last")
-    assert lines(caplog) == ["a updated", "19 more changes, too many for this log", "a updated"]
+    assert lines(caplog) == [
+        "a updated",
+        "19 more membership changes were not logged",
+        "a updated",
+    ]
     assert LINES_BURST > 100
 
 

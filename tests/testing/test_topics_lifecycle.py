@@ -22,7 +22,7 @@ async def test_by_default_a_gap_is_counted_and_logged_but_not_yielded(gossip_net
             assert (await anext(messages)).json() == {"n": 1}
         assert counters(b)["topic_gap"] == counters(b)["topic_delivered"] == 1
         assert counters(a)["topic_published"] == 1
-        assert "may have missed messages of a (gone)" in caplog.text
+        assert "may have missed messages from a (gone)" in caplog.text
 
 
 @pytest.mark.long
@@ -155,7 +155,7 @@ async def test_bad_input_raises_and_leaves_nothing_behind(gossip_network):
 async def test_the_wires_of_go_raise_one_clear_error(gossip_network, wire):
     async with gossip_network.clusters("a", wire=wire) as (a,):
         for use in (lambda: a.publish("t", b""), lambda: a.subscribe("t")):
-            with pytest.raises(LocalProtocolError, match=f"{wire}'s wire has no topics"):
+            with pytest.raises(LocalProtocolError, match=f"wire='{wire}' does not support topics"):
                 use()
 
 

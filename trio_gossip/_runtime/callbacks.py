@@ -23,8 +23,8 @@ class ThreadGuard:
         """Raise RuntimeError if called from another thread."""
         if get_ident() != self._ident:
             raise RuntimeError(
-                "this cluster lives in the trio run of another thread: call it"
-                " through trio.from_thread, or use start_member, whose members serve all threads"
+                "this cluster belongs to a trio run in another thread: call it through"
+                " trio.from_thread, or use start_member, whose members work from any thread"
             )
 
 

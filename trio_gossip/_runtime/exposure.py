@@ -24,9 +24,10 @@ def warn_if_exposed(transport: Transport) -> None:
     if transport.is_protected or not is_reachable(transport.local_address):
         return
     logger.warning(
-        "listening on %s without encryption: anybody who reaches it can read, invent and remove"
-        " members. Unless a firewall keeps strangers out, give agents --keyring or --tls-packets,"
-        ' and programs open_member(keyring=...), or a TLSTransport with packets="streams"',
+        "listening on %s without encryption: anybody who can reach this port can list, forge and"
+        " remove members. Unless a firewall blocks untrusted hosts, start agents with --keyring or"
+        " --tls-packets; in programs, use open_member(keyring=...) or a TLSTransport with"
+        ' packets="streams"',
         transport.local_address,
     )
 

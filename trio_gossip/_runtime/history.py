@@ -133,10 +133,10 @@ class History:
         known = ends | {key: changes for key, changes in self._changes.items() if changes}
         found = list(known.get(name, ()) if name else (c for each in known.values() for c in each))
         if not found:
-            return f"{name}: nothing is remembered"
+            return f"{name}: no changes recorded"
         found.sort(key=lambda change: change.event.version)
         earlier = len(found) - LINES_MAX
-        lines = [f"{earlier} earlier changes are left out"] if earlier > 0 else []
+        lines = [f"{earlier} earlier changes omitted"] if earlier > 0 else []
         for at, event in found[-LINES_MAX:]:
             line = f"{ago(now - at):>12}: {change_of(event)}: {why(event)}"
             lines.append(f"{line} ({numbers_of(event, now - at)})" if verbose else line)

@@ -97,7 +97,7 @@ class StateChangesRegistry:
         """
         if len(self._open) >= CHANGES_SUBSCRIPTIONS_MAX:
             raise LocalProtocolError(
-                f"more than {CHANGES_SUBSCRIPTIONS_MAX} iterations over changes are open"
+                f"more than {CHANGES_SUBSCRIPTIONS_MAX} iterators over state changes are open"
             )
         changes = StateChanges(self, scope, prefix)
         for record in records:

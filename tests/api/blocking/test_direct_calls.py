@@ -55,7 +55,11 @@ def test_an_answered_call_needs_no_task_and_a_failed_one_raises_as_under_trio(mo
                 (AnswerError, "ValueError: no", lambda: a.ask("a", "fail")),
                 (AnswerError, "ValueError: no", lambda: a.ask_any("role=w", "fail")),
                 (LocalProtocolError, "not an alive", lambda: a.ask("b", "echo")),
-                (LocalProtocolError, "is no name", lambda: a.ask_any("role=w", "")),
+                (
+                    LocalProtocolError,
+                    "is not a valid handler name",
+                    lambda: a.ask_any("role=w", ""),
+                ),
                 (TypeError, "must be bytes", lambda: a.ask("a", "echo", "text")),
                 (TypeError, "expected a Member or its name", lambda: a.ask(1, "echo")),
                 (QuestionRefusedError, "no live member", lambda: a.ask_any("role=x", "echo")),

@@ -32,7 +32,7 @@ def at_once(question):
     ("call", "text"),
     [
         (lambda a: a.answers("x")(later), "later .* must be a plain function"),
-        (lambda a: a.answers(at_once), "at_once .* is no name of a question"),
+        (lambda a: a.answers(at_once), "at_once .* is not a valid handler name"),
         (lambda a: a.run_while_owner("x", later, None), "later .* must be a plain function"),
         (lambda a: a.within(0.01).wait_member("b"), r"Cluster\.wait_member took longer than 0\.01"),
         (lambda a: a.ping(), r"Cluster\.ping\(\) missing .* 'member'"),

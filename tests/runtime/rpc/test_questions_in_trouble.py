@@ -190,7 +190,7 @@ async def test_frames_that_make_no_sense_end_the_stream(gossip_network, members,
     while await stream.receive_some():
         pass
     assert counters(b)["asker_malformed"] == 1
-    assert "liar asked, but what it sent makes no sense" in caplog.text
+    assert "RPC connection from liar: the peer violated the protocol" in caplog.text
     for _ in range(2):  # the places are free again
         with trio.move_on_after(1):
             await a.ask("b", "hold")
@@ -235,7 +235,7 @@ async def test_answers_of_a_liar_reach_nobody(gossip_network, members, monkeypat
     monkeypatch.setattr(b._driver.rpc_server, "serve", lie)
     with trio.move_on_after(1):
         await a.ask("b", "echo", b"1")
-    with pytest.raises(PeerUnreachableError, match="makes no sense"):
+    with pytest.raises(PeerUnreachableError, match="violated the protocol"):
         await a.ask("b", "echo", b"2")
 
 
