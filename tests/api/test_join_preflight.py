@@ -97,7 +97,7 @@ async def test_a_table_that_is_too_long_to_be_told_is_an_error(gossip_network, m
     ):
         monkeypatch.setattr(exchanges, "UNSENT_MAX", 400)
         text = await refusal(long, gossip_network.address("a"))
-        assert "more to say than a peer would read" in text
+        assert "the data exceeds the size that a peer accepts" in text
         assert long.statistics().engine.counters["exchange_too_long"]
 
 
@@ -122,7 +122,7 @@ async def test_who_breaks_off_or_says_something_else_is_no_member(gossip_network
         other = gossip_network.transport("10.0.0.8")
         said = MessageOpen("", "a", 3), Refusal(0, "not today")
         n.start_soon(answer, other, map(CODEC.encode_frame, said))
-        assert "no member answers there" in await refusal(cluster, "10.0.0.8:7946")
+        assert "not responding as a cluster member" in await refusal(cluster, "10.0.0.8:7946")
         assert "refused us (unknown): not today" in await refusal(cluster, "10.0.0.8:7946")
         gone = gossip_network.transport("10.0.0.9")
         n.start_soon(answer, gone, [table(gone)])

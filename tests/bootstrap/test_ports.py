@@ -78,7 +78,7 @@ async def test_some_other_server_is_left_alone(usual, caplog, nursery):
     nursery.start_soon(trio.serve_listeners, serve, listeners)
     async with open_member("b", HERE):
         pass
-    assert "no member answers there" in caplog.text
+    assert "not responding as a cluster member" in caplog.text
 
 
 async def test_a_name_that_the_neighbour_has_is_an_error(a):

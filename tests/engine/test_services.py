@@ -190,7 +190,7 @@ def test_only_another_active_member_can_be_asked(name):
     bench.know("gone")
     bench.receive("gone", Dead(1, "gone", "gone"))
     bench.wait(bench.config.leave_linger + 0.1)
-    with pytest.raises(LocalProtocolError, match=f"'{name}' is no other alive or suspect member"):
+    with pytest.raises(LocalProtocolError, match=f"'{name}' is not an alive or suspect peer"):
         bench.ask(name=name)
     assert not bench.opened()
 
@@ -208,7 +208,7 @@ def test_a_request_has_a_largest_size():
 def test_requests_under_way_are_bounded_and_each_end_makes_room():
     bench = ServiceBench()
     asked = [bench_token(bench, token) for token in range(REQUESTS_MAX)]
-    with pytest.raises(LocalProtocolError, match="256 requests are under way"):
+    with pytest.raises(LocalProtocolError, match=r"too many requests in progress \(limit 256\)"):
         bench_token(bench, 999)
     assert bench.count("request_not_sent") == 1
     engine = bench.engine
@@ -224,7 +224,7 @@ def test_requests_under_way_are_bounded_and_each_end_makes_room():
     for number, end in enumerate(ends):
         bench.handle_outputs(end())
         bench_token(bench, 1000 + number)
-        with pytest.raises(LocalProtocolError, match="under way"):
+        with pytest.raises(LocalProtocolError, match="too many requests in progress"):
             bench_token(bench, 2000 + number)
 
 
@@ -351,7 +351,7 @@ def test_news_to_one_member_go_at_once_and_to_nobody_else():
     assert bench.messages(ServiceNews, to="a") == [ServiceNews(ECHO, b"you")]
     assert not bench.messages(ServiceNews, to="b")
     for name in ("me", "ghost"):
-        with pytest.raises(LocalProtocolError, match="no other alive or suspect member"):
+        with pytest.raises(LocalProtocolError, match="not an alive or suspect peer"):
             act(bench, lambda host, name=name: host.send(name, b"you"))
 
 
@@ -371,7 +371,9 @@ def test_news_that_fill_a_packet_are_sent_and_longer_ones_are_refused():
         lambda host: host.send("a", payload + b"!"),
         lambda host: host.tell(1, payload + b"!"),
     ):
-        with pytest.raises(LocalProtocolError, match="over the room of"):
+        with pytest.raises(
+            LocalProtocolError, match=r"an update of \d+ bytes is over the limit of"
+        ):
             act(bench, call)
 
 

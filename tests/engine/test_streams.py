@@ -169,7 +169,7 @@ def test_tokens_are_used_once_at_a_time_and_bounded():
         bench.engine.join(address_of("a"), token=1, now=bench.now)
     for token in range(2, COMMANDS_MAX + 1):
         bench.engine.join(address_of("a"), token=token, now=bench.now)
-    with pytest.raises(LocalProtocolError, match="under way"):
+    with pytest.raises(LocalProtocolError, match="too many commands in progress"):
         bench.engine.join(address_of("a"), token=COMMANDS_MAX + 1, now=bench.now)
 
 

@@ -96,7 +96,7 @@ async def test_a_plain_member_that_dials_one_that_seals_says_so_too(caplog):
     async with plain_and_sealed() as (a, b):
         with pytest.raises(JoinError) as caught:
             await soon(a.join, ["b:7946"])
-        assert "it has keys or a label, and this member has none" in str(caught.value)
+        assert "uses encryption or a label, but this member does not" in str(caught.value)
         assert a.statistics().engine.counters["frame_sealed"] == 1
         assert b.statistics().transport.streams
         assert "b:7946 encrypts its traffic" in caplog.text

@@ -336,4 +336,4 @@ async def test_a_seed_that_refuses_is_quoted(world, nursery, reason, words):
 )
 async def test_a_seed_that_sends_nonsense_was_no_seed(world, nursery, garbage):
     error = await error_of_join(world, nursery, garbage)
-    assert str(error).startswith(f"{FAR}: no member answers there")
+    assert str(error).startswith(f"{FAR}: the peer is not responding as a cluster member")

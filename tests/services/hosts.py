@@ -91,7 +91,7 @@ class Host:
 
     def _check(self, member):
         if member not in self._world.services or member == self.name:
-            raise LocalProtocolError(f"{member!r} is no other alive or suspect member")
+            raise LocalProtocolError(f"{member!r} is not an alive or suspect peer")
 
     def complete(self, token, result=None, error=None):
         assert token not in self._world.results

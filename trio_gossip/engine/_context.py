@@ -1,4 +1,9 @@
-"""What the parts of one engine share: settings, table, queue, time of the turn."""
+"""The state that all components of an engine share: configuration, table, queue and time.
+
+``Context`` also enforces the limits on replies. A turn sends a bounded number of replies, and an
+unknown source never receives more bytes than it sent, so forged packets cannot use a member for
+traffic amplification.
+"""
 
 from __future__ import annotations
 
@@ -37,42 +42,51 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Entry
 
 ANSWERS_MAX: Final = 8
-"""Answers and refutations that one packet or one slice of a table may cause; a good packet causes
-one or two. News rides along with the first alone."""
+"""Maximum number of replies and refutations that one packet, or one slice of a table, may trigger.
+A legitimate packet triggers one or two. Updates are piggybacked on the first reply only.
+"""
 
 
 LIFELINE_PAUSE: Final = 0.25
-"""Seconds between two looks at who is next, while members come and go or a lifeline is missing: so
-long a member has to be next before it is dialled."""
+"""Seconds between checks of the ring successors while membership is changing or a lifeline is
+missing. A member must be a successor for this long before a lifeline to it is opened.
+"""
 
 SOURCE_ALIASES_MAX: Final = 4096
-"""Addresses from which members speak without being reached there. Beyond it the one not heard for
-longest is forgotten: until its next answer that member is treated like a stranger."""
+"""Maximum number of remembered source addresses that differ from their member's advertised address.
+Beyond it, the least recently confirmed address is forgotten, and its packets count as coming from
+an unknown peer until the member's next ack.
+"""
 
 DIRECT_NOTIFY_MAX: Final = 32
-"""Members that hear directly that a process has ended, beside the gossip: one step for all."""
+"""Maximum number of members that are notified directly, in addition to gossip, that a process has
+ended. They all learn of it in one hop.
+"""
 
 
 class Context:
-    """Shared by the parts of an engine, owned by it; nothing outside sees it.
+    """The state that the components of one engine share. It is not visible outside the engine.
 
     Attributes:
-        now: engine time of the present turn.
-        epoch: under which this life numbers its broadcasts: its first incarnation, or the one
-            with which it outbid a former life that had come further.
-        me: this member's own row, the same object for good, also found in ``table``.
-        gossip_not_before: engine time of the next round of gossip, should there be news.
-        eager_not_before: engine time until which news waits for rounds.
-        source: where the sender of the present packet is reached, None in other turns.
-        heard_at: from where that packet came.
-        changes: records that exchanges which only push have to bring.
-        answers: reactions (answers, own announcements) that the present turn may still make.
-        has_answered: whether the present turn has answered a member, with news on board.
-        allowance: bytes that the source of the present packet may still get, if a stranger.
-        leaving: from the call of leave until a new join.
-        traits: what the wire can say.
-        voices: from where members speak that are reached elsewhere, and where that is.
-        is_twin: others said that this name is another process's, and nobody has probed us since.
+        now: Engine time of the current turn.
+        epoch: The incarnation under which this process numbers its broadcasts. It is the initial
+            incarnation, or the incarnation that superseded an earlier process of the same name.
+        me: The local member's entry in ``table``. It is always the same object.
+        gossip_not_before: Earliest engine time of the next gossip round.
+        eager_not_before: Engine time until which updates wait for gossip rounds instead of being
+            sent eagerly.
+        source: Advertised address of the current packet's sender, or None in other turns.
+        raw_source: The address from which the current packet actually came.
+        changes: The changed records that push-only exchanges have to carry.
+        answers: Number of replies and refutations that the current turn may still send.
+        has_answered: Whether the current turn has already replied to a member. Only the first reply
+            carries piggybacked updates.
+        allowance: Bytes that may still be sent to the current packet's source if it is unknown.
+        leaving: Whether this member has started to leave and has not rejoined.
+        traits: The features and limits of the wire format.
+        source_aliases: The advertised address for each source address that differs from it.
+        is_duplicate: Whether peers have reported that this name belongs to another process, and no
+            member has probed this process since.
     """
 
     __slots__ = (
@@ -145,7 +159,7 @@ class Context:
         self.raw_source = None
         self.source_aliases: LRUDict[Address, Address] = LRUDict()
         self.table = Membership() if table is None else table
-        if not self.traits.has_services:  # nor are tables compared there
+        if not self.traits.has_services:  # such protocols do not compare digests either
             self.table.tally = DigestlessTally()
         self.timers = Timers()
         self.counters = Counters()
@@ -174,35 +188,35 @@ class Context:
 
     @property
     def name(self) -> str:
-        """This member's name."""
+        """Return the local member's name."""
         return self.config.name
 
     def adopt_cluster(self, cluster: bytes, peer: str) -> None:
-        """Take the name of a cluster for ours, if we have none: else this member would lead into
-        each other what must stay apart.
+        """Adopt a peer's cluster mark if this member has none.
+
+        Otherwise, a member without a cluster name could bridge two clusters that must stay
+        separate.
         """
         if not any(cluster) or any(self.cluster):
             return
         self.cluster = cluster
         if isinstance(self.codec, NativeCodec):
             self.codec.belong(cluster)
-        self.outbox.remark(
-            "name of the cluster", f"this member belongs to the cluster of {peer} from now on"
-        )
+        self.outbox.remark("name of the cluster", f"no cluster name is set; adopted that of {peer}")
 
     @property
     def cluster_phrase(self) -> str:
-        """Our cluster, as a person calls it."""
+        """Return a phrase that names this member's cluster in messages."""
         name = self.config.cluster
         return f"the cluster {name!r}" if name else "the cluster that it met first"
 
     def log_mismatch(self, reason: str, peer: Address) -> None:
-        """Say in the log why this node and a peer will never understand each other."""
+        """Log a decoding error that is caused by a configuration mismatch with ``peer``."""
         if reason == "sealed":
             self.sealed_peer = peer
             text = (
-                f"{peer} encrypts its traffic or has a label, and this member has no keys or label"
-                " for it: give it those of the cluster (keyring= and label=, or an"
+                f"{peer} encrypts its traffic or uses a label, but this member has no keys or"
+                " label: configure those of the cluster (keyring= and label=, or an"
                 " EncryptedTransport with the same format)"
             )
             self.outbox.remark(reason, text)
@@ -211,42 +225,43 @@ class Context:
             self.outbox.remark(reason, text)
 
     def members_changed(self) -> None:
-        """Apply the number of active members to what depends on it."""
+        """Update the gossip pace and the timers after the set of active members has changed."""
         self._set_pace()
         if self.table.active > 1 and ("lifelines", 0) not in self.timers:
-            self.timers.set(("lifelines", 0), self.now + LIFELINE_PAUSE)  # others may be next now
+            # The ring successors may have changed.
+            self.timers.set(("lifelines", 0), self.now + LIFELINE_PAUSE)
         if self.queue:
-            self.wake_gossip()  # there may be somebody to tell now
+            self.wake_gossip()  # queued updates may have a recipient now
 
     def record_probe(self, *, lost: bool) -> None:
-        """A direct probe was answered in time or not: where much is lost, more is told."""
+        """Record whether a direct probe timed out. High loss raises the retransmit limit."""
         if self.losses.record(lost=lost):
             self._set_pace()
 
     def effective_evidence(self, evidence: Evidence) -> Evidence:
-        """What a finding counts for: mere silence, if the word of kernels is not taken."""
+        """Return ``evidence``, or ``SILENT`` if ``Config.kernel_evidence`` is off."""
         return evidence if self.config.kernel_evidence else Evidence.SILENT
 
     def _set_pace(self) -> None:
         self.queue.pace = pace_for(self.config, self.table.active, lossy=self.losses.is_lossy)
 
     def enqueue_broadcast(self, claim: Claim) -> None:
-        """Queue news of a member for everybody; it replaces queued older news of that member."""
+        """Queue a claim for gossip, replacing any older queued claim about the same member."""
         if self.guard.isolated and type(claim) is not Alive and not _is_leave(claim):
-            # If this member hears nobody, it reports no silence of others: the fault is its own.
+            # An isolated member spreads no accusations, because the fault is probably its own.
             self.counters.increment("gossip_withheld")
             return
         data = self.codec.encode(claim)
         if not self.outbox.fits(data):
-            self.counters.increment("message_too_large")  # another member has a larger packet limit
+            self.counters.increment("message_too_large")  # its sender has a larger packet limit
             return
         is_pushed = self.config.exchange == "push"
         if is_pushed and not self.changes.record(claim.name, self.table.active):
             self.counters.increment("changes_dropped")
         lane = self.queue.membership
         subject = claim.name if type(claim) is Alive else None
-        # A verdict does not replace the accusation that it rests on: a member that has not heard of
-        # that one would not know why.
+        # A dead claim does not replace the suspect claim that led to it. A member that missed the
+        # suspicion would otherwise not learn the reason for the failure.
         accusation = (claim.name, "accusation")
         if type(claim) is Suspect:
             lane.discard(claim.name)
@@ -257,34 +272,42 @@ class Context:
         self.wake_gossip()
 
     def skip_eager_copies(self, name: str) -> None:
-        """The member that found out how another ended tells so many others itself. If that is
-        everybody, only the later copies are left to gossip, for those that were deaf for that
-        moment.
+        """Skip the eager gossip of claims about ``name`` if all members were notified directly.
+
+        The member that detects the end of a process notifies up to ``DIRECT_NOTIFY_MAX`` others
+        itself. If that covers the cluster, gossip sends only the later copies, for members that
+        missed the notification.
         """
         if self.table.active <= DIRECT_NOTIFY_MAX + 1:
             for key in (name, (name, "accusation")):
                 self.queue.membership.cool(key, self.queue.pace.eager, self.now)
 
     def sender_name(self) -> str | None:
-        """The member from which the present packet came."""
+        """Return the name of the member that sent the current packet, if it is known."""
         return None if self.source is None else self.table.name_at(self.source)
 
     def wake_gossip(self) -> None:
-        """Have the queue served: hot news after a moment in which more may come, and the rest in
-        rounds, at once when the last one is long ago.
+        """Schedule the timers that send queued updates.
+
+        Hot updates are flushed after a short delay, so that several can share a packet. The rest go
+        out in gossip rounds. Without eager copies, a round starts immediately if the last round is
+        at least an interval ago.
         """
         timers = self.timers
         soon = self.now + self.config.eager_coalesce
         if self.queue.pace.eager and timers.deadline(("flush", 0)) > soon:
-            timers.set(("flush", 0), soon)  # one that waits for a token may find another kind now
+            # A flush that waits for one token bucket may now be able to use the other.
+            timers.set(("flush", 0), soon)
         if ("gossip", 0) not in timers:
             wait = self.queue.pace.interval if self.queue.pace.eager else 0.0
             timers.set(("gossip", 0), max(self.now + wait, self.gossip_not_before))
 
     def advertised_address(self, source: Address) -> Address:
-        """Where the member is reached whose packets come from ``source``: a host with several
-        addresses, or behind a translation, may speak from another one. Everything else knows
-        members by the address that they tell.
+        """Return the advertised address of the member that sends from ``source``.
+
+        A multihomed host, or a host behind NAT, may send from an address that it does not
+        advertise. The rest of the engine identifies members by their advertised addresses. Return
+        ``source`` itself if it is not a known alias.
         """
         home = self.source_aliases.get(source) if self.source_aliases else None
         if home is None or self.table.knows_address(source) or not self.table.knows_address(home):
@@ -292,8 +315,10 @@ class Context:
         return home
 
     def learn_source(self, source: Address, asked: Address) -> Address:
-        """An answer has come to a question that only the member at ``asked`` was given. So that is
-        who speaks from ``source``: a stranger would have to guess the number.
+        """Record ``source`` as an alias of ``asked``, and return the sender's advertised address.
+
+        Call this for an ack whose sequence number was sent only to the member at ``asked``. Any
+        other sender would have had to guess the number.
         """
         table = self.table
         if asked == source or table.knows_address(source) or not table.knows_address(asked):
@@ -302,7 +327,7 @@ class Context:
         return asked
 
     def sends_from(self, member: Member, host: str) -> bool:
-        """True when a member is reached at this host, or has answered from it."""
+        """Return whether ``member`` advertises ``host`` or has sent an ack from it."""
         if member.address.host == host:
             return True
         return any(
@@ -311,7 +336,7 @@ class Context:
         )
 
     def sole_member_at(self, host: str) -> str:
-        """The name of the one other active member at a host; empty if there are none or more."""
+        """Return the name of the only other active member on ``host``, or "" if not exactly one."""
         here = [
             entry.member.name
             for entry in self.table
@@ -320,11 +345,11 @@ class Context:
         return here[0] if len(here) == 1 else ""
 
     def is_remote(self, where: Address) -> bool:
-        """Whether another host is there: on our own, no firewall is between."""
+        """Return whether ``where`` is on another host, so that a firewall may be in between."""
         return where.host != self.me.member.address.host
 
     def is_peer(self, name: str, source: Address) -> bool:
-        """True when ``source`` is where another active member of this name lives, and we stay."""
+        """Return whether ``name`` is another active member at ``source``; False while leaving."""
         entry = self.table.get(name)
         return (
             entry is not None
@@ -341,16 +366,15 @@ class Context:
         message: Message,
         also: Sequence[Message] = (),
     ) -> None:
-        """Send one message back to where the present packet came from, and to a known member what
-        is to go along.
+        """Send ``message`` to the current packet's source, with ``also`` if it is a known member.
 
-        All answers to one packet together have no more bytes than came, unless a known member
-        lives there: a forged source must not turn us into an amplifier.
+        For an unknown source, all replies together are no larger than the received packet. This
+        keeps a forged source address from turning this member into a traffic amplifier.
         """
         if not self.spend_answer():
             return
         if self.table.knows_address(source):
-            # News ride along once: a packet of a hundred pings is no way to fetch a megabyte.
+            # Piggyback only once, so that a packet of a hundred pings cannot elicit a megabyte.
             first, self.has_answered = not self.has_answered, True
             if also:
                 self.outbox.packets(source, peer_name, [message, *also])
@@ -360,7 +384,7 @@ class Context:
             self.outbox.packet(source, peer_name, message, piggyback=False)
 
     def spend_answer(self) -> bool:
-        """Count one reaction to the present turn's input; False when there were enough."""
+        """Charge one reply to the current turn's budget, and return whether it is allowed."""
         if not self.answers:
             self.counters.increment("answer_withheld")
             return False
@@ -368,7 +392,9 @@ class Context:
         return True
 
     def spend_allowance(self, message: Message) -> bool:
-        """Take the size of a packet with ``message`` from what a stranger may still get."""
+        """Charge a packet with ``message`` to an unknown source's budget; return whether it
+        fits.
+        """
         size = len(self.codec.pack([self.codec.encode(message)]))
         if size > self.allowance:
             self.counters.increment("answer_withheld")
@@ -377,17 +403,20 @@ class Context:
         return True
 
     def own_claim(self) -> Alive:
-        """The alive message that this member says of itself."""
+        """Return the alive message that describes the local member."""
         return claim_of(self.me.member)
 
     def peers(
         self, count: int, *, besides: Member | None = None, after: Collection[str] = ()
     ) -> list[Entry]:
-        """Random alive members, without this one, ``besides`` and aliases of their addresses.
+        """Return up to ``count`` random alive members with distinct addresses.
 
-        Two names at one address are one helper, not two, and an alias of the target ``besides`` is
-        none, nor is one whose datagrams do not get here: nobody would hear what it finds.
-        Those named in ``after``, and their aliases, only come where there are no others.
+        The local member, ``besides`` and other names at their addresses are excluded. Two names at
+        one address would be a single intermediary, and an alias of the probe target ``besides``
+        would be the target itself. If ``besides`` is given, members that datagrams do not reach are
+        excluded too, because their findings would never arrive.
+
+        Members named in ``after``, and their aliases, are returned only if there are no others.
         """
         mine = self.me.member.address
         theirs = None if besides is None else besides.address

@@ -1,4 +1,9 @@
-"""Tells what is queued: news at once and paced, the rest in rounds, while there is any."""
+"""Gossip dissemination: sends the broadcast queue in dedicated packets.
+
+Like memberlist, the engine gossips in rounds to random members, in addition to SWIM's piggybacking.
+Unlike memberlist, it sends the first copies of an update eagerly, under a rate limit, and sends
+later copies to its ring successors so that no member is missed.
+"""
 
 from __future__ import annotations
 
@@ -17,36 +22,45 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Entry
 
 FULL_SHARE: Final = 0.9
-"""A packet with this share of its bytes used is full. It may go out more often than others: the
-same news in fewer bytes, so that storms spread fast without more packets."""
+"""Fraction of the packet limit at which a packet counts as full. Full packets have an additional
+rate budget: they carry updates with less overhead, so a burst of updates spreads quickly without
+many small packets.
+"""
 
 TARGETS_MAX: Final = 32
-"""Different members to which one burst goes; then it begins with the first again."""
+"""Maximum number of distinct members that are picked at a time for an eager burst. A longer burst
+picks again.
+"""
 
 BATCH_PACKETS: Final = 8
-"""Packets of a backlog of service news that go to one member in a row; the rest goes to the next
-one. The receiver handles a batch in one wake-up, and passes it on as a batch."""
+"""Maximum number of consecutive packets from a backlog of service updates that go to one member.
+The rest go to the next member. The receiver handles a batch in one wake-up and forwards it as a
+batch.
+"""
 
 LAG_THRESHOLD: Final = 0.05
-"""A turn so many seconds after the deadline that was next means that this process has more to do
-than it can. A backlog of packets shows here too: the first rumour of it sets a deadline."""
+"""Lateness of a turn, in seconds, above which this process counts as overloaded. A backlog of
+packets also shows as lateness, because its first update sets a deadline.
+"""
 
 LAG_SECONDS: Final = 1.0
-"""After this process was late, news waits so long for rounds: a member with no time for pings and
-acks must not forward more than it has to."""
+"""Seconds for which eager gossip pauses after a late turn, leaving updates to the rounds. A member
+that has no time for pings and acks should forward no more than necessary.
+"""
 
 
 class Gossiper:
-    """Serves the broadcast queue. With nothing to tell there is no timer and no wake-up.
+    """The sender of queued updates. An empty queue needs no timer and causes no wake-up.
 
-    Rumours spread by hops, so that what counts is how soon each member passes on what it has just
-    heard: hot news goes out a moment after it came, as long as two token buckets allow it, one for
-    packets of any size and one for full ones. Half of the transmissions stay for the rounds, one by
-    one: a burst to members that are deaf for that moment would be lost as a whole.
+    Updates spread hop by hop, so latency depends on how soon each member forwards what it receives.
+    Hot updates are therefore sent almost immediately, limited by two token buckets: one for packets
+    of any size and one for full packets. At least half of the transmissions are left to the rounds,
+    because a whole burst could be lost if its recipients are briefly unreachable.
 
     Args:
-        node: what all parts share.
-        carry: takes a packet for a member that lacks datagrams; False if it is to be sent as well.
+        context: The engine's shared state.
+        carry: Sends a packet over a stream to a member that datagrams may not reach. It returns
+            False if the packet should also be sent as a datagram.
     """
 
     def __init__(self, context: Context, *, carry: Callable[[Member, bytes], bool]) -> None:
@@ -57,18 +71,18 @@ class Gossiper:
         self._full = TokenBucket(config.eager_full_rate, config.eager_full_burst)
 
     def lag(self) -> None:
-        """The present turn came too late: no hot packets for a while."""
+        """Pause eager gossip because the current turn is late."""
         context = self._context
         if context.now >= context.eager_not_before:
             context.counters.increment("eager_paused")
         context.eager_not_before = context.now + LAG_SECONDS
 
     def flush(self) -> None:
-        """Timer: tell what is hot, as far as the tokens go."""
+        """Send hot updates until none remain or the token buckets are empty."""
         context = self._context
         queue = context.queue
         if context.now < context.eager_not_before:
-            return  # the rounds take it
+            return  # the gossip rounds will send them
         targets: list[Entry] = []
         missed = 0
         while queue.hot_size:
@@ -82,10 +96,11 @@ class Gossiper:
             if not targets:
                 targets = context.table.pick(TARGETS_MAX, self._wanted, context.rng)
                 if queue.is_fresh:
-                    # The first to hear it is the next one. Amid other news that one would get all.
+                    # Send to the ring successor first, but only fresh updates: in a steady flow,
+                    # the successor would otherwise get every packet.
                     targets = _with_last(targets, context.successors(context.now, self._wanted, 1))
             if missed >= len(targets):
-                return  # nobody is there for whom it is news
+                return  # every target already has these updates
             target = targets.pop().member
             tokens = self._any.available(context.now) + self._full.available(context.now)
             packets = self._send_updates(target, queue.pace, max(1, tokens))
@@ -95,7 +110,7 @@ class Gossiper:
             missed = 0 if packets else missed + 1
 
     def tick(self) -> None:
-        """Timer: one round. Each target gets its own packets, filled from the queue anew."""
+        """Run one gossip round. Each target gets its own packets, freshly filled from the queue."""
         context = self._context
         queue = context.queue
         context.gossip_not_before = context.now + queue.pace.interval
@@ -109,17 +124,17 @@ class Gossiper:
             if entry not in receivers:
                 left = queue.pace.packets - len(receivers)
                 receivers += [entry] * self._send_updates(entry.member, queue.pace, left)
-        # Of two members, neither tells the other what that one said itself: such news waits
-        # for a third, without waking us up.
+        # In a cluster of two, an update that came from the other member has no recipient. It waits
+        # for a third member without causing wake-ups.
         is_for_others = receivers or context.table.active > 2
         again = queue.next_due(-math.inf if is_for_others else context.now)
         if targets and again < math.inf:
             context.timers.set(("gossip", 0), max(context.gossip_not_before, again))
 
     def _backlog(self, pace: Pace) -> tuple[int, int]:
-        """Return how often the next news was sent, and how many packets its batch may have.
+        """Return the next service update's transmission count, and the packet limit of its batch.
 
-        A batch has one packet unless service news fills several and nothing else is queued.
+        A batch has one packet, unless service updates fill several and nothing else is queued.
         """
         context = self._context
         if not pace.eager or not context.queue.has_only_service_updates:
@@ -128,13 +143,13 @@ class Gossiper:
         return sent, max(1, min(BATCH_PACKETS, int(size / context.packet_limit + 1 - FULL_SHARE)))
 
     def _send_updates(self, member: Member, pace: Pace, most: int) -> int:
-        """Send queued news to a member in up to ``most`` packets, and return how many were sent."""
+        """Send queued updates to a member in up to ``most`` packets; return the number sent."""
         context = self._context
         sent, batch = self._backlog(pace)
         batch = min(batch, most)
         for count in range(batch):
             if count == 1:
-                # A message leaves its level when it is sent, so the member gets none of them twice.
+                # A message leaves its level when it is sent, so the member gets no message twice.
                 pace = pace.at_level(sent)
             packet = context.outbox.gossip_packet(member.name, pace)
             if packet is None:
@@ -144,9 +159,10 @@ class Gossiper:
         return batch
 
     def _send_to_successors(self) -> list[Entry]:
-        """Tell what is no longer hot to the members after this one, and return the receiver of
-        each packet. A message goes to the second of them once it is due, then to the third and so
-        on, so that it comes to every member from each of those before.
+        """Send the later transmissions to the ring successors, and return each packet's recipient.
+
+        A message that is no longer hot goes to the second successor when it is due, then to the
+        third, and so on. Every member thus receives it from each of its nearest predecessors.
         """
         context = self._context
         pace = context.queue.pace
@@ -156,7 +172,7 @@ class Gossiper:
             if len(receivers) == pace.packets or context.queue.next_due() > context.now:
                 break
             entry = after[(turn + 1) % len(after)]
-            # Where they are few, it is the turn of each of them again and again.
+            # With fewer successors than transmissions, the successors take turns.
             levels = range(pace.eager + turn, pace.copies, len(after))
             receivers += [entry] * self._send_updates(
                 entry.member, pace.only(levels), pace.packets - len(receivers)
@@ -164,7 +180,7 @@ class Gossiper:
         return receivers
 
     def _wanted(self, entry: Entry) -> bool:
-        """Alive and suspect members, and failed ones for a while: they may refute."""
+        """Return whether to gossip to a member: it is active, or failed recently and may refute."""
         context = self._context
         member = entry.member
         if entry is context.me:
@@ -178,5 +194,5 @@ class Gossiper:
 
 
 def _with_last(targets: list[Entry], nearest: list[Entry]) -> list[Entry]:
-    """The same with the nearest successor as the last, and nobody twice."""
+    """Return ``targets`` with the nearest successor moved or added to the end."""
     return [entry for entry in targets if entry not in nearest] + nearest

@@ -1,4 +1,8 @@
-"""This member's own life: it appears, changes its metadata, leaves and comes back."""
+"""The local member's lifecycle: starting, changing metadata or address, leaving and rejoining.
+
+Every change of metadata or address, and every return after a leave, raises the incarnation, so that
+the new claim supersedes all earlier claims.
+"""
 
 from __future__ import annotations
 
@@ -21,21 +25,25 @@ if TYPE_CHECKING:
     from trio_gossip.engine.outputs import Token
 
 VOUCHER_BYTES: Final = 64
-"""Room kept in this member's announcement for the name of a member that vouches for a move."""
+"""Bytes reserved in this member's alive message for the name of a member that vouches for an
+address change.
+"""
 
 INTRODUCTIONS_MAX: Final = 32
-"""Members that a newcomer tells of itself directly; in larger clusters gossip reaches more."""
+"""Maximum number of members to which a joining member announces itself directly. In larger
+clusters, gossip reaches the rest.
+"""
 
 
 class Lifecycle:
-    """Changes of this member that it makes itself."""
+    """The changes that the local member makes to its own entry."""
 
     def __init__(self, context: Context, components: Components) -> None:
         self._context = context
         self._components = components
         components.timers["farewell"] = self._leave
         self._farewells: list[Token] = []
-        """Commands to leave that wait for what has to be said before."""
+        """Leave commands that wait for the services to send their final updates."""
         me = context.me.member
         if not self._fits(me):
             raise ConfigError(
@@ -47,7 +55,7 @@ class Lifecycle:
             raise ConfigError(f"packets of {context.packet_limit} bytes cannot hold a ping")
 
     def start(self, *, known: bool = False) -> None:
-        """Appear for the first time, or as a member that everybody knows already."""
+        """Start participating, and announce this member unless it is already ``known``."""
         context = self._context
         context.table.touch(context.me, now=context.now)
         if not known:
@@ -55,10 +63,10 @@ class Lifecycle:
         self._appear()
 
     def introduce(self) -> None:
-        """After a join: tell members ourselves, beside the gossip that has begun.
+        """Announce this member directly to other members after a join, in addition to gossip.
 
-        The transmit limit lets one piece of news in twenty miss somebody in a cluster of eight,
-        and a member that is thought dead must not stay so until the next push/pull.
+        With the retransmit limit alone, one update in twenty misses some member in a cluster of
+        eight. A member that is believed dead should not stay so until the next push/pull.
         """
         context = self._context
         if context.leaving:
@@ -68,12 +76,12 @@ class Lifecycle:
             context.outbox.packet(member.address, member.name, context.own_claim())
 
     def check_present(self) -> None:
-        """Raise LocalProtocolError when this member has left."""
+        """Raise ``LocalProtocolError`` if this member has left."""
         if self._context.leaving:
             raise LocalProtocolError("this member has left; join again first")
 
     def check_meta(self, meta: bytes) -> None:
-        """Raise LocalProtocolError when ``meta`` cannot be announced."""
+        """Raise ``LocalProtocolError`` if ``meta`` cannot be announced."""
         self.check_present()
         if len(meta) > META_BYTES_MAX:
             raise LocalProtocolError(
@@ -83,11 +91,11 @@ class Lifecycle:
             raise LocalProtocolError("name and meta together do not fit a packet")
 
     def update_meta(self, meta: bytes) -> None:
-        """Announce other metadata; ``check_meta`` has been asked."""
+        """Announce new metadata, which must have passed :meth:`check_meta`."""
         self._announce(self._context.me.member, self._with_meta(meta))
 
     def move(self, address: Address) -> None:
-        """Announce another address; a leaving member has none to announce."""
+        """Announce a new address, unless it is unchanged or this member is leaving."""
         context = self._context
         before = context.me.member
         if context.leaving or address == before.address:
@@ -105,7 +113,7 @@ class Lifecycle:
         )
 
     def leave(self, token: Token) -> None:
-        """Stop taking part and say goodbye, once services have said what has to come before."""
+        """Stop participating and announce the leave, after the services' final updates."""
         context = self._context
         wait = 0.0 if context.leaving else self._components.requests.farewell()
         if wait:
@@ -130,7 +138,7 @@ class Lifecycle:
             self._announce_change(MemberLeft, Reason.GOODBYE)
 
     def come_back(self) -> None:
-        """After a leave: be a member again, above the incarnation at which we left."""
+        """Cancel pending leaves and, if this member has left, return with a higher incarnation."""
         context = self._context
         for token in self._farewells:
             context.timers.cancel(("farewell", token))
@@ -166,7 +174,9 @@ class Lifecycle:
         return attrs.evolve(me, incarnation=me.incarnation + 1, meta=meta)
 
     def _fits(self, me: Member) -> bool:
-        """True when every member can pass on what we say of ourselves."""
+        """Return whether this member's alive message fits in a packet even with a voucher's
+        name.
+        """
         claim = claim_of(me)
         claim.vouched_by = "x" * VOUCHER_BYTES
         return self._context.outbox.fits(self._context.codec.encode(claim))

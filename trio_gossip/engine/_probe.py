@@ -1,8 +1,12 @@
-"""Is a member there? It is asked by packets, through helpers and by stream, until it answers or the
-time is over.
+"""Probes: checks whether a member responds, by direct ping, indirect ping or stream ping.
 
-:class:`Probe` has the ways and keeps all that is under way. Its subclasses say when which way is
-taken, and what an answer or a silence means.
+Direct and indirect pings are SWIM's ping and ping-req, nacks come from Lifeguard, and the stream
+ping follows memberlist's TCP fallback. Unlike memberlist, each intermediary gets a sequence number
+of its own, and the numbers are random.
+
+:class:`Probe` implements the three paths and tracks what is outstanding on each. Its subclasses
+decide when to use which path, and what an ack or a timeout means. :class:`ProbeTable` routes acks,
+nacks and timers to the probe that waits for them.
 """
 
 from __future__ import annotations
@@ -29,25 +33,29 @@ if TYPE_CHECKING:
     from trio_gossip.engine.outputs import ExchangeId, Token
 
 QUESTIONS_MAX: Final = 4096
-"""Pings, relays and goodbyes that may wait for an answer at once. A further one is not asked: a
-probe or relay does not happen, and ``ping`` raises ``PeerUnreachableError``."""
+"""Maximum number of pings, relayed pings and leave messages that await an ack. Beyond it, a probe
+or relay is skipped, and ``ping`` raises ``PeerUnreachableError``.
+"""
 
 RESERVED: Final = 1024
-"""Places among them that the search for thousands of missing members leaves to others."""
+"""Number of those slots that the search for missing members, of which there may be thousands,
+leaves free for other probes.
+"""
 
 FINISHED_MAX: Final = 256
-"""Ended questions to helpers that are remembered: what they still say counts as late and not
-as forged; the one that ended first is forgotten."""
+"""Maximum number of finished indirect pings that are remembered, so that their nacks count as late
+rather than forged. Beyond it, the oldest is forgotten.
+"""
 
 LOOK_FOR_SECONDS: Final = 1.5
-"""Seconds that a member has to answer which the application looks for."""
+"""Seconds that ``Engine.look_for`` waits for a member to respond."""
 
 LOOK_FOR_PINGS: Final = 3
-"""Pings that it gets in them, beside a stream."""
+"""Number of pings that ``Engine.look_for`` sends in that time, in addition to a stream ping."""
 
 
 class Way(Enum):
-    """How an answer has come."""
+    """The path by which an ack arrived."""
 
     DIRECT = auto()
     HELPER = auto()
@@ -55,20 +63,20 @@ class Way(Enum):
 
 
 class Probe(ABC):
-    """The question whether one member is at one address. After :meth:`end` nothing is called.
+    """A check whether one member responds at one address. No callback runs after :meth:`end`.
 
     Attributes:
-        began: engine time at which this was made.
-        sequence: the number in our pings, while they have no answer.
-        helpers: by the number that each was given. A helper is known by it, wherever its packets
-            come from.
-        nacks: what the helpers found that did not reach the member, by their names.
-        stream: the exchange of the stream ping that is under way.
-        dials: how many streams were tried.
+        began: Engine time at which the probe was created.
+        sequence: Sequence number of the direct pings, until they are acked.
+        helpers: The intermediaries, by the sequence number that each was given. That number
+            identifies an intermediary, whichever address its packets come from.
+        nacks: The evidence from intermediaries that did not reach the member, by their names.
+        stream: The exchange of the stream ping in progress.
+        dials: Number of stream pings started.
     """
 
     compares: ClassVar[bool] = False
-    """Whether the pings bring a summary of what we know, and so get one back."""
+    """Flag for probes whose pings carry an anti-entropy summary, and so get one back."""
 
     def __init__(self, probes: ProbeTable, name: str, address: Address, reserved: int = 0) -> None:
         self._probes = probes
@@ -84,20 +92,22 @@ class Probe(ABC):
         self.stream: ExchangeId | None = None
         self.dials = 0
 
-    # -- the ways -----------------------------------------------------------------------
+    # -- sending pings ------------------------------------------------------------------
 
     def number(self) -> int | None:
-        """The number that an answer has to bear; None when too many questions are open."""
+        """Return the direct pings' sequence number, allocated on first use; None if none is
+        free.
+        """
         if self.sequence is None:
             self.sequence = self._probes.draw(self, self._reserved)
         return self.sequence
 
     def ping(self, held: Claim | None = None, *, piggyback: bool = False) -> None:
-        """Ask by a packet, with what is ``held`` against the member or else with queued news.
+        """Send a direct ping, with the accusation ``held`` or, if ``piggyback``, queued updates.
 
-        A suspicion goes behind the ping, by which the packet is read before others. A verdict goes
-        first: its receiver may take us for a stranger, which gets no more bytes than it sent, and
-        the refutation matters more than the ack.
+        A suspect claim follows the ping, because a packet that starts with a ping is handled first.
+        A dead claim precedes the ping: its receiver may not know this member and then replies with
+        no more bytes than it received, and the refutation matters more than the ack.
         """
         context, sequence = self._context, self.number()
         if sequence is None:
@@ -113,7 +123,10 @@ class Probe(ABC):
     def ping_indirect(
         self, helpers: Iterable[Entry], seconds: float, *, piggyback: bool
     ) -> list[str]:
-        """Have others ask, and say within ``seconds`` what they found. Returns their names."""
+        """Ask ``helpers`` to ping the member and report within ``seconds`` (SWIM's ping-req).
+
+        Return the names of the intermediaries that were asked.
+        """
         context = self._context
         budget = min(max(int(1000 * seconds), 0), BUDGET_MS_MAX)
         asked: list[str] = []
@@ -128,19 +141,19 @@ class Probe(ABC):
         return asked
 
     def dial(self, member: Member, patience: float) -> None:
-        """Ask by stream, unless one is under way or the settings forbid it."""
+        """Start a stream ping, unless one is in progress or the configuration forbids it."""
         streams = self._probes.streams
         if self.stream is None and streams.may_ping(member):
             self.dials += 1
             self.stream = streams.ping(member, patience, self._dialled)
 
     def wait(self, until: float) -> None:
-        """Have :meth:`step` called then, instead of at the time that was set before."""
+        """Schedule :meth:`step` for the engine time ``until``, replacing any earlier schedule."""
         self._probes.waiting[self.id] = self
         self._context.timers.set(("probe_step", self.id), max(until, self._context.now))
 
     def end(self) -> None:
-        """Nobody wants to know any more."""
+        """End the probe, releasing its sequence numbers, timer and stream."""
         probes = self._probes
         probes.release(self.sequence)
         for sequence in self.helpers:
@@ -153,11 +166,11 @@ class Probe(ABC):
 
     @property
     def is_stalled(self) -> bool:
-        """Whether the member's host has taken our stream, and the process has not answered."""
+        """Return whether the host has accepted the stream ping but the process has not acked."""
         return self.stream is not None and self._probes.streams.is_connected(self.stream)
 
     def tried(self) -> tuple[str, ...]:
-        """The ways that were taken, as events name them."""
+        """Return the paths that were tried, under the names that events use."""
         relayed = ("relayed",) if self.helpers else ()
         return ("direct", *relayed, *(("stream",) if self.dials else ()))
 
@@ -168,36 +181,36 @@ class Probe(ABC):
         else:
             self.stream_failed(found)
 
-    # -- what comes of it ---------------------------------------------------------------
+    # -- callbacks for subclasses -------------------------------------------------------
 
     @abstractmethod
     def answered(self, way: Way) -> None:
-        """The member is there."""
+        """Handle an ack, which shows that the member is alive."""
 
     def helper_answered(self, helper: str, ack: Ack) -> None:
-        """A helper has reached the member."""
+        """Handle an ack relayed by an intermediary."""
         self.answered(Way.HELPER)
 
     def helper_failed(self, helper: str) -> None:
-        """A helper has not reached the member; ``nacks`` has what it found."""
+        """Handle an intermediary's nack. Its evidence is already in ``nacks``."""
 
     def stream_failed(self, found: Evidence) -> None:
-        """The stream brought no answer."""
+        """Handle a stream ping that ended without an ack."""
 
     def port_closed(self) -> None:
-        """While this waits, the member's host says that nobody takes packets there (ICMP)."""
+        """Handle an ICMP port-unreachable error for the member's address while the probe waits."""
 
     def step(self) -> None:
-        """The time of :meth:`wait` has come."""
+        """Handle the timer set by :meth:`wait`."""
 
 
 class SimpleProbe(Probe):
-    """The plain question: pings in even steps, until ``done`` hears whether one was answered."""
+    """A probe that sends evenly spaced pings, and tells a callback whether any was acked."""
 
     def start(
         self, done: Callable[[bool], None], seconds: float, pings: int, held: Claim | None = None
     ) -> None:
-        """Send the first ping."""
+        """Send the first of ``pings`` pings that are spread over ``seconds``."""
         self._done = done
         self._pause = seconds / pings
         self._pings = pings
@@ -219,31 +232,33 @@ class SimpleProbe(Probe):
 
 
 class ProbeTable:
-    """Leads each answer and each timer to the asking that waits for it.
+    """The outstanding probes, indexed by sequence number and by timer.
 
-    The numbers are random, 32 bits: nobody can forge the answer to a question that it has not seen.
-    memberlist counts them up from 1.
+    Sequence numbers are 32 random bits, so an attacker who has not seen a ping cannot forge its
+    ack. In memberlist, they count up from 1.
     """
 
     summary: Callable[[], bytes]
-    """What we know, in short. Repair is made later, as it asks members itself."""
+    """Function that returns the anti-entropy summary. It is assigned after construction, because
+    the anti-entropy component is built later.
+    """
 
     def __init__(self, context: Context, streams: Streams) -> None:
         self.context = context
         self.streams = streams
         self.last_id = 0
-        """How many askings there have been."""
+        """The id of the most recently created probe."""
         self.waiting: dict[int, Probe] = {}
-        """Those that have a timer, by their ids."""
+        """The probes that have a timer, by id."""
         self._numbers: dict[int, Probe] = {}
         self._finished: LRUDict[int, None] = LRUDict()
 
     def __len__(self) -> int:
-        """How many numbers wait for an answer."""
+        """Return the number of sequence numbers that await an ack."""
         return len(self._numbers)
 
     def time(self, member: Member, token: Token) -> None:
-        """Ping a member once for the application; completes with seconds or with an error."""
+        """Ping a member once for the application; complete with the round-trip time or an error."""
         context, probe = self.context, SimpleProbe(self, member.name, member.address)
 
         def done(has_answered: bool) -> None:
@@ -255,19 +270,19 @@ class ProbeTable:
 
         if probe.number() is None:
             context.outbox.complete(
-                token, error=PeerUnreachableError("too many questions are open")
+                token, error=PeerUnreachableError("too many pings are awaiting an ack")
             )
         else:
             probe.start(done, context.config.probe_timeout, 1)
 
     def look_for(self, member: Member, token: Token) -> None:
-        """Ask for a member that need not be in the table; completes with whether it answered."""
+        """Probe a member that need not be in the table; complete with whether it responded."""
         context, probe = self.context, SimpleProbe(self, member.name, member.address)
         probe.dial(member, LOOK_FOR_SECONDS)
         probe.start(partial(context.outbox.complete, token), LOOK_FOR_SECONDS, LOOK_FOR_PINGS)
 
     def draw(self, probe: Probe, reserved: int = 0) -> int | None:
-        """A new number; None when no more than ``reserved`` places are left."""
+        """Allocate a sequence number, or return None if at most ``reserved`` slots are free."""
         context = self.context
         if len(self._numbers) >= QUESTIONS_MAX - reserved:
             context.counters.increment("questions_full")
@@ -279,7 +294,7 @@ class ProbeTable:
         return sequence
 
     def release(self, sequence: int | None) -> None:
-        """No answer with this number is wanted any more."""
+        """Stop waiting for an ack with this sequence number."""
         probe = None if sequence is None else self._numbers.pop(sequence, None)
         if sequence is None or probe is None:
             return
@@ -289,8 +304,10 @@ class ProbeTable:
             self._finished.put(sequence, None, FINISHED_MAX)
 
     def on_ack(self, ack: Ack, source: Address) -> tuple[Address, bool] | None:
-        """An ack arrived. Returns where its sender is reached and whether that member had our
-        summary; None if nobody waits for it.
+        """Route an ack to its probe.
+
+        Return the sender's advertised address and whether the sender has received this member's
+        summary, or None if no probe waits for the ack.
         """
         context = self.context
         probe = self._numbers.get(ack.sequence)
@@ -303,14 +320,16 @@ class ProbeTable:
             source = context.learn_source(source, helper.address)
             probe.helper_answered(helper.name, ack)
             return source, False
-        if probe.compares:  # other pings go where members may not be, to find that out
+        if probe.compares:  # other probes test addresses at which the member may not be
             source = context.learn_source(source, probe.address)
         probe.answered(Way.DIRECT)
         return source, probe.compares and source == probe.address
 
     def on_nack(self, nack: Nack) -> None:
-        """A nack arrived. Most askings end before all helpers have spoken, with the first answer
-        or with as many findings as are needed: the nacks after that are late.
+        """Route a nack to its probe.
+
+        Most probes end at the first ack, or once they have enough evidence, before all
+        intermediaries have replied. Nacks that arrive after that are counted as late.
         """
         context = self.context
         probe = self._numbers.get(nack.sequence)
@@ -324,11 +343,11 @@ class ProbeTable:
             probe.helper_failed(helper.name)
 
     def port_closed(self, address: Address) -> None:
-        """A host says that nobody takes packets at this address (ICMP)."""
+        """Pass an ICMP port-unreachable error to the probes that are waiting on ``address``."""
         for probe in [each for each in self.waiting.values() if each.address == address]:
-            if probe.id in self.waiting:  # the one before may have ended it
+            if probe.id in self.waiting:  # an earlier callback may have ended this probe
                 probe.port_closed()
 
     def step(self, which: int) -> None:
-        """Timer: an asking has waited as long as it wanted to."""
+        """Handle the timer of the probe with the id ``which``."""
         self.waiting.pop(which).step()

@@ -156,7 +156,9 @@ def test_an_engine_takes_the_row_that_its_table_has_for_it_already():
 def test_a_table_with_another_claim_of_the_engines_name_is_refused(mine):
     table = Membership()
     table.insert(mine, now=0.0, rng=random.Random(1))
-    with pytest.raises(LocalProtocolError, match=r"the table has Member.* where this member is"):
+    with pytest.raises(
+        LocalProtocolError, match=r"the table has Member.*, but the local member is"
+    ):
         engine_on(table)
     assert [entry.member for entry in table] == [mine]
 

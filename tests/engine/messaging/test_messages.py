@@ -207,7 +207,7 @@ def test_metadata_that_does_not_fit_a_packet_beside_the_name_is_misuse():
 
 def test_misuse_of_the_engine_raises_before_anything_changes():
     bench = Bench()
-    with pytest.raises(LocalProtocolError, match="started already"):
+    with pytest.raises(LocalProtocolError, match="has already been started"):
         bench.engine.start(now=bench.now)
     with pytest.raises(LocalProtocolError, match="backwards"):
         bench.engine.handle_timeout(now=bench.now - 1.0)
@@ -216,7 +216,7 @@ def test_misuse_of_the_engine_raises_before_anything_changes():
     from trio_gossip.engine import Engine
 
     engine = Engine(Config.lan(name="x"), address_of("x"), rng=random.Random(1), packet_limit=1400)
-    with pytest.raises(LocalProtocolError, match="not started"):
+    with pytest.raises(LocalProtocolError, match="has not been started"):
         engine.handle_timeout(now=1.0)
     assert engine.version == 0
 

@@ -1,7 +1,8 @@
-"""How often a piece of news is told, how soon again, and how many packets that may take.
+"""Gossip pacing, and the formulas that scale the protocol with the cluster size.
 
-The formulas are memberlist's, as its code has them (its comments differ). N is the number of alive
-and suspect members, this one included: dead records do not inflate it.
+The formulas follow memberlist's code, which differs from its comments. N is the number of alive and
+suspect members, including the local member, so dead entries do not inflate it. The split into eager
+and spaced transmissions is this project's addition.
 """
 
 from __future__ import annotations
@@ -17,54 +18,62 @@ if TYPE_CHECKING:
 
 
 def retransmit_limit(mult: int, n: int) -> int:
-    """How often each message is sent by each member: ``mult * ceil(log10(N + 1))``."""
+    """Return how often each member sends each message: ``mult * ceil(log10(N + 1))``."""
     return mult * math.ceil(math.log10(n + 1))
 
 
 def suspicion_minimum(mult: int, n: int, interval: float) -> float:
-    """Seconds of a confirmed suspicion: ``mult * max(1, log10 N) * interval``.
+    """Return the timeout of a fully confirmed suspicion: ``mult * max(1, log10 N) * interval``.
 
-    The scale is cut to three decimals, as memberlist does.
+    The scale factor is truncated to three decimals, as in memberlist.
     """
     scale = math.trunc(1000 * max(1.0, math.log10(max(1.0, n))))
     return mult * scale * interval / 1000
 
 
 def confirmations_wanted(mult: int, n: int) -> int:
-    """Accusers beside the first that end the wait; 0 where too few members could confirm."""
+    """Return the number of confirmations that reduce a suspicion's timeout to its minimum.
+
+    The first accuser does not count. Return 0 if the cluster has too few members to confirm.
+    """
     wanted = mult - 2
     return wanted if wanted > 0 and n - 2 >= wanted else 0
 
 
 def push_pull_scale(n: int) -> int:
-    """By how much the push/pull interval grows: 1 up to 32 members, 2 up to 64, 3 up to 128."""
+    """Return the push/pull interval's multiplier: 1 up to 32 members, 2 up to 64, 3 up to 128."""
     if n <= 32:
         return 1
     return math.ceil(math.log2(n) - 5) + 1
 
 
 TINY_CLUSTER: Final = 3
-"""Members of which one may have told us what another one said, and nobody else is there."""
+"""Largest cluster in which an update's subject and source may be the only other members."""
 
 OVERTAKING_ROUNDS: Final = 5
-"""Without eager copies, rounds of gossip by which a message may be later than the one after it."""
+"""Number of gossip rounds by which a message may lag behind a later message when there are no eager
+copies.
+"""
 
 
 @attrs.frozen(slots=True)
 class Pace:
-    """The life of a queued message. The first ``eager`` transmissions follow each other at once,
-    while it is hot; the rest come one by one with growing gaps, so that a member which was deaf for
-    a moment hears of it later.
+    """The transmission schedule of a queued message.
+
+    A message is *hot* during its first ``eager`` transmissions, which are sent back to back. The
+    remaining transmissions are sent singly with growing gaps, so that a member that was briefly
+    unreachable still gets the message.
 
     Attributes:
-        copies: transmissions in all.
-        eager: how many of them are hot.
-        gaps: least seconds between two others; the last gap repeats.
-        interval: least seconds between rounds of gossip.
-        packets: most packets in a round.
-        spares_source: whether the source of some news need not hear it from us, as there are
-            others.
-        levels: of what is no longer hot, only what was sent so often is due; None for all.
+        copies: Total number of transmissions.
+        eager: Number of transmissions that are sent back to back.
+        gaps: Minimum seconds before each later transmission. The last gap repeats.
+        interval: Minimum seconds between gossip rounds.
+        packets: Maximum number of packets per round.
+        spares_source: Whether the cluster is large enough never to send an update back to its
+            source.
+        levels: The transmission counts at which a message that is no longer hot can be due, or None
+            for all counts.
     """
 
     copies: int
@@ -76,8 +85,9 @@ class Pace:
     levels: range | None = None
 
     def only(self, levels: range) -> Pace:
-        """The same for a packet whose receiver is the one to hear a message that was sent so often
-        before: one of ``levels`` times.
+        """Return a pace at which only hot messages and those at ``levels`` can be due.
+
+        This assigns each later transmission of a message to a particular ring successor.
         """
         return attrs.evolve(self, levels=levels)
 
@@ -86,7 +96,7 @@ class Pace:
         return attrs.evolve(self, eager=0, gaps=(self.gap(sent),), levels=range(sent, sent + 1))
 
     def gap(self, sent: int) -> float:
-        """Least seconds before the next transmission of a message that was sent ``sent`` times."""
+        """Return the minimum seconds between transmission number ``sent`` and the next."""
         if sent < self.eager:
             return 0.0
         if self.levels is not None and sent not in self.levels:
@@ -95,15 +105,19 @@ class Pace:
 
 
 _pace = lru_cache(maxsize=64)(Pace)
-"""Most newcomers change nothing here, and to look a pace up takes less than to make one."""
+"""A cached constructor. Most joins leave the pace unchanged, and a lookup is cheaper than building
+a new object.
+"""
 
 
 def pace_for(config: Config, n: int, *, lossy: bool = False) -> Pace:
-    """How often and how soon everything is told in a cluster of ``n``: half of the transmissions
-    at once, and no more of them than there are others. Without eager copies, memberlist's rounds.
+    """Return the transmission schedule for a cluster of ``n`` members.
 
-    Where much is lost, small clusters tell everything more often: with 8 transmissions each and a
-    quarter of all packets lost, two messages in a thousand would not come to all of 30 members.
+    At most half of the transmissions are eager, and no more than there are other members. Without
+    eager copies, the schedule is that of memberlist's gossip rounds.
+
+    On a ``lossy`` network, small clusters retransmit more often. With 8 transmissions per member
+    and 25% packet loss, two messages in a thousand would fail to reach all of 30 members.
     """
     copies = retransmit_limit(config.retransmit_mult, n)
     if not config.eager_copies:
@@ -118,8 +132,9 @@ def pace_for(config: Config, n: int, *, lossy: bool = False) -> Pace:
 
 
 def overtaking_time(config: Config) -> float:
-    """Seconds by which a message may come later than one that was sent after it. One that takes
-    longer has most likely been missed.
+    """Return the seconds by which a message may arrive after a message that was sent later.
+
+    A message that takes longer has most likely been missed.
     """
     if config.eager_copies:
         return sum(config.cold_gaps)

@@ -1,1 +1,1 @@
-"""The tools of one engine turn: clock, timers, local health, statistics and the outbox."""
+"""The building blocks of an engine turn: clock, timers, local health, statistics and outbox."""

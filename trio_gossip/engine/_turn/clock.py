@@ -1,4 +1,4 @@
-"""The engine's own time: real time less all the time for which this process stood still."""
+"""Stall detection and engine time, which is the driver's time minus all stalls of this process."""
 
 from __future__ import annotations
 
@@ -8,19 +8,21 @@ from typing import Final
 from trio_gossip._model.errors import LocalProtocolError
 
 ROUNDING: Final = 1e-6
-"""Seconds by which a deadline counts as due early: converting between the driver's time and the
-engine's rounds, and a deadline that is due but not quite would be asked for for ever."""
+"""Seconds by which a deadline may fire early. Converting between driver time and engine time causes
+rounding errors, and without this tolerance the driver could spin on a deadline that is never quite
+due.
+"""
 
 
 class StallClock:
-    """Turns the driver's monotonic ``now`` into engine time, which skips stalls.
+    """A clock that converts the driver's monotonic ``now`` into engine time, which skips stalls.
 
-    When a turn comes ``threshold`` or more seconds after the deadline for which the driver
-    should have woken us, this process was paused, suspended or overloaded. What expired
-    meanwhile says nothing about others: our own questions and their answers waited alike. So
-    engine time stands still for as long as we overslept, which moves *every* deadline by
-    as much: probe stages, suspicions, ticks. memberlist lets Go's timers fire late and
-    declares deaths on them.
+    If a turn starts ``threshold`` or more seconds after the next deadline, this process was paused,
+    suspended or overloaded. Timeouts that expired meanwhile are no evidence about other members,
+    because this member's pings and their acks were held up too. Engine time therefore stops for the
+    length of the stall, which postpones *every* deadline by that much: probe stages, suspicions and
+    ticks. In contrast, memberlist lets Go's timers fire late and declares members dead on that
+    basis.
     """
 
     __slots__ = (
@@ -38,31 +40,33 @@ class StallClock:
         self._offset = 0.0
         self._last = -math.inf
         self.stalls = 0
-        """How often this process stalled."""
+        """Number of stalls so far."""
         self.stalled = 0.0
-        """Seconds stalled, in all."""
+        """Total length of all stalls, in seconds."""
         self.lateness = 0.0
-        """Seconds by which the present turn comes too late; 0.0 when it is in time."""
+        """Seconds by which the current turn is late, or 0.0 if it is on time."""
         self.lateness_max = 0.0
-        """Longest lateness seen, in seconds."""
+        """Greatest lateness so far, in seconds."""
 
     def advance(self, now: float, earliest: float) -> tuple[float, float]:
-        """Return engine time and the seconds just stalled (0.0 when in time).
+        """Return the engine time, and the length of the stall that just ended (0.0 if none).
 
         Args:
-            now: the driver's monotonic seconds.
-            earliest: the next deadline, in engine time.
+            now: The driver's monotonic time, in seconds.
+            earliest: The next deadline, in engine time.
 
         Raises:
-            LocalProtocolError: ``now`` is not a finite number or is before the turn before.
+            LocalProtocolError: ``now`` is not finite, or is earlier than in the previous turn.
         """
         if not self._last <= now < math.inf:
-            raise LocalProtocolError(f"now={now} runs backwards; the turn before was {self._last}")
+            raise LocalProtocolError(
+                f"now={now} runs backwards or is not finite; the previous turn was at {self._last}"
+            )
         before = self._last - self._offset
         self._last = now
         time = now - self._offset
         if time < earliest <= time + ROUNDING:
-            time = earliest  # or what waits for this moment finds that it is still to come
+            time = earliest  # otherwise the timer's handler would find that it is not due yet
         late = time - earliest
         if late <= 0.0:
             self.lateness = 0.0
@@ -71,7 +75,7 @@ class StallClock:
         self.lateness_max = max(self.lateness_max, late)
         if late < self._threshold:
             return time, 0.0
-        # Not back before the turn before, which may have come a little after the deadline.
+        # Never go back past the previous turn, which may have run slightly after the deadline.
         late = min(late, time - before)
         if late <= 0.0:
             return time, 0.0
@@ -81,5 +85,5 @@ class StallClock:
         return now - self._offset, late
 
     def to_driver_time(self, time: float) -> float:
-        """Engine time as the driver's time."""
+        """Convert an engine time to the driver's time."""
         return time + self._offset

@@ -1,5 +1,8 @@
-"""When this member should not trust its own judgement of others: it is slow, it hears nobody, or
-much of what it sends gets lost.
+"""Local health: signs that a missing ack is this member's fault rather than the target's.
+
+:class:`Awareness` is Lifeguard's local health multiplier. The other classes are this project's
+additions: :class:`Guard` tracks stalls and isolation, :class:`Losses` estimates packet loss, and
+:class:`Paths` tracks which members respond only over streams.
 """
 
 from __future__ import annotations
@@ -16,26 +19,27 @@ if TYPE_CHECKING:
     from trio_gossip._model.config.settings import Config
 
 STALL_SECONDS: Final = 0.2
-"""A stall of this process beyond so many seconds holds back its verdicts for a while."""
+"""Length of a local stall, in seconds, above which this member briefly declares no failures."""
 
 HOLD_MIN: Final = 0.3
-"""Least seconds for which they are held back."""
+"""Minimum seconds for which failures are held back after such a stall."""
 
 
 def _ignored(_: bool) -> None:
-    """Until somebody wants to know."""
+    """Do nothing. This is the default callback."""
 
 
 class Guard:
-    """Two signs that the fault is ours: this process stood still, or nobody at all answers.
+    """A tracker of two signs of a local fault: this process stalled, or no member responds.
 
     Args:
-        changed: told when this member begins or ceases to take itself for cut off.
+        changed: Called with True when this member becomes isolated, and with False when it regains
+            contact.
 
     Attributes:
-        hold: engine time before which nobody is declared failed.
-        stall: seconds for which this process stood still last.
-        isolated_since: when the rounds without any answer began that are going on.
+        hold: Engine time before which no member is declared failed.
+        stall: Length in seconds of the last stall above ``STALL_SECONDS``.
+        isolated_since: Engine time at which the current run of unanswered probe rounds started.
     """
 
     __slots__ = (
@@ -60,14 +64,14 @@ class Guard:
         self.isolated_since = math.inf
 
     def stalled(self, seconds: float, now: float) -> None:
-        """This process just stood still for ``seconds``."""
+        """Record that this process has just stalled for ``seconds``."""
         if seconds > STALL_SECONDS:
             wait = min(max(seconds, HOLD_MIN), self._hold_max)
             self.hold = max(self.hold, now + wait)
             self.stall = seconds
 
     def silent(self, now: float) -> None:
-        """A round ended in which neither the target nor any helper was heard of."""
+        """Record a probe round in which neither the target nor any intermediary responded."""
         if not self._silent_rounds:
             self.isolated_since = now
         self._silent_rounds += 1
@@ -75,7 +79,7 @@ class Guard:
             self._changed(True)
 
     def heard(self) -> None:
-        """Somebody answered a question: there is a way out and back."""
+        """Record a response to a probe, which shows that the network works in both directions."""
         was_isolated = self.isolated
         self._silent_rounds = 0
         self.isolated_since = math.inf
@@ -84,19 +88,24 @@ class Guard:
 
     @property
     def trusted_at(self) -> float:
-        """Engine time from which our own findings count although nobody confirms them: it may be
-        that all the others are gone. In the past while we are not isolated.
+        """Return the engine time from which this member trusts its own unconfirmed evidence.
+
+        An isolated member must eventually do so, because all other members may really be gone. The
+        time is in the past unless this member is isolated.
         """
         return self.isolated_since + self._patience if self.isolated else -math.inf
 
     @property
     def isolated(self) -> bool:
-        """True when so many rounds in a row were silent that we take ourselves for cut off."""
+        """Return whether the last ``Config.isolate_after`` probe rounds were all unanswered."""
         return self._silent_rounds >= self._limit
 
 
 class Awareness:
-    """A score from 0, healthy, to ``limit - 1``; slow nodes give others more time."""
+    """Lifeguard's local health score, from 0 (healthy) to ``limit - 1``.
+
+    A member with a higher score waits longer for other members.
+    """
 
     __slots__ = ("_limit", "score")
 
@@ -105,27 +114,29 @@ class Awareness:
         self.score = 0
 
     def apply(self, delta: int) -> None:
-        """Add to the score, within its bounds."""
+        """Add ``delta`` to the score, clamping it to its range."""
         self.score = min(max(self.score + delta, 0), self._limit - 1)
 
     def scale(self, seconds: float) -> float:
-        """Stretch a time by the score plus one."""
+        """Return ``seconds`` multiplied by the score plus one."""
         return seconds * (self.score + 1)
 
 
 WEIGHT: Final = 1.0 / 16.0
-"""Of the latest probe in the average: some fifteen probes count."""
+"""Weight of the latest probe in the moving average, which thus covers about fifteen probes."""
 
 LOSSY: Final = 0.2
-"""Share of probes without a direct answer from which on the network loses packets. A probe needs
-two packets, so that this is one packet of ten. One dead member among many stays far below."""
+"""Fraction of probes without a direct ack above which the network counts as lossy. A probe needs
+two packets, so this corresponds to a packet loss of about 10%. One dead member among many stays far
+below this level.
+"""
 
 
 class Losses:
-    """The share of probes of the last while that had no direct answer in time.
+    """An estimate of the fraction of recent probes that got no direct ack in time.
 
     Attributes:
-        share: from 0.0 to 1.0; an average in which each probe counts less than the next one.
+        share: The exponentially weighted moving average, from 0.0 to 1.0.
     """
 
     __slots__ = ("share",)
@@ -134,57 +145,60 @@ class Losses:
         self.share = 0.0
 
     def record(self, *, lost: bool) -> bool:
-        """A direct probe was answered or not; True when :attr:`is_lossy` has changed."""
+        """Record the outcome of a direct probe, and return whether :attr:`is_lossy` changed."""
         before = self.is_lossy
         self.share += WEIGHT * (lost - self.share)
         return self.is_lossy != before
 
     @property
     def is_lossy(self) -> bool:
-        """True when so much is lost that news has to be told more often."""
+        """Return whether loss is high enough that updates need more retransmissions."""
         return self.share > LOSSY
 
 
 MEMBER_STREAK: Final = 2
-"""So many probes in a row of a member were answered by stream alone, and no datagrams are taken to
-pass: a single one may have lost its own."""
+"""Number of consecutive probes that a member must ack only by stream before datagrams to it count
+as blocked. A single probe may just have lost its datagrams.
+"""
 
 PATHS_MAX: Final = 4096
-"""Members of which it is remembered how they answered. Beyond it the one that answered longest ago
-is forgotten: datagrams are taken to pass until its next answers."""
+"""Maximum number of members whose ack path is remembered. Beyond it, the member that acked least
+recently is forgotten, and is treated like a new member until its next acks.
+"""
 
 
 CLUSTER_STREAK: Final = 8
-"""So many answers in a row, of whatever members, came by stream alone, and datagrams are taken to
-reach nobody, but for members that have answered one."""
+"""Number of consecutive stream-only acks, from any members, after which datagrams count as blocked
+to all members except those that have acked by datagram.
+"""
 
 
 class Paths:
-    """On which ways members answer our probes: by datagram, or by stream alone."""
+    """A record of how each member acks probes: by datagram, or only by stream."""
 
     __slots__ = ("_by_stream", "_streak")
 
     def __init__(self) -> None:
         self._by_stream: LRUDict[str, int] = LRUDict()
-        """How many of the last answers of a member came by stream, since one came by datagram."""
+        """Number of stream-only acks from each member since its last ack by datagram."""
         self._streak = 0
-        """The same for all together."""
+        """The same count across all members."""
 
     def answered(self, name: str, *, by_stream: bool) -> None:
-        """A member has answered a probe."""
+        """Record that a member has acked a probe."""
         before = self._by_stream.get(name, 0)
         self._by_stream.put(name, before + 1 if by_stream else 0, PATHS_MAX)
         self._streak = self._streak + 1 if by_stream else 0
 
     def may_lack_datagrams(self, name: str) -> bool:
-        """True when the last probe was answered by stream alone: perhaps no datagrams pass."""
+        """Return whether datagrams may be blocked, because the last ack came only by stream."""
         return self._by_stream.get(name, self._streak // CLUSTER_STREAK) > 0
 
     def lacks_datagrams(self, name: str) -> bool:
-        """True when that is certain."""
+        """Return whether enough acks came only by stream to treat datagrams as blocked."""
         enough = 1 if self._streak >= CLUSTER_STREAK else MEMBER_STREAK
         return self._by_stream.get(name, self._streak // CLUSTER_STREAK) >= enough
 
     def latest(self, count: int) -> Iterable[str]:
-        """The members that answered last, the latest first."""
+        """Return the names of the last ``count`` members that acked, most recent first."""
         return islice(reversed(self._by_stream), count)

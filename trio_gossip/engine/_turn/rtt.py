@@ -1,4 +1,4 @@
-"""How long answers take, and how long to wait for one."""
+"""Round-trip time estimation, and the adaptive probe timeouts that are derived from it."""
 
 from __future__ import annotations
 
@@ -10,27 +10,31 @@ if TYPE_CHECKING:
     from trio_gossip._model.config.settings import Config
 
 WINDOW: Final = 64
-"""Answers from anybody that are remembered."""
+"""Number of recent round-trip samples that are kept across all members."""
 
 FACTOR: Final = 4.0
-"""The timeout is so many times the usual answer: the question is repeated at half of it, and a
-second answer must not be wanted where the first one is only a little late."""
+"""Ratio of the timeout to the typical round-trip time. A ping is repeated at half the timeout, and
+an ack that is only slightly late should not trigger that repeat.
+"""
 
 PEERS_MAX: Final = 4096
-"""Members whose own times are remembered; the one measured longest ago is forgotten."""
+"""Maximum number of members with their own round-trip estimate. Beyond it, the least recently
+measured member is forgotten.
+"""
 
 QUICK_MIN: Final = 0.03
-"""Least seconds of a quick look: a process that lives answers sooner, also a busy one."""
+"""Minimum timeout of a fast probe, in seconds. A live process responds sooner, even if busy."""
 
 RTO_FACTOR_MAX: Final = 4.0
-"""Our own bad health stretches a timeout to so many times ``rto_ceil`` at most."""
+"""Upper limit, as a multiple of ``rto_ceil``, on a timeout that poor local health has extended."""
 
 
 class RoundTrips:
-    """Timeouts that adapt: to a member's own times where they are known, since one pool may have
-    near and far members, and to those of all others where they are not.
+    """Round-trip estimates and adaptive timeouts.
 
-    The smoothing is that of TCP (Jacobson 1988; RFC 6298).
+    A member's timeout follows its own samples, because a cluster may have both near and distant
+    members. A member without samples gets a timeout based on the samples of all others. The
+    smoothing is TCP's (Jacobson 1988; RFC 6298).
     """
 
     __slots__ = ("_ceil", "_floor", "_peers", "_sorted", "_window")
@@ -40,16 +44,16 @@ class RoundTrips:
         self._ceil = config.rto_ceil
         self._window: deque[float] = deque()
         self._sorted: list[float] = []
-        """The same times, the shortest first."""
+        """The samples of the window, in ascending order."""
         self._peers: dict[str, tuple[float, float]] = {}
 
     def record(self, name: str, seconds: float, *, is_late: bool = False) -> None:
-        """A member answered a question after ``seconds``, or after the timeout.
+        """Record that a member acked after ``seconds``; ``is_late`` means after the timeout.
 
-        Asked more than once, it may have answered a later question: then this is too long, which
-        does no harm, while a far member could never be measured without it: among near ones it
-        would be late each time. A member that answers late on purpose gains no more than
-        ``rto_ceil``, and for others late answers do not count.
+        If the ping was repeated, the ack may belong to a later copy and the sample is too long.
+        That is harmless, and discarding such samples would leave a distant member unmeasured: among
+        near members, it would be late every time. A member that delays its acks on purpose gains at
+        most ``rto_ceil``, and late samples do not affect the timeouts of other members.
         """
         seconds = min(seconds, self._ceil)
         if not is_late:
@@ -69,22 +73,22 @@ class RoundTrips:
         self._peers[name] = (smooth, spread)
 
     def usual(self, name: str) -> float | None:
-        """How long a member takes to answer; None while that is not known."""
+        """Return a member's smoothed round-trip time in seconds, or None if it is unknown."""
         known = self._peers.get(name)
         return None if known is None else known[0]
 
     def forget(self, name: str) -> None:
-        """A member is gone for good."""
+        """Discard the estimate for a member that has been reaped."""
         self._peers.pop(name, None)
 
     def quick(self, name: str) -> float:
-        """Seconds in which a member that lives answers, where its host says that none will come."""
+        """Return the timeout of a fast probe, used when a member's host reports that it is gone."""
         known = self._peers.get(name)
         usual = self._ceil / FACTOR if known is None else sum(known)
         return min(max(FACTOR * usual, QUICK_MIN), self._ceil)
 
     def timeout(self, name: str, health: int) -> float:
-        """Seconds to wait for an answer of a member, with our own health score."""
+        """Return the seconds to wait for a member's ack, given the local ``health`` score."""
         known = self._peers.get(name)
         if known is not None:
             smooth, spread = known

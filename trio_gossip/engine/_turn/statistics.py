@@ -1,4 +1,4 @@
-"""What an engine counts, so that nothing is lost silently, and what it tells of itself."""
+"""The engine's counters and statistics. Dropped input is always counted by reason."""
 
 from __future__ import annotations
 
@@ -13,25 +13,28 @@ from trio_gossip._util.histogram import Histogram
 @exported_from("trio_gossip.engine")
 @attrs.frozen
 class EngineStatistics:
-    """A snapshot; counts are since the start.
+    """A snapshot of an engine's counters and sizes. Counts are totals since the engine started.
 
     Attributes:
-        counters: events by name, among them every reason for which input was dropped.
-        active: alive and suspect members, this one included.
-        members: all rows of the table, also failed and left ones.
-        health_score: 0 is healthy.
-        isolated: whether nobody answers this node any more, neither members nor helpers.
-        membership_queue, user_queue: messages waiting to be gossiped.
-        exchanges: open streams on which something is going on.
-        questions: pings and requests without an answer so far.
-        timers: deadlines that are set.
-        next_deadline_reason: what the engine wakes for next; empty when idle.
-        stalls, stalled_seconds, lateness_max: wake-ups that came too late.
-        lifelines: idle streams by which neighbours notice each other's end, in both directions.
-        reached: how others reach this member: "yes", "by datagrams only", "by streams only", "no"
-            or "unknown".
-        reach_trouble: what keeps others from reaching it, and what to do; empty while nothing does.
-        round_trips: how long members took to answer our probes.
+        counters: Event counts by name, including every reason for which input was dropped.
+        active: Number of alive and suspect members, including the local member.
+        members: Number of entries in the table, including members that have failed or left.
+        health_score: The local health score. Zero is healthy.
+        isolated: Whether no probe target or intermediary responds to this member.
+        membership_queue, user_queue: Number of messages waiting to be gossiped.
+        exchanges: Number of open streams, not counting lifelines.
+        questions: Number of pings, indirect pings and leave messages that await an ack.
+        timers: Number of timers that are set.
+        next_deadline_reason: The kind of the next timer, or an empty string when idle.
+        stalls, stalled_seconds, lateness_max: Number of stalls of this process, their total length,
+        and the greatest lateness of a turn, both in seconds.
+        lifelines: Number of lifelines, inbound and outbound. A lifeline is an idle stream whose
+            closing shows that a neighbour's process has ended.
+        reached: How other members can reach this member: "yes", "by datagrams only", "by streams
+            only", "no" or "unknown".
+        reach_trouble: A description of what keeps other members from reaching this member and how
+            to fix it, or an empty string.
+        round_trips: Histogram of the round-trip times of this member's probes.
     """
 
     counters: Mapping[str, int]
@@ -55,8 +58,8 @@ class EngineStatistics:
 
 
 class Counters(dict[str, int]):
-    """Counts by reason. The names come from this package's code, never from the network."""
+    """Event counts by name. Names come from this package's code, never from the network."""
 
     def increment(self, name: str, by: int = 1) -> None:
-        """Add to a counter; it exists from its first count."""
+        """Add ``by`` to a counter, creating the counter on first use."""
         self[name] = self.get(name, 0) + by

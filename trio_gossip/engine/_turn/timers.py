@@ -1,4 +1,4 @@
-"""Named deadlines in one heap."""
+"""Keyed timers in a binary heap with lazy deletion."""
 
 from __future__ import annotations
 
@@ -7,22 +7,24 @@ import math
 from typing import Final, TypeAlias
 
 Key: TypeAlias = tuple[str, int | str]
-"""What a timer is for, and for which probe, member or exchange."""
+"""A timer's kind, and the probe, member or exchange that it belongs to."""
 
 _SLACK: Final = 64
-"""Cancelled entries that the heap may hold beyond twice the live ones."""
+"""Number of entries by which the heap may exceed twice the live timers before it is rebuilt."""
 
 
 class Timers:
-    """At most one deadline for each key; fires in order of time, then of setting.
+    """A set of timers with at most one deadline per key. Ties fire in the order they were set.
 
-    A heap of plain tuples: ``attrs(order=True)`` objects cost forty times as much to compare.
-    Cancelling only forgets the key; an entry of the heap that is not the very one that its key has
-    is dead, and dropped when it surfaces. So the first entry is always a live one.
+    The heap holds plain tuples, because ``attrs(order=True)`` objects cost forty times as much to
+    compare. Cancelling a timer only removes its key from a dictionary. A heap entry that is not its
+    key's current entry is stale, and is dropped when it reaches the top, so the top entry is always
+    live.
 
     Attributes:
-        earliest: the next deadline; ``math.inf`` when nothing is set. Each turn reads it twice.
-        mark: stands for all deadlines that were set until now; see :meth:`pop_due`.
+        earliest: The next deadline, or ``math.inf`` if no timer is set. It is cached because each
+            turn reads it twice.
+        mark: Serial number of the most recently set timer; see :meth:`pop_due`.
     """
 
     __slots__ = ("_heap", "_live", "earliest", "mark")
@@ -50,25 +52,25 @@ class Timers:
         self._surface()
 
     def cancel(self, key: Key) -> None:
-        """Forget the deadline of ``key``, if there is one."""
+        """Cancel the timer of ``key``, if it is set."""
         if self._live.pop(key, None) is not None:
             self._surface()
 
     def deadline(self, key: Key) -> float:
-        """When ``key`` fires; ``math.inf`` when it is not set."""
+        """Return the deadline of ``key``, or ``math.inf`` if it is not set."""
         found = self._live.get(key)
         return math.inf if found is None else found[0]
 
     @property
     def first(self) -> Key | None:
-        """What the next deadline is for; None when nothing is set."""
+        """Return the key of the next timer, or None if no timer is set."""
         return self._heap[0][2] if self._heap else None
 
     def pop_due(self, now: float, mark: int) -> Key | None:
-        """Remove and return the earliest key that is due and was set before ``mark``, or None.
+        """Remove and return the earliest key if it is due and was set by ``mark``; else None.
 
-        A deadline that is set at once for the present moment thus waits for the next turn, and
-        the driver gets to yield between two slices of long work.
+        A timer that a handler sets for the current time thus waits for the next turn, which lets
+        the driver yield between slices of a long task.
         """
         if self.earliest > now or self._heap[0][1] > mark:
             return None
@@ -78,7 +80,7 @@ class Timers:
         return key
 
     def _surface(self) -> None:
-        """Drop dead entries until a live one is first."""
+        """Drop stale entries from the top of the heap, and update ``earliest``."""
         heap = self._heap
         while heap and self._live.get(heap[0][2]) is not heap[0]:
             heapq.heappop(heap)

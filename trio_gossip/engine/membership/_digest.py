@@ -1,5 +1,8 @@
-"""The sums over a member table by which two members notice that theirs differ, and by what the last
-changes changed them.
+"""Incremental digests of the membership table, which show two members that their tables differ.
+
+The digest is a sum of one hash per active member, so it is independent of order and is updated in
+constant time. Bucket digests narrow a difference down to a group of names, and a log of recent
+changes can explain a difference directly.
 """
 
 from __future__ import annotations
@@ -18,17 +21,20 @@ if TYPE_CHECKING:
     from trio_gossip._model.members import Member
 
 TERMS_MAX: Final = 1024
-"""Hashes that a process remembers, shared by all its engines; beyond it the least used is
-computed again."""
+"""Size of the hash caches, which all engines in a process share. Beyond it, the least recently used
+hash is evicted and is recomputed when needed.
+"""
 
 MARKS: Final = 1 << 8 * ID_BYTES + 8
-"""Marks of names are numbers below it."""
+"""Exclusive upper bound on the mark of a name; see :func:`mark_of`."""
 
 BUCKET_MASK: Final = 2**32 - 1
-"""Sums of buckets are numbers modulo 2**32."""
+"""Mask that reduces a bucket digest modulo 2**32."""
 
 _KEY: Final = b"trio-gossip members 1"
-"""Part of the wire: all members must hash alike. No secret."""
+"""The hash key. It is part of the protocol, because all members must hash alike, and is not
+secret.
+"""
 
 
 @lru_cache(maxsize=TERMS_MAX)
@@ -39,45 +45,49 @@ def _term(name: str, incarnation: int) -> int:
 
 @lru_cache(maxsize=TERMS_MAX)
 def mark_of(name: str) -> int:
-    """What stands for a name when buckets are compared: its id above eight bits of its bucket."""
+    """Return the hash that represents a name in bucket comparisons.
+
+    The low eight bits are the name's bucket, and the bits above them are its id.
+    """
     value = int.from_bytes(blake2b(name.encode(), digest_size=8, key=_KEY).digest(), "big")
     return value >> 8 * (8 - ID_BYTES) << 8 | value % BUCKETS
 
 
 def bucket_of(mark: int) -> int:
-    """The bucket of a mark."""
+    """Return the bucket of a mark."""
     return mark & 0xFF
 
 
 def id_of(mark: int) -> int:
-    """The bits of a mark that tell the names of one bucket apart."""
+    """Return the bits of a mark that distinguish the names in one bucket."""
     return mark >> 8
 
 
 def term_of(member: Member | None) -> int:
-    """What a member contributes to the digest: a hash of its name and incarnation while it is alive
-    or suspect, which counts as alive since suspicion is a matter of each member's own clock.
+    """Return a member's term of the digest: a hash of its name and incarnation, or 0 if inactive.
 
-    Nothing when it is failed or left: a member that missed its end has one term too many, and that
-    tombstones are reaped at different times makes no difference. A change of metadata or address
-    needs no term, as it raises the incarnation.
+    A suspect member counts as alive, because suspicion depends on each observer's own clock. A
+    member that has failed or left contributes nothing. A peer that missed the failure therefore has
+    an extra term, and it does not matter that tombstones are reaped at different times. Metadata
+    and address are not hashed, because changing them raises the incarnation.
     """
     return 0 if member is None or not member.is_active else _term(member.name, member.incarnation)
 
 
 def _ignore(name: str, is_counted: bool) -> None:
-    """Nobody listens."""
+    """Do nothing. This is the default callback."""
 
 
 class Tally:
-    """Digest, sums of buckets and last changes of one table, kept with O(1) work for a change.
+    """The digest, bucket digests and recent changes of a table, updated in O(1) per change.
 
     Attributes:
-        digest: the sum of the terms of all members.
-        changed_at: engine time of the last change.
-        log: the last changes.
-        buckets: the sum of the terms for each bucket of names, modulo 2**32.
-        counted: told of each member that begins to contribute, with True, and of each that ends.
+        digest: The sum of the terms of all members.
+        changed_at: Engine time of the last change.
+        log: The most recent changes.
+        buckets: The sum of the terms in each bucket of names, modulo 2**32.
+        counted: Called with a member's name and True when the member becomes active, and with False
+            when it stops being active.
     """
 
     __slots__ = ("buckets", "changed_at", "counted", "digest", "log")
@@ -93,14 +103,16 @@ class Tally:
 
     @classmethod
     def of(cls, members: Iterable[Member]) -> Tally:
-        """The tally of a table with these members, which has no memory of their coming."""
+        """Return the tally of a table with these members, with an empty change log."""
         made = cls()
         for member in members:
             made._add(member.name, term_of(member))
         return made
 
     def change(self, old: Member | None, new: Member | None, *, now: float) -> None:
-        """A member comes, changes or goes."""
+        """Record that a member was added (``old`` is None), changed or removed (``new`` is
+        None).
+        """
         before, after = term_of(old), term_of(new)
         if before != after and (member := new or old) is not None:
             name = member.name
@@ -117,12 +129,12 @@ class Tally:
 
 
 class DigestlessTally(Tally):
-    """Of a table that no peer compares by its sums: they stay 0."""
+    """A tally for protocols that do not compare digests. Its digests stay 0."""
 
     __slots__ = ()
 
     def change(self, old: Member | None, new: Member | None, *, now: float) -> None:
-        """Only tell which members begin to count, and which cease to."""
+        """Call ``counted`` if a member became active or inactive, without updating the digests."""
         del now
         was_active = old is not None and old.is_active
         if (member := new or old) is not None and was_active != (new is not None and new.is_active):

@@ -1,4 +1,4 @@
-"""From claims and wire numbers to members, and back."""
+"""Conversions between ``Member`` objects and the protocol's claims and push/pull records."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ STATE_BY_NUMBER: Final = (
     MemberState.FAILED,
     MemberState.LEFT,
 )
-"""The states by their number in a push/pull record, which is memberlist's."""
+"""The member states, indexed by their number in a push/pull record. The numbers are
+memberlist's.
+"""
 
 _NUMBER_BY_STATE: Final = {state: number for number, state in enumerate(STATE_BY_NUMBER)}
 
 
 def claimed_member(claim: Alive) -> Member:
-    """The member that an alive claim describes."""
+    """Return the member that an alive claim describes."""
     return Member(
         claim.name,
         claim.address,
@@ -32,7 +34,7 @@ def claimed_member(claim: Alive) -> Member:
 
 
 def claim_of(source: Record | Member) -> Alive:
-    """A member, or a record of one, as the alive message that it makes of itself."""
+    """Return the alive claim that describes a member or a record."""
     return Alive(
         source.incarnation,
         source.name,
@@ -44,7 +46,7 @@ def claim_of(source: Record | Member) -> Alive:
 
 
 def describes_same_process(claim: Alive | Record | Member, member: Member) -> bool:
-    """True when both describe one process: all that a member says of itself but its incarnation."""
+    """Return whether address, metadata, versions and ``life`` match, ignoring the incarnation."""
     return (
         claim.address == member.address
         and claim.meta == member.meta
@@ -54,12 +56,12 @@ def describes_same_process(claim: Alive | Record | Member, member: Member) -> bo
 
 
 def is_different_process(claim: Alive | Record | Member, member: Member) -> bool:
-    """True when the two are known to be different processes of one name."""
+    """Return whether ``claim`` and ``member`` are known to be different processes of one name."""
     return claim.life != member.life and bool(claim.life and member.life)
 
 
 def with_state(member: Member, state: MemberState, incarnation: int) -> Member:
-    """The same member in another state (attrs.evolve costs twice as much)."""
+    """Return a copy with a new state and incarnation. ``attrs.evolve`` takes twice as long."""
     return Member(
         member.name,
         member.address,
@@ -72,12 +74,12 @@ def with_state(member: Member, state: MemberState, incarnation: int) -> Member:
 
 
 def dead_claim(name: str, incarnation: int, state: MemberState, reporter: str) -> Dead:
-    """How a member ended: in its own words if it left, else in those of ``teller``."""
+    """Return the dead claim for a member, from the member itself if it left, else ``reporter``."""
     return Dead(incarnation, name, name if state is MemberState.LEFT else reporter)
 
 
 def record_of(member: Member) -> Record:
-    """A member as a record of a push/pull."""
+    """Return the push/pull record of a member."""
     return Record(
         member.name,
         member.address,

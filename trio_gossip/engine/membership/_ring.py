@@ -1,9 +1,9 @@
-"""The members that come after this one on a circle: it probes the next one, and gossips to all.
+"""The local member's successors on a hash ring. It probes the first, and gossips to all of them.
 
-Picking members at random misses some. With 30 members that tell a message to eight random others
-each, one message in a hundred does not reach everybody, though no packet is lost. When each member
-tells it to the one after it on a circle on which all agree, nobody is left out: a member that lacks
-it has a predecessor that knows it and will tell it.
+Random gossip misses some members. If each of 30 members sends a message to eight random others, one
+message in a hundred fails to reach everybody, even without packet loss. If each member also sends
+it to its successor on a ring that all members agree on, nobody is left out: some member that lacks
+the message has a predecessor that has it and will send it.
 """
 
 from __future__ import annotations
@@ -20,21 +20,23 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Entry, Membership
 
 SUCCESSORS_MAX: Final = 32
-"""Members after this one that are kept in mind: more than there are transmissions, since some may
-have left or failed. Further transmissions begin with the first again. If all are suspect, the ring
-asks nobody, and the scan goes on."""
+"""Number of ring successors that are tracked. It exceeds the number of transmissions, because some
+successors may have left or failed. Further transmissions wrap around to the first successor. If all
+successors are suspect, no ring probe is sent, and the round-robin scan continues.
+"""
 
 REBUILD_SECONDS: Final = 0.001
-"""Seconds for each member between two looks through the whole table while members come and go.
-Until the next one a newcomer has to do with random gossip."""
+"""Minimum seconds between rebuilds of the successor list, per member in the table, because a
+rebuild scans the whole table. Until the next rebuild, a new member relies on random gossip.
+"""
 
 
 class Successors:
-    """The next members on the circle of all names, in the order of a hash of them.
+    """The members that follow the local member on a ring, ordered by a hash of their names.
 
-    The hash mixes hosts and racks, whose members have names that are alike. Each member computes
-    its own part of the circle from its own table. Where tables differ some are told twice and
-    some by random gossip alone.
+    Hashing spreads out the members of one host or rack, which tend to have similar names. Each
+    member computes its part of the ring from its own table. While tables differ, some members get a
+    message twice, and others get it only through random gossip.
     """
 
     __slots__ = ("_built_at", "_me", "_names", "_table", "_version")
@@ -49,7 +51,7 @@ class Successors:
     def __call__(
         self, now: float, wanted: Callable[[Entry], bool], count: int = SUCCESSORS_MAX
     ) -> list[Entry]:
-        """The next ``count`` members that are wanted, nearest first, of :data:`SUCCESSORS_MAX`."""
+        """Return up to ``count`` wanted members among the tracked successors, nearest first."""
         get = self._table.get
         found: list[Entry] = []
         for name in self._present(now):
@@ -61,7 +63,7 @@ class Successors:
         return found
 
     def _present(self, now: float) -> list[str]:
-        """The names, looked for anew if members have come or gone."""
+        """Return the successors' names, rebuilt if the table changed and a rebuild is due."""
         table = self._table
         if table.version != self._version and now >= self._built_at + REBUILD_SECONDS * len(table):
             self._version = table.version
@@ -70,7 +72,7 @@ class Successors:
         return self._names
 
     def _following(self) -> list[str]:
-        """The names that follow this member's own, by one look at each row of the table."""
+        """Compute the successors' names in one pass over the table."""
         mine = (mark_of(self._me), self._me)
         after: list[tuple[int, str]] = []
         before: list[tuple[int, str]] = []

@@ -1,4 +1,10 @@
-"""The member table: who is known, in which order to probe, whom to pick at random."""
+"""The membership table: known members, their probe order, random selection and tombstones.
+
+Probe targets are chosen round-robin from a shuffled list, as in SWIM (section 4.3). Unlike
+memberlist, the table keeps a tombstone for each reaped member, so that stale gossip does not revive
+it. Entries change only through the methods of :class:`Membership`, which keep the address index,
+the active count and the digest consistent.
+"""
 
 from __future__ import annotations
 
@@ -19,22 +25,25 @@ if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
 
 TOMBSTONES_MAX: Final = 4096
-"""Reaped members whose incarnation is remembered, for ``tombstone_time``. Beyond it the oldest is
-forgotten: very old news could bring it back, to be suspected anew, and it is looked for no more."""
+"""Maximum number of reaped members whose incarnation is remembered for ``tombstone_time``. Beyond
+it, the oldest tombstone is dropped: a very old update could then revive that member until it is
+suspected again, and the engine stops trying to reconnect to it.
+"""
 
 
 @exported_from("trio_gossip.engine.membership")
 @attrs.define(slots=True, weakref_slot=False, eq=False)
 class Entry:
-    """One row. ``member`` is immutable and may be shared; the rest is this node's own view.
+    """One entry of the membership table.
 
-    To be read only: what changes a row is a method of :class:`Membership`.
+    ``member`` is immutable and may be shared. The other fields are the local member's own view.
+    Treat an entry as read-only, and change it through the methods of :class:`Membership`.
 
     Attributes:
-        member: what is believed now.
-        proven: the highest incarnation of *all* admitted claims. memberlist forgets the
-            incarnation of accusations that it ignores, and then lets a stale alive through.
-        changed_at: engine time of the last change of state.
+        member: The member as currently known.
+        proven: The highest incarnation in *any* admitted claim. In contrast, memberlist forgets the
+            incarnation of an accusation that it ignores, and may then accept a stale alive message.
+        changed_at: Engine time of the last state change.
     """
 
     member: Member
@@ -43,7 +52,7 @@ class Entry:
 
     @property
     def evidence(self) -> int:
-        """Another name of ``proven``."""
+        """Return ``proven``, of which this property is an alias."""
         return self.proven
 
     @evidence.setter
@@ -54,8 +63,9 @@ class Entry:
 @exported_from("trio_gossip.engine.membership")
 @attrs.frozen(slots=True)
 class Tombstone:
-    """What is left of a reaped member until ``expires``: enough to know old news as old, and
-    to look for it at its last address.
+    """The record of a reaped member, kept until ``expires``.
+
+    It holds enough to recognise stale updates, and to look for the member at its last address.
     """
 
     incarnation: int
@@ -67,14 +77,14 @@ class Tombstone:
 
 @exported_from("trio_gossip.engine.membership")
 class Membership:
-    """The table behind a narrow interface: rows are read by all, changed only through here.
+    """The membership table. Any component may read entries, but only these methods change them.
 
-    A simulator may give an engine a table of a subclass. All changes of rows go through five
-    methods, each of which may be overridden, to watch or to store otherwise: :meth:`insert`,
-    :meth:`replace`, :meth:`witness`, :meth:`touch` and :meth:`bury`. A subclass that stores rows
-    otherwise overrides the readers as well: ``len``, iteration, :meth:`get`,
-    :meth:`knows_address`, :meth:`name_at`, :meth:`next_in_walk`, :meth:`pick`. The row that
-    :meth:`adopt` returned must stay the same object for good: the engine keeps it.
+    A simulator may give an engine an instance of a subclass. Every change to an entry goes through
+    one of five methods, which a subclass can override to observe changes or to store entries
+    differently: :meth:`insert`, :meth:`replace`, :meth:`witness`, :meth:`touch` and :meth:`bury`. A
+    subclass with its own storage must also override the readers: ``len``, iteration, :meth:`get`,
+    :meth:`knows_address`, :meth:`name_at`, :meth:`next_in_walk` and :meth:`pick`. The entry that
+    :meth:`adopt` returns must remain the same object, because the engine keeps a reference to it.
     """
 
     __slots__ = (
@@ -98,9 +108,9 @@ class Membership:
         self._aliases: dict[Address, list[str]] = {}
         self._tombstones: OrderedDict[str, Tombstone] = OrderedDict()
         self.version = 0
-        """Counts changes that are told to the application."""
+        """Number of changes that have been reported to the application."""
         self.tally = Tally()
-        """Sums over the active members, for comparing tables."""
+        """Digests of the active members, for comparing tables."""
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -110,23 +120,27 @@ class Membership:
 
     @property
     def active(self) -> int:
-        """Alive and suspect members, this node included: the N of all formulas."""
+        """Return the number of alive and suspect members, including the local member.
+
+        This is the cluster size N in all scaling formulas.
+        """
         return self._active
 
     def get(self, name: str) -> Entry | None:
-        """The row of ``name``, in whatever state."""
+        """Return the entry for ``name`` in any state, or None if there is none."""
         return self._entries.get(name)
 
     def knows_address(self, address: Address) -> bool:
-        """True when some member in the table has this address."""
+        """Return whether any member in the table has this address."""
         return address in self._addresses
 
     def name_at(self, address: Address) -> str | None:
-        """The member at this address: of several names that claim it the newest that is alive, or
-        suspect, or else the newest.
+        """Return the name of the member at ``address``, or None if there is none.
 
-        A process that restarts under another name is right at once, and an invented member
-        speaks for the real one only until it is suspected.
+        If several names claim the address, prefer the newest alive member, then the newest suspect
+        member, then the newest of any state. A process that restarts under another name is thus
+        identified immediately, and a forged member displaces the real member only until it is
+        suspected.
         """
         newest = self._addresses.get(address)
         older = self._aliases.get(address)
@@ -141,7 +155,7 @@ class Membership:
         return newest
 
     def aliases(self, member: Member) -> int:
-        """How many other names are active at the address of a member."""
+        """Return the number of other active members that have the address of ``member``."""
         older = self._aliases.get(member.address)
         if older is None:
             return 0
@@ -152,23 +166,23 @@ class Membership:
         )
 
     def adopt(self, me: Member, *, now: float, rng: random.Random) -> Entry:
-        """The row of the member that this table belongs to: the one that is there, or a new one.
+        """Return the entry of the local member ``me``, inserting it if necessary.
 
         Raises:
-            LocalProtocolError: the table has another claim for this name.
+            LocalProtocolError: The table has a different entry for this name.
         """
         entry = self.get(me.name)
         if entry is None:
             return self.insert(me, now=now, rng=rng)
         if entry.member != me:
-            raise LocalProtocolError(f"the table has {entry.member} where this member is {me}")
+            raise LocalProtocolError(f"the table has {entry.member}, but the local member is {me}")
         return entry
 
     def insert(self, member: Member, *, now: float, rng: random.Random) -> Entry:
-        """Add a member at a random place of the probe order.
+        """Add a member at a random position in the probe order, and return its entry.
 
-        The newcomer changes places with a random row, so that the mean time to its first
-        probe stays low and joins do not bunch up at the end of a round.
+        The new entry swaps positions with a random entry. This keeps the mean time to its first
+        probe low, and keeps new members from bunching up at the end of a pass.
         """
         entry = Entry(member, member.incarnation, now)
         self._entries[member.name] = entry
@@ -180,16 +194,17 @@ class Membership:
         return entry
 
     def _place(self, entry: Entry, rng: random.Random) -> None:
-        """Put a new row into the probe order."""
+        """Insert a new entry into the probe order."""
         order = self._order
         order.append(entry)
         other = int(rng.random() * len(order))
         order[other], order[-1] = order[-1], order[other]
 
     def replace(self, entry: Entry, member: Member, *, now: float) -> Entry:
-        """Change what is believed of a member; returns the row to go on with.
+        """Replace the member in ``entry``, and return the entry to use from now on.
 
-        Here that is ``entry``. A table whose rows are shared may return another one.
+        This class returns ``entry`` itself. A table whose entries are shared may return a different
+        object.
         """
         old = entry.member
         self._active += member.is_active - old.is_active
@@ -204,15 +219,17 @@ class Membership:
         return entry
 
     def witness(self, entry: Entry, incarnation: int) -> None:
-        """Note admitted evidence of an incarnation that changes nothing else."""
+        """Raise ``entry.proven`` to the incarnation of an admitted claim that has no other
+        effect.
+        """
         entry.proven = max(entry.proven, incarnation)
 
     def touch(self, entry: Entry, *, now: float) -> None:
-        """Say that the state of a row is as old as ``now``."""
+        """Set the time of the entry's last state change to ``now``."""
         entry.changed_at = now
 
     def bury(self, entry: Entry, *, now: float, keep: float) -> None:
-        """Remove a row and keep its tombstone for ``keep`` seconds."""
+        """Remove an entry, and keep a tombstone for ``keep`` seconds."""
         member = entry.member
         self._displace(entry)
         self._drop_address(member)
@@ -225,7 +242,7 @@ class Membership:
             self._tombstones.popitem(last=False)
 
     def _displace(self, entry: Entry) -> None:
-        """Take a row out of the table and of the probe order; nobody is skipped for it."""
+        """Remove an entry from the table and the probe order, without skipping another entry."""
         del self._entries[entry.member.name]
         at = self._order.index(entry)
         del self._order[at]
@@ -238,7 +255,7 @@ class Membership:
         self._addresses[member.address] = member.name
 
     def _drop_address(self, member: Member) -> None:
-        """Forget one owner of an address; another name may claim the same one, truly or not."""
+        """Remove a member from the address index. Other names may still claim the same address."""
         address = member.address
         others = self._aliases.get(address)
         if others is None:
@@ -252,7 +269,7 @@ class Membership:
             del self._aliases[address]
 
     def tombstone(self, name: str, *, now: float) -> Tombstone | None:
-        """What is remembered of a reaped member."""
+        """Return the tombstone of a reaped member, or None if it has none or it has expired."""
         found = self._tombstones.get(name)
         if found is not None and found.expires <= now:
             del self._tombstones[name]
@@ -260,19 +277,19 @@ class Membership:
         return found
 
     def tombstones(self) -> Iterator[tuple[str, Tombstone]]:
-        """All that is remembered of reaped members, some of it perhaps expired."""
+        """Iterate over all names and their tombstones, some of which may have expired."""
         return iter(self._tombstones.items())
 
     @property
     def tombstones_full(self) -> bool:
-        """True when the next burial forgets the oldest tombstone."""
+        """Return whether the next :meth:`bury` will evict the oldest tombstone."""
         return len(self._tombstones) >= TOMBSTONES_MAX
 
     def next_in_walk(self, wanted: Callable[[Entry], bool], rng: random.Random) -> Entry | None:
-        """The next wanted row in the probe order, which is shuffled after each round.
+        """Return the next wanted entry in the probe order, which is shuffled after each pass.
 
-        Every member that stays wanted is met once a round, so two probes of it are at most
-        two rounds apart (SWIM section 4.3).
+        A member that stays wanted is returned once per pass, so two probes of it are at most two
+        passes apart (SWIM, section 4.3). Return None if no wanted entry is found.
         """
         order = self._order
         for _ in range(len(order) + 1):
@@ -286,11 +303,12 @@ class Membership:
         return None
 
     def pick(self, count: int, wanted: Callable[[Entry], bool], rng: random.Random) -> list[Entry]:
-        """Up to ``count`` different random rows that are wanted.
+        """Return up to ``count`` distinct random entries for which ``wanted`` is true.
 
-        In small tables every row is looked at; in large ones up to three draws for each row,
-        as memberlist does, which finds fewer only when hardly any row is wanted. None are found
-        only when none is wanted: what then waits for a next round would wait for ever.
+        A small table is searched completely. A large table is sampled with up to three draws per
+        entry, as in memberlist, which finds too few only if hardly any entry is wanted. The result
+        is empty only if no entry is wanted, because callers then stop scheduling rounds, and queued
+        updates would wait forever.
         """
         order = self._order
         size = len(order)

@@ -1,5 +1,8 @@
-"""What each claim does to each state of a member, as a table: the engine reads it, and the docs
-print it.
+"""The member state machine: the effect of each kind of claim on each member state.
+
+The rules are SWIM's precedence rules for incarnation numbers, with memberlist's separate state for
+members that have left. They are written as a table, which the engine consults and the manual
+prints.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Verdict(Enum):
-    """What becomes of a claim, in the words of the page."""
+    """The effect of a claim. The values are the labels that the manual prints."""
 
     IGNORED = "ignored"
     OLD = "old news"
@@ -66,14 +69,17 @@ VERDICTS: Final[dict[MemberState | None, dict[str, tuple[Verdict, Verdict]]]] = 
         "goodbye": (_V.WITNESSED, _V.WITNESSED),
     },
 }
-"""By what is held of the member, None for a stranger, and by what is claimed: the verdict at the
-known incarnation, and above it. Below it a claim about a known member is old news."""
+"""The verdicts by current state (None for an unknown member) and by kind of claim. Each pair has
+the verdict at the known incarnation and the verdict above it. A claim below the known incarnation
+is always stale.
+"""
 
 
 def verdict_on(claim: Claim, entry: Entry | None) -> Verdict:
-    """What the table says of a claim about the member of a row.
+    """Return the verdict on a claim about the member in ``entry``.
 
-    An alive claim is measured by all that was proven, an accusation by what is believed.
+    An alive claim is compared with the highest incarnation seen (``proven``). An accusation is
+    compared with the member's current incarnation.
     """
     if isinstance(claim, Dead):
         kind = "goodbye" if claim.is_goodbye else "dead"
