@@ -1,4 +1,4 @@
-"""A codec that spares thousands of simulated members the parsing; benchmarks use it too."""
+"""A codec that skips parsing, for simulations of thousands of members and for benchmarks."""
 
 from __future__ import annotations
 
@@ -14,63 +14,63 @@ if TYPE_CHECKING:
 
 
 class _EncodedMessage(bytes):
-    """A message with its real encoding, so that packets are filled as they would be."""
+    """A message with its real encoding, so that packets fill up as they would in production."""
 
     message: Message
 
 
 class _Packet(bytes):
-    """A packet with its real bytes."""
+    """A packet's real bytes, together with the message objects in it."""
 
     messages: list[Message]
 
 
 class _Frame(bytes):
-    """A frame of a stream, of one byte: nothing is filled up to a limit there."""
+    """A stream frame represented by a single byte, because streams have no size limit to fill."""
 
     frame: Frame
 
 
 class ByReferenceCodec(NativeCodec):
-    """The native wire, but nothing is parsed: the receiver gets the sender's objects.
+    """The native codec without parsing: the receiver gets the sender's objects.
 
-    For runs of thousands of nodes. What was damaged on its way is parsed as ever. Two things
-    are not as in a real run: streams carry one byte for each frame, and can break only between
-    frames. Whatever tests the wire must not use this.
+    This is for runs with thousands of members. Data that was corrupted in transit is parsed as
+    usual. Two things differ from a real run: streams carry one byte per frame, and they can break
+    only between frames. Tests of the wire format must not use this codec.
     """
 
     def encode(self, message: Message) -> bytes:
-        """Encode one message, and remember it."""
+        """Encode a message, and keep a reference to it."""
         encoded = _EncodedMessage(super().encode(message))
         encoded.message = message
         return encoded
 
     def pack(self, parts: Sequence[bytes]) -> bytes:
-        """Join encoded messages, and remember them."""
+        """Join encoded messages into a packet, and keep references to them."""
         packet = _Packet(super().pack(parts))
         packet.messages = [part.message for part in parts if isinstance(part, _EncodedMessage)]
         return packet
 
     def unpack_untrusted(self, data: bytes) -> list[Message]:
-        """The messages that were packed; foreign bytes are parsed."""
+        """Return the packed messages, or parse the bytes if this codec did not produce them."""
         if isinstance(data, _Packet):
             return list(data.messages)
         return super().unpack_untrusted(data)
 
     def encode_frame(self, frame: Frame) -> bytes:
-        """Remember a frame."""
+        """Return a placeholder byte that refers to ``frame``."""
         encoded = _Frame(b"\0")
         encoded.frame = frame
         return encoded
 
     def stream_decoder(self, *, accepted: bool) -> FrameDecoder:
-        """A decoder of frames by reference."""
+        """Return a decoder for frames that are passed by reference."""
         return _ReferenceDecoder()
 
 
 class _ReferenceDecoder(FrameDecoder):
     def feed_untrusted(self, data: bytes) -> list[Frame]:
-        """The frame that was encoded; foreign bytes are parsed."""
+        """Return the referenced frame, or parse the bytes if this codec did not produce them."""
         if isinstance(data, _Frame):
             return [data.frame]
         return super().feed_untrusted(data)

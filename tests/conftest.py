@@ -1,5 +1,7 @@
-"""What all tests need: programs are started as a terminal starts them, and properties are tried on
-the same examples in each run, however busy the machine is.
+"""Shared test setup.
+
+Child processes start with the signal handlers that a terminal would give them. Property tests use
+the same examples in every run, however busy the machine is.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ settings.load_profile("tests")
 
 
 def pytest_collection_finish() -> None:
-    """Thousands of tests and their modules stay to the end: the collector need not look at them."""
+    """Exclude the thousands of collected tests and their modules from garbage collection."""
     gc.collect()
     gc.freeze()
     gc.set_threshold(10_000)
@@ -33,8 +35,10 @@ def pytest_collection_finish() -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def _signals_of_a_terminal() -> None:
-    """A shell has programs in the background ignore both signals, and their children inherit it:
-    ``nohup make test &`` once failed.
+    """Restore the default handling of SIGHUP and SIGINT.
+
+    Background jobs ignore these signals and their children inherit that, which would make
+    ``nohup make test &`` fail.
     """
     usual = {signal.SIGHUP: signal.SIG_DFL, signal.SIGINT: signal.default_int_handler}
     for number, handler in usual.items():
@@ -43,7 +47,7 @@ def _signals_of_a_terminal() -> None:
 
 
 def run_on_virtual_time(function, *, clock, instruments):
-    """Run a test as pytest-trio does, on a clock that jumps over every wait."""
+    """Run a test as pytest-trio does, but on a clock that skips every wait."""
     assert clock is None
     with repeatable_scheduling(0) as is_repeatable:
         assert is_repeatable
@@ -52,10 +56,10 @@ def run_on_virtual_time(function, *, clock, instruments):
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items):
-    """Replace the runner of the tests of these folders.
+    """Run the async tests of the folders in ``ON_VIRTUAL_TIME`` on virtual time.
 
-    pytest-trio takes a clock only from the arguments of the test function itself, and its own
-    mark names a runner already, so that this one has to stand before it.
+    pytest-trio accepts a clock only from the test function's own arguments. Its mark already names
+    a runner, so our mark has to come first.
     """
     for item in items:
         is_async = item.get_closest_marker("trio") is not None
@@ -66,5 +70,5 @@ def pytest_collection_modifyitems(items):
 
 @pytest.fixture
 async def world(nursery):
-    """Members on a perfect network, half a millisecond apart."""
+    """Return a world on a lossless network with a latency of half a millisecond."""
     return World(nursery)

@@ -1,8 +1,8 @@
-"""Many random scenarios on all cores: ``python -m tests.soak``.
+"""Soak test: run many random scenarios on all cores with ``python -m tests.soak``.
 
-With ``--minutes`` it takes fresh seeds until the time is over, with ``--seeds`` a fixed number. It
-ends with what was simulated and injected. Each failing run is shrunk, shown, and saved for
-``trio-gossip simulate --replay FILE``.
+``--minutes`` runs fresh seeds until the time is up, and ``--seeds`` runs a fixed number of them.
+The final summary lists what was simulated and which faults were injected. Failing runs are shrunk,
+printed, and saved for ``trio-gossip simulate --replay FILE``.
 """
 
 from __future__ import annotations
@@ -37,16 +37,16 @@ if TYPE_CHECKING:
 Wire: TypeAlias = Literal["native", "memberlist"]
 
 REPLAY_EVERY: Final = 20
-"""One seed in so many is played twice: both runs must have the same digest."""
+"""Interval between seeds that are run twice, to check that both runs have the same digest."""
 
 SHRUNK_MOST: Final = 5
-"""Failing runs that are shrunk and saved; of more only the seeds are shown."""
+"""Maximum number of failing runs to shrink and save. For the rest, only the seed is printed."""
 
 JOBS_MOST: Final = 1024
-"""Processes at a time; more is refused as a wrong option."""
+"""Maximum number of worker processes. A larger value is a usage error."""
 
 EXIT_INTERRUPTED: Final = 130
-"""After Ctrl-C, as shells have it."""
+"""Exit code after Ctrl-C, by shell convention."""
 
 _PROGRESS_SECONDS: Final = 10.0
 _BATCH: Final = 32
@@ -55,7 +55,7 @@ _COLUMNS: Final = 100
 
 @attrs.define
 class Totals:
-    """What all runs together did."""
+    """Statistics summed over all runs."""
 
     runs: int = 0
     node_seconds: float = 0.0
@@ -67,7 +67,7 @@ class Totals:
     interrupted: bool = False
 
     def add(self, report: Report) -> None:
-        """Take one run."""
+        """Add the report of one run to the totals."""
         self.runs += 1
         self.node_seconds += report.node_seconds
         self.steps += report.steps
@@ -78,7 +78,7 @@ class Totals:
             self.failing.append(report)
 
     def lines(self, seconds: float) -> Iterator[str]:
-        """The totals for people, wrapped: there are many kinds."""
+        """Yield the totals as readable text, wrapped because the lists of kinds are long."""
         for line in self._sentences(seconds):
             yield textwrap.fill(
                 line,
@@ -110,7 +110,7 @@ def _by_count(counts: Counter[str]) -> str:
 
 
 def run_seed(seed: int, wire: Wire = "native") -> Report:
-    """Play the random scenario of a seed, some of them twice."""
+    """Run the random scenario for ``seed``, twice for some seeds to check determinism."""
     scenario = random_scenario(seed, wire=wire)
     report = play(scenario)
     if seed % REPLAY_EVERY == 0:
@@ -122,7 +122,7 @@ def run_seed(seed: int, wire: Wire = "native") -> Report:
 
 
 def fails_like(report: Report) -> Callable[[Scenario], bool]:
-    """Whether a scenario breaks the rule that a run has broken first."""
+    """Return a predicate for scenarios that break the first rule that ``report`` broke."""
     first = report.broken[0]
 
     def fails(scenario: Scenario) -> bool:
@@ -141,7 +141,7 @@ def run_seeds(
     print_line: Callable[[str], None],
     wire: Wire = "native",
 ) -> tuple[Totals, float]:
-    """Play seeds on several cores until they or the time are over; returns the real seconds too."""
+    """Run seeds in parallel until seeds or time run out; return totals and elapsed seconds."""
     totals = Totals()
     began = spoken = time.monotonic()
     try:
@@ -167,11 +167,12 @@ def run_seeds(
 
 @contextmanager
 def _pool(jobs: int) -> Generator[Pool]:
-    """Processes that leave Ctrl-C to this one: all of a terminal's processes get it.
+    """Yield a pool of workers that leave Ctrl-C to the parent process.
 
-    They inherit that it is blocked, so that it cannot hit them while they begin either.
+    A terminal sends SIGINT to all of its processes. The workers inherit a mask that blocks it, so
+    it cannot interrupt them during start-up either.
     """
-    resource_tracker.ensure_running()  # its start would unblock the signal again
+    resource_tracker.ensure_running()  # starting it later would unblock the signal
     before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
     try:
         pool = multiprocessing.get_context("spawn").Pool(jobs)
@@ -201,18 +202,18 @@ def show_failures(
         try:
             folder.mkdir(parents=True, exist_ok=True)
             saved.save(path)
-        except OSError as error:  # hours of work must not be lost with it
+        except OSError as error:  # a failed write must not lose hours of work
             print_line(f"cannot save {path}: {error.strerror}; the scenario:\n{saved.to_json()}")
         else:
             print_line(f"saved: {path}  (trio-gossip simulate --replay {path})")
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """The command; returns 1 if any run failed, 130 after Ctrl-C."""
+    """Run the command. Return 1 if any run failed, and 130 after Ctrl-C."""
     options = _parser().parse_args(arguments)
     try:
         totals = _soak(options)
-    except KeyboardInterrupt:  # before there was anything to tell, or in the middle of telling it
+    except KeyboardInterrupt:  # before there were any results, or while printing them
         totals = Totals(interrupted=True)
     if totals.interrupted:
         print_line("interrupted")
@@ -231,7 +232,7 @@ def _soak(options: argparse.Namespace) -> Totals:
     for line in totals.lines(seconds):
         print_line(line)
     if not totals.interrupted:
-        try:  # takes minutes for each, and may well be cut short
+        try:  # shrinking takes minutes per run, so it is likely to be interrupted
             show_failures(totals, options.save, print_line, options.wire)
         except KeyboardInterrupt:
             totals.interrupted = True
@@ -239,13 +240,13 @@ def _soak(options: argparse.Namespace) -> Totals:
 
 
 def print_line(line: str) -> None:
-    """Print at once, also into a pipe."""
+    """Print a line and flush it, so that it also appears immediately in a pipe."""
     sys.stdout.write(f"{line}\n")
     sys.stdout.flush()
 
 
 class _Parser(argparse.ArgumentParser):
-    """Says what is wrong in one line."""
+    """An argument parser that reports usage errors in one line."""
 
     def error(self, message: str) -> NoReturn:
         self.exit(2, f"{self.prog}: {' '.join(message.split())}\n")

@@ -1,4 +1,4 @@
-"""A bench that has buried members, and what is then said of them."""
+"""Helpers for a ``Bench`` that has reaped members and then receives claims about them."""
 
 from tests.engine.bench import NEVER, UNPROBED, Bench
 from tests.engine.exchanging import record, table
@@ -13,12 +13,14 @@ QUIET = {
 }
 
 UNSOUGHT = {"rejoin_memory": 1e-3}
-"""A failed member is not looked for."""
+"""Settings that disable attempts to reconnect to failed members."""
 
 
 def buried(*names, left=False, sought=False, **changes):
-    """A bench that knows "b" and has reaped ``names``, by default "a", at incarnation 1. It looks
-    for them only if they are ``sought``."""
+    """Return a bench that knows "b" and has reaped ``names`` (default "a") at incarnation 1.
+
+    The bench tries to reconnect to the reaped members only if ``sought`` is true.
+    """
     bench = Bench(**(QUIET | ({} if sought else UNSOUGHT) | changes))
     names = names or ("a",)
     bench.know("b", *names)
@@ -31,7 +33,7 @@ def buried(*names, left=False, sought=False, **changes):
 
 
 def told(bench, *records, peer="b"):
-    """A peer opens an exchange and tells of these members and of itself."""
+    """Accept a push/pull in which ``peer`` sends ``records`` and its own record."""
     own = record(peer, bench.member(peer).incarnation if bench.engine.member(peer) else 1)
     exchange = bench.accept(peer)
     known = {each.name for each in records}
@@ -41,7 +43,7 @@ def told(bench, *records, peer="b"):
 
 
 def asked(bench, name="a"):
-    """The packets in which a member was asked."""
+    """Return the sent packets that contain a ping for ``name``."""
     return [
         sent
         for sent in bench.sent
@@ -50,6 +52,6 @@ def asked(bench, name="a"):
 
 
 def ack(bench, name="a", source="a"):
-    """Answer the last ping of a member."""
+    """Ack the last ping that was sent to ``name``."""
     (ping,) = (each for each in asked(bench, name)[-1].messages if type(each) is Ping)
     bench.receive(source, Ack(ping.sequence))

@@ -8,7 +8,7 @@ STRANGER = Address("h-stranger", 9)
 
 
 def cluster(*names, seed=1, faults=None, **changes):
-    """A cluster whose members all know each other; ``changes`` are of the LAN profile."""
+    """Return a converged cluster. ``changes`` override settings of the LAN profile."""
     world = Simulation(seed, **(faults or {}))
     for name in names:
         world.start(name, **changes)
@@ -19,7 +19,7 @@ def cluster(*names, seed=1, faults=None, **changes):
 
 
 def states(world, subject):
-    """What all other members think of one."""
+    """Return the set of states in which the other members see ``subject``."""
     found = set()
     for name, process in world.processes.items():
         if name != subject:
@@ -29,7 +29,7 @@ def states(world, subject):
 
 
 def active(world, name):
-    """The members that one counts."""
+    """Return the names of the members that ``name`` considers active."""
     return world.processes[name].active_names()
 
 
@@ -41,6 +41,6 @@ def split(world, *side):
 
 
 def forge(world, name, *messages, source=STRANGER):
-    """A packet with these messages comes to a member, from wherever it says."""
+    """Deliver a packet with ``messages`` to member ``name``, from any ``source`` address."""
     data = CODEC.pack([CODEC.encode(message) for message in messages])
     world.inject(name, data, source)

@@ -1,4 +1,4 @@
-"""Streams on the workbench: tables, joins, refusals."""
+"""Helpers for streams on a ``Bench``: membership tables, joins and refusals."""
 
 import struct
 

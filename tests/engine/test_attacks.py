@@ -1,4 +1,4 @@
-"""Attacks on plain mode that were found by trying, each with what holds against it now."""
+"""Regression tests for attacks on unencrypted clusters, each with its defence."""
 
 import random
 import struct
@@ -42,7 +42,7 @@ def packets(world, seconds):
 
 
 def test_two_members_told_different_addresses_of_a_third_do_not_answer_each_other_for_ever():
-    """Two forged packets kept two healthy members at half a core each."""
+    """Regression: two forged packets kept two healthy members busy at half a core each."""
     world = cluster("x", "y")
     forge(world, "x", alive("z", 7))
     forge(world, "y", alive("z", 7, address=Address("h-z-too", 1)))
@@ -61,7 +61,9 @@ def test_two_processes_of_one_name_do_not_outbid_each_other_at_the_speed_of_the_
 
 
 def test_a_member_outbids_whatever_others_could_be_made_to_believe_of_it():
-    """An alive far above and a death on top of it buried a member for good."""
+    """Regression: an alive claim far ahead, then a dead claim above it, removed a member
+    forever.
+    """
     world = cluster("x", "y", "v")
     start = world.processes["v"].engine.local.incarnation
     far = start + INCARNATION_JUMP_MAX
@@ -80,7 +82,7 @@ def test_a_forged_incarnation_bars_no_name_from_coming():
 
 
 def test_nobody_names_a_voucher_at_second_hand():
-    """A forged voucher took a live member's name away for ever."""
+    """Regression: a forged voucher permanently took the name of a live member."""
     world = cluster("x", "y", "v")
     incarnation = world.processes["v"].engine.local.incarnation
     for name in ("x", "y"):
@@ -128,7 +130,7 @@ def test_an_address_stays_known_when_another_name_claimed_it_for_a_while():
 
 
 def test_a_packet_of_many_pings_is_answered_a_few_times_and_carries_news_once():
-    """From a member's forged source: 131 KB for one packet, and 433 ms of work."""
+    """Regression: one packet with a member's spoofed source caused 131 KB and 433 ms of work."""
     bench = Bench()
     for number in range(200):
         bench.receive("x", alive(f"n{number}", meta=b"m" * 400))
@@ -159,7 +161,7 @@ def test_due_work_is_done_in_slices():
 
 
 def test_a_stream_of_tiny_frames_is_refused():
-    """One read of 64 KiB held us for 102 ms."""
+    """Regression: one read of 64 KiB blocked the engine for 102 ms."""
     bench = Bench()
     exchange = bench.accept()
     opening = CODEC.encode_frame(MessageOpen("s", "me", 1000))
@@ -202,7 +204,7 @@ def test_invented_accusers_do_not_shorten_a_suspicion():
 
 
 def test_a_claim_beyond_the_bound_at_first_hand_is_not_asked_for_again():
-    """Question and answer went on at the speed of the network: 16,000 packets in five seconds."""
+    """Regression: requests and responses looped at network speed, 16,000 packets in 5 seconds."""
     world = cluster("x", "v")
     engine = world.processes["v"].engine
     engine._components.refutation.raise_incarnation(
@@ -215,7 +217,7 @@ def test_a_claim_beyond_the_bound_at_first_hand_is_not_asked_for_again():
 
 @pytest.mark.parametrize("seed", first_quick(20, range(150)))
 def test_whatever_was_forged_members_come_to_rest(seed):
-    """A search for pairs of answers that answer each other."""
+    """Search at random for pairs of responses that trigger each other endlessly."""
     rng = random.Random(f"rest {seed}")
     names = ("x", "y", "v")
     world = cluster(*names, seed=seed, push_pull_interval=1e6, rejoin_interval=1e6)
@@ -237,18 +239,19 @@ def test_whatever_was_forged_members_come_to_rest(seed):
         forge(world, rng.choice(names), rng.choice(claims), source=rng.choice(places))
         world.run(rng.choice((0.0, 0.1, 1.0)))
     world.run(20.0)
-    # Probes of two others at their busiest, with helpers and news: a few packets a second each.
+    # At their busiest, probes of two peers with ping-reqs and updates take a few packets per second
+    # for each member.
     assert packets(world, 10.0) < 600
 
 
 def lies_about_one(world, rng):
-    """Claims that rise by the same step: told to the member, or to all others, or to both."""
+    """Forge claims with evenly rising incarnations, sent to their subject, its peers, or both."""
     names = list(world.processes)
     step = rng.choice((1, 2**32, 2**33, 2**40, 2**44))
     top = world.processes["v"].engine.local.incarnation
     is_chased = rng.random() < 0.5
     for _ in range(rng.randint(1, 90)):
-        if is_chased:  # it is accused as far above itself as it may go
+        if is_chased:  # accuse it at the largest jump from its current incarnation
             top = world.processes["v"].engine.local.incarnation
         top = min(2**62, top + rng.choice((0, 1, step - 1, step)))
         accuser = rng.choice(names)
@@ -259,7 +262,7 @@ def lies_about_one(world, rng):
 
 
 def outage(world, rng):
-    """A member that was lied about, or believed the lie, is gone for a while; or one joins."""
+    """Pause or restart the subject of the lies or members that believed them, or add a member."""
     what = rng.choice(("nothing", "pause", "restart", "newcomer", "others restart"))
     seconds = rng.choice((0.5, 5.0, 40.0, 130.0))
     if what == "pause":
@@ -281,7 +284,7 @@ def outage(world, rng):
 
 @pytest.mark.parametrize("seed", first_quick(10, range(60)))
 def test_whatever_was_forged_a_member_that_lives_comes_back(seed):
-    """Also where all that others remember of it is a tombstone, and where nobody remembers it."""
+    """This also holds if peers have only a tombstone for the member, or have forgotten it."""
     rng = random.Random(f"back {seed}")
     times = {"gossip_to_dead_time": 2.0, "reap_time": 20.0, "tombstone_time": 60.0}
     world = cluster("x", "y", "v", seed=seed, **times)
@@ -291,12 +294,14 @@ def test_whatever_was_forged_a_member_that_lives_comes_back(seed):
 
 
 def test_a_flood_of_packets_from_strangers_is_dropped_unread_and_members_are_heard():
-    """Each was decoded, for up to 0.4 ms: 20,000 a second left no time for acks, and members that
-    lived were suspected."""
+    """Regression: decoding took up to 0.4 ms per packet.
+
+    At 20,000 packets a second no time was left for acks, so live members were suspected.
+    """
     bench = Bench()
     bench.know("a")
     taken = int(UNKNOWN_PACKETS_PER_SECOND)
-    for _ in range(taken + 4):  # `a` was one before it was known
+    for _ in range(taken + 4):  # the first packet of `a` also came from an unknown peer
         bench.receive(STRANGER, Ping(1, "nobody", "who"))
     assert bench.count("packet_over_rate") == 5
     bench.receive("a", Suspect(10, "me", "a"))
@@ -307,7 +312,7 @@ def test_a_flood_of_packets_from_strangers_is_dropped_unread_and_members_are_hea
     assert bench.count("packet_over_rate") == 5 + taken // 2
 
 
-# -- broadcasts in the name of others ---------------------------------------------------
+# -- broadcasts with a forged origin ---------------------------------------------------------------
 
 
 def heard(world, name):
@@ -317,7 +322,7 @@ def heard(world, name):
 @pytest.mark.parametrize("refuted", [0, 3])
 @pytest.mark.parametrize("counter", [2, 1024, JUMP_MAX])
 def test_one_forged_broadcast_silences_nobody_for_good(counter, refuted):
-    """All took what the member sent later for old: its numbers were lower, or its epoch was."""
+    """Regression: peers dropped the member's later broadcasts for their lower counter or epoch."""
     world = cluster("x", "y", "v")
     engine = world.processes["v"].engine
     epoch = engine.local.incarnation
@@ -355,7 +360,7 @@ OTHERS = {
 
 
 def speaker():
-    """It has sent two broadcasts."""
+    """Return a bench that has sent two broadcasts."""
     bench = bench_of_three()
     for _ in range(2):
         bench.do("broadcast", b"x")
@@ -412,7 +417,7 @@ def test_who_leaves_is_not_brought_back_by_it():
 
 @pytest.mark.parametrize("refuted", [0, 3])
 def test_an_announcement_of_what_nobody_has_silences_nobody_for_good(refuted):
-    """Nobody passes it on, so the member that it names did not hear of it."""
+    """Regression: no peer relays such an announcement, so its alleged origin never saw it."""
     world = cluster("x", "y", "v")
     engine = world.processes["v"].engine
     epoch = engine.local.incarnation

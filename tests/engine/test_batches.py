@@ -1,4 +1,4 @@
-"""A backlog of service news goes out in batches of packets, within the usual limits."""
+"""A backlog of service updates is sent in batches of packets, within the usual limits."""
 
 from collections import Counter
 from itertools import groupby
@@ -24,7 +24,7 @@ def resting(members=20, **changes):
 
 
 def queue_news(bench, count, size=50, source=None):
-    """Queue distinct pieces of news, and return their payloads."""
+    """Queue ``count`` distinct service updates, and return their payloads."""
     context = bench.engine._context
     bench.do("handle_timeout")
     context.source = None if source is None else address_of(source)
@@ -38,7 +38,7 @@ def queue_news(bench, count, size=50, source=None):
 
 
 def batches(bench):
-    """Return the runs of packets of news that went to one member at one time."""
+    """Return the packets of service updates, grouped by recipient and time of sending."""
     news = [sent for sent in bench.sent if isinstance(sent.messages[0], ServiceNews)]
     return [list(run) for _, run in groupby(news, lambda sent: (sent.address, sent.at))]
 

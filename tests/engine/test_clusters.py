@@ -1,4 +1,4 @@
-"""What clusters of engines do by themselves: splits heal, names move, leaves are told."""
+"""Simulated clusters: partitions heal, names change address, and leaves propagate."""
 
 import pytest
 
@@ -37,7 +37,7 @@ def test_a_nack_is_in_time_at_the_default_settings(profile):
 
 
 def test_a_mass_restart_leaves_no_black_hole():
-    """All restart at once, some with an incarnation below what is held against them."""
+    """All members restart together, some below the incarnation at which they were declared dead."""
     names = [f"n{number}" for number in range(8)]
     world = cluster(*names)
     for name in names[1:]:
@@ -143,7 +143,7 @@ def test_a_live_member_keeps_its_name_and_both_sides_hear_of_the_conflict():
 
 @pytest.mark.parametrize("seed", first_quick(3, range(20)))
 def test_no_restart_waits_for_the_next_push_pull_because_gossip_missed_somebody(seed):
-    """At N=8 the transmit limit of 4 let one restart in twenty wait up to 21 seconds."""
+    """With 8 members, a retransmit limit of 4 made one restart in twenty wait up to 21 seconds."""
     world = cluster(*[f"n{number}" for number in range(8)], seed=seed)
     world.crash("n3")
     world.run(1.0 if seed % 2 else 15.0)
@@ -224,7 +224,7 @@ def test_a_restart_is_a_failure_and_a_return_for_everybody(down):
     world = cluster("a", "b", "c", "d", "e")
     world.run(5.0)
     lives = [world.processes["c"].engine.local.life]
-    for _ in range(2):  # both within one second, where they are that short
+    for _ in range(2):  # with a short downtime, both restarts happen within one second
         world.crash("c")
         world.run(down)
         lives.append(world.start("c").engine.local.life)

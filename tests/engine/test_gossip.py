@@ -1,4 +1,4 @@
-"""Rounds of gossip, and the members that come next on the circle."""
+"""Gossip rounds, and the choice of successors on the hash ring."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from trio_gossip.testing import Observer, Simulation
 
 
 def test_two_members_with_nothing_to_tell_each_other_sleep():
-    """News about the only other member is never sent, and must not keep the timer going."""
+    """An update about the only other member is never sent, and must not keep the timer running."""
     bench = Bench()
     bench.know("a")
     bench.answer("a")
@@ -89,7 +89,7 @@ def test_a_member_that_was_late_leaves_its_news_to_the_rounds():
 
 
 def test_what_the_only_other_member_told_us_is_not_kept_for_others():
-    """It waited in the queue for ever, and a newcomer was told hundreds of old messages."""
+    """Regression: such messages stayed queued, and a new member received hundreds of old ones."""
     bench = Bench()
     bench.know("a")
     bench.receive("a", Broadcast("a", 1, 1, b"x"))
@@ -119,7 +119,7 @@ def test_an_idle_cluster_sends_probes_and_nothing_else():
     assert sum(sent) / len(sent) == pytest.approx(200, abs=4), "a ping and an ack each 1.5 seconds"
 
 
-# -- who comes next ---------------------------------------------------------------------
+# -- successors ------------------------------------------------------------------------------------
 
 
 def anybody(entry):
@@ -131,7 +131,7 @@ def names(found):
 
 
 def circle(bench, *members):
-    """The members in the order of the circle, from the one after this process on."""
+    """Return the members in ring order, starting after the local member."""
     ordered = sorted(members, key=lambda name: (mark_of(name), name))
     mine = (mark_of("me"), "me")
     return [each for each in ordered if (mark_of(each), each) > mine] + [
@@ -140,7 +140,7 @@ def circle(bench, *members):
 
 
 def following(engine, wanted, count=32):
-    """The successor of this engine's member, looked for anew."""
+    """Return the successors of the engine's member, computed without the cache."""
     context = engine._context
     return Successors(context.table, context.name)(context.now, wanted, count)
 
@@ -149,7 +149,7 @@ MEMBERS = tuple(f"n{number}" for number in range(12))
 
 
 def quiet(*members, **changes):
-    """An engine that knows these members and has told of all of them."""
+    """Return a bench that knows ``members`` and has finished gossiping about them."""
     bench = Bench(**changes)
     bench.know(*members)
     bench.wait(20.0)
@@ -197,7 +197,7 @@ def test_a_newcomer_has_its_place_after_a_moment_and_who_is_gone_has_none():
 
 
 def test_amid_other_news_chance_says_who_hears_first():
-    """In a storm all first copies went to one member, which had a thousand packets a second."""
+    """Regression: under load, one member got all first copies, at a thousand packets a second."""
     bench = quiet(*MEMBERS, eager_burst=1, eager_rate=100.0)
     for number in range(60):
         bench.do("broadcast", b"%d" % number)
@@ -248,8 +248,10 @@ def test_a_pace_for_some_levels_holds_back_the_others_that_are_not_hot():
 
 
 def test_later_copies_in_a_small_cluster_do_not_wait_for_the_end_of_a_flood():
-    """Of two others, each is the next one for several copies. It was told the first of these in
-    each round, and in a flood there always was one.
+    """With two peers, each peer is the successor for several copies.
+
+    Regression: each round sent a peer only the earliest of these copies, and during a flood there
+    was always a new first copy.
     """
     rounds_alone = {"eager_burst": 1, "eager_rate": 1.0}
     bench = quiet("n1", "n2", **UNPROBED, **rounds_alone)
@@ -262,7 +264,7 @@ def test_later_copies_in_a_small_cluster_do_not_wait_for_the_end_of_a_flood():
 
 
 class Told(Observer):
-    """The members that were given each broadcast."""
+    """An observer that counts the members that received each broadcast."""
 
     def __init__(self):
         self.count = {}
@@ -275,7 +277,7 @@ class Told(Observer):
 
 @pytest.mark.long
 def test_without_losses_every_broadcast_reaches_everybody():
-    """With random targets alone, one of a hundred missed somebody."""
+    """With only random targets, one broadcast in a hundred missed a member."""
     world = Simulation(1, latency=(0.0005, 0.0015))
     members = [f"n{number:02}" for number in range(30)]
     world.start_converged(members)

@@ -1,4 +1,4 @@
-"""Whatever arrives: counted by reason, dropped, no exception, bounded, no amplification."""
+"""Hostile input is dropped and counted by reason, with no exception, growth or amplification."""
 
 import random
 

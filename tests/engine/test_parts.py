@@ -1,4 +1,4 @@
-"""The small parts by themselves: formulas, suspicion, awareness, timers, clock, seen."""
+"""Unit tests of formulas, suspicion, awareness, timers, the clock and deduplication."""
 
 import math
 import random
@@ -66,7 +66,7 @@ def suspicion(wanted=3, minimum=2.0, maximum=30.0):
     ],
 )
 def test_the_deadline_shrinks_with_the_logarithm_of_the_accusers(minimum, maximum, timeouts):
-    """memberlist's own table (k=3)."""
+    """The expected values are from memberlist's own table (k=3)."""
     subject = suspicion(3, minimum, maximum)
     found = [subject.timeout]
     for accuser in "abc":
@@ -150,7 +150,7 @@ def test_a_clock_that_runs_backwards_is_the_callers_fault(now):
 
 
 def test_a_broadcast_older_than_the_window_is_not_new():
-    """A delayed message must not be delivered twice because its memory is gone."""
+    """A delayed message must not be delivered twice after it has left the window."""
     seen = DuplicateFilter()
     assert seen.is_new("a", 1, WINDOW + 10)
     assert not seen.is_new("a", 1, 10)
@@ -227,8 +227,10 @@ def test_a_stall_re_arms_the_deadlines_and_lowers_our_health():
 
 
 def test_after_any_stall_a_deadline_is_not_served_before_its_time():
-    """By rounding it was, now and then: what found its moment still to come set it anew, without an
-    end where time stands still until all is done, as in tests.
+    """Regression: rounding occasionally fired a timer early.
+
+    The handler found that its deadline was still ahead and set the timer again. That loops forever
+    on a virtual clock, which advances only when all work is done.
     """
     bench = Bench(gossip_interval=0.1)
     rng = random.Random(1)

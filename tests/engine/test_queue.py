@@ -33,7 +33,7 @@ def queue(user_max=100, share=0.25, news_share=0.25):
 
 
 def always(copies):
-    """Everything may be told again at once."""
+    """Return a pace that allows ``copies`` transmissions with no delay between them."""
     return Pace(copies, eager=0, gaps=(0.0,), interval=1.0, packets=1)
 
 
@@ -55,7 +55,7 @@ def test_fewest_transmissions_then_oldest_come_first():
 
 
 def test_a_message_is_hot_at_first_and_then_told_one_by_one_with_growing_gaps():
-    """Half of all transmissions sent to members that were deaf for 300 ms were lost in one wave."""
+    """Regression: a member that was deaf for 300 ms lost half of all transmissions in one burst."""
     pace = Pace(copies=6, eager=2, gaps=(0.125, 0.25), interval=1.0, packets=1)
     lane = Lane(100, Drops())
     lane.put("a", b"aaaa")
@@ -155,8 +155,10 @@ def test_a_user_message_longer_than_its_share_waits_until_its_room_has_come_toge
 
 
 def test_answers_with_little_room_do_not_use_up_the_turns_of_a_long_user_message():
-    """Every second packet was its turn; when that one always had a ping in it, which left too
-    little room, the message never went out, and the packet had no news in it at all.
+    """Regression: a long user message starved when its turn always fell on a packet with a ping.
+
+    Every second packet was reserved for the message. The ping left too little room, so the message
+    was never sent and the packet carried no updates at all.
     """
     subject, _ = queue(share=0.25)
     for number in range(1000):
@@ -187,9 +189,9 @@ def test_competing_lanes_share_packets_as_configured(user, share, budgets):
         parts = fill(subject, budget, limit=100_000)
         theirs += sum(len(part) for part in parts if part[:1] == b"u")
         assert sum(map(len, parts)) > budget - 30, "room was wasted"
-    # What is owed at the end: one share, and less than the longest message.
+    # The lane may end up short by one share plus less than the longest message.
     short = 2 * (max(user) + share * max(budgets))
-    # Room in which no message of the other lane fits is nobody's, and free to use.
+    # Space that is too small for any message of the other lane may be used by either lane.
     spare = 20 * len(budgets)
     assert share * sum(budgets) - short <= theirs <= share * sum(budgets) + spare
 
@@ -257,7 +259,7 @@ def test_a_full_lane_drops_the_oldest_when_all_was_told_equally_often():
 
 
 def test_no_transmission_is_spent_on_the_member_that_the_news_is_about():
-    """With two transmissions in a cluster of three, the third member often heard nothing."""
+    """With two transmissions in a cluster of three, the third member often received nothing."""
     subject, _ = queue()
     subject.membership.put("a", b"alive a", subject="a")
     subject.membership.put("b", b"dead b!!")
@@ -268,7 +270,7 @@ def test_no_transmission_is_spent_on_the_member_that_the_news_is_about():
 
 
 def test_user_messages_keep_their_share_when_membership_competes():
-    """memberlist gives them what membership leaves, which under churn is nothing."""
+    """In memberlist they get only the space that membership leaves, which is none under churn."""
     subject, _ = queue(share=0.25)
     for number in range(100):
         subject.membership.put(number, b"m" * 100)

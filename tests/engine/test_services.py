@@ -1,4 +1,4 @@
-"""Requests and news between services of two members, and what a service sees."""
+"""The service interface: requests and updates between two members, and the host's view."""
 
 import math
 import random
@@ -30,7 +30,7 @@ ECHO = 7
 
 
 class Echo(Service):
-    """Answers with what it was asked; does as the command says."""
+    """A service that echoes requests and executes the commands that it is given."""
 
     code = ECHO
 
@@ -79,7 +79,7 @@ class Echo(Service):
 
 
 class ServiceBench(Bench):
-    """A bench whose engine has the service; it knows ``a``."""
+    """A bench whose engine runs the echo service and knows member ``a``."""
 
     def __init__(self, *, name="me", services=None):
         super().__init__(name=name)
@@ -100,7 +100,7 @@ class ServiceBench(Bench):
         self.do("call_service", ECHO, command, token=token)
 
     def ask(self, payload=b"hi", name="a"):
-        """Send a request by stream; returns the exchange and where the answer will be."""
+        """Send a request by stream; return the exchange and a list that receives the response."""
         answers = []
         self.call(lambda host, _: host.request(name, payload, answers.append))
         exchange = self.opened()[-1].exchange
@@ -108,7 +108,7 @@ class ServiceBench(Bench):
         return exchange, answers
 
     def asked(self, *frame, names=()):
-        """A request comes; returns the exchange."""
+        """Receive a request on a new stream, and return the exchange."""
         exchange = self.engine.new_exchange()
         where = Address("h-a", 40000)
         self.do("exchange_accepted", exchange, where, names)
@@ -286,7 +286,7 @@ def test_two_services_cannot_have_one_code():
     ServiceBench(services=[Echo(), Echo(8)])
 
 
-# -- what a service sees ----------------------------------------------------------------
+# -- the host interface -----------------------------------------------------------------
 
 
 def test_a_service_is_woken_at_its_deadline_and_only_then():
@@ -322,7 +322,7 @@ def test_an_answer_that_is_too_long_is_not_sent_and_counted():
     assert bench.count("answer_too_long") == 1
 
 
-# -- news -------------------------------------------------------------------------------
+# -- updates ----------------------------------------------------------------------------
 
 
 def act(bench, does):

@@ -1,4 +1,4 @@
-"""What goes over streams: joins, exchanges of tables, pings, refusals."""
+"""Stream traffic in the engine: joins, push/pull, pings and refusals."""
 
 import attrs
 import pytest
@@ -29,7 +29,7 @@ from trio_gossip.codec.messages import (
 from trio_gossip.engine import CloseExchange
 from trio_gossip.engine._core import COMMANDS_MAX
 
-# -- exchanges that we begin ------------------------------------------------------------
+# -- outgoing streams ------------------------------------------------------------------------------
 
 
 def test_a_join_sends_our_table_and_merges_the_seeds():
@@ -79,7 +79,7 @@ def test_a_large_table_is_merged_in_slices():
 @pytest.mark.parametrize(
     ("detector", "state", "reasons"),
     [
-        ("evidence", MemberState.ALIVE, set()),  # it asks them first
+        ("evidence", MemberState.ALIVE, set()),  # this detector probes the members first
         ("memberlist", MemberState.SUSPECT, {Reason.SYNCED}),
     ],
 )
@@ -246,7 +246,7 @@ def test_a_join_that_is_refused_says_why():
     assert "come back later" in str(error)
 
 
-# -- exchanges that others begin --------------------------------------------------------
+# -- incoming streams ------------------------------------------------------------------------------
 
 
 def test_an_answer_holds_what_was_known_before_the_merge():
@@ -282,7 +282,7 @@ def test_a_table_that_was_read_is_merged_even_when_the_peer_does_not_wait_for_ou
 
 
 def test_a_member_that_is_not_admitted_does_not_get_in_with_the_next_exchange():
-    """memberlist asks its merge delegate at joins only."""
+    """Unlike memberlist, which calls its merge delegate only for joins."""
     bench = Bench(admit=lambda member: member.name != "intruder")
     bench.know("a")
     exchange = bench.accept()
@@ -397,7 +397,7 @@ def test_inputs_for_an_exchange_that_has_ended_are_ignored():
 
 
 def test_frames_after_the_end_of_a_table_are_refused():
-    """Each further end made us walk the whole table again; further members went unchecked."""
+    """Regression: each extra end frame rescanned the table, and extra members went unchecked."""
     bench = Bench()
     exchange = bench.accept()
     bench.frames(exchange, *table(record("peer")), SyncMembers([record("late")]))
@@ -425,11 +425,11 @@ def test_tables_that_wait_to_be_merged_keep_their_place():
     assert isinstance(bench.frames_sent(third)[-1], SyncEnd)
 
 
-# -- pings by stream --------------------------------------------------------------------
+# -- stream pings ----------------------------------------------------------------------------------
 
 
 def pinging():
-    """A bench that pings a member by stream; the exchange, and where the answer is noted."""
+    """Start a stream ping; return the bench, the exchange and a list that receives the result."""
     bench = Bench()
     bench.know("a")
     bench.clear()
@@ -451,7 +451,7 @@ def connect(bench, exchange):
 
 
 def test_a_taken_connection_is_no_progress():
-    """A handshake that nobody answers ends when the dial would have ended."""
+    """An unanswered handshake times out at the original dial deadline."""
     bench, exchange, _ = pinging()
     bench.wait(0.15)
     connect(bench, exchange)

@@ -1,4 +1,4 @@
-"""Comparing two tables bucket by bucket."""
+"""Anti-entropy by comparing two membership tables bucket by bucket."""
 
 from struct import pack
 
@@ -16,7 +16,7 @@ from trio_gossip.testing.checkers.inside import context_of
 
 
 def sums_of(made, **changed):
-    """Our own sums, with something added in the buckets of these names."""
+    """Return the bench's bucket digests, with an offset added to each named member's bucket."""
     sums = list(made.engine._context.table.tally.buckets)
     for name, more in changed.items():
         at = bucket_of(mark_of(name))
@@ -40,7 +40,7 @@ def ids(*names):
 
 
 def start_comparison(made, peer="a"):
-    """Begin a comparison; returns its number, and what it will come to."""
+    """Start a comparison; return its sequence number and a list that receives the result."""
     made.clear()
     ended = []
     made.engine._components.buckets.start(peer, ended.append)
@@ -53,13 +53,13 @@ def start_comparison(made, peer="a"):
 
 
 def answered(made, *changed):
-    """What is said to a peer in whose tables these differ."""
+    """Return the responses to a peer whose table differs in the ``changed`` members."""
     made.clear()
     made.receive("a", BucketSums(1, "a", sums_of(made, **dict.fromkeys(changed, 1))))
     return made.messages(BucketRows, "a")
 
 
-# -- the answering side ---------------------------------------------------------------------------
+# -- the responder ---------------------------------------------------------------------------------
 
 
 def test_many_rows_come_in_several_packets_with_whole_buckets():
@@ -80,7 +80,7 @@ def test_many_rows_come_in_several_packets_with_whole_buckets():
 @pytest.mark.parametrize("most", [1, 8])
 def test_when_there_is_too_much_whole_tables_are_asked_for(most, monkeypatch):
     monkeypatch.setattr(buckets, "ROW_PACKETS_MAX", most)
-    if most > 1:  # all in one bucket, which then does not fit a packet
+    if most > 1:  # put all entries in one bucket, which then exceeds a packet
         monkeypatch.setattr(buckets, "bucket_of", lambda mark: bucket_of(mark_of("a")))
     made = settled("a")
     names = [f"n{number}" for number in range(400)]
@@ -115,7 +115,7 @@ def test_who_is_wanted_is_told_of_and_whose_end_is_not_known_as_well():
     told = wants(made, ids("b", "nobody"), ids("c", "d", "e"))
     assert told == [alive("b"), Dead(1, "d", "d"), Dead(1, "e", "me")]
     assert made.count("repair_told") == 3
-    # One packet of rows, one packet of wants.
+    # A peer may request entries only once for each packet of entries that it was sent.
     assert wants(made, ids("b")) == []
     assert made.count("repair_refused") == 1
 
@@ -147,13 +147,13 @@ def test_wants_that_follow_no_rows_are_refused(monkeypatch):
     answered(made, "b")
     assert wants(made, ids("b"), sequence=2) == []
     made.receive("b", BucketWants(1, "a", ids("b"), b""))
-    made.receive("b", BucketSums(5, "b", sums_of(made, b=1)))  # the other is forgotten
+    made.receive("b", BucketSums(5, "b", sums_of(made, b=1)))  # evicts the first comparison
     assert wants(made, ids("b")) == []
     assert made.count("repair_refused") == 4
     assert made.count("repair_told") == 0
 
 
-# -- the asking side ------------------------------------------------------------------------------
+# -- the initiator ---------------------------------------------------------------------------------
 
 
 def test_rows_are_compared_and_both_hear_what_they_lack():
@@ -217,11 +217,11 @@ def test_rows_of_others_or_too_many_are_refused(monkeypatch):
     assert len(ended) == buckets.ROW_PACKETS_MAX
 
 
-# -- together -------------------------------------------------------------------------------------
+# -- both sides ------------------------------------------------------------------------------------
 
 
 def missed(world, victim, subject, *, logged):
-    """All but one member hear that another is at a higher incarnation; nobody gossips of it."""
+    """Raise the incarnation of ``subject`` everywhere but at ``victim``, without gossip."""
     for name, process in world.processes.items():
         context = context_of(process)
         entry = context.table.get(subject)

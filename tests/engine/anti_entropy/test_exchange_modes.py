@@ -1,4 +1,4 @@
-"""Periodic exchanges: of both tables, of changes, of one table, or left out."""
+"""Modes of the periodic push/pull: both tables, changes only, one table, or skipped."""
 
 import cbor2
 import pytest
@@ -40,7 +40,7 @@ def names_in(frames):
 
 
 def next_exchange(bench, *answer, mode):
-    """Let the periodic exchange come, answered with these members; returns what was sent."""
+    """Wait for the periodic push/pull, respond with ``answer``, and return the frames sent."""
     before = len(bench.opened())
     bench.wait(10.0)
     opened = bench.opened()[before]
@@ -54,7 +54,7 @@ def next_exchange(bench, *answer, mode):
 
 
 def answered(bench, *names, mode):
-    """An exchange that a peer opens; returns our answer."""
+    """Accept a push/pull from a peer, and return the frames of our response."""
     exchange = bench.accept("b")
     opening, *rest = table(*map(record, names), source="b")
     opening.mode = mode
@@ -83,7 +83,8 @@ def test_a_change_is_pushed_in_as_many_rounds_as_it_needs_to_reach_all():
     bench.receive("a", alive("a", 2))
     pushed = sum("a" in names_in(next_exchange(bench, mode=PUSH)) for _ in range(8))
     assert push_rounds(3) == 4
-    assert pushed == 4 + 1  # of which one was whole anyway, and another one later
+    # One of the four rounds was a full push anyway, and another full push follows.
+    assert pushed == 4 + 1
 
 
 def test_a_pull_tells_only_who_asks_and_brings_the_table_of_the_other():
@@ -174,7 +175,7 @@ def test_exchanges_alone_bring_a_change_to_everybody(mode):
 @pytest.mark.long
 @pytest.mark.parametrize("mode", EXCHANGE_MODES)
 def test_without_summaries_state_follows_the_exchanges_of_tables(mode, monkeypatch):
-    monkeypatch.setattr(Paths, "answered", lambda *_, **__: None)  # else gossip goes by stream
+    monkeypatch.setattr(Paths, "answered", lambda *_, **__: None)  # or gossip would use streams
     world = Simulation(4, loss=1.0)
     names = [f"n{number:02}" for number in range(30)]
     world.start_converged(names, exchange=mode, summaries=False, push_pull_interval=1.0, **QUIET)
@@ -205,7 +206,7 @@ def test_a_join_compares_only_state_that_one_of_the_two_has(holder, scopes):
         assert tuple(scope for scope in Scope if member.state.replica(scope).items()) == scopes
 
 
-# -- left out while pings say that there is nothing to exchange -------------------------
+# -- push/pull is skipped while the digests on pings are equal -------------------------------------
 
 
 OLD = 20
@@ -219,7 +220,7 @@ def bench_of(*names, **changes):
 
 
 def probe(bench, summary):
-    """Wait for a probe and have it answered so; says how many exchanges were begun meanwhile."""
+    """Ack the next probe with ``summary``; return the number of streams opened meanwhile."""
     bench.clear()
     sent, ping = bench.wait_for(Ping)
     bench.receive(sent.address, Ack(ping.sequence, b"", summary))

@@ -1,4 +1,4 @@
-"""Newcomers that arrive in a crowd."""
+"""Batching of announcements when many members join at the same time."""
 
 import pytest
 
@@ -13,7 +13,7 @@ from trio_gossip.testing.checkers.inside import context_of
 
 
 def learn(made, number):
-    """Hear of so many newcomers from one member; returns how many are to be told."""
+    """Receive ``number`` new members from one peer; return the length of the gossip queue."""
     made.receive("a", *(alive(f"new{each}") for each in range(number)))
     return len(made.engine._context.queue.membership)
 

@@ -1,4 +1,4 @@
-"""A lost member is looked for until it is found."""
+"""Rejoining: lost members and seeds are retried until they respond."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from trio_gossip.engine.outputs import CloseExchange
 
 
 def lonely(*lost, others=(), **changes):
-    """An engine that has just lost these members, and has no other work than to find them."""
+    """Return a bench that has just lost the given members, and only tries to reconnect."""
     bench = Bench(**(UNPROBED | {"push_pull_interval": NEVER} | changes))
     bench.know("b", *others, *lost)
     for name in lost:
@@ -24,7 +24,7 @@ def lonely(*lost, others=(), **changes):
 
 
 def joining(*seeds):
-    """An engine that is alone, and whose seeds have just refused it."""
+    """Return a bench without peers, whose seeds have just refused its connections."""
     bench = Bench(**UNPROBED, push_pull_interval=NEVER)
     for token, seed in enumerate(seeds):
         bench.do("join", address_of(seed), token=token)
@@ -39,7 +39,7 @@ def refuse(bench, opened):
 
 
 def dials(bench, seconds):
-    """When streams are opened, all of which are refused."""
+    """Refuse every stream for ``seconds``, and return the times at which they were opened."""
     began, times = bench.now, []
     while bench.now < began + seconds:
         bench.wait(0.05)
@@ -83,7 +83,7 @@ def test_a_lost_member_is_found_wherever_its_answer_comes_from():
 
 
 def test_of_two_members_one_looks_for_the_other_at_once_when_it_has_failed():
-    """Most that are gone are being restarted, and those without seeds wait for somebody."""
+    """Most failed members are being restarted, and those without seeds wait to be contacted."""
     assert tries(lonely("c"), 15.0) >= 5
 
 
@@ -156,7 +156,7 @@ def test_where_packets_are_blocked_a_stream_finds_it():
 
 
 def test_who_was_started_before_its_seed_tries_again_at_once():
-    """Processes that are started together would be alone for long, were the seed up last."""
+    """Otherwise processes started together would stay isolated for long if the seed starts last."""
     times = dials(joining("a"), 600.0)
     assert times[0] < 1.0
     assert sum(time < 15.0 for time in times) >= 5
@@ -164,7 +164,7 @@ def test_who_was_started_before_its_seed_tries_again_at_once():
 
 
 def test_who_follows_where_a_seed_led_to_a_lost_member_is_found_at_once():
-    """A host name or loopback leads to members that tell others another address."""
+    """A host name or a loopback address leads to members that advertise a different address."""
     bench = joining()
     bench.frames(join(bench, "door"), *table(record("a"), source="a"))
     bench.do("remember_seeds", [address_of("door")])
@@ -175,7 +175,7 @@ def test_who_follows_where_a_seed_led_to_a_lost_member_is_found_at_once():
 
 
 def test_many_seeds_cost_no_more_than_a_few():
-    """One name may lead to them all."""
+    """A single host name may resolve to all of them."""
     many = [f"seed-{number}" for number in range(rejoin.SEEDS_MAX)]
     counts = [len(dials(joining(*seeds), 600.0)) for seeds in ("abc", many)]
     assert counts[1] == pytest.approx(counts[0], rel=0.25)
@@ -238,7 +238,7 @@ def test_remembered_seeds_are_bounded_and_the_latest_are_kept(monkeypatch):
 
 
 def test_seeds_that_are_none_any_more_are_left_alone():
-    """The address of a pod that has gone may lead to another cluster tomorrow."""
+    """The address of a deleted pod may later belong to another cluster."""
     bench = joining("a")
     bench.do("remember_seeds", [address_of("c")])
     bench.clear()

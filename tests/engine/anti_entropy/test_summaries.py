@@ -1,4 +1,4 @@
-"""Sums on pings and acks: what is answered, told, begun, and let be."""
+"""Digests on pings and acks: which differences cause a response, an update or a comparison."""
 
 from itertools import pairwise
 from typing import ClassVar
@@ -39,7 +39,7 @@ from trio_gossip.engine.membership._digest import term_of
 from trio_gossip.services._plane import SUM_MASK, total_of
 
 OLD = 20
-"""An age of nine minutes."""
+"""The encoded form of an age of nine minutes."""
 YOUNG = 3
 ODD = 0x123456789ABCDEF
 
@@ -53,7 +53,7 @@ def term(made, name):
 
 
 def ask(made, name, less):
-    """A member whose sum is ours ``less`` this pings us; returns what it is sent."""
+    """Receive a ping whose digest is ours minus ``less``; return the messages sent in reply."""
     made.clear()
     total = total_of(made.engine._components.planes)
     made.receive(name, Ping(7, "me", name, None, pack_sum((total - less) & SUM_MASK)))
@@ -61,7 +61,7 @@ def ask(made, name, less):
 
 
 def probe(made, less, age=OLD, summary=None):
-    """Wait for a probe and have it answered by a member whose sum is ours ``less`` this."""
+    """Wait for a probe, and ack it with a digest that is ours minus ``less``."""
     sent, ping = made.wait_for(Ping)
     made.clear()
     if summary is None:
@@ -71,7 +71,7 @@ def probe(made, less, age=OLD, summary=None):
 
 
 class State:
-    """A plane of a service."""
+    """A stub for a service's plane."""
 
     code: ClassVar[int] = 5
 
@@ -94,7 +94,7 @@ def with_state(made):
     return plane
 
 
-# -- who pings us -------------------------------------------------------------------------------
+# -- incoming pings -------------------------------------------------------------------------------
 
 
 def test_who_knows_the_same_gets_one_byte():
@@ -122,7 +122,7 @@ def test_who_has_missed_a_failure_a_goodbye_or_a_suspicion_hears_of_it():
 
 
 def test_a_failure_of_some_time_ago_is_told_as_a_suspicion():
-    # The peer may have been cut off together with that member.
+    # The peer may have been on the same side of a partition as that member.
     made = settled("a", "b")
     lost = term(made, "b")
     made.receive("a", Dead(1, "b", "a"))
@@ -151,7 +151,7 @@ def test_what_no_log_explains_is_answered_with_the_sums_and_their_age():
     (ack,) = ask(made, "a", ODD)
     age, sums = unpack_sums(ack.summary)
     assert sums == {0: digest(made)}
-    assert age == 13  # 4,096 to 8,191 milliseconds since the members came
+    assert age == 13  # 4,096 to 8,191 milliseconds since the members joined
     made.know("c")
     (ack, *_) = ask(made, "a", ODD)
     assert unpack_sums(ack.summary)[0] == 0
@@ -198,7 +198,7 @@ def test_strangers_and_the_dead_and_others_elsewhere_are_told_nothing():
     assert told("a", "elsewhere") == [b""]
     assert told("a", "b") == [b""]
     assert told("me", "a") == [b""]
-    # Whose answer is to go elsewhere is not repaired there.
+    # A ping with a different reply address triggers no anti-entropy at that address.
     made.clear()
     made.receive("a", Ping(7, "me", "a", address_of("b"), summary))
     assert [sent.messages for sent in made.sent] == [[Ack(7)]]
@@ -213,7 +213,7 @@ def test_who_leaves_repairs_nothing():
     assert ack.summary == b""
 
 
-# -- whom we ping -------------------------------------------------------------------------------
+# -- outgoing pings -------------------------------------------------------------------------------
 
 
 def test_a_probe_says_all_that_we_know_in_eight_bytes():
@@ -224,7 +224,7 @@ def test_a_probe_says_all_that_we_know_in_eight_bytes():
 
 
 def test_who_answers_to_a_helper_hears_from_it_what_it_lacks():
-    """Others may have no way to it."""
+    """The intermediary may be the only member that can reach the target."""
     made = settled("a", "b", "c")
     made.receive("a", IndirectPing(5, "b", address_of("b"), "a", 500))
     [ping] = made.messages(Ping, to="b")
@@ -300,7 +300,7 @@ def test_a_record_that_a_peer_refuses_is_not_told_it_for_ever():
     for _ in range(3):
         assert [type(message) for message in ask(made, "a", refused)] == [Ack]
     assert made.count("repair_held") == 3
-    assert len(ask(made, "b", refused)) == 2  # another peer may just have missed it
+    assert len(ask(made, "b", refused)) == 2  # another peer may simply have missed the update
     made.answer("a", "b")
     for wait in (IGNORE_SECONDS, 2 * IGNORE_SECONDS, 4 * IGNORE_SECONDS):
         made.wait(wait - 1.0)
@@ -337,14 +337,14 @@ def test_each_plane_is_compared_with_its_own_kind():
     assert ask(made, "a", 7) == [Ack(7, b"", EXPLAINED), UserMessage("me", b"record")]
     (ack,) = ask(made, "a", ODD)
     assert unpack_sums(ack.summary)[1] == {0: digest(made), 5: 99}
-    # Members and state differ, and both are known.
+    # Membership and state both differ, and the change logs explain both differences.
     sums = {0: (digest(made) - term(made, "b")) & SUM_MASK, 5: 92}
     probe(made, 1, summary=pack_sums(OLD, sums))
     assert [each for sent in made.sent for each in sent.messages] == [
         alive("b"),
         UserMessage("me", b"record"),
     ]
-    # State differs, and is not known.
+    # State differs, and its change log does not explain the difference.
     target = probe(made, 1, summary=pack_sums(OLD, {0: digest(made), 5: 1}))
     assert state.asked == [target]
     assert not made.messages(BucketSums)
@@ -360,11 +360,11 @@ def test_planes_that_only_one_side_has_make_no_difference():
     assert made.count("repair_unexplained") == 0
 
 
-# -- who answers as if it did not know us hears who we are ------------------------------
+# -- introducing ourselves to a peer that does not seem to know us --------------------------------
 
 
 def probed(made):
-    """Wait for a probe and have it answered without a summary; returns what that brings."""
+    """Ack the next probe without a summary; return the ``Alive`` messages sent in reply."""
     sent, ping = made.wait_for(Ping)
     made.clear()
     made.receive(sent.address, Ack(ping.sequence))
@@ -372,7 +372,7 @@ def probed(made):
 
 
 def test_who_does_not_know_us_hears_of_us_now_and_then():
-    """Or it does without summaries, and need not hear it with every ping."""
+    """The peer may simply have summaries disabled, so the introductions are rate-limited."""
     made = Bench()
     made.know("a")
     began = made.now
@@ -391,7 +391,9 @@ def test_without_summaries_an_answer_that_says_nothing_is_none_of_a_stranger():
 
 
 def test_who_answers_for_another_one_knows_us():
-    """A helper passes the answer on, which says nothing of what we know."""
+    """An intermediary forwards the ack without a summary, which does not mean it lacks our
+    entry.
+    """
     made = watching("x", *OTHERS, summaries=True)
     ping = look(made)
     helper = helpers_of(made, ping.sequence)[0].address

@@ -1,4 +1,4 @@
-"""Which members are let in: the admission hook and what it learns, limits, networks, versions."""
+"""Admission of members: the hook and its arguments, limits, networks and versions."""
 
 import pytest
 
@@ -14,7 +14,7 @@ NEW = Address("h-new-place", 9)
 
 
 class Asked:
-    """A hook that remembers what it was asked."""
+    """An admission hook that records its calls."""
 
     def __init__(self):
         self.names = []
@@ -46,7 +46,8 @@ def test_a_peer_that_dialled_is_known_by_all_names_of_its_certificate():
     bench.frames(exchange, *table(record("peer"), record("b")))
     bench.do("exchange_failed", exchange, DialFailure.RESET)
     vouched = ("peer", ("peer", "peer.example"))
-    # Once before its table is read, and once for its own record in it; "b" is hearsay.
+    # The hook sees the peer before its table is read, and again for its own record in that table.
+    # The record of "b" is second-hand.
     assert asked.names == [vouched, vouched, ("b", ())]
 
 
@@ -100,7 +101,7 @@ def test_a_name_that_moves_is_asked_about_with_the_names_of_who_said_so(later):
     asked = Asked()
     bench = Bench(admit=asked)
     bench.know("peer", "b")
-    if later:  # hearsay first, and then the member itself
+    if later:  # a second-hand claim first, and then one from the member itself
         bench.receive("b", alive("peer", 2, address=NEW))
     exchange = accept(bench, "peer")
     asked.names.clear()
@@ -137,7 +138,7 @@ def test_a_member_that_speaks_another_version_is_not_learned_and_blocks_nobody()
 
 @pytest.mark.parametrize("verdict", [None, 1, "yes"])
 def test_a_hook_that_answers_neither_yes_nor_no_is_told_so(verdict):
-    """An ``async def`` hook let everybody in, for a coroutine is true."""
+    """Regression: an ``async def`` hook admitted every member, because a coroutine is truthy."""
     bench = Bench(admit=lambda _: verdict)
     with pytest.raises(TypeError, match="must return True or False"):
         bench.receive("a", alive("a"))

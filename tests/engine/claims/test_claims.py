@@ -1,4 +1,4 @@
-"""What an alive, a suspect or a dead message changes, and what a member says of itself."""
+"""The effects of alive, suspect and dead claims, including claims about the local member."""
 
 import pytest
 
@@ -49,7 +49,8 @@ def test_the_same_alive_again_changes_nothing():
     "other", [{"address": Address("elsewhere", 7946)}, {"meta": b"other"}], ids=["address", "meta"]
 )
 def test_two_views_of_one_incarnation_are_brought_before_the_member_itself(other):
-    # Two members held one at two addresses, both at incarnation 7, and neither could ever win.
+    # Regression: two members had different addresses for a third, both at incarnation 7, so neither
+    # claim could ever win.
     bench = bench_with("a", "b")
     claim = alive("a", 1, **other)
     bench.receive("b", claim)
@@ -146,7 +147,7 @@ def test_a_dead_member_returns_with_a_higher_incarnation():
 
 @pytest.mark.parametrize("first", ["failed", "left"])
 def test_only_the_member_itself_says_that_it_left(first):
-    """In memberlist the message that comes first wins."""
+    """This differs from memberlist, where the first message to arrive wins."""
     bench = bench_with("a", "b")
     goodbye, death = Dead(1, "a", "a"), Dead(1, "a", "b")
     bench.receive("b", *((death, goodbye) if first == "failed" else (goodbye, death)))
@@ -175,7 +176,7 @@ def test_an_accusation_at_a_higher_incarnation_starts_the_suspicion_anew():
     bench.receive("e", Suspect(2, "a", "e"))
     bench.wait(3.9)
     assert bench.state("a") is MemberState.SUSPECT, "four seconds from the new accusation"
-    bench.wait(0.8)  # who does not accuse it leaves the verdict to the others for a moment
+    bench.wait(0.8)  # a member that is not an accuser briefly waits for the accusers' verdict
     assert bench.state("a") is MemberState.FAILED
 
 
@@ -197,7 +198,7 @@ def test_a_claim_far_above_what_is_known_counts_for_a_part_of_it():
 
 
 def test_a_reaped_member_is_not_brought_back_by_old_news():
-    """Zombies: alive entries of members that missed a death circulate for hours."""
+    """Zombies: alive entries circulate for hours among members that missed the failure."""
     bench = bench_with("a", "b")
     bench.receive("b", Dead(5, "a", "b"))
     bench.wait(bench.config.reap_time + 0.1)
@@ -231,7 +232,7 @@ def test_a_reaped_member_that_had_left_is_told_that_it_left():
     ],
 )
 def test_a_restarted_member_hears_what_is_held_against_it(claims, kind):
-    """Black hole after a mass restart: dead@100 never reaches the member restarted at 1."""
+    """After a mass restart, dead@100 must reach a member that restarted at incarnation 1."""
     bench = bench_with("a", "b")
     bench.receive("b", *claims)
     bench.clear()
@@ -252,8 +253,10 @@ def test_the_answer_to_a_stranger_is_no_longer_than_its_packet():
 
 
 def test_a_confirmation_that_ends_a_suspicion_at_once_is_no_stall():
-    """The shorter deadline was set in the past, which looked like a wake-up that came late: the
-    node's time stood still for as long, so that it probed nobody, and its health went down."""
+    """Regression: the shortened deadline lay in the past, which looked like a late wake-up.
+
+    The engine's clock then paused for that long, so it probed no members, and its health got worse.
+    """
     bench = Bench(**UNPROBED)
     bench.know("a", "b", "c", "d", "e")
     bench.receive("b", Suspect(1, "a", "b"))
@@ -262,7 +265,7 @@ def test_a_confirmation_that_ends_a_suspicion_at_once_is_no_stall():
     bench.receive("c", Suspect(1, "a", "c"))
     bench.receive("d", Suspect(1, "a", "d"))
     assert bench.engine.next_deadline >= bench.now
-    bench.wait(0.5)  # for an answer to the final ping
+    bench.wait(0.5)  # wait for the final ping to time out
     assert bench.state("a") is MemberState.FAILED
     statistics = bench.engine.statistics()
     assert statistics.stalls == 0
@@ -322,7 +325,7 @@ def test_an_old_accusation_is_answered_and_costs_no_health():
 
 
 def test_what_others_hold_far_above_is_outbid_in_steps():
-    """One lie does not take a member to the last incarnation there is."""
+    """A single forged claim must not push a member to the highest possible incarnation."""
     bench = Bench()
     bench.know("a")
     held = Dead(10 + 3 * INCARNATION_JUMP_MAX, "me", "a")
@@ -391,7 +394,7 @@ def test_a_conflict_that_makes_no_sense_is_counted():
 
 
 def test_conflicts_are_reported_so_often_and_no_more():
-    """Fifty packets with invented claimants made six thousand events."""
+    """Regression: fifty packets with invented claimants caused six thousand events."""
     bench = Bench()
     bench.know("a")
     for port in range(1, 200):
@@ -406,8 +409,11 @@ def test_conflicts_are_reported_so_often_and_no_more():
 
 @pytest.mark.parametrize("left", [False, True])
 def test_a_reaped_member_that_asks_from_elsewhere_hears_what_is_held_against_it(left):
-    """Its claims were old news, the answer went to its former address, and its pings were only
-    acknowledged: it stayed unknown for as long as its tombstone lasted, a day."""
+    """Regression: the member stayed unknown until its tombstone expired, a day later.
+
+    Its claims were stale, the response to them went to its former address, and its pings were only
+    acked.
+    """
     bench = Bench()
     bench.know("a", "b", incarnation=7)
     bench.answer("b")

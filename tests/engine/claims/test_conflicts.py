@@ -1,4 +1,4 @@
-"""A name that turns up at a new address, and names that are stolen."""
+"""Name conflicts: a name that appears at a new address, and names that are hijacked."""
 
 import pytest
 
@@ -17,7 +17,7 @@ NEW = Address("h-new-place", 9)
 
 
 def claimed(incarnation=5, **changes):
-    """A bench that has just heard of "a" at a new address."""
+    """Return a bench that has just received a claim that "a" is at a new address."""
     bench = Bench(**changes)
     bench.know("a", "b")
     bench.clear()
@@ -198,13 +198,13 @@ def test_without_stream_pings_only_pings_are_sent():
     assert bench.member("a").address == NEW
 
 
-# -- when the row moves while its old address is asked ---------------------------------------
+# -- the entry's address changes while the old address is being probed -----------------------------
 
 THIRD = Address("h-third-place", 9)
 
 
 def moved_meanwhile(incarnation=3, address=THIRD):
-    """We ask where "a" was, as it may be at NEW; then c, that has asked, says where it is."""
+    """Start probing the old address of "a", then receive an address that "c" has verified."""
     bench = Bench()
     bench.know("a", "b", "c")
     bench.clear()
@@ -269,14 +269,14 @@ def test_one_that_was_moved_where_it_is_said_to_be_is_asked_no_further():
     assert len(bench.engine._components.takeover._pending) == 0
 
 
-# -- one forged packet must not do more than its victim can mend ------------------------
+# -- a member can undo the damage of any single forged packet --------------------------------------
 
 
 THIEF = Address("h-thief", 7946)
 
 
 def test_incarnations_that_add_up_in_one_packet_exile_nobody():
-    """Each was as far above the last as a member itself may go: it was dead for a day."""
+    """Regression: each claim made the largest allowed jump, and the member was dead for a day."""
     world = cluster("x", "y", "v")
     start = world.processes["v"].engine.local.incarnation
     far = start + 2 * INCARNATION_JUMP_MAX
@@ -287,7 +287,7 @@ def test_incarnations_that_add_up_in_one_packet_exile_nobody():
 
 
 def test_one_accusation_hides_a_member_from_no_newcomer():
-    """It refuted, and was then so high that whoever came later never believed in it."""
+    """Regression: the refutation's incarnation was so high that later members rejected it."""
     world = cluster("x", "y", "v")
     start = world.processes["v"].engine.local.incarnation
     forge(world, "v", Dead(start + INCARNATION_JUMP_MAX // 2, "v", "z"))
@@ -300,9 +300,7 @@ def test_one_accusation_hides_a_member_from_no_newcomer():
 
 @pytest.mark.parametrize("way", ["by a voucher", "by a death"])
 def test_who_is_said_to_be_elsewhere_takes_its_name_back(way):
-    """The thief answered, so it was a conflict, and the thief held the name: for as long as it
-    liked.
-    """
+    """Regression: the hijacker acked, so it won the conflict and kept the name indefinitely."""
     bench = Bench(**QUIET)
     bench.know("v", "liar")
     if way == "by a death":
@@ -317,7 +315,7 @@ def test_who_is_said_to_be_elsewhere_takes_its_name_back(way):
 
 
 def test_a_name_that_has_moved_for_good_is_not_taken_back_unasked():
-    """A machine that was suspended while its member was replaced."""
+    """This happens when a machine is suspended and its member is replaced meanwhile."""
     bench = Bench(**QUIET)
     bench.know("v", "a")
     bench.receive("a", Dead(1, "v", "a"), alive("v", 2, address=THIEF))
@@ -330,7 +328,7 @@ def test_a_name_that_has_moved_for_good_is_not_taken_back_unasked():
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_paused_member_that_was_replaced_is_at_one_place_for_all(seed):
-    """Members that had asked the old address stayed with the new one, and all others went back."""
+    """Regression: members that had probed the old address kept the new one; the rest reverted."""
     world = cluster("v", "x", "y", "z", "u", seed=seed)
     world.pause("v")
     world.run(1.0)
@@ -344,7 +342,7 @@ def test_a_paused_member_that_was_replaced_is_at_one_place_for_all(seed):
 
 
 def test_whoever_asks_thousands_leaves_room_for_probes(monkeypatch):
-    """4,096 invented names stopped all probing for a minute."""
+    """Regression: 4,096 invented names stopped all probing for a minute."""
     monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", RESERVED)
     assert QUESTIONS_MAX > 2 * RESERVED
     bench = Bench(**(QUIET | {"scan_interval": 1.0}))
@@ -372,7 +370,7 @@ def test_one_packet_does_not_ask_a_member_a_hundred_times_for_its_claim():
 
 
 def test_who_has_climbed_far_is_believed_by_stream():
-    """Some have heard of no step between."""
+    """Some peers have missed all the intermediate incarnations."""
     bench = Bench(**QUIET)
     bench.know("v")
     far = 3 * INCARNATION_JUMP_MAX
@@ -390,7 +388,7 @@ LIFE = 1_800_000_000_000_000
 
 
 def moved_within_its_host(bench):
-    """The process that is said to be elsewhere answers where it was too."""
+    """Make a process ack at both its old and its new address; return the streams opened."""
     bench.receive("a", alive("a", life=LIFE))
     bench.clear()
     bench.receive(NEW, alive("a", 2, address=NEW, life=LIFE))
@@ -401,7 +399,7 @@ def moved_within_its_host(bench):
 
 
 def test_one_process_at_two_addresses_of_its_host_says_itself_which_one_counts():
-    """It was a conflict, and the others stayed with the old one."""
+    """Regression: this counted as a name conflict, and peers kept the old address."""
     bench = Bench(**QUIET)
     (opened,) = moved_within_its_host(bench)
     assert opened.address == address_of("a")

@@ -1,4 +1,4 @@
-"""Saying goodbye, and coming back."""
+"""Leaving the cluster, and joining it again."""
 
 import pytest
 
@@ -162,8 +162,9 @@ def test_after_a_leave_commands_that_need_membership_say_so():
 
 
 def test_the_goodbye_of_a_twin_is_not_that_of_the_member_that_has_the_name():
-    """A process was started under a taken name by mistake; when it was stopped, all others saw the
-    healthy member leave.
+    """A process is started by mistake under a name that is in use.
+
+    Regression: when it was stopped, all peers saw the healthy member leave.
     """
     bench = Bench()
     bench.know("a")
@@ -207,7 +208,7 @@ def test_who_has_said_goodbye_is_not_looked_for():
 
 
 def test_only_who_is_declared_failed_by_another_one_is_told_in_the_log():
-    """The goodbye of its former life may come back to a process that was restarted."""
+    """A restarted process may receive the leave message of its predecessor."""
     bench = Bench()
     for accuser, told in (("me", 0), ("a", 1)):
         bench.receive("a", Dead(bench.member("me").incarnation, "me", accuser))

@@ -1,4 +1,4 @@
-"""Members that are lost or buried, and live: who asks them, and who looks for them."""
+"""Revival of failed or reaped members that are still running: probing and reconnecting."""
 
 import pytest
 

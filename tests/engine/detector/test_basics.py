@@ -1,4 +1,4 @@
-"""What the detectors rest on: times of answers, losses, trust in oneself, loops."""
+"""Building blocks of the detectors: round-trip times, loss rates, the guard and probe loops."""
 
 from itertools import pairwise
 
@@ -14,7 +14,7 @@ from trio_gossip.engine._turn.health import LOSSY, WEIGHT, Guard, Losses
 from trio_gossip.engine._turn.rtt import RoundTrips
 from trio_gossip.testing import Simulation
 
-# -- how long to wait -------------------------------------------------------------------
+# -- probe timeouts ---------------------------------------------------------------------
 
 
 def times(**changes):
@@ -112,7 +112,7 @@ def test_a_stall_holds_verdicts_back_for_its_own_length_within_bounds():
     assert guard.hold == 11.0, "a shorter one does not end a longer one"
 
 
-# -- the loops --------------------------------------------------------------------------
+# -- probe loops ------------------------------------------------------------------------
 
 
 def test_ring_and_scan_ask_once_a_second_each():
@@ -141,7 +141,7 @@ def test_where_both_can_only_ask_the_same_member_they_take_turns():
 
 
 def _waits_between_pings(bench, *names, expected):
-    """Seconds from each ping to the next, which come in pairs."""
+    """Measure the seconds between consecutive pings, which are sent in pairs."""
     bench.know(*names)
     bench.answer(*names)
     bench.wait(3.0)
@@ -156,7 +156,7 @@ def _waits_between_pings(bench, *names, expected):
 
 
 def next_of(bench):
-    """Whom the ring would ask now."""
+    """Return the name of the member that the ring loop would probe next."""
     near = bench.engine._components.detector._is_ring_target
     return bench.engine._context.successors(bench.now, near)[0].member.name
 
@@ -207,7 +207,7 @@ def test_a_far_member_among_near_ones_gets_a_timeout_of_its_own_from_late_answer
     assert trips.timeout("unknown", 0) == 0.1, "late answers say nothing of others"
 
 
-# -- how much is lost -------------------------------------------------------------------
+# -- loss estimation --------------------------------------------------------------------
 
 
 def test_the_share_of_lost_probes_is_an_average_of_the_last_ones():

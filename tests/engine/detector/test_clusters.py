@@ -1,4 +1,4 @@
-"""What the evidence detector promises, in clusters of engines: whom it forgives, when all know."""
+"""Guarantees of the evidence detector in simulated clusters: detection time and tolerance."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from trio_gossip.testing import Simulation
 
 
 def peace(count, seed, **changes):
-    """A cluster at rest for a few seconds; not all seeds end at the same phase of the probes."""
+    """Return a cluster that has idled for a few seconds. The probe phase varies with ``seed``."""
     world = Simulation(seed)
     world.start_converged([f"n{number:03}" for number in range(count)], **changes)
     world.run(3.0 + seed * 0.137)
@@ -18,7 +18,7 @@ def peace(count, seed, **changes):
 
 
 def failures(world):
-    """Who declared whom failed, or heard of it."""
+    """Return an (observer, failed member) pair for each ``MemberFailed`` event."""
     return [
         (name, event.member.name)
         for name, process in world.processes.items()
@@ -45,7 +45,7 @@ def isolate(world, name, *, hears=False, speaks=False):
             world.links.cut([(name, other)])
 
 
-# -- when all know ----------------------------------------------------------------------
+# -- detection time --------------------------------------------------------------------------------
 
 
 @pytest.mark.long
@@ -83,7 +83,7 @@ def test_all_know_of_a_host_that_is_gone_within_five_and_a_half_seconds(count, r
 @pytest.mark.parametrize("host", [False, True])
 @pytest.mark.parametrize("count", [2, 3, 4, 6])
 def test_who_is_left_alone_knows_it_in_the_end(count, host):
-    """Nobody confirms anything then; a member of three waited for ever once."""
+    """No peer is left to confirm. Regression: the last of three members waited forever."""
     world = peace(count, 1)
     for number in range(1, count):
         world.crash(f"n{number:03}", host=host)
@@ -92,8 +92,10 @@ def test_who_is_left_alone_knows_it_in_the_end(count, host):
 
 
 def test_a_process_whose_port_another_member_has_was_thought_to_stand_still():
-    """The other one said so on every stream, and its word was taken for that of a stalled process:
-    the failure came after ten seconds."""
+    """Regression: detection took ten seconds when another member had taken over the port.
+
+    The new member refused every stream, and that was mistaken for evidence of a stalled process.
+    """
     world = peace(8, 1)
     port = world.processes["n002"].engine.local.address
     world.crash("n002")
@@ -105,7 +107,7 @@ def test_a_process_whose_port_another_member_has_was_thought_to_stand_still():
     assert Evidence.REFUSED in {event.evidence for event in events}
 
 
-# -- who is forgiven --------------------------------------------------------------------
+# -- tolerated faults ------------------------------------------------------------------------------
 
 
 @pytest.mark.long
@@ -163,7 +165,7 @@ def test_a_network_that_loses_a_packet_in_four_kills_nobody(count, seconds):
     [(24, 6, 8.0), pytest.param(128, 32, 32.0, marks=pytest.mark.slow)],
 )
 def test_members_that_are_blocked_together_take_no_healthy_one_for_dead(count, blocked, seconds):
-    """Lifeguard's experiment: their timers run, and nothing comes in or goes out; then all does."""
+    """Lifeguard's experiment: timers keep running while all traffic is held, then released."""
     world = peace(count, 1)
     names = sorted(world.processes)
     victims = names[:blocked]
@@ -184,7 +186,7 @@ def test_a_member_that_can_only_speak_or_only_hear_kills_nobody(way, victims):
     assert {whom for _, whom in failures(world)} in victims
 
 
-# -- wrong verdicts ---------------------------------------------------------------------
+# -- false positives -------------------------------------------------------------------------------
 
 
 @pytest.mark.long

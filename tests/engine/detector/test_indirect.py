@@ -1,4 +1,4 @@
-"""Doubts that others have, nacks that come late, and pings on behalf of others."""
+"""Second-hand suspicions, late nacks, and indirect probes on behalf of other members."""
 
 import pytest
 
@@ -28,11 +28,11 @@ from trio_gossip._model.failures import DialFailure
 from trio_gossip.codec.messages import Ack, Dead, IndirectPing, Nack, Ping, StreamAck, Suspect
 from trio_gossip.engine._probe import FINISHED_MAX
 
-# -- doubts -----------------------------------------------------------------------------
+# -- second-hand suspicions -------------------------------------------------------------
 
 
 def heard(bench, name, state, incarnation=1):
-    """A peer's table has a member in that state."""
+    """Receive a peer's table that lists member ``name`` in ``state``."""
     told(bench, record(name, incarnation, state=state), peer="a")
 
 
@@ -81,7 +81,7 @@ def test_so_many_doubts_are_looked_into_at_once_and_the_others_are_told_directly
 
 
 def test_who_is_asked_for_hearsay_hears_what_is_held_against_it_in_the_same_packet():
-    # It answered, and nobody had told it that others thought it dead at this incarnation.
+    # Otherwise the member acks without learning that others consider this incarnation dead.
     bench = watching("x", "a", "b")
     heard(bench, "x", 2)
     (packet,) = [sent for sent in bench.sent if any(isinstance(m, Ping) for m in sent.messages)]
@@ -89,7 +89,8 @@ def test_who_is_asked_for_hearsay_hears_what_is_held_against_it_in_the_same_pack
 
 
 def test_a_doubt_that_was_refuted_meanwhile_is_not_told_again():
-    # Its answers were lost, others passed on that it lives, and still each ping accused.
+    # Regression: its acks were lost and peers relayed its refutation, but each ping still carried
+    # the accusation.
     bench = watching("x", "a", "b")
     heard(bench, "x", 2)
     bench.know("x", incarnation=2)
@@ -165,11 +166,11 @@ def test_so_many_ended_questions_are_remembered():
     assert bench.count("nack_late") == 1
 
 
-# -- helping ----------------------------------------------------------------------------
+# -- acting as an intermediary ----------------------------------------------------------
 
 
 def helping(budget=1000, **changes):
-    """A bench that was asked by "a" to try "x"."""
+    """Return a bench that has received a ping-req for "x" from "a", and the ping that it sent."""
     bench = watching("x", "a", "b", **changes)
     bench.receive("a", IndirectPing(7, "x", address_of("x"), "a", budget))
     return bench, last_ping(bench, "x")
@@ -262,7 +263,7 @@ def test_a_helper_without_streams_still_answers_in_time():
     at_rest(bench)
 
 
-# -- with whom, how soon, and how many at once ------------------------------------------
+# -- limits on requesters, timing and concurrency ---------------------------------------
 
 
 def relaying():
@@ -291,8 +292,9 @@ def test_a_relay_pings_members_at_their_own_address_only():
 
 @pytest.mark.parametrize("want_nack", [True, False])
 def test_a_relay_does_not_say_that_a_member_answers_at_an_address_where_it_is_not(want_nack):
-    # One member believed a forged move. Its helpers pinged the name where it really was and passed
-    # on the answers, so it never suspected what it held, and kept the wrong address for good.
+    # Regression: one member believed a forged address change. Its intermediaries pinged the name at
+    # the real address and forwarded the acks, so the member never suspected its entry and kept the
+    # wrong address permanently.
     bench = Bench()
     bench.know("asker", "target")
     bench.clear()

@@ -1,4 +1,4 @@
-"""Lies about who does not answer: each does no more than one member may do."""
+"""False reports about unresponsive members have no more effect than one member is allowed."""
 
 import pytest
 from hypothesis import example, given, settings
@@ -36,13 +36,13 @@ MEMBERS = ("a", "b", "c", "d", "liar", "x")
 
 
 def inject_lies(world, name, *lies):
-    """A packet of the liar arrives at a member."""
+    """Deliver a packet with the messages ``lies`` from the member "liar" to ``name``."""
     source = world.processes["liar"].engine.local.address
     world.inject(name, CODEC.pack([CODEC.encode(lie) for lie in lies]), source)
 
 
 def keep_lying(world, seconds, period, lie):
-    """Tell a lie again and again, from now on."""
+    """Schedule ``lie`` to be called every ``period`` for the next ``seconds``."""
     for number in range(int(seconds / period)):
         world.at(number * period, lie)
 
@@ -51,12 +51,12 @@ def is_failed(world, name):
     return states(world, name) == {"failed"}
 
 
-# -- delaying ---------------------------------------------------------------------------
+# -- delaying detection -----------------------------------------------------------------
 
 
 @pytest.mark.long
 def test_accusing_everybody_all_the_time_made_them_wait_for_the_dead_six_times_as_long():
-    """Each refutation lowered the health of who had to refute, and bad health gives others time."""
+    """Regression: each refutation worsened the refuter's health, which lengthened its timeouts."""
     world = cluster(*MEMBERS)
 
     def accuse():
@@ -75,7 +75,7 @@ def test_accusing_everybody_all_the_time_made_them_wait_for_the_dead_six_times_a
 @pytest.mark.long
 @pytest.mark.parametrize("accused", [False, True])
 def test_who_speaks_for_a_dead_member_delays_its_failure_while_it_goes_on(accused):
-    """A refutation, or an accusation that only makes sense after one, begins its time anew."""
+    """A refutation, or an accusation that implies an earlier refutation, restarts the timeout."""
     world = cluster(*MEMBERS)
     said = [world.processes["x"].engine.local.incarnation]
     where = world.processes["x"].engine.local.address
@@ -113,11 +113,13 @@ def test_of_three_members_the_only_helper_keeps_a_dead_one_as_long_as_it_lies(li
     assert bench.state("x") is MemberState.FAILED
 
 
-# -- a tool against others --------------------------------------------------------------
+# -- amplification ----------------------------------------------------------------------
 
 
 def test_requests_to_help_without_any_time_made_us_flood_the_member_they_named():
-    """Their places were free again at once: each packet of them made 32 pings and 16 streams."""
+    """Regression: their slots were freed immediately, so a packet caused 32 pings and 16
+    streams.
+    """
     bench = watching("x", *OTHERS)
     packets = 100
     for packet in range(packets):
@@ -132,7 +134,7 @@ def test_requests_to_help_without_any_time_made_us_flood_the_member_they_named()
     assert bench.count("relay_refused") >= packets * RELAYS_EACH_MAX - served
 
 
-# -- answers ----------------------------------------------------------------------------
+# -- acks and nacks ---------------------------------------------------------------------
 
 
 def test_a_nack_of_a_stranger_confirms_nothing():
@@ -174,7 +176,7 @@ def test_nobody_speaks_through_us():
 
 
 def test_an_accuser_that_is_not_known_may_begin_a_suspicion_and_adds_nothing_to_one():
-    """Names are free: invented ones brought a verdict within a second once."""
+    """Regression: invented accusers, which cost nothing, forced a verdict within a second."""
     bench = watching("x", *OTHERS)
     bench.receive("a", accuse("x", *GHOSTS, evidence=REFUSED))
     assert suspicion_of(bench, "x").found == {GHOSTS[0]: SILENT}
@@ -217,7 +219,7 @@ def test_a_liar_who_says_stalled_delays_a_verdict_to_that_of_the_longest_class()
 
 
 def test_a_suspect_that_only_answers_pings_stays_suspect_and_costs_little():
-    """A liar may live on that way; it gains nothing by it, and refuting would be cheaper."""
+    """A malicious member can stay listed this way, but gains nothing: refuting would be cheaper."""
     bench = watching("x", *OTHERS, quiet=0.0)
     nack(bench, look(bench).sequence)
     bench.answer("x")
@@ -238,7 +240,7 @@ def test_a_flood_of_requests_to_help_is_bounded():
     at_rest(bench)
 
 
-# -- anything ---------------------------------------------------------------------------
+# -- arbitrary inputs -------------------------------------------------------------------
 
 everybody = st.sampled_from(["x", "y", "a", "b", "c", "me", "ghost"])
 numbers = st.integers(0, 2)
@@ -311,7 +313,7 @@ def play(bench, kind, who, what):
 
 
 def check(bench):
-    """Each suspicion has a timer or an attempt that ends it, and nothing is left of the others."""
+    """Assert that a timer or probe will end each suspicion, and that ended ones left no state."""
     engine = bench.engine
     parts, live = engine._components, engine._context.timers._live
     policy = parts.claims.policy
@@ -341,7 +343,7 @@ CUT_OFF_AFTER_A_STALL = [
     ("stall", 2.0, None),
     ("receive", "a", ("ack", 0)),
 ]
-"""The end of the isolation was due, and by rounding still to come: asked for without an end."""
+"""Regression case: isolation was due to end, but rounding rescheduled its timer endlessly."""
 
 
 @given(st.lists(steps, max_size=30), st.integers(0, 3))

@@ -1,4 +1,4 @@
-"""memberlist's rules: direct, relayed and stream pings, nacks, health, the buddy system."""
+"""The memberlist detector: direct, indirect and stream pings, nacks, health, buddy system."""
 
 from functools import partial
 
@@ -25,7 +25,7 @@ Bench = partial(benches.Bench, detector="memberlist")
 
 
 def probing(*names, **changes):
-    """A bench just after its first probe was sent."""
+    """Return a bench that has just sent its first probe, with the ping and the time."""
     bench = Bench(**changes)
     bench.know(*names)
     bench.clear()
@@ -38,7 +38,7 @@ def test_every_member_is_probed_once_in_each_round():
     names = [f"n{number}" for number in range(10)]
     bench.know(*names)
     bench.answer(*names)
-    bench.wait(10.0)  # a round that began with fewer members
+    bench.wait(10.0)  # finish the round that started with fewer members
     for _ in range(3):
         bench.clear()
         bench.wait(10.0)
@@ -175,7 +175,7 @@ def test_bad_health_stretches_the_round_but_not_the_timeout():
     bench.wait(1.01)
     assert bench.engine.health_score == 2, "two helpers stayed silent"
     bench.clear()
-    bench.wait(0.48)  # the next round began at once, as the first took all of its interval
+    bench.wait(0.48)  # the first round used its whole interval, so the next started immediately
     assert not bench.messages(IndirectPing)
     bench.wait(0.02)
     [request] = bench.messages(IndirectPing)
@@ -193,7 +193,7 @@ def test_one_missed_tick_is_made_up_for_at_once():
     second = bench.messages(Ping)[-1]
     assert second.sequence != first.sequence
     bench.clear()
-    bench.wait(1.9)  # this round takes two intervals, in which two ticks fall
+    bench.wait(1.9)  # this round lasts two intervals, and so spans two ticks
     assert not bench.messages(Ping)
     bench.wait(0.15)
     assert len(bench.messages(Ping)) == 1
@@ -275,7 +275,7 @@ def test_an_unexpected_ack_is_counted():
 
 @pytest.mark.parametrize(("interval", "timeout", "late"), [(700.0, 0.5, 0.0), (1.0, 0.95, 0.08)])
 def test_the_budget_of_a_helper_stays_within_what_the_wire_takes(interval, timeout, late):
-    """A round of 700 s, or a wake-up 80 ms late, made packets that every receiver dropped."""
+    """Regression: a 700 s round, or a wake-up 80 ms late, gave packets that all peers dropped."""
     bench = Bench(probe_interval=interval, probe_timeout=timeout)
     bench.know("a", "b")
     _, ping = bench.wait_for(Ping, limit=1000.0)
@@ -289,7 +289,7 @@ def test_the_budget_of_a_helper_stays_within_what_the_wire_takes(interval, timeo
 
 @pytest.mark.parametrize(("size", "seconds"), [(10, 4.0), (1000, 12.0)])
 def test_a_suspect_has_more_time_in_a_larger_cluster(size, seconds):
-    """News takes longer there: four probe intervals times the logarithm of the members."""
+    """Updates spread more slowly there: the timeout is four probe intervals times log(members)."""
     bench = Bench(probe_interval=1.0, push_pull_interval=1e6)
     names = [f"n{number}" for number in range(size - 1)]
     for start in range(0, size, 20):

@@ -1,4 +1,4 @@
-"""Lifelines: with whom they are held, when they are let go, and what their end sets off."""
+"""Lifelines: the choice of peers, when lifelines are closed, and what a broken one triggers."""
 
 import pytest
 
@@ -38,7 +38,7 @@ OTHERS = tuple("abcdef")
 
 
 def held(*names, works=True, **changes):
-    """A bench among members that hold the other ends of all lifelines that it dials."""
+    """Return a bench whose peers accept all the lifelines that it dials."""
     bench = Bench(watches=True, **(CALM | {"ring_interval": 1.0} | changes))
     bench.know(*names)
     bench.answer(*names)
@@ -51,7 +51,7 @@ def held(*names, works=True, **changes):
 
 
 def hold_all(bench, *, works=True):
-    """Answer every stream that was dialled for a lifeline."""
+    """Accept every stream that was dialled for a lifeline."""
     for opened in bench.opened():
         bench.do("exchange_opened", opened.exchange)
         if bench.frames_sent(opened.exchange) != [LineOpen("me", opened.peer_name or "")]:
@@ -63,7 +63,7 @@ def hold_all(bench, *, works=True):
 
 
 def lines(bench):
-    """The exchange of each lifeline that the bench dialled, the nearest member first."""
+    """Return the exchange of each outgoing lifeline by member name, nearest member first."""
     lifelines = bench.engine._components.lifelines
     return {name: lifelines._ours[name].exchange for name in lifelines._next}
 
@@ -74,13 +74,13 @@ def broke(bench, name, failure):
 
 
 def ask(bench, frame, source="a"):
-    """Somebody opens a stream and begins with this frame; returns it and the answers."""
+    """Accept a stream that starts with ``frame``; return the exchange and the response frames."""
     exchange = bench.accept(source)
     bench.frames(exchange, frame)
     return exchange, bench.frames_sent(exchange)
 
 
-# -- with whom ----------------------------------------------------------------------------
+# -- outgoing lifelines ----------------------------------------------------------------------------
 
 
 def test_the_next_two_on_the_ring_are_dialled_one_after_another():
@@ -164,7 +164,7 @@ def test_without_them_nobody_is_dialled_and_nobody_is_let_in(off):
     assert isinstance(answer, Refusal)
 
 
-# -- what others want ---------------------------------------------------------------------
+# -- incoming lifelines ----------------------------------------------------------------------------
 
 
 def test_the_other_end_is_held_for_a_member_and_looked_after():
@@ -193,7 +193,7 @@ def test_nothing_is_held_for_others(frame, source, reason):
 
 
 def nearest_first(*names):
-    """Members in the order in which they come before the bench on the ring."""
+    """Sort members by how closely they precede the bench on the ring."""
     return sorted(names, key=lambda name: (mark_of("me") - mark_of(name)) % MARKS)
 
 
@@ -213,7 +213,7 @@ def test_a_member_holds_so_many_and_one_for_each_name():
 
 
 def test_strangers_in_the_names_of_members_do_not_keep_out_who_is_next():
-    """They took all places for ever, and whoever came later had none."""
+    """Regression: impostors held all slots permanently, which left none for later members."""
     near, *names = nearest_first(*(f"n{number}" for number in range(HOLDERS_MAX + 1)))
     bench = held(near, *names)
     exchanges = [ask(bench, LineOpen(name, "me"), name)[0] for name in names]
@@ -223,11 +223,11 @@ def test_strangers_in_the_names_of_members_do_not_keep_out_who_is_next():
     assert all(bench.frames_sent(other) == [LineHeld()] for other in others)
 
 
-# -- when they break ----------------------------------------------------------------------
+# -- broken lifelines ------------------------------------------------------------------------------
 
 
 def refuse_all(bench, name):
-    """The host of a member says that it is gone, to the bench and to each helper."""
+    """Make a member's host report a closed port to the bench and to every intermediary."""
     ping = last_ping(bench, name)
     exchange = streams_to(bench, name)[-1]
     bench.do("exchange_failed", exchange, DialFailure.REFUSED)
@@ -237,7 +237,7 @@ def refuse_all(bench, name):
 
 
 def ended(bench, failure=DialFailure.ENDED):
-    """The host of the next member closes its lifeline; returns the name."""
+    """Break the lifeline to the nearest member, and return that member's name."""
     name = next(iter(lines(bench)))
     bench.answering.discard(address_of(name))
     broke(bench, name, failure)
@@ -261,7 +261,7 @@ def test_a_process_that_has_ended_is_failed_after_a_moment_of_silence():
 
 
 def test_whose_lifeline_is_reset_has_the_time_of_a_suspect():
-    """A firewall that rejected everything for half a second had a member failed that lived."""
+    """Regression: a firewall that rejected all traffic for half a second failed a live member."""
     bench = held(*OTHERS)
     name = ended(bench, DialFailure.RESET)
     refuse_all(bench, name)

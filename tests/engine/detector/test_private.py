@@ -1,4 +1,4 @@
-"""The quiet time of a suspicion: asked again, told to nobody, then confirmed or let go."""
+"""The quiet time of a suspicion: the suspect is reprobed privately, then accused or cleared."""
 
 from itertools import pairwise
 
@@ -37,7 +37,7 @@ from trio_gossip.codec.messages import Ack, Alive, Dead, Nack, Ping, Suspect
 from trio_gossip.engine._detector.probe_round import ProbeRound
 from trio_gossip.engine._detector.reprobe import Reprobe
 
-# -- asked in private -------------------------------------------------------------------
+# -- private probing -------------------------------------------------------------------------------
 
 
 def test_a_suspicion_is_told_to_the_application_at_once_and_to_nobody_else():
@@ -103,7 +103,7 @@ def test_neither_loop_nor_a_doubt_asks_for_a_private_suspect():
     assert not probe_targets(bench, ProbeRound)
 
 
-# -- what makes it public at once -------------------------------------------------------
+# -- reasons to publish a suspicion immediately ----------------------------------------------------
 
 
 def test_what_we_find_of_a_suspect_of_others_is_told_at_once():
@@ -154,7 +154,7 @@ def test_a_process_that_is_gone_is_told_at_once():
     assert {each.age for each in told(bench)} == {0}
 
 
-# -- the quiet time is over -------------------------------------------------------------
+# -- the end of the quiet time ---------------------------------------------------------------------
 
 
 def test_at_the_end_of_the_quiet_time_other_helpers_are_asked():
@@ -249,7 +249,9 @@ def test_when_no_question_is_free_the_second_round_counts_as_unconfirmed(monkeyp
 
 
 def test_an_age_is_never_more_than_the_quiet_time_and_one_attempt():
-    """Without this bound others declared a member failed half a second after they first heard."""
+    """Without this bound, peers declared a member failed half a second after the first
+    accusation.
+    """
     bench = watching("x", *OTHERS, isolate_after=64)
     in_private(bench)
     for _ in range(2):
@@ -264,7 +266,7 @@ def test_an_age_is_never_more_than_the_quiet_time_and_one_attempt():
 
 
 def test_a_refutation_ends_a_private_suspicion_and_its_age():
-    """It went on counting once, and what was told of the next suspicion was far too old."""
+    """Regression: the age kept growing, so the next suspicion was reported as far too old."""
     bench = watching("x", *OTHERS)
     in_private(bench)
     bench.wait(1.5)
@@ -281,7 +283,7 @@ def test_a_refutation_ends_a_private_suspicion_and_its_age():
     assert 2000 <= told(bench)[0].age < 2100
 
 
-# -- other ends of it -------------------------------------------------------------------
+# -- other ways for a private suspicion to end -----------------------------------------------------
 
 
 @pytest.mark.parametrize("rechecked", [False, True])

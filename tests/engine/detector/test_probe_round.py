@@ -1,4 +1,4 @@
-"""Attempts to reach a member: who is asked, what comes back, what hurries or ends them."""
+"""Probe rounds: the pings sent, the responses, and what speeds up or ends a round."""
 
 import pytest
 
@@ -43,7 +43,7 @@ from trio_gossip.codec.messages import (
 )
 from trio_gossip.engine._detector.probe_round import ProbeRound
 
-# -- the questions ----------------------------------------------------------------------
+# -- pings and ping-reqs ----------------------------------------------------------------
 
 
 def test_the_same_ping_goes_out_again_at_half_of_the_timeout():
@@ -85,7 +85,7 @@ def test_as_many_helpers_are_asked_as_the_settings_say(helpers):
     assert len(helpers_of(bench, ping.sequence)) == helpers
 
 
-# -- answers ----------------------------------------------------------------------------
+# -- acks and nacks ---------------------------------------------------------------------
 
 
 def test_an_answer_through_a_helper_ends_the_attempt():
@@ -261,8 +261,8 @@ def test_who_takes_itself_for_cut_off_accuses_nobody_for_a_long_time():
 
 
 def test_who_was_silent_before_is_no_reason_to_take_ourselves_for_the_only_witness():
-    # The one helper was silent twice and a suspect itself by then, so that in the third
-    # stage nobody was asked. That was taken for "there is nobody else".
+    # The only intermediary had been silent twice and was itself a suspect, so the third stage sent
+    # no ping-req. That must not be mistaken for "there are no other members".
     bench = watching("x", "a", isolate_after=4)
     ping = look(bench)
     bench.wait(2.02)
@@ -274,7 +274,7 @@ def test_who_was_silent_before_is_no_reason_to_take_ourselves_for_the_only_witne
     assert bench.engine.health_score == 3, "the third stage was silent as well"
 
 
-# -- what the kernel says ---------------------------------------------------------------
+# -- evidence from the kernel -----------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -329,7 +329,7 @@ def test_a_flood_of_icmp_answers_begins_twenty_attempts_a_second():
     assert bench.count("looks") <= 41
 
 
-# -- what changed meanwhile -------------------------------------------------------------
+# -- changes during a round -------------------------------------------------------------
 
 
 def test_findings_about_a_member_that_failed_or_left_meanwhile_count_nothing():
@@ -344,7 +344,7 @@ def test_findings_about_a_member_that_failed_or_left_meanwhile_count_nothing():
 
 
 def test_a_name_that_began_anew_far_below_meanwhile_is_not_accused_of_its_former_life():
-    """It raised once: the accusation was implausible by then, and there was no suspicion of it."""
+    """Regression: the accusation had become implausible and created no suspicion, which raised."""
     bench = watching("x", "a", "b", reap_time=0.0, gossip_to_dead_time=0.0, tombstone_time=0.0)
     bench.know("x", incarnation=1000)
     ping = doubt(bench, "x", 1000 + INCARNATION_JUMP_MAX, wide=True)

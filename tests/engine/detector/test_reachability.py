@@ -1,4 +1,4 @@
-"""How a member is reached, and members whose packets come from elsewhere."""
+"""Reachability checks, and members whose packets have an unexpected source address."""
 
 import pytest
 
@@ -38,7 +38,7 @@ NEITHER = Trial(datagrams=False, streams=False)
 
 
 def reaching(*names, **changes):
-    """A bench that wonders how it is reached, and does little else."""
+    """Return a bench that checks its own reachability and does little else."""
     quiet = {"push_pull_interval": NEVER, "rejoin_interval": NEVER, "summaries": False}
     bench = Bench(reach=True, **UNPROBED | quiet | changes)
     bench.know(*names)
@@ -50,7 +50,7 @@ def remarks(bench):
 
 
 def requests(bench):
-    """The members that were asked to try our own address, and the packets."""
+    """Return the ping-reqs for our own address, keyed by the intermediary's address."""
     return {
         sent.address: message
         for sent in bench.sent
@@ -60,7 +60,7 @@ def requests(bench):
 
 
 def find(bench, *trials, rounds=1):
-    """Helpers say what they found, in each of so many rounds."""
+    """Make the intermediaries report ``trials`` in each of ``rounds`` rounds."""
     for _ in range(rounds):
         bench.sent.clear()
         bench.wait_for(IndirectPing)
@@ -70,7 +70,7 @@ def find(bench, *trials, rounds=1):
 
 
 def answer_by_stream(bench):
-    """Each member that was asked since answers, and only there."""
+    """Ack every pending stream ping, and no datagram ping."""
     for opened in bench.opened():
         if not bench.frames_sent(opened.exchange):
             bench.do("exchange_opened", opened.exchange)
@@ -79,12 +79,12 @@ def answer_by_stream(bench):
 
 
 def policy(bench):
-    """Let the next look come."""
+    """Wait for the next reachability check, and return the engine's result."""
     bench.wait(31.0)
     return bench.engine.reached
 
 
-# -- how we are reached -----------------------------------------------------------------
+# -- our own reachability --------------------------------------------------------------------------
 
 
 def test_a_member_that_others_ping_asks_only_once():
@@ -153,7 +153,7 @@ def test_no_single_member_proposes_an_address():
 
 
 def test_a_seed_that_is_called_at_another_address_tells_one_that_leads_nowhere():
-    """Others dialled it again and again, so that it asked for UDP alone."""
+    """Regression: peers kept dialling the seed, so its warning only asked for UDP to be opened."""
     bench = reaching("a", "b")
     for _ in range(4):
         bench.do("exchange_failed", bench.accept("a"), DialFailure.OTHER)
@@ -224,7 +224,7 @@ def test_members_that_hold_no_stream_to_us_any_more_are_a_reason_to_ask_again():
     assert bench.count("reach_asked") > asked
 
 
-# -- trying the address of others -------------------------------------------------------
+# -- checking a peer's address on its behalf -------------------------------------------------------
 
 
 def own_request(name, sequence=7):
@@ -271,7 +271,7 @@ def test_nobody_has_a_helper_try_another_address_than_that_of_a_member():
     assert len(bench.messages(Ping)) == TRIALS_MAX
 
 
-# -- whose packets come from elsewhere --------------------------------------------------
+# -- members whose packets have another source address ---------------------------------------------
 
 
 def test_a_helper_is_known_by_its_number_wherever_it_speaks_from():
@@ -334,7 +334,7 @@ def test_a_failed_member_is_back_once_it_answers_wherever_it_speaks_from():
     assert bench.state("x") is MemberState.ALIVE
 
 
-# -- whom nobody can call ---------------------------------------------------------------
+# -- members that accept no incoming traffic -------------------------------------------------------
 
 
 def test_a_process_that_was_here_for_a_moment_has_to_answer_before_it_is_back():
@@ -361,11 +361,11 @@ def test_a_new_process_of_that_name_is_believed_at_once():
     assert bench.state("x") is MemberState.ALIVE
 
 
-# -- where only streams pass ------------------------------------------------------------
+# -- networks that pass only streams ---------------------------------------------------------------
 
 
 def answering_by_stream():
-    """A bench that has to tell news to ``x``, which answered its probes by stream alone."""
+    """Return a bench with updates for ``x``, which has acked its probes only by stream."""
     bench = watching("x", "a")
     for _ in range(2):
         look(bench)
@@ -407,7 +407,7 @@ def test_carried_gossip_counts_as_much_as_a_datagram_from_there(host):
 
 
 def test_where_all_have_answered_by_stream_datagrams_are_taken_to_reach_nobody():
-    """In a large cluster it took minutes until each member had been asked twice."""
+    """In a large cluster, probing every member twice would take minutes."""
     paths = Paths()
     for number in range(CLUSTER_STREAK):
         assert not paths.may_lack_datagrams("unasked")

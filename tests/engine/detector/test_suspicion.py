@@ -1,4 +1,4 @@
-"""How long a suspect has, as a function of what its accusers found; merging in any order."""
+"""The suspicion timeout as a function of the evidence, and order-independent merging."""
 
 import math
 from itertools import permutations
@@ -50,7 +50,7 @@ def merged(testimony, wanted):
     return made
 
 
-# -- the class --------------------------------------------------------------------------
+# -- the evidence class -----------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_two_refusals_make_it_refused_and_one_that_accepts_makes_it_stalled(
         assert classify({f"n{at}": each for at, each in enumerate(order)}, wanted) is expected
 
 
-# -- the time ---------------------------------------------------------------------------
+# -- the timeout ------------------------------------------------------------------------
 
 
 def test_a_refused_suspect_has_the_same_time_however_many_accuse():
@@ -167,7 +167,9 @@ def test_only_what_changes_something_is_worth_telling():
 @pytest.mark.long
 @given(wanted, st.dictionaries(names, evidence, min_size=1, max_size=9), st.randoms())
 def test_the_order_in_which_accusers_are_heard_does_not_matter(wanted, found, rng):
-    """Up to the number that is kept, and for those that say that the process is gone always."""
+    """This holds up to the number of accusers kept, and always for those reporting a closed
+    port.
+    """
     most = wanted + 1 + SPARE_ACCUSERS
     if len(found) > most:
         found = dict.fromkeys(found, REFUSED)
@@ -185,7 +187,7 @@ def test_the_order_in_which_accusers_are_heard_does_not_matter(wanted, found, rn
 @settings(max_examples=200)
 def test_hearing_everything_again_changes_nothing(wanted, testimony):
     made = merged(testimony, wanted)
-    for _ in range(2):  # one that was turned away may find room as a refused one
+    for _ in range(2):  # an accuser that was dropped may get a slot with REFUSED evidence
         for each in testimony:
             made.confirm(*each)
     before = dict(made.found)
@@ -194,7 +196,7 @@ def test_hearing_everything_again_changes_nothing(wanted, testimony):
     assert len(made.found) <= ACCUSERS_MAX
 
 
-# -- what is told -----------------------------------------------------------------------
+# -- the gossiped accusation ------------------------------------------------------------
 
 
 def test_what_is_told_has_the_first_accuser_first_and_the_age_in_milliseconds():
@@ -216,7 +218,7 @@ def test_what_is_told_comes_back_whole(wanted, testimony, age):
 
 
 def test_with_the_longest_names_it_still_fits_the_smallest_packet():
-    """It was never told once, as it was longer than a packet."""
+    """Regression: an accusation that was longer than a packet was never sent."""
     made = GradedSuspicion(INCARNATION_MAX, 0.0, 0.0, 2, {"a" * 255: SILENT})
     for letter in "bcdefgh":
         made.confirm(letter * 255, SILENT if letter < "d" else REFUSED)

@@ -1,4 +1,4 @@
-"""A suspicion that everybody knows: how long it lasts, who accuses, and the verdict."""
+"""Public suspicions: their timeout, their accusers, and the verdict."""
 
 import pytest
 
@@ -38,7 +38,7 @@ from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Alive, Dead, Ping, StreamAck, Suspect
 from trio_gossip.engine._detector.suspicion import Stage
 
-# -- how long ---------------------------------------------------------------------------
+# -- the timeout ------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -91,8 +91,11 @@ def test_two_members_have_no_third_opinion():
 
 @pytest.mark.parametrize("seed", range(3))
 def test_who_restarted_under_another_name_is_no_witness_that_its_former_life_waits_for(seed):
-    """Of two members one was killed and came back at its address as another: its old name stayed
-    for 24 s, and for 73 s with the WAN profile, since a third opinion was waited for."""
+    """One of two members is killed, and restarts at the same address under a new name.
+
+    Regression: the old name stayed for 24 s (73 s with the WAN profile), because the detector
+    waited for a confirmation from the third member.
+    """
     world = cluster("a", "old", seed=seed)
     world.run(10.0)
     world.crash("old")
@@ -188,7 +191,7 @@ def test_a_paused_process_that_is_killed_then_dies_at_once():
     assert fails_after(bench) <= 0.61
 
 
-# -- the accusers go on asking ----------------------------------------------------------
+# -- accusers keep probing --------------------------------------------------------------
 
 
 def test_an_accuser_tells_the_suspect_every_half_second():
@@ -287,7 +290,7 @@ def test_a_refutation_between_the_final_ping_and_the_verdict_is_in_time():
     at_rest(bench)
 
 
-# -- when we should not trust ourselves -------------------------------------------------
+# -- verdicts are delayed while the local member is unhealthy ---------------------------
 
 
 def test_after_a_stall_of_ours_nobody_is_declared_failed_for_a_while():
@@ -299,7 +302,7 @@ def test_after_a_stall_of_ours_nobody_is_declared_failed_for_a_while():
         bench.do("handle_timeout")
         context = bench.engine._context
         assert context.guard.hold == pytest.approx(context.now + hold)
-        context.awareness.apply(-7)  # a stall makes it worse, which would put it off as well
+        context.awareness.apply(-7)  # undo the stall's health penalty, which also delays verdicts
         assert not bench.seen(MemberFailed)
         assert fails_after(bench) == pytest.approx(hold + 0.5), "with a last ping after it"
 
@@ -357,7 +360,7 @@ def test_who_is_cut_off_passes_on_no_accusation_but_its_own_news_and_goodbyes():
     assert bench.messages(Alive)
 
 
-# -- the end ----------------------------------------------------------------------------
+# -- the verdict ------------------------------------------------------------------------
 
 
 def test_an_unconfirmed_verdict_is_counted():

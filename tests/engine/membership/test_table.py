@@ -1,4 +1,4 @@
-"""The table: probe order, random picks, addresses, and the sums over it."""
+"""The membership table: probe order, random selection, addresses and digests."""
 
 import random
 from itertools import pairwise
@@ -45,7 +45,7 @@ def table_of(size, rng):
 def test_each_round_of_the_walk_meets_every_member_once(size, seed):
     rng = random.Random(seed)
     table = table_of(size, rng)
-    table._walk = size  # a new round
+    table._walk = size  # start a new round
     for _ in range(3):
         names = []
         for _ in range(size):
@@ -77,7 +77,7 @@ def test_a_pick_finds_somebody_in_a_large_table_however_few_are_wanted():
     def last(entry):
         return entry.member.name == "n59"
 
-    # One in twenty of these picks draws three times for each row and never the one.
+    # One in twenty of these picks makes three draws per entry without hitting the wanted entry.
     for seed in range(200):
         (entry,) = table.pick(6, last, random.Random(seed))
         assert entry.member.name == "n59"
@@ -88,7 +88,7 @@ def test_a_pick_finds_somebody_in_a_large_table_however_few_are_wanted():
 def test_a_burial_in_the_middle_of_a_round_skips_nobody(size, victim, walked, seed):
     rng = random.Random(seed)
     table = table_of(size, rng)
-    table._walk = size  # a new round
+    table._walk = size  # start a new round
     names = [f"n{number}" for number in range(size)]
     walked = min(walked, size - 1)
     met = [table.next_in_walk(lambda _: True, rng).member.name for _ in range(walked)]
@@ -100,7 +100,7 @@ def test_a_burial_in_the_middle_of_a_round_skips_nobody(size, victim, walked, se
 
 
 def test_an_invented_name_at_the_address_of_a_member_speaks_for_it_only_until_it_is_doubted():
-    """It did until it was reaped, and long messages of the real one were asked of the other."""
+    """Regression: the fake name kept the address until reaped, and fetches went to that name."""
     bench = Bench()
     bench.know("x", "real")
     place = address_of("real")
@@ -170,7 +170,7 @@ def test_a_member_that_everybody_knows_already_announces_nothing():
     assert [type(output) for output in outputs] == [Notify]
     assert outputs[0].event.member == engine.local
     assert engine.statistics().membership_queue == 0
-    # Probes, lifelines, exchanges and how we are reached, but no gossip.
+    # Timers for probes, lifelines, push/pull and reachability, but none for gossip.
     assert engine.statistics().timers == 4
     engine = engine_on(table_of(3, rng))
     engine.start(now=0.0)
@@ -219,7 +219,7 @@ def test_a_table_may_note_an_incarnation_by_either_of_its_names():
 
 
 def test_dead_and_left_members_do_not_count_in_the_formulas():
-    bench = Bench(detector="memberlist")  # its suspects have more time in a larger cluster
+    bench = Bench(detector="memberlist")  # its suspicion timeout grows with the cluster size
     for number in range(99):
         bench.know(f"n{number}")
     assert bench.engine.statistics().active == 100
@@ -269,7 +269,7 @@ def test_tombstone_gossip_and_reap_times_are_separate():
     assert bench.engine.member("a") is None
 
 
-# -- sums, equal for equal tables -------------------------------------------------------
+# -- digests: equal tables have equal digests ------------------------------------------------------
 
 
 NAMES = tuple(f"m{number}" for number in range(6))
@@ -280,14 +280,14 @@ def member(name, incarnation=1, state=MemberState.ALIVE):
 
 
 def check(table):
-    """The tally is what it would be if it were made anew."""
+    """Assert that the incrementally updated tally equals one computed from scratch."""
     anew = Tally.of(entry.member for entry in table)
     assert (table.tally.digest, table.tally.buckets) == (anew.digest, anew.buckets)
     assert sum(table.tally.buckets) & BUCKET_MASK == table.tally.digest & BUCKET_MASK
 
 
 def play(table, steps):
-    """Change rows as the steps say: of which member, how, to which state."""
+    """Apply ``steps`` to the table. Each step is a member, a kind of change and a state."""
     rng = random.Random(1)
     for now, (which, kind, number) in enumerate(steps):
         name = NAMES[which]
@@ -361,16 +361,16 @@ def test_a_change_of_nothing_is_no_change():
     assert 0 <= table.tally.digest <= SUM_MASK
 
 
-# -- which records make the difference between two sums ---------------------------------
+# -- finding the records that explain the difference between two digests ---------------------------
 
 
 def term(name, version):
-    """A number as unlike all others as a hash."""
+    """Return a pseudo-random number that stands in for the hash of a record."""
     return pow(3, 1 + 1009 * version + sum(map(ord, name)), 2**64)
 
 
 def changed(log, name, *versions):
-    """The record went through these versions; 0 is none."""
+    """Log that a record went through ``versions``, where 0 means that it was absent."""
     numbers = [term(name, version) if version else 0 for version in versions]
     for old, new in pairwise(numbers):
         log.record(name, old, new)
@@ -399,7 +399,7 @@ def test_two_missed_changes_are_found_when_one_is_recent():
     for name in ("a", *(f"x{number}" for number in range(RUN_MAX + 5)), "z"):
         changed(log, name, 0, 1)
     assert log.explain((term("a", 1) + term("z", 1)) & SUM_MASK) == ["a", "z"]
-    assert log.explain((term("a", 1) + term("x0", 1)) & SUM_MASK) == []  # both long ago
+    assert log.explain((term("a", 1) + term("x0", 1)) & SUM_MASK) == []  # both are old
 
 
 def test_all_changes_of_a_moment_are_found_together_and_told_in_order():

@@ -1,4 +1,4 @@
-"""What the engine makes of each claim about each state is what the table of verdicts says."""
+"""The engine follows the table of verdicts for every pair of member state and claim."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_the_engine_does_what_the_table_says(held, kind):
 
 
 def outcome(held, kind, incarnation):
-    """What a claim about the member ``x`` does, as the application and the counters have it."""
+    """Return the effect of a claim about member ``x``, as seen in events and counters."""
     engine = engine_that_holds(held)
     before = dict(engine.statistics().counters)
     known = engine.member("x")
@@ -63,7 +63,7 @@ def outcome(held, kind, incarnation):
 
 
 def engine_that_holds(held):
-    """An engine that knows three others and holds ``x`` in a state."""
+    """Return an engine that knows three other members, and has ``x`` in the state ``held``."""
     engine = Engine(
         Config(name="me"), Address("10.0.0.1", 7946), rng=random.Random(0), packet_limit=1400
     )

@@ -1,4 +1,4 @@
-"""Broadcasts that were missed are asked for, and come in order where that is wanted."""
+"""Gap recovery for missed broadcasts, and optional in-order delivery."""
 
 import random
 import struct
@@ -39,7 +39,7 @@ def word(kind, epoch, first, mask):
 
 
 def words(bench, to):
-    """What was said to the service of a member."""
+    """Return the decoded gap recovery messages that were sent to member ``to``."""
     return [
         struct.unpack(">BQQQ", message.payload)
         for message in bench.messages(ServiceNews, to=to)
@@ -51,7 +51,7 @@ def tries(bench, count):
     bench.wait(count * overtaking_time(bench.config) + 0.01)
 
 
-# -- who lacks them ---------------------------------------------------------------------
+# -- the receiver ----------------------------------------------------------------------------------
 
 
 def test_a_broadcast_that_later_ones_have_overtaken_is_asked_of_its_origin():
@@ -90,7 +90,7 @@ def test_what_the_origin_has_not_got_any_more_is_not_asked_for_again():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 5)
     tries(bench, 1)
-    bench.receive("b", word(GONE, 1, 2, 7))  # only the origin can know
+    bench.receive("b", word(GONE, 1, 2, 7))  # ignored: only the origin can know this
     bench.receive("a", word(GONE, 1, 2, 5))
     tries(bench, 1)
     assert words(bench, "a") == [(QUESTION, 1, 2, 7), (QUESTION, 1, 2, 2)]
@@ -130,7 +130,7 @@ def test_no_more_is_watched_than_there_may_be(monkeypatch):
 
 
 def test_a_question_beyond_the_rate_waits_and_is_no_vain_try(monkeypatch):
-    """A member that came back to many senders gave up half of what it lacked without asking."""
+    """Regression: a member returning to many senders gave up on half its gaps without a request."""
     monkeypatch.setattr(gaps, "ASK_RATE", 3.0)
     bench = bench_of_three()
     receive_broadcasts(bench, *range(1, 61, 2))
@@ -144,7 +144,7 @@ def test_a_question_beyond_the_rate_waits_and_is_no_vain_try(monkeypatch):
     assert bench.count("broadcast_asked_late") > 0
 
 
-# -- who has sent them ------------------------------------------------------------------
+# -- the sender ------------------------------------------------------------------------------------
 
 
 def test_who_has_missed_a_broadcast_gets_it_from_its_sender():
@@ -163,7 +163,7 @@ def test_who_has_missed_a_broadcast_gets_it_from_its_sender():
 
 
 def test_a_long_broadcast_that_is_held_no_more_is_not_announced_again():
-    """A member that heard of many such asked for them in vain, and had no room for new ones."""
+    """Regression: futile fetches of many such broadcasts left a member no slots for new ones."""
     bench = bench_of_three()
     bench.do("broadcast", bytes(5000))
     bench.wait(lazy_push.HOLD_SECONDS - 1.0)
@@ -191,7 +191,7 @@ def test_a_broadcast_that_a_newer_one_of_its_key_has_replaced_is_not_sent_again(
 
 
 def test_of_broadcasts_that_were_never_sent_nothing_is_said():
-    """That they are gone would make others miss them when they come."""
+    """Reporting them as gone would make peers discard them when they are sent later."""
     bench = bench_of_three()
     bench.receive("b", word(QUESTION, 10, 1, 7))
     bench.do("broadcast", b"1")
@@ -218,7 +218,7 @@ def test_only_the_last_ones_are_kept(monkeypatch):
 
 
 def bench_of_sender(count, size):
-    """An engine that has sent so many broadcasts, and tells nobody of them any more."""
+    """Return a bench that has sent ``count`` broadcasts and has finished gossiping them."""
     bench = bench_of_three(broadcast_burst=1_000_000)
     for _ in range(count):
         bench.do("broadcast", bytes(size))
@@ -229,7 +229,7 @@ def bench_of_sender(count, size):
 
 @pytest.mark.long
 def test_a_packet_with_questions_brings_only_a_few_packets():
-    """One of 270 bytes, which may be forged, had a member send 400 packets to another one."""
+    """Regression: one forgeable packet of 270 bytes made a member send 400 packets to a peer."""
     bench = bench_of_sender(512, 950)
     bench.receive("b", *(word(QUESTION, 10, first, 2**64 - 1) for first in range(1, 512, 64)))
     assert len(bench.sent) == ANSWERS_MAX
@@ -289,7 +289,7 @@ def test_strangers_and_nonsense_get_no_answer():
     assert bench.count("missed_malformed") == 2
 
 
-# -- in the order of sending ------------------------------------------------------------
+# -- in-order delivery -----------------------------------------------------------------------------
 
 
 def ordered():
@@ -331,7 +331,7 @@ def test_a_missing_one_is_waited_for_while_it_is_asked_for_and_no_longer():
 
 
 def test_a_message_that_is_lost_for_good_blocks_nothing_for_longer_than_the_limit():
-    """A long one counts as come when it is announced, and then it may take its time."""
+    """A large broadcast counts as received once announced, although fetching it may take long."""
     bench = ordered()
     receive_broadcasts(bench, 1)
     bench.receive("b", Announce("a", 1, 2, len(LONG)))
@@ -376,14 +376,14 @@ def test_what_the_sender_has_replaced_is_not_waited_for():
     tries(bench, 1)
     bench.receive("a", word(GONE, 1, 2, 0b110))
     assert got(bench) == [b"1"]
-    receive_broadcasts(bench, 3)  # a last copy under way
+    receive_broadcasts(bench, 3)  # a last copy that was still in flight
     bench.receive("a", word(GONE, 1, 2, 0b001))
     assert got(bench) == [b"1", b"3", b"5"]
     assert bench.engine._components.messaging.in_order.held == 0
 
 
 def test_what_came_before_the_word_that_it_is_gone_is_not_lost():
-    """It was delivered never, and its bytes counted as held for ever."""
+    """Regression: the broadcast was never delivered, and its bytes were never released."""
     bench = ordered()
     receive_broadcasts(bench, 1, 5)
     tries(bench, 1)
@@ -399,7 +399,7 @@ def test_what_came_before_the_word_that_it_is_gone_is_not_lost():
 
 
 def test_what_nobody_asks_for_is_waited_for_no_longer_than_it_may_be_late(monkeypatch):
-    """A returning member got all that it asked for at once, and delivered it 5 s later."""
+    """Regression: a returning member got all it requested promptly, but delivered it 5 s later."""
     bench = ordered()
     receive_broadcasts(bench, 1)
     bench.receive("b", Announce("a", 1, 2, len(LONG)))

@@ -1,4 +1,4 @@
-"""Long broadcasts: announced by gossip, fetched by stream, delivered once."""
+"""Lazy push: large broadcasts are announced by gossip, fetched by stream, delivered once."""
 
 import struct
 
@@ -30,7 +30,7 @@ NEWS = Announce("a", 1, 7, len(LONG))
 
 
 def asked(bench):
-    """The request that was made last: its exchange, itself, and of whom."""
+    """Return the exchange, the request frame and the peer's address for the latest fetch."""
     opened = bench.opened()[-1]
     bench.do("exchange_opened", opened.exchange)
     (request,) = bench.frames_sent(opened.exchange)
@@ -39,14 +39,14 @@ def asked(bench):
 
 
 def give(bench, payload=LONG):
-    """Answer the last request; returns what it asked for."""
+    """Respond to the latest fetch with ``payload``, and return the payload of the request."""
     exchange, request, _ = asked(bench)
     bench.frames(exchange, ServiceAnswer(payload))
     return request.payload
 
 
 def request_to(bench, mark, source="a"):
-    """Ask the engine for a long broadcast; returns the answer."""
+    """Request a large broadcast from the engine, and return the response frame."""
     exchange = bench.accept(source)
     bench.frames(exchange, ServiceRequest(source, "me", lazy_push.LAZY_PUSH_SERVICE, mark))
     return bench.frames_sent(exchange)[-1]
@@ -78,7 +78,7 @@ def test_what_is_announced_is_fetched_delivered_once_and_announced_again():
     assert len(bench.opened()) == 1, "one is asked, and not each that announces it"
     assert not bench.messages(Announce), "nobody is told of what is not here"
     assert asked(bench)[2] == address_of("b")
-    bench.outputs.pop()  # the frame of the request, read above
+    bench.outputs.pop()  # the request frame, which was read above
     exchange = bench.opened()[-1].exchange
     bench.frames(exchange, ServiceAnswer(LONG))
     assert bench.seen(MessageReceived) == [MessageReceived("a", LONG, Delivery.BROADCAST)]
@@ -143,7 +143,7 @@ def test_a_teller_that_is_gone_is_not_dialled():
 
 
 def test_who_left_right_after_it_is_asked_while_it_lingers():
-    """A long broadcast at the end of a program was announced, and nobody asked for it."""
+    """Regression: a large broadcast sent just before exit was announced but never fetched."""
     bench = bench_of_three()
     bench.receive("a", Dead(1, "a", "a"))
     bench.receive("a", NEWS)
@@ -179,8 +179,10 @@ def test_no_more_are_fetched_at_once_than_there_is_room_for():
 
 
 def test_who_gives_nothing_leaves_places_and_requests_to_others():
-    """One packet of 64 announcements kept long broadcasts of all others from a member, and used up
-    the requests of all its services."""
+    """Regression: one packet of 64 announcements blocked all other senders' large broadcasts.
+
+    It also used up the request slots that all of the receiver's services share.
+    """
     bench = bench_of_three()
     bench.receive("b", *(Announce("b", 1, number + 1, 10) for number in range(64)))
     bench.wait(5 * fetching.FETCH_SECONDS)
@@ -244,7 +246,7 @@ def test_what_is_held_goes_after_its_time_or_when_there_is_too_much():
 
 
 def test_what_is_given_up_is_not_announced_to_who_comes_later():
-    """A member that was alone announced for as long as nobody came, and they asked in vain."""
+    """Regression: a lone member kept announcements queued, and later peers fetched in vain."""
     bench = Bench()
     bench.do("broadcast", LONG)
     bench.do("broadcast", b"short")

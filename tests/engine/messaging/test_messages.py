@@ -1,4 +1,4 @@
-"""Messages of the application, by packet and by stream, pings on demand, and misuse."""
+"""Application messages by packet and by stream, on-demand pings, and API misuse."""
 
 import random
 
@@ -53,8 +53,8 @@ def test_a_broadcast_reaches_the_others_and_none_twice(seed):
         assert len(got) == len(set(got)), "delivered twice"
         assert not got or name != "n3"
         delivered += len(got)
-    # The transmit limit makes gossip reach all with a probability of 0.99 a message, in theory
-    # and in memberlist; a member missed by one packet misses all messages in it.
+    # With the retransmit limit, a message reaches all members with a probability of 0.99, both in
+    # theory and in memberlist. A member that misses one packet misses all the messages in it.
     assert 95 <= delivered <= 110
 
 
@@ -344,7 +344,7 @@ def test_a_refused_message_raises_at_the_sender():
 
 
 def test_messages_that_nobody_reads_are_held_up_to_a_bound():
-    """256 streams with 20 MiB each would have been five gigabytes."""
+    """Without the bound, 256 streams of 20 MiB each would hold five gigabytes."""
     bench = Bench(message_bytes_max=100_000)
     waiting = []
     for _ in range(4):

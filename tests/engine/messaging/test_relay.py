@@ -1,4 +1,4 @@
-"""Relaying of broadcasts on memberlist's wire, in one engine without I/O."""
+"""Relaying of broadcasts with memberlist's wire protocol, in one engine without I/O."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ COPIES = Config(name="me").transmit_floor
 
 
 class Relayer:
-    """An engine whose peers answer pings, with the payloads that it has sent and delivered."""
+    """An engine whose peers ack pings, with the payloads that it has sent and delivered."""
 
     def __init__(self, peers=PEERS, **changes):
         config = Config.lan(name="me", wire="memberlist", **changes)
