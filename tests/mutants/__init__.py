@@ -1,8 +1,8 @@
-"""A catalogue of planted bugs: those that other programs had, and one slip for each rule.
+"""A catalogue of mutants: bugs that other programs had, and one mistake for each rule.
 
-Importing the themes enters their bugs into it. Plant at a door that everything passes, such as
-``Claims.alive``, ``Context.enqueue_broadcast`` or ``Outbox.notify``, and the bug outlives
-changes behind it.
+Importing a theme module registers its mutants. Patch an entry point that all traffic passes
+through, such as ``Claims.alive``, ``Context.enqueue_broadcast`` or ``Outbox.notify``, so that the
+mutant survives changes to the code behind it.
 """
 
 from importlib import import_module

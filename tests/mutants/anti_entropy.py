@@ -1,4 +1,4 @@
-"""Bugs in bringing tables together: whole ones, and by the sums on pings."""
+"""Mutants of anti-entropy: push/pull of whole tables, and the digests on pings."""
 
 from tests.mutants.catalogue import mutant
 from trio_gossip._model.members import MemberState
@@ -17,7 +17,7 @@ _STATES = merge.STATE_BY_NUMBER
 
 @mutant("slip: a failed record is merged as a death, where memberlist makes a suspicion of it")
 def hearsay_of_a_death_is_a_verdict(patch):
-    """A peer's table that has a member as failed declares it failed here at once."""
+    """Declare a member failed immediately if a peer's table lists it as failed."""
 
     def claim(original, self, record, origin):
         if _STATES[record.state] is MemberState.FAILED:
@@ -31,7 +31,7 @@ def hearsay_of_a_death_is_a_verdict(patch):
 
 @mutant("foca 18: the reply to a join broke where the last member did not fit")
 def a_table_is_sent_in_part(patch):
-    """Of a table the first half is sent, and its own member."""
+    """Send only the first half of the table, and the sender's own entry."""
 
     def init(original, self, opening, members, chunk, cluster, state):
         half = list(members)[: len(members) // 2 + 1]
@@ -46,7 +46,7 @@ def a_table_is_sent_in_part(patch):
     " worked any more",
 )
 def a_table_fits_one_frame(patch):
-    """A table goes in one frame, which peers refuse when it has more than eight members."""
+    """Send the table in one frame, which peers reject if it has more than eight members."""
     patch.value(frames, "RECORDS_MAX", 8)
 
     def init(original, self, opening, members, chunk, cluster, state):
@@ -57,7 +57,7 @@ def a_table_fits_one_frame(patch):
 
 @mutant("al8n/memberlist 118: a stream that ended early was read as complete")
 def half_a_table_is_a_table(patch):
-    """An exchange whose stream breaks counts as done with what came of it."""
+    """Treat a push/pull whose stream breaks as successful, with the records received so far."""
 
     def failed(original, self, exchange, failure):
         if self._done is not None:
@@ -68,7 +68,7 @@ def half_a_table_is_a_table(patch):
 
 @mutant("slip: the refusal is read, counted and not passed on", point=11)
 def a_refused_join_is_a_join(patch):
-    """A join that the seed refused completes without an error."""
+    """Complete a join without an error although the seed refused it."""
 
     def refused(original, self, exchange, refusal):
         if self._done is not None:
@@ -79,7 +79,7 @@ def a_refused_join_is_a_join(patch):
 
 @mutant("slip: only success calls back", point=11)
 def a_failed_join_never_ends(patch):
-    """A join whose seed cannot be reached never ends for the caller."""
+    """Never complete a join whose seed is unreachable."""
 
     def end(original, self, error):
         self._context.counters.increment("sync_failed")
@@ -89,22 +89,22 @@ def a_failed_join_never_ends(patch):
 
 @mutant("slip: the number of records is not compared with what was announced")
 def a_double_record_is_taken(patch):
-    """A table that lost a chunk on the way, or has a member twice, counts as complete."""
+    """Treat a table with a missing chunk or a duplicate member as complete."""
     patch.returns(TableReader, "is_complete", True)
 
 
 @mutant("al8n/memberlist 158: what came in was bounded by number and not by size")
 def held_tables_have_no_bound(patch):
-    """Peers may make a member hold any number of tables that are not merged yet."""
+    """Let peers make a member buffer any number of tables that are not yet merged."""
     patch.value(sessions, "HELD_TABLES", 1 << 30)
 
 
-# -- sums on pings ----------------------------------------------------------------------
+# -- digests on pings ------------------------------------------------------------------------------
 
 
 @mutant("slip: the comparison of two sums has no else")
 def everything_is_equal(patch):
-    """Whatever a ping says, the answer is that both know the same."""
+    """Respond that the digests are equal, whatever digest the ping carries."""
 
     def answer(original, self, ping, source):
         summary, told = original(self, ping, source)
@@ -115,7 +115,7 @@ def everything_is_equal(patch):
 
 @mutant("slip: only the fast way of two is there")
 def what_no_log_explains_stays(patch):
-    """A difference that is older than the log is never looked into."""
+    """Never reconcile a difference that is older than the change log."""
 
     def unexplained(original, self, plane, peer, difference, age):
         self._context.counters.increment("repair_unexplained")
@@ -125,7 +125,7 @@ def what_no_log_explains_stays(patch):
 
 @mutant("ringpop 143: two members told each other for ever what the other did not take")
 def a_refused_difference_is_told_for_ever(patch):
-    """What a peer does not take it is told with every ping."""
+    """Resend an update with every ping, although the peer keeps rejecting it."""
     patch.returns(AntiEntropy, "_may_try", True)
 
 
@@ -134,5 +134,5 @@ def a_refused_difference_is_told_for_ever(patch):
     " partition",
 )
 def an_old_death_is_told_as_one(patch):
-    """A peer that holds a member alive that we have long buried is told that it is dead."""
+    """Send a dead claim for a long-failed member to a peer that considers the member alive."""
     patch.value(told, "DEATH_SECONDS", 1e9)

@@ -1,6 +1,6 @@
-"""Planted bugs of the protocol: small mistakes that people make, patched in at run time.
+"""The registry of mutants: small, plausible protocol bugs that are patched in at run time.
 
-They test the tests: a suite that lets a planted bug pass would let a real one pass as well.
+Mutants check the test suite: a suite that misses a planted bug would also miss a real one. ::
 
     for mutant in CATALOGUE:
         with mutant.applied():
@@ -17,22 +17,22 @@ import attrs
 from tests.mutants.patching import Patch
 
 POINTS = range(1, 16)
-"""The points in which this library mends memberlist, as ``docs/differences`` numbers them."""
+"""The numbers of this library's fixes to memberlist, as listed in ``docs/differences``."""
 
 Plant = Callable[[Patch], None]
 
 
 @attrs.frozen
 class Mutant:
-    """One bug.
+    """One planted bug.
 
     Attributes:
-        name: unique, kebab-case.
-        description: what a programmer got wrong, and what follows.
-        theme: the part of the protocol: the module that plants it.
-        why: where it comes from: a public source, or an ordinary slip.
-        point: the mended point of memberlist that it undoes, if it does.
-        plant: makes the changes.
+        name: A unique name in kebab-case.
+        description: The mistake and its consequence.
+        theme: The part of the protocol, which is the name of the module that defines the mutant.
+        why: The origin of the bug: a public source, or an ordinary mistake.
+        point: The number of the fix to memberlist that the mutant undoes, if any.
+        plant: The function that applies the patches.
     """
 
     name: str
@@ -44,7 +44,7 @@ class Mutant:
 
     @contextmanager
     def applied(self) -> Iterator[Patch]:
-        """Plant the bug for as long as the context lasts. Contexts may be nested."""
+        """Apply the mutant for the duration of the context. Contexts may be nested."""
         patch = Patch()
         try:
             self.plant(patch)
@@ -54,12 +54,13 @@ class Mutant:
 
 
 CATALOGUE: list[Mutant] = []
-"""All of them, in the order of their themes."""
+"""All mutants, in the order of their themes."""
 
 
 def mutant(why: str, *, point: int | None = None) -> Callable[[Plant], Plant]:
-    """Enter a function that plants a bug: its name is that of the bug, its docstring the bug's
-    description.
+    """Return a decorator that registers a function as a mutant.
+
+    The function's name becomes the mutant's name, and its docstring becomes the description.
     """
 
     def enter(plant: Plant) -> Plant:

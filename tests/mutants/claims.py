@@ -1,4 +1,4 @@
-"""Bugs in which claims win: incarnations, refutations, and names at another address."""
+"""Mutants of claim precedence: incarnations, refutations and address changes."""
 
 import attrs
 
@@ -22,16 +22,18 @@ from trio_gossip.engine.membership._transitions import VERDICTS, Verdict
     point=2,
 )
 def ignored_accusations_leave_no_evidence(patch):
-    """An accusation of a member that is dead already is dropped without noting its incarnation, so
-    that an alive claim below that incarnation brings the member back.
+    """Drop an accusation of an already dead member without recording its incarnation.
+
+    An alive claim below that incarnation then revives the member.
     """
     patch.returns(Membership, "witness")
 
 
 @mutant("slip: < instead of <= where an alive claim is compared")
 def alive_at_the_same_incarnation_revives(patch):
-    """An alive claim at the incarnation of the accusation counts as newer, so that a delayed one
-    brings a suspect, failed or left member back.
+    """Treat an alive claim at the incarnation of an accusation as newer.
+
+    A delayed alive claim then revives a member that is suspect, has failed or has left.
     """
 
     def alive(original, self, claim, origin):
@@ -45,7 +47,7 @@ def alive_at_the_same_incarnation_revives(patch):
 
 @mutant("slip: the comparison with the member's incarnation is missing in dead")
 def an_old_death_is_believed(patch):
-    """News of the death of a former life kills the present one."""
+    """Apply a dead claim about an earlier incarnation to the current incarnation."""
 
     def accusation(original, self, claim, origin, tried=()):
         entry = self._context.table.get(claim.name)
@@ -59,8 +61,9 @@ def an_old_death_is_believed(patch):
 
 @mutant("slip: <= instead of < where a dead claim is compared")
 def a_death_must_be_above(patch):
-    """A death or a goodbye at the member's own incarnation counts as old: nobody learns of a
-    verdict, and who leaves is declared failed.
+    """Treat a dead or leave claim at the member's current incarnation as stale.
+
+    Verdicts then do not spread, and a member that leaves is declared failed.
     """
 
     for state in (MemberState.ALIVE, MemberState.SUSPECT, MemberState.FAILED):
@@ -71,7 +74,7 @@ def a_death_must_be_above(patch):
 
 @mutant("memberlist has one dead state and tells the application of leaves alone", point=10)
 def every_death_is_a_goodbye(patch):
-    """A declaration of failure that comes from others counts as the member's own goodbye."""
+    """Treat a peer's declaration of failure as the member's own leave message."""
     patch.returns(Dead, "is_goodbye", True)
 
 
@@ -80,7 +83,7 @@ def every_death_is_a_goodbye(patch):
 
 @mutant("slip: the accused drops what is about itself (SWIM section 4.2 needs its answer)")
 def no_refutation(patch):
-    """A member that hears that it is suspected says nothing."""
+    """Do not refute accusations of the local member."""
     patch.returns(Refutation, "accused")
 
 
@@ -89,8 +92,9 @@ def no_refutation(patch):
     point=4,
 )
 def refutation_wraps_at_32_bits(patch):
-    """The incarnation of a refutation is cut to 32 bits, so that one forged accusation puts a
-    member back to the lowest number there is.
+    """Truncate the incarnation of a refutation to 32 bits.
+
+    One forged accusation then resets a member to the lowest incarnation.
     """
 
     def raise_incarnation(original, self, incarnation):
@@ -101,8 +105,9 @@ def refutation_wraps_at_32_bits(patch):
 
 @mutant("slip: an alive claim about oneself is taken for an echo", point=3)
 def an_older_life_is_not_outbid(patch):
-    """A restarted member that meets claims of its former life at a higher incarnation lets them
-    stand, so that others keep the former life's address and metadata.
+    """Do not refute alive claims from before a restart that have a higher incarnation.
+
+    Peers then keep the address and metadata of the previous process.
     """
     patch.returns(Refutation, "on_own_alive")
 
@@ -113,13 +118,16 @@ def an_older_life_is_not_outbid(patch):
     point=3,
 )
 def a_stale_alive_is_not_answered(patch):
-    """A member that returns with a low incarnation is not told of the accusation, and stays out."""
+    """Do not send the accusation to a member that returns with a low incarnation.
+
+    The member then never refutes it, and stays excluded.
+    """
     patch.returns(RevivalCheck, "on_stale_claim")
 
 
 @mutant("memberlist 311, for members whose row is gone and whose tombstone is left", point=3)
 def a_reaped_member_is_not_answered(patch):
-    """Old news of a reaped member is ignored even when it comes from the member itself."""
+    """Ignore a stale alive claim about a reaped member, even if the member itself sent it."""
 
     def alive(original, self, claim, origin):
         context = self._context
@@ -132,7 +140,7 @@ def a_reaped_member_is_not_answered(patch):
 
 @mutant("memberlist starts at incarnation 1 in every life", point=3)
 def starts_at_one_after_a_restart(patch):
-    """Every life starts at incarnation 1, so that two lives of one name share their numbers."""
+    """Start every process at incarnation 1, so that restarts reuse incarnation numbers."""
 
     def init(original, self, config, address, *args, **kwargs):
         kwargs.pop("incarnation", None)
@@ -141,22 +149,21 @@ def starts_at_one_after_a_restart(patch):
     patch.wrap(Engine, "__init__", init)
 
 
-# -- names at another address -----------------------------------------------------------
+# -- address changes --------------------------------------------------------------------
 
 
 @mutant("slip: the newer incarnation wins, wherever it comes from", point=7)
 def a_name_moves_without_a_question(patch):
-    """A claim of a live member's name at another address is believed without asking the old one, so
-    that two processes of one name push each other out.
+    """Accept a new address for a live member without probing the old address.
+
+    Two processes with the same name then keep displacing each other.
     """
     patch.returns(Takeover, "must_verify", False)
 
 
 @mutant("memberlist refuses another address for a name until the old record is gone", point=7)
 def a_name_never_moves_while_alive(patch):
-    """A process that comes back at another address stays out until its former life is declared
-    failed.
-    """
+    """Reject a process that restarts at a new address until its predecessor is declared failed."""
 
     def verify(original, self, claim, entry, origin):
         self._context.counters.increment("takeover_refused")
@@ -169,7 +176,7 @@ def a_name_never_moves_while_alive(patch):
     point=7,
 )
 def a_name_never_moves_while_remembered(patch):
-    """A failed or left member cannot come back at another address before it is reaped."""
+    """Reject a new address for a failed or departed member until the member is reaped."""
 
     def must_verify(original, self, claim, entry, origin):
         if claim.address != entry.member.address and not entry.member.is_active:

@@ -1,4 +1,4 @@
-"""Bugs in the life of a row: it appears, it is reaped, its tombstone stays."""
+"""Mutants of the lifecycle of a table entry: insertion, reaping and tombstones."""
 
 from tests.mutants.catalogue import mutant
 from trio_gossip._model.members import MemberState
@@ -13,13 +13,13 @@ from trio_gossip.engine.membership._table import Membership
     " ever",
 )
 def no_tombstones(patch):
-    """Nothing is left of a reaped member, so that old news of it makes it a newcomer."""
+    """Keep no tombstones, so that a stale claim adds a reaped member again."""
     patch.returns(Membership, "tombstone")
 
 
 @mutant("quickwit/chitchat 178 and 179: a reset lowered the highest version that was known")
 def a_tombstone_forgets_the_incarnation(patch):
-    """The tombstone has the first incarnation, so that any alive claim is above it."""
+    """Store incarnation 0 in a tombstone, so that any alive claim overrides it."""
 
     def bury(original, self, entry, *, now, keep):
         entry.proven = 0
@@ -30,7 +30,7 @@ def a_tombstone_forgets_the_incarnation(patch):
 
 @mutant("slip: the timer that ends a row is not set")
 def never_reaped(patch):
-    """Failed and left members stay in the table for ever."""
+    """Keep failed and departed members in the table forever."""
 
     def set_others(original, self, key, at):
         if key[0] != "reap":
@@ -44,7 +44,7 @@ def never_reaped(patch):
     " never collected",
 )
 def a_second_death_postpones_the_reaping(patch):
-    """Each further accusation of a dead member starts its reap time anew."""
+    """Restart the reap timer on each further accusation of a dead member."""
 
     def accusation(original, self, claim, origin, tried=()):
         original(self, claim, origin, tried)
@@ -57,7 +57,7 @@ def a_second_death_postpones_the_reaping(patch):
 
 @mutant("quickwit/chitchat 132: a reset marked a dead node alive for a moment")
 def reaping_shows_the_member_alive(patch):
-    """The row is set to its first state before it is removed, which observers can see."""
+    """Reset an entry to alive just before removing it, which observers can see."""
 
     def bury(original, self, entry, *, now, keep):
         member = entry.member
@@ -73,8 +73,8 @@ def reaping_shows_the_member_alive(patch):
     "quickwit/chitchat 94 and 108, PR 155: a node that was learned again was neither live nor dead",
 )
 def a_returned_member_is_tracked_by_nobody(patch):
-    """A member that comes back after a failure is in the table and is neither probed nor told."""
-    lost = {}  # keeps the tables, so that no other one gets the same id
+    """List a member that returns after a failure, but neither probe it nor gossip to it."""
+    lost = {}  # holds references to the tables, so that their ids are not reused
 
     def replace(original, self, entry, member, *, now):
         if not member.is_active:
@@ -103,7 +103,7 @@ def a_returned_member_is_tracked_by_nobody(patch):
     " wants a round robin)",
 )
 def each_probe_starts_a_new_round(patch):
-    """A member may wait for its probe without a bound."""
+    """Reshuffle before every probe, so that the time until a member is probed is unbounded."""
 
     def walk(original, self, wanted, rng):
         self._walk = len(self._order)
@@ -117,7 +117,7 @@ def each_probe_starts_a_new_round(patch):
     " that nobody could see and that used up the member limit",
 )
 def a_refused_newcomer_leaves_a_row(patch):
-    """The row of a newcomer is made before it is asked whether the newcomer may come in."""
+    """Leave an entry in the table for a new member that was not admitted."""
 
     def alive(original, self, claim, origin):
         original(self, claim, origin)

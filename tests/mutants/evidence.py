@@ -1,4 +1,4 @@
-"""Bugs of the failure detector that weighs evidence."""
+"""Mutants of the evidence detector."""
 
 from tests.mutants.catalogue import mutant
 from trio_gossip._model.failures import Evidence
@@ -11,18 +11,18 @@ from trio_gossip.engine._detector.suspicion import GradedSuspicion
 from trio_gossip.engine._detector.tracker import SuspicionTracker
 from trio_gossip.engine._turn.health import Guard
 
-# -- loops, stages, helpers -------------------------------------------------------------
+# -- probe loops, stages and intermediaries ---------------------------------------------
 
 
 @mutant("slip: one of two loops is started and never ticks")
 def the_ring_does_not_turn(patch):
-    """Nobody asks the member behind it: the wait for the first suspicion has no bound."""
+    """Never probe the successor on the ring, so that the time to first suspicion is unbounded."""
     patch.returns(ProbeScheduler, "_is_ring_target", False)
 
 
 @mutant("foca 26: the next round is only scheduled when one begins")
 def a_long_attempt_ends_its_loop(patch):
-    """A tick that meets the attempt of the former one sets no next tick."""
+    """Schedule no further tick if the previous tick's probe round is still running."""
 
     def tick(original, self):
         busy = bool(self._loops)
@@ -33,18 +33,18 @@ def a_long_attempt_ends_its_loop(patch):
     patch.wrap(ProbeScheduler, "tick", tick)
 
 
-# -- what becomes of a suspect ----------------------------------------------------------
+# -- suspicions -------------------------------------------------------------------------
 
 
 @mutant("slip: a port that one firewall rejects is a dead process for all")
 def one_refusal_is_enough(patch):
-    """A single finding makes a suspicion *refused*."""
+    """Classify a suspicion as *refused* on the evidence of a single member."""
     patch.wrap(suspicion, "classify", lambda original, found, wanted: original(found, 0))
 
 
 @mutant("slip: the classes are ordered as they were added, and the last one is forgotten", point=8)
 def a_stalled_process_is_a_silent_one(patch):
-    """A process that is paused has as long as a host that is gone."""
+    """Give a paused process the same timeout as an unreachable host."""
 
     def classify(original, found, wanted):
         evidence = original(found, wanted)
@@ -55,13 +55,13 @@ def a_stalled_process_is_a_silent_one(patch):
 
 @mutant("detector study, rule P4: an entry kept through a refutation made others declare at once")
 def any_age_is_believed(patch):
-    """An accusation may say that it is ten minutes old."""
+    """Accept any age in an accusation, even ten minutes."""
     patch.wrap(SuspicionTracker, "_age", lambda original, self, claim: claim.age / 1000)
 
 
 @mutant("slip: the time is over, so what is there to ask")
 def there_is_no_last_ping(patch):
-    """A suspect whose refutation was lost is not asked once more."""
+    """Skip the final ping, which saves a suspect whose refutation was lost."""
 
     def send_final_ping(original, self, name, suspicion):
         self._declare(name, suspicion)
@@ -71,13 +71,13 @@ def there_is_no_last_ping(patch):
 
 @mutant("slip: the guard counts and nobody asks it")
 def who_is_cut_off_judges_others(patch):
-    """A member that hears nobody declares everybody failed."""
+    """Let an isolated member declare all of its peers failed."""
     patch.returns(Guard, "isolated", False)
 
 
 @mutant("slip: the quiet time is zero")
 def nothing_is_private(patch):
-    """Each short outage is told to all."""
+    """Publish every suspicion immediately, so that each short outage is gossiped."""
 
     def accuse(original, self, probe):
         original(self, probe)
@@ -91,7 +91,7 @@ def nothing_is_private(patch):
 
 @mutant("slip: every accusation is news, also one that says nothing new")
 def testimony_is_told_for_ever(patch):
-    """Members tell each other the same accusation until the verdict."""
+    """Treat repeated confirmations as new, so that an accusation circulates until the verdict."""
 
     def confirm(original, self, name, evidence):
         original(self, name, evidence)
@@ -102,7 +102,7 @@ def testimony_is_told_for_ever(patch):
 
 @mutant("detector study, rule S0: a deaf member that all hold dead goes on accusing")
 def the_dead_accuse(patch):
-    """Every accuser is believed, whatever is held of it."""
+    """Believe every accuser, whatever its own state is."""
     patch.wrap(SuspicionTracker, "admitted", lambda original, self, claim, origin: claim)
 
 
@@ -111,7 +111,7 @@ def the_dead_accuse(patch):
 
 @mutant("slip: the stream is cleaned up, and nobody asks why it has ended")
 def the_end_of_a_lifeline_is_no_news(patch):
-    """A killed process is found by the next probe, as if nobody had held a lifeline to it."""
+    """Ignore a broken lifeline, so that only the next probe finds a killed process."""
 
     def failed(original, self, line, failure):
         original(self, line, failure)
@@ -122,7 +122,7 @@ def the_end_of_a_lifeline_is_no_news(patch):
 
 @mutant("slip: a closed stream is taken for a closed process; firewalls close streams, too")
 def a_broken_lifeline_is_a_verdict(patch):
-    """Whose lifeline breaks is declared failed without a question."""
+    """Declare a member failed as soon as its lifeline breaks, without waiting for a probe."""
 
     def start(original, self, name):
         original(self, name)
@@ -136,5 +136,5 @@ def a_broken_lifeline_is_a_verdict(patch):
 
 @mutant("memberlist: a restart before anybody noticed is no event, and its state is taken for held")
 def a_new_life_is_a_refutation(patch):
-    """A process that is back before the end of the former one was noticed is taken for that one."""
+    """Mistake a restarted process for its predecessor if it returns before the failure is seen."""
     patch.returns(writer, "is_different_process", False)

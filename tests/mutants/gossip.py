@@ -1,4 +1,4 @@
-"""Bugs in what is told to whom, how often and how soon, and in what is dropped."""
+"""Mutants of gossip: its targets, its retransmissions and their timing, and its queue."""
 
 from tests.mutants.catalogue import mutant
 from trio_gossip._model.members import MemberState
@@ -11,13 +11,13 @@ from trio_gossip.engine.membership._table import Membership
 
 @mutant("slip: the limit is computed when the engine starts, with one member")
 def the_limit_never_grows(patch):
-    """The retransmit limit does not follow the number of members."""
+    """Do not scale the retransmit limit with the number of members."""
     patch.wrap(pace, "retransmit_limit", lambda original, mult, n: original(mult, 1))
 
 
 @mutant("slip: the key of a queued message is not looked up (memberlist calls it invalidation)")
 def newer_news_does_not_replace_older(patch):
-    """Old news of a member is told beside the new, and the queue grows with every change."""
+    """Keep gossiping superseded updates, so that the queue grows with every change."""
 
     def put(original, self, key, data, subject=None, source=None):
         original(self, (key, data), data, subject, source)
@@ -27,7 +27,7 @@ def newer_news_does_not_replace_older(patch):
 
 @mutant("slip: the cap of the queue is a setting that nobody reads", point=12)
 def a_full_queue_takes_more(patch):
-    """The queue of user messages has no bound."""
+    """Remove the bound on the queue of user messages."""
 
     def put(original, self, key, data, subject=None, source=None):
         limit, self.limit = self.limit, 1 << 30
@@ -42,7 +42,7 @@ def a_full_queue_takes_more(patch):
     point=12,
 )
 def user_messages_get_what_is_left(patch):
-    """User messages have no share of a packet while there is news of members."""
+    """Reserve no share of a packet for user messages while membership updates are queued."""
     patch.returns(Share, "reserve", 0)
 
 
@@ -51,7 +51,7 @@ def user_messages_get_what_is_left(patch):
     " it",
 )
 def the_failed_hear_nothing(patch):
-    """A member that was just declared failed gets no gossip any more."""
+    """Stop gossiping to a member as soon as it is declared failed."""
 
     def wanted(original, self, entry):
         return original(self, entry) and entry.member.state is not MemberState.FAILED
@@ -64,7 +64,7 @@ def the_failed_hear_nothing(patch):
     " transmission goes to whom the news is about",
 )
 def news_is_spent_on_its_subject(patch):
-    """A member is told what it said itself, which costs one of the few transmissions."""
+    """Send a member the updates about itself, which wastes one of the few transmissions."""
 
     def put(original, self, key, data, subject=None, source=None):
         original(self, key, data)
@@ -78,13 +78,11 @@ def news_is_spent_on_its_subject(patch):
     point=14,
 )
 def the_dead_count(patch):
-    """Failed and left members count in all formulas."""
+    """Count failed and departed members in all formulas that use the cluster size."""
     patch.wrap(Membership, "active", lambda original, self: len(self))
 
 
 @mutant("slip: the gaps between transmissions are settings that nobody reads")
 def news_is_told_without_a_pause(patch):
-    """All transmissions of a piece of news follow each other at once: who is deaf then misses
-    all.
-    """
+    """Send all transmissions of an update in one burst, so that a brief outage loses them all."""
     patch.returns(Pace, "gap", 0.0)

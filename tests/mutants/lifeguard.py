@@ -1,4 +1,4 @@
-"""Bugs of the failure detector of memberlist: its probes, and how long a suspect has."""
+"""Mutants of the memberlist detector: its probes and its suspicion timeout."""
 
 from tests.mutants.catalogue import mutant
 from trio_gossip._model.members import MemberState
@@ -13,7 +13,7 @@ from trio_gossip.engine._turn.outbox import Outbox
 
 @mutant("slip: the ping of a suspect goes without the accusation (Lifeguard's buddy system)")
 def a_ping_does_not_tell_the_suspect(patch):
-    """A suspect learns of the suspicion by the luck of gossip alone."""
+    """Omit the accusation from pings to a suspect, which then learns of it only by gossip."""
 
     def packet(original, self, address, peer_name, *messages, piggyback=True):
         original(self, address, peer_name, *messages[:1], piggyback=piggyback)
@@ -26,7 +26,7 @@ def a_ping_does_not_tell_the_suspect(patch):
 
 @mutant("slip: the factor log10(N) is forgotten, which small tests cannot notice")
 def suspicion_ignores_the_size_of_the_cluster(patch):
-    """A suspect in a large cluster has the time that one in a small cluster has."""
+    """Use the suspicion timeout of a small cluster in a cluster of any size."""
 
     def minimum(original, mult, n, interval):
         return original(mult, 1, interval)
@@ -39,7 +39,7 @@ def suspicion_ignores_the_size_of_the_cluster(patch):
     " observer may condemn it",
 )
 def one_observer_is_enough(patch):
-    """No confirmation is waited for, so that each suspicion has the shortest time."""
+    """Wait for no confirmations, so that every suspicion has the minimum timeout."""
     patch.returns(lifeguard, "confirmations_wanted", 0)
 
 
@@ -48,7 +48,7 @@ def one_observer_is_enough(patch):
     " answered with a new identity",
 )
 def a_suspect_is_not_heard(patch):
-    """Alive claims of a suspect are put off until the suspicion is over."""
+    """Ignore a suspect's alive claims until the suspicion has ended."""
 
     def alive(original, self, claim, origin):
         entry = self._context.table.get(claim.name)
@@ -60,7 +60,7 @@ def a_suspect_is_not_heard(patch):
 
 @mutant("slip: the verdict is not queued as news")
 def verdicts_stay_private(patch):
-    """A member that declares another failed, or hears its goodbye, tells nobody."""
+    """Do not gossip dead claims, whether they report a failure or a leave."""
 
     def enqueue_broadcast(original, self, claim):
         if type(claim) is not Dead:

@@ -1,4 +1,4 @@
-"""Bugs in finding again who was lost, and in what is done about the buried that live."""
+"""Mutants of reconnecting to lost members, and of reviving reaped members that still run."""
 
 from tests.mutants.catalogue import mutant
 from trio_gossip.engine._anti_entropy.push_pull import PushPull
@@ -9,13 +9,13 @@ from trio_gossip.engine._streams.exchanges import Streams
 
 @mutant("slip: the timer of the next exchange is set by the start alone")
 def periodic_exchanges_stop(patch):
-    """A member exchanges its table once in its life, when it has not joined others."""
+    """Never schedule the periodic push/pull."""
     patch.returns(PushPull, "schedule")
 
 
 @mutant("al8n/memberlist 166: half-open streams stayed for ever")
 def a_hung_exchange_stays(patch):
-    """An exchange that makes no progress is never given up."""
+    """Never time out a stream that makes no progress."""
 
     def register(original, self, exchange):
         original(self, exchange)
@@ -32,7 +32,7 @@ def a_hung_exchange_stays(patch):
     point=5,
 )
 def lost_members_are_never_tried(patch):
-    """Nobody tries to reach seeds or failed members again."""
+    """Never try to reconnect to seeds or failed members."""
     patch.returns(Rejoin, "lost")
 
 
@@ -41,7 +41,7 @@ def lost_members_are_never_tried(patch):
     point=5,
 )
 def only_seeds_are_tried(patch):
-    """Failed members that are no seeds are never looked for."""
+    """Never try to reconnect to failed members that are not seeds."""
 
     def is_lost(original, self, address, name):
         return address in self._seeds and original(self, address, name)
@@ -51,19 +51,19 @@ def only_seeds_are_tried(patch):
 
 @mutant("slip: what a peer's table says of a buried member is old news and dropped", point=5)
 def the_buried_are_not_asked(patch):
-    """After a partition nobody asks the members of the other side whether they are there."""
+    """Do not probe the members on the other side of a partition after it heals."""
     patch.returns(RevivalCheck, "_start")
 
 
 @mutant("atomix 962 and the notes of quickwit/chitchat: a push/pull brought removed members back")
 def hearsay_of_the_reaped_is_believed(patch):
-    """A member that was away for long brings back members that all others have reaped."""
+    """Believe second-hand claims, so that a long-absent member brings back reaped members."""
     patch.returns(RevivalCheck, "must_verify", False)
 
 
 @mutant("weaviate 8246: after a restart of all members nobody knew where to look")
 def seeds_are_forgotten(patch):
-    """The addresses that the application gave are dialled once and not remembered."""
+    """Dial the application's seed addresses once, and do not remember them."""
 
     def join(original, self, seed, done):
         exchange = original(self, seed, done)

@@ -1,4 +1,4 @@
-"""Bugs in what all parts rest on: time, timers, one's own health, chance, counters."""
+"""Mutants of the shared infrastructure: the clock, timers, local health and randomness."""
 
 import random
 
@@ -11,7 +11,7 @@ from trio_gossip.engine.membership._table import Membership
 
 @mutant("memberlist lets Go's timers fire late and declares deaths on them", point=9)
 def a_late_wake_up_is_not_noticed(patch):
-    """A process that stood still blames others for what expired meanwhile."""
+    """Ignore stalls, so that a paused process blames its peers for the timeouts it missed."""
 
     def advance(original, self, now, earliest):
         at, _ = original(self, now, float("inf"))
@@ -22,13 +22,13 @@ def a_late_wake_up_is_not_noticed(patch):
 
 @mutant("slip: the sign of the local health score (Lifeguard section IV-A)")
 def failure_is_taken_for_health(patch):
-    """Each success lowers a member's health, each failure mends it: healthy members are slow."""
+    """Invert the health score: successes worsen it and failures improve it, slowing probes."""
     patch.wrap(Awareness, "apply", lambda original, self, delta: original(self, -delta))
 
 
 @mutant("foca 26: timers that came in another order than expected were lost")
 def the_latest_timer_pushes_out_others(patch):
-    """When the heap is rebuilt, its last deadline is forgotten."""
+    """Occasionally drop the timer with the latest deadline, as a faulty heap rebuild would."""
 
     def set_and_lose(original, self, key, at):
         original(self, key, at)
@@ -40,7 +40,7 @@ def the_latest_timer_pushes_out_others(patch):
 
 @mutant("etcd/raft and others took chance from a global generator that tests cannot seed")
 def chance_comes_from_everywhere(patch):
-    """Random members are picked with the interpreter's own generator."""
+    """Pick random members with the global random generator instead of the seeded one."""
 
     def pick(original, self, count, wanted, rng):
         return original(self, count, wanted, random)

@@ -1,4 +1,4 @@
-"""Bugs in the messages of the application: delivered once, to all, and whole."""
+"""Mutants of application messages, which must reach all members intact and only once."""
 
 import math
 
@@ -15,7 +15,7 @@ from trio_gossip.services._fetching import Fetcher
 
 @mutant("scalecube, GossipDelayTest: gossip that was delayed beyond the sweep was delivered twice")
 def the_memory_of_broadcasts_is_swept(patch):
-    """What was delivered is forgotten now and then, and late copies are delivered again."""
+    """Clear the deduplication windows periodically, so that late copies are delivered again."""
 
     heard = []
 
@@ -30,7 +30,7 @@ def the_memory_of_broadcasts_is_swept(patch):
 
 @mutant("slip: the receiver delivers and forgets")
 def broadcasts_are_not_passed_on(patch):
-    """Only the origin sends its broadcast, to as many as the retransmit limit allows."""
+    """Do not relay broadcasts: only the origin sends them, up to the retransmit limit."""
 
     def queue(original, self, message, key):
         if message.origin == self._context.name:
@@ -41,7 +41,7 @@ def broadcasts_are_not_passed_on(patch):
 
 @mutant("slip: the setting is looked at where messages are given up, not where they come")
 def what_overtakes_is_not_held_back(patch):
-    """A member that wants broadcasts in order gets them as they come."""
+    """Deliver broadcasts in order of arrival, even if in-order delivery was requested."""
 
     def deliver(original, self, message, payload):
         self._notify(message.origin, payload)
@@ -51,13 +51,13 @@ def what_overtakes_is_not_held_back(patch):
 
 @mutant("memberlist leaves it to chance whether a broadcast reaches everybody")
 def what_was_missed_is_not_asked_for(patch):
-    """A member that knows by their numbers that it lacks a broadcast lets it be."""
+    """Do not request a missing broadcast when the sequence numbers show a gap."""
     patch.returns(GapRecovery, "_ask")
 
 
 @mutant("al8n/memberlist 90: messages of the application arrived truncated")
 def long_broadcasts_are_cut(patch):
-    """Of a payload of more than 64 bytes the first 64 arrive."""
+    """Truncate broadcast payloads to 64 bytes."""
     encode = codec._ENCODERS[Broadcast]
     patch.item(
         codec._ENCODERS,
@@ -71,16 +71,16 @@ def long_broadcasts_are_cut(patch):
     point=13,
 )
 def what_fits_no_packet_is_queued(patch):
-    """A message beyond the packet limit is taken, and waits in the queue for ever."""
+    """Accept a message that exceeds the packet limit, so that it stays queued forever."""
     patch.returns(Outbox, "fits", True)
 
 
-# -- long broadcasts, announced by gossip and fetched by stream -------------------------
+# -- lazy push: large broadcasts, announced by gossip and fetched by stream ------------------------
 
 
 @mutant("slip: who does not answer is waited for, and others that have it are not asked")
 def one_teller_is_asked(patch):
-    """A long broadcast is lost when the first member that was asked for it does not answer."""
+    """Never retry a fetch, so that a large broadcast is lost if the first peer is silent."""
 
     def ask(original, self, fetch, holders):
         original(self, fetch, holders)

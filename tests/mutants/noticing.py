@@ -1,9 +1,10 @@
-"""Which planted bugs do the tests notice? ``make mutants`` says it, and ``noticed.json`` remembers
-by which test.
+"""Mutation testing: find a test that detects each mutant.
 
-pytest collects the tests of the protocol once. For each bug the process forks, and the copy plants
-it and runs tests until one fails: first the one that noticed the bug before, then those whose names
-and imports are most like what the bug says and changes.
+``make mutants`` runs this module, and ``noticed.json`` records the test for each mutant.
+
+pytest collects the protocol tests once. For each mutant the process forks, and the child applies
+the mutant and runs tests until one fails. It starts with the test that detected the mutant last
+time, followed by the tests whose names and imports best match the mutant's description and patches.
 """
 
 from __future__ import annotations
@@ -37,17 +38,17 @@ NOT_QUICK = ("slow", "long", "peers")
 QUICK = " and ".join(f"not {mark}" for mark in NOT_QUICK)
 """The marker expression of ``make test``."""
 SECONDS = 100
-"""A test that goes on for longer hangs because of the bug."""
+"""Timeout per test. A test that runs longer is assumed to hang because of the mutant."""
 
 
 class Noticing:
-    """Runs the tests again for each bug of one worker, and prints by which each was noticed."""
+    """A pytest plugin that tests one worker's mutants, and prints the test that detects each."""
 
     def __init__(self, names: list[str]) -> None:
         self.names = names
 
     def pytest_runtestloop(self, session):
-        # A failing example is enough: nobody reads it, so it need not be made small.
+        # Any failing example is enough. It is never read, so skip shrinking.
         settings.register_profile(
             "mutants", parent=settings(), phases=[Phase.explicit, Phase.generate], database=None
         )
@@ -63,7 +64,7 @@ class Noticing:
 
 
 class Likeness:
-    """Which tests have the rare words of a bug in their names and imports."""
+    """A ranking of tests by the rare words that their names and imports share with a mutant."""
 
     def __init__(self, items):
         texts = {item.path: item.path.read_text() for item in items}
@@ -76,7 +77,7 @@ class Likeness:
         self.worth = {word: math.log(len(items) / count) for word, count in counts.items()}
 
     def ordered(self, mutant):
-        """All tests, the likeliest ones first."""
+        """Return all tests, ordered by how likely they are to detect ``mutant``."""
         with mutant.applied() as patch:
             changed = (f"{getattr(owner, '__name__', '')} {name}" for owner, name in patch.changed)
             own = words(f"{mutant.name} {mutant.description} {' '.join(changed)}")
@@ -88,13 +89,13 @@ class Likeness:
 
 
 def words(text):
-    """The words of a sentence or a name, without the s of a plural."""
+    """Return the set of words in a sentence or an identifier, without a plural "s"."""
     found = re.findall(r"[a-z]{3,}", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", text).lower())
     return {word.removesuffix("s") for word in found}
 
 
 def first_failing(mutant, items):
-    """Fork, plant the bug, and run the tests; the id of the first that fails, or empty."""
+    """Run tests against ``mutant`` in a fork; return the first failing test's id, or ""."""
     reading, writing = os.pipe()
     child = os.fork()
     if child:

@@ -1,8 +1,8 @@
-"""Replaces attributes of the library while a mutant is planted, and puts every one back.
+"""Monkeypatching for mutants: replace attributes of the library, and restore all of them.
 
-A catalogue of bugs rots silently when the code that it changes moves on: a patch of a method that
-nobody calls any more is no bug. So everything here fails loudly: the attribute must be there, on
-that very class or module, and a wrapper must take the parameters that the original takes.
+Mutants go stale silently when the code changes, because patching a method that is never called
+plants no bug. Every mismatch therefore raises: the attribute must be defined on that exact class or
+module, and a wrapper must have the same parameters as the original.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ _ABSENT = object()
 
 
 class PatchError(LookupError):
-    """The catalogue is out of date: what a mutant changes is not there or looks otherwise."""
+    """A mutant is out of date: its target is missing or has a different signature."""
 
 
 class Patch:
-    """The changes of one planted mutant.
+    """The changes made by one mutant.
 
     Attributes:
-        calls: how often the functions that were wrapped have been called.
-        changed: what was replaced: the owners with the names or keys.
+        calls: The number of calls to the wrapped functions.
+        changed: An (owner, name or key) pair for each replacement.
     """
 
     def __init__(self) -> None:
@@ -34,10 +34,10 @@ class Patch:
         self._undo: list[Callable[[], None]] = []
 
     def wrap(self, owner: type | ModuleType, name: str, wrapper: Callable[..., Any]) -> None:
-        """Have ``wrapper(original, ...)`` called in place of a method, function or property.
+        """Call ``wrapper(original, ...)`` in place of a method, function or property.
 
         Raises:
-            PatchError: there is no such function, or it takes other parameters than ``wrapper``.
+            PatchError: The function does not exist, or its parameters differ from the wrapper's.
         """
         raw = self._raw(owner, name)
         original = raw
@@ -62,18 +62,18 @@ class Patch:
         self._set(owner, name, raw, planted)
 
     def returns(self, owner: type | ModuleType, name: str, result: object = None) -> None:
-        """Have a method, function or property do nothing but return this.
+        """Make a method, function or property do nothing but return ``result``.
 
         Raises:
-            PatchError: there is no such function.
+            PatchError: The function does not exist.
         """
         self.wrap(owner, name, lambda original, *args, **kwargs: result)
 
     def value(self, owner: type | ModuleType, name: str, value: object) -> None:
-        """Replace a constant, where it is used: ``from x import LIMIT`` makes a second one.
+        """Replace a constant. Patch the module that uses it: ``from x import LIMIT`` copies it.
 
         Raises:
-            PatchError: there is none of that name.
+            PatchError: The constant does not exist.
         """
         self._set(owner, name, self._raw(owner, name), value)
 
@@ -81,7 +81,7 @@ class Patch:
         """Replace an entry of a dispatch table.
 
         Raises:
-            PatchError: the table has no such key.
+            PatchError: The table has no such key.
         """
         if key not in table:
             raise PatchError(f"no {key!r} in the table")
@@ -91,13 +91,15 @@ class Patch:
         table[key] = value
 
     def undo(self) -> None:
-        """Put everything back, last change first."""
+        """Revert all changes in reverse order."""
         while self._undo:
             self._undo.pop()()
 
     @staticmethod
     def _raw(owner: type | ModuleType, name: str) -> Any:
-        """The attribute as it is stored: an inherited one would be restored in the wrong place."""
+        """Return the owner's own attribute. An inherited one would be restored on the wrong
+        class.
+        """
         found = vars(owner).get(name, _ABSENT)
         if found is _ABSENT:
             raise PatchError(f"{_of(owner)} has no {name} of its own")
@@ -114,9 +116,9 @@ def _of(owner: type | ModuleType) -> str:
 
 
 def _must_match(what: str, original: Callable[..., Any], wrapper: Callable[..., Any]) -> None:
-    """Raise PatchError unless ``wrapper`` takes the original and then the original's parameters.
+    """Raise PatchError unless ``wrapper`` accepts the original, followed by its parameters.
 
-    A wrapper that ends with ``*args, **kwargs`` says that it does not look at the rest.
+    A wrapper may end with ``*args, **kwargs`` to ignore the remaining parameters.
     """
     takes = list(inspect.signature(wrapper).parameters.values())[1:]
     given = list(inspect.signature(original).parameters.values())

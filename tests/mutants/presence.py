@@ -1,4 +1,4 @@
-"""Bugs in what a member announces, in passing announcements on, in leaving and coming back."""
+"""Mutants of a member's own announcements: joining, metadata, leaving and rejoining."""
 
 from tests.mutants.catalogue import mutant
 from trio_gossip._model.members import Member
@@ -10,7 +10,7 @@ from trio_gossip.engine._lifecycle import Lifecycle
 
 @mutant("slip: what was learned is entered and not queued as news")
 def newcomers_are_not_passed_on(patch):
-    """A member that learns of a newcomer, or of new metadata, tells nobody."""
+    """Do not gossip about a new member or new metadata that was learned from a peer."""
 
     def enqueue_broadcast(original, self, claim):
         if type(claim) is not Alive or claim.name == self.name:
@@ -21,7 +21,7 @@ def newcomers_are_not_passed_on(patch):
 
 @mutant("slip: only a refutation raises the incarnation")
 def new_metadata_keeps_the_incarnation(patch):
-    """New metadata is announced at the same incarnation, so that nobody takes it for news."""
+    """Announce new metadata at the same incarnation, so that peers ignore it as stale."""
 
     def with_meta(original, self, meta):
         me = self._context.me.member
@@ -36,7 +36,7 @@ def new_metadata_keeps_the_incarnation(patch):
     point=6,
 )
 def a_goodbye_waits_its_turn(patch):
-    """The goodbye goes with other gossip, to nobody directly, and the process ends at once."""
+    """Queue the leave message as ordinary gossip, send it to no peer directly, and exit."""
 
     def start(original, self, token):
         original(self, token)
@@ -55,7 +55,7 @@ def a_goodbye_waits_its_turn(patch):
 
 @mutant("slip: the join is thought to be enough, and the newcomer's own news is dropped")
 def a_newcomer_tells_only_its_seed(patch):
-    """A newcomer introduces itself to nobody and does not gossip that it is there."""
+    """Make a new member neither introduce itself to peers nor gossip its own alive claim."""
 
     def introduce(original, self):
         self._context.queue.membership.discard(self._context.name)
@@ -65,7 +65,7 @@ def a_newcomer_tells_only_its_seed(patch):
 
 @mutant("slip: a leave that nobody needs to acknowledge ends before it was told")
 def the_linger_is_forgotten(patch):
-    """The leave is over in the turn in which it began: one packet to each, and no second try."""
+    """Finish a leave in the turn that started it: one packet per peer, and no retry."""
 
     def start(original, self, token):
         original(self, token)

@@ -1,4 +1,4 @@
-"""Bugs in the answers of the failure detector: acks, nacks, and pings on behalf of others."""
+"""Mutants of probe responses: acks, nacks and indirect probes."""
 
 from tests.mutants.catalogue import mutant
 from trio_gossip._model.members import MemberState
@@ -11,7 +11,7 @@ from trio_gossip.engine._probe import ProbeTable
 
 @mutant("al8n/memberlist 175: two names with one address counted as two helpers")
 def two_names_are_two_helpers(patch):
-    """Helpers and peers are told apart by name, not by address."""
+    """Distinguish intermediaries and peers by name instead of by address."""
 
     def peers(original, self, count, *, besides=None, after=()):
         def wanted(entry):
@@ -30,13 +30,13 @@ def two_names_are_two_helpers(patch):
     point=1,
 )
 def the_nack_comes_too_late(patch):
-    """A helper sends its nack when the asker has given up, and the asker blames itself."""
+    """Send a nack after the requester has timed out, so that the requester blames itself."""
     patch.value(responder, "NACK_FRACTION", 1.25)
 
 
 @mutant("al8n/memberlist, tests of its core: nacks of one peer hid that all others were silent")
 def anybody_may_nack(patch):
-    """A nack counts without a look at who sent it, and as often as it comes."""
+    """Count a nack without checking its sender, and as often as it arrives."""
 
     def on_nack(original, self, nack):
         probe = self._numbers.get(nack.sequence)
@@ -50,7 +50,7 @@ def anybody_may_nack(patch):
 
 @mutant("icgood/swim-protocol: any ack, also a late or repeated one, ended the present probe")
 def a_late_ack_counts_for_the_next_probe(patch):
-    """An ack whose question is over answers whichever question is open."""
+    """Apply an ack for a finished probe to whichever probe is pending."""
 
     def on_ack(original, self, ack, source):
         if ack.sequence not in self._numbers and self._numbers:
@@ -64,7 +64,7 @@ def a_late_ack_counts_for_the_next_probe(patch):
     "slip: the name in a ping is not looked at; another name at the address keeps a dead one alive",
 )
 def answers_pings_for_others(patch):
-    """A process answers every ping that reaches it, also for the name that lived there before."""
+    """Ack every ping, even if it names the member that previously had this address."""
 
     def ping(original, self, message, source):
         message.target = self._context.name

@@ -1,4 +1,4 @@
-"""Bugs in what the application is told: events, their order and their words."""
+"""Mutants of the events that the application receives: their kinds, order and contents."""
 
 from tests.mutants.catalogue import mutant
 from trio_gossip._model.events import MemberFailed, MemberLeft, MemberUpdated, NameConflict
@@ -8,7 +8,7 @@ from trio_gossip.engine.membership._table import Membership
 
 
 def _without(patch, kind):
-    """Events of one kind are lost on their way to the application."""
+    """Drop all events of one ``kind`` before they reach the application."""
 
     def notify(original, self, event):
         if not isinstance(event, kind):
@@ -19,19 +19,19 @@ def _without(patch, kind):
 
 @mutant("slip: an event is forgotten where nothing but the metadata changes")
 def updates_are_not_told(patch):
-    """The application does not hear of new metadata."""
+    """Do not notify the application of new metadata."""
     _without(patch, MemberUpdated)
 
 
 @mutant("slip: the conflict is counted and no application hears of it", point=7)
 def a_conflict_is_settled_in_silence(patch):
-    """Two live processes of one name are found out, and nobody is told."""
+    """Detect two live processes with the same name, but do not notify the application."""
     _without(patch, NameConflict)
 
 
 @mutant("slip: a claim that changes nothing counts as a change")
 def an_unchanged_member_is_told_as_updated(patch):
-    """Alive claims make update events in which nothing has changed."""
+    """Emit update events for alive claims that change nothing."""
 
     def alive(original, self, claim, origin):
         table = self._context.table
@@ -51,7 +51,7 @@ def an_unchanged_member_is_told_as_updated(patch):
     " production",
 )
 def a_reaping_takes_the_version_back(patch):
-    """The table's version counts its rows, and so falls when one is removed."""
+    """Decrease the table's version when an entry is removed, as if it counted entries."""
 
     def bury(original, self, entry, *, now, keep):
         original(self, entry, now=now, keep=keep)
@@ -62,7 +62,7 @@ def a_reaping_takes_the_version_back(patch):
 
 @mutant("memberlist tells of failures and leaves with one notification", point=10)
 def a_failure_is_told_as_a_leave(patch):
-    """The application hears that a failed member left."""
+    """Report a failed member to the application as having left."""
 
     def notify(original, self, event):
         if isinstance(event, MemberFailed):

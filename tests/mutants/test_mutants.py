@@ -1,4 +1,4 @@
-"""The catalogue of planted bugs is in order: each can be planted, and goes without a trace."""
+"""The mutant catalogue is consistent: each mutant can be applied and completely reverted."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ BY_NAME = {mutant.name: mutant for mutant in CATALOGUE}
 
 
 def inventory() -> dict[tuple[str, str], object]:
-    """Every attribute of every module and class of the library, and the dispatch tables."""
+    """Return all attributes of the library's modules and classes, and the dispatch tables."""
     found: dict[tuple[str, str], object] = {}
     for name, module in list(sys.modules.items()):
         if not name.startswith("trio_gossip.") or module is None:
@@ -114,7 +114,7 @@ def test_bugs_that_are_planted_together_go_one_after_the_other() -> None:
     with bug.applied():
         alone = vars(Awareness)["apply"]
         with pytest.raises(ZeroDivisionError), bug.applied():
-            1 / (vars(Awareness)["apply"] is alone)  # an error, as the second one is planted
+            1 / (vars(Awareness)["apply"] is alone)  # raises if the second mutant is applied
         assert vars(Awareness)["apply"] is alone
     assert vars(Awareness)["apply"] is original
 

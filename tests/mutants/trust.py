@@ -1,4 +1,4 @@
-"""Bugs in what is believed of strangers and of liars, and in checks of one's own settings."""
+"""Mutants of the defences against unknown or malicious peers, and of input validation."""
 
 import attrs
 
@@ -17,13 +17,13 @@ from trio_gossip.engine._detector.responder import PingResponder
     point=4,
 )
 def any_incarnation_is_plausible(patch):
-    """A claim counts in full, however far it is above what is known of the member."""
+    """Accept a claim however far its incarnation is above the member's known incarnation."""
     patch.wrap(Claims, "_clamp", lambda original, self, claim: claim)
 
 
 @mutant("memberlist pings any address for anybody, which makes it a tool to send packets at others")
 def helps_strangers(patch):
-    """A request for help is served whoever it comes from."""
+    """Serve ping-reqs from any address, including unknown ones."""
 
     def request(original, self, message, source):
         table = self._context.table
@@ -39,7 +39,7 @@ def helps_strangers(patch):
 
 @mutant("slip: a forged source is answered with more bytes than came")
 def strangers_get_more_than_they_send(patch):
-    """Answers to an unknown address have no allowance."""
+    """Do not limit the size of responses to unknown addresses."""
     patch.returns(Context, "spend_allowance", True)
 
 
@@ -48,7 +48,7 @@ def strangers_get_more_than_they_send(patch):
     " exchange",
 )
 def the_veto_is_asked_at_the_join_only(patch):
-    """Claims that come by gossip or in a peer's table pass without being asked about."""
+    """Skip the admission check for claims that arrive by gossip or in a peer's table."""
 
     class Open:
         def admits(self, claim, entry, names=()):
@@ -62,13 +62,13 @@ def the_veto_is_asked_at_the_join_only(patch):
 
 @mutant("slip: the six version bytes are carried and never looked at")
 def versions_are_not_compared(patch):
-    """Members that speak another protocol are let in."""
+    """Admit members with an incompatible protocol version."""
     patch.returns(Admission, "compatible", True)
 
 
 @mutant("slip: the limit of members is a setting that nobody reads")
 def the_table_takes_everybody(patch):
-    """A liar may fill the memory with members that do not exist."""
+    """Ignore the member limit, so that a malicious peer can fill memory with invented members."""
 
     def init(original, self, config, address, *args, **kwargs):
         original(self, attrs.evolve(config, members_max=10_000), address, *args, **kwargs)
@@ -82,13 +82,13 @@ def the_table_takes_everybody(patch):
     point=15,
 )
 def settings_are_not_checked(patch):
-    """A probe timeout above the probe interval is taken, and other nonsense as well."""
+    """Accept invalid settings, such as a probe timeout above the probe interval."""
     patch.returns(config, "validate", iter(()))
 
 
 @mutant("slip: the state changes before the check that refuses the call", point=13)
 def a_refused_command_has_an_effect(patch):
-    """Metadata that is too long raises, and has been announced all the same."""
+    """Announce metadata that is too long, although the call raises."""
 
     def update(original, self, meta, *, now):
         try:

@@ -1,4 +1,4 @@
-"""Bugs in the bytes: sizes, counts, limits, and what a bad packet does."""
+"""Mutants of the wire format: sizes, counts, limits and the handling of bad packets."""
 
 from tests.mutants.catalogue import mutant
 from trio_gossip.codec._base import DecodeError
@@ -12,7 +12,7 @@ from trio_gossip.engine._messaging import messages
 
 @mutant("quickwit/chitchat 170: the size was computed for another head than the one that was sent")
 def the_head_is_not_counted(patch):
-    """A packet that is filled to the last byte is too long by its head."""
+    """Ignore the header's size, so that a completely filled packet exceeds the limit."""
 
     def init(original, self, packet_limit):
         original(self, packet_limit + 2)
@@ -22,7 +22,7 @@ def the_head_is_not_counted(patch):
 
 @mutant("al8n/memberlist 161: a packet limit above that of the link made all full packets vanish")
 def the_limit_of_the_link_is_ignored(patch):
-    """Packets are as long as the setting allows, though the link takes less."""
+    """Fill packets up to the configured size, although the transport's limit is lower."""
 
     def init(original, self, config, me, codec, rng, packet_limit, *, table=None):
         original(self, config, me, codec, rng, 8 * packet_limit, table=table)
@@ -32,7 +32,7 @@ def the_limit_of_the_link_is_ignored(patch):
 
 @mutant("foca 35: custom broadcasts behind small messages made packets that nobody could read")
 def user_news_is_not_in_the_count(patch):
-    """The head of a packet does not count a broadcast behind other messages: trailing bytes."""
+    """Omit a final broadcast from the header's message count, which leaves trailing bytes."""
     code = bytes((0x85, Broadcast.code))
 
     def pack(original, self, parts):
@@ -46,7 +46,7 @@ def user_news_is_not_in_the_count(patch):
 
 @mutant("foca 18: the last of several entries fell off the end")
 def the_last_of_many_is_lost(patch):
-    """Of a packet with more than one message the last one is not read."""
+    """Drop the last message of a packet that has several messages."""
 
     def unpack(original, self, data):
         messages = original(self, data)
@@ -60,7 +60,7 @@ def the_last_of_many_is_lost(patch):
     " quickwit/chitchat 183: one receive error ended the server's loop",
 )
 def a_bad_packet_ends_the_engine(patch):
-    """What the decoder refuses raises out of the engine."""
+    """Let an exception escape from the engine when the decoder rejects a packet."""
 
     def unpack(original, self, data):
         try:
@@ -73,7 +73,7 @@ def a_bad_packet_ends_the_engine(patch):
 
 @mutant("memberlist 357: an index into version bytes that were not there")
 def version_bytes_of_any_length(patch):
-    """The number of version bytes is not checked before they are taken apart."""
+    """Unpack the version bytes without checking their length."""
 
     def versions(original, value):
         if type(value) is not bytes:
@@ -85,7 +85,7 @@ def version_bytes_of_any_length(patch):
 
 @mutant("al8n/memberlist 56768ec: alive at incarnation 0 made a record that nobody could see")
 def incarnation_zero_is_read(patch):
-    """A claim at incarnation 0 is let in, below any that a member can have."""
+    """Accept a claim at incarnation 0, which is below any valid incarnation."""
 
     def incarnation(original, value):
         return value if value == 0 and type(value) is int else original(value)
@@ -95,7 +95,7 @@ def incarnation_zero_is_read(patch):
 
 @mutant("al8n/memberlist 174: a nested field that was longer than its reader smuggled bytes in")
 def trailing_bytes_are_smuggled_in(patch):
-    """Bytes behind the last message of a packet are not refused."""
+    """Accept trailing bytes after the last message of a packet."""
 
     def load(original, data, start, count):
         try:
@@ -115,11 +115,11 @@ def trailing_bytes_are_smuggled_in(patch):
 
 @mutant("memberlist 363: a length in a header was believed, tens of megabytes of it")
 def frames_of_any_length(patch):
-    """A stranger may announce a frame of gigabytes, and what comes of it is held."""
+    """Let an unknown peer announce a frame of gigabytes, and buffer whatever it sends."""
     patch.value(frames, "FRAME_BYTES_MAX", 1 << 32)
 
 
 @mutant("al8n/memberlist 158: half a gigabyte of queued payload was possible")
 def held_messages_have_no_bound(patch):
-    """Peers may make a member hold any number of messages that are not complete."""
+    """Let peers make a member buffer any number of incomplete messages."""
     patch.value(messages, "HELD_MESSAGES", 1 << 30)
