@@ -1,4 +1,4 @@
-"""Several copies of one service in one place, with made-up hosts; all is delivered by hand."""
+"""Several instances of a service on fake hosts, whose messages the test delivers explicitly."""
 
 import math
 import random
@@ -20,7 +20,7 @@ from trio_gossip.services.base import RequestRefusedError
 
 @attrs.define(eq=False)
 class Letter:
-    """A request that is under way."""
+    """A request in flight."""
 
     source: str
     target: str
@@ -29,7 +29,7 @@ class Letter:
 
 
 class Host:
-    """The host of one member's service."""
+    """A fake host for one member's service."""
 
     room = 1000
 
@@ -108,9 +108,10 @@ class Host:
 
 
 class Hosts:
-    """Members that all know each other, and what is under way between them.
+    """Members that all know each other, and the requests in flight between them.
 
-    A host taken out of ``services`` is no member any more. The dead are, but do not answer.
+    A host that is removed from ``services`` stops being a member. Dead hosts remain members, but do
+    not respond.
     """
 
     def __init__(self):
@@ -130,7 +131,7 @@ class Hosts:
         service.attach(self.hosts[name])
 
     def deliver(self):
-        """Deliver the oldest request and its answer; returns that."""
+        """Deliver the oldest request and its response, and return the response."""
         letter = self.letters.popleft()
         try:
             answer = self._answer(letter)
@@ -152,7 +153,7 @@ class Hosts:
         return answer
 
     def settle(self):
-        """Deliver until nothing is under way; returns how many."""
+        """Deliver requests until none is in flight, and return their number."""
         count = 0
         while self.letters:
             self.deliver()

@@ -1,4 +1,4 @@
-"""Several boards with messages between them, without engines, tasks or a network."""
+"""Several job boards that exchange messages, without engines, tasks or a network."""
 
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.members import Member, MemberState
@@ -9,7 +9,7 @@ VERSIONS = bytes((1, 1 | JOBS_CAPABILITY, 1, 0, 0, 0))
 
 
 class Boards:
-    """``views`` holds the members that each one knows, itself included."""
+    """A set of boards. ``views`` holds the members that each board knows, including its own."""
 
     def __init__(self, *names):
         self.now = 100.0
@@ -40,7 +40,7 @@ class Boards:
             board.receive(board.tables.peers[message.source], message, self.now)
 
     def exchange(self, rounds=8):
-        """Let each board decide and send to all its peers, several times."""
+        """Let each board decide and then send to all its peers, for ``rounds`` rounds."""
         for _ in range(rounds):
             self.now += 0.001
             for name, board in self.boards.items():

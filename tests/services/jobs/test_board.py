@@ -1,4 +1,4 @@
-"""The board alone, under messages that are lost, repeated, reordered and cut short."""
+"""The job board in isolation, with lost, duplicated, reordered and truncated messages."""
 
 import random
 
@@ -14,7 +14,7 @@ SPECS = [JobSpec("plain"), JobSpec("sticky", is_sticky=True), JobSpec("periodic"
 
 
 class History(Boards):
-    """Members join through "seed", offer and withdraw jobs and leave; others learn of it late."""
+    """A random history of joins through "seed", offers, withdrawals and leaves, all seen late."""
 
     def __init__(self, seed):
         super().__init__("seed", "a", "b")
@@ -163,7 +163,7 @@ def test_of_two_claims_that_cross_neither_starts_before_it_is_acknowledged():
     for board in world.boards.values():
         board.set_open(is_open=True)
         for job in board.jobs.values():
-            job.offered = 1  # take the offer as acknowledged, so that only the claims decide
+            job.offered = 1  # treat the offer as acknowledged, so that only the claims decide
         board.decide(world.now)
     assert all(job.claimed for board in world.boards.values() for job in board.jobs.values())
     assert world.runners("plain") == []

@@ -1,4 +1,4 @@
-"""The bytes of requests and answers about keys."""
+"""The wire format of key management requests and responses."""
 
 import pytest
 from cbor2 import dumps
@@ -87,9 +87,9 @@ def test_requests_and_answers_have_these_bytes():
         *((4, bad) for bad in (b"", b"ididi", "idid")),
         *((5, bad) for bad in (b"", bytes(65), "secret")),
         *((6, bad) for bad in (0, None)),
-        (1, 0),  # a list has no key
-        (1, 2),  # only an install has a secret
-        (2, 0),  # and only when it is done
+        (1, 0),  # a list request has no key
+        (1, 2),  # only an install request has a secret
+        (2, 0),  # and not in its check phase
     ],
 )
 def test_a_request_that_makes_no_sense_is_refused(at, value):

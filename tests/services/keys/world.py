@@ -1,4 +1,4 @@
-"""Several ``Keys`` services in one place, each with a keyring that is easy to look into."""
+"""Several ``Keys`` services on fake hosts, each with a keyring that tests can inspect."""
 
 from tests.services.hosts import Hosts
 from trio_gossip.services._keys.service import KeyCommand, Keys
@@ -11,12 +11,12 @@ from trio_gossip.services._keys.wire import (
 )
 
 OLD, NEW, OTHER = b"o" * 16, b"n" * 16, b"x" * 16
-"""Three keys."""
+"""Three secret keys."""
 
 LIST, INSTALL, USE, REMOVE = KeyOperation
 
 ROOM = 3
-"""Keys that a made-up ring holds."""
+"""Maximum number of keys in a fake keyring."""
 
 
 def id_of(secret):
@@ -24,7 +24,7 @@ def id_of(secret):
 
 
 class Ring:
-    """A KeyStore."""
+    """A fake ``KeyStore``."""
 
     def __init__(self, *secrets):
         self.keys = [id_of(secret) for secret in secrets]
@@ -82,7 +82,7 @@ class Ring:
 
 
 class KeyWorld(Hosts):
-    """Members whose rings hold the same keys."""
+    """Members whose keyrings start with the same keys."""
 
     def __init__(self, names="abc", *secrets):
         super().__init__()
@@ -96,7 +96,7 @@ class KeyWorld(Hosts):
         self.attach(name, Keys(self.rings[name]))
 
     def start_operation(self, name, operation, key=b"", **more):
-        """Call; returns the token."""
+        """Start a key operation on member ``name``, and return its token."""
         if operation in (USE, REMOVE):
             key = id_of(key)
         self._tokens += 1
@@ -104,7 +104,7 @@ class KeyWorld(Hosts):
         return self._tokens
 
     def run(self, name, operation, key=b"", **more):
-        """Call and deliver everything; returns the report or raises."""
+        """Run a key operation to completion, and return its report or raise its error."""
         token = self.start_operation(name, operation, key, **more)
         self.settle()
         return self.report(token)
@@ -119,7 +119,7 @@ class KeyWorld(Hosts):
         return self.results[token][1]
 
     def send_request(self, target, source, operation, phase, change, key, secret=b""):
-        """Have a member hear one request of another one."""
+        """Deliver one key request from ``source`` to ``target``."""
         request = KeyRequest(operation, phase, change, id_of(key), secret)
         self.services[target].answer_untrusted(encode_request(request), source)
 
@@ -128,12 +128,12 @@ class KeyWorld(Hosts):
         return decode_request_untrusted(self.letters[0].payload)
 
     def settle_checks(self):
-        """Deliver until the first request to do it is under way."""
+        """Deliver the requests of the check phase, and stop before the next phase."""
         while self.next_request.phase is Phase.CHECK:
             self.deliver()
 
     def rings_are(self, *secrets):
-        """True when all rings hold just these keys, the first as primary."""
+        """Return whether all keyrings hold exactly these keys, with the first as primary."""
         wanted = [id_of(secret) for secret in secrets]
         rings = [self.rings[name].keys for name in self.services]
         return all(ring[0] == wanted[0] and sorted(ring) == sorted(wanted) for ring in rings)

@@ -1,4 +1,4 @@
-"""Presence services on made-up hosts, whose messages are delivered by hand."""
+"""Presence services on fake hosts, whose messages the test delivers explicitly."""
 
 import attrs
 
@@ -9,10 +9,10 @@ VERSIONS = bytes((1, 1 | PRESENCE_CAPABILITY, 1, 0, 0, 0))
 
 
 class Peers(Hosts):
-    """Members that all announce presence.
+    """Members that all run the presence service.
 
     Attributes:
-        hides_lives: the membership does not know lives, as when an older member has relayed it.
+        hides_lives: If true, members have no ``life``, as when an older version relayed them.
     """
 
     def __init__(self, *names):
@@ -25,7 +25,7 @@ class Peers(Hosts):
         return self.services[name].load()
 
     def start(self, name):
-        """Start a member, or restart it without telling the others."""
+        """Start a member, or restart it without notifying the others."""
         self.lives[name] = self.lives.get(name, 0) + 1
         self.attach(name, LazyPresence())
         host = self.hosts[name]
@@ -52,7 +52,7 @@ class Peers(Hosts):
         return [each.who for each in self[name].rooms.list("room")]
 
     def tick(self, seconds):
-        """Let time pass, run the timers that are due, and return the datagrams that were sent."""
+        """Advance the clock, run the timers that are due, and return the datagrams sent."""
         self.now += seconds
         datagrams = []
         for name, host in self.hosts.items():
@@ -68,7 +68,7 @@ class Peers(Hosts):
         self.services[target].news_untrusted(payload, source)
 
     def run(self, seconds, *, datagrams=True, streams=True, step=0.025):
-        """Let time pass, and deliver or drop each kind of message."""
+        """Advance the clock, and deliver or drop each kind of message."""
         for _ in range(round(seconds / step)):
             for datagram in self.tick(step):
                 if datagrams:

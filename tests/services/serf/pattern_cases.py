@@ -1,4 +1,4 @@
-"""Tag patterns and what Go's ``regexp`` makes of them. ``make peers`` checks them against Serf."""
+"""Tag patterns and their results in Go's ``regexp``. ``make peers`` checks them against Serf."""
 
 TAGS = {"host": "web-01", "city": "Zürich \u212a", "odd": "a]{,2}.", "long": "a" * 200 + "!"}
 

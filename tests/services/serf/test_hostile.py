@@ -1,4 +1,4 @@
-"""Damaged messages of Serf: each is dropped alone and counted, and nothing is raised."""
+"""Corrupt Serf messages are dropped individually and counted, without raising."""
 
 import random
 
@@ -38,7 +38,7 @@ BOMBS = [
 
 
 def damaged(rng, data):
-    """With some bytes changed, cut, doubled or left out."""
+    """Return ``data`` with some bytes changed, truncated, duplicated or removed."""
     found = bytearray(data)
     for _ in range(rng.randint(1, 4)):
         at = rng.randrange(1, len(found) + 1)

@@ -1,4 +1,4 @@
-"""Keys on Serf's wire: asked for and changed by agents, and for ``cluster.keys``."""
+"""Serf's key management queries, from Serf agents and from ``cluster.keys``."""
 
 import base64
 
@@ -42,7 +42,7 @@ class KeyWorld(World):
         self.settle()
 
     def told(self, question, key=None):
-        """The answer of the first member to an agent."""
+        """Send an agent's key query to the first member, and return the response."""
         host = self.hosts[NAMES[0]]
         payload = b"" if key is None else message(7, Key=key.secret)
         number = host.rng.getrandbits(31)

@@ -1,4 +1,4 @@
-"""Questions and events between Serf's services, by their bytes."""
+"""Queries and user events between Serf services, tested on the encoded bytes."""
 
 import msgpack
 import pytest
@@ -23,11 +23,11 @@ EVENT_OF_AN_AGENT = bytes.fromhex(
     "0384a24343c3a54c54696d6501a44e616d65a3666f6fa75061796c6f6164a3626172"
 )
 NAMES = ["127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4"]
-"""Members have their addresses for names here."""
+"""Member names, which in these tests are also the members' addresses."""
 
 
 class World(Hosts):
-    """Members that ask each other; what they tell and send arrives when ``settle`` is called."""
+    """Members that query each other. ``settle`` delivers their gossip and direct messages."""
 
     def __init__(self):
         super().__init__()
@@ -130,7 +130,7 @@ def test_who_joins_hears_of_no_old_events_and_later_of_missed_ones(serf, host):
     ]
 
 
-# -- questions --------------------------------------------------------------------------
+# -- queries ----------------------------------------------------------------------------
 
 
 def test_a_question_is_answered_by_all_that_it_is_for(world, serf):
@@ -208,7 +208,7 @@ def test_an_agent_gets_its_receipt_where_it_wants_it(world, serf, host):
 
 
 def test_answers_go_to_members_only(serf, host):
-    """Else anybody could have a whole cluster send to any address."""
+    """Otherwise any peer could make the whole cluster send packets to an arbitrary address."""
     serf.news_untrusted(query(Addr=bytes((10, 9, 9, 9))), NAMES[1])
     target = {"IP": bytes((10, 9, 9, 9)), "Port": 53, "Zone": ""}
     serf.news_untrusted(message(9, DestAddr=target, DestName="x") + b"\x05\x80", NAMES[1])

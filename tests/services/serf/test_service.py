@@ -1,4 +1,4 @@
-"""Serf's service: its clocks, and what is told of who joins and leaves."""
+"""The Serf service: its Lamport clocks, and its join and leave intents."""
 
 import msgpack
 import pytest
@@ -7,8 +7,9 @@ from tests.services.hosts import Hosts
 from trio_gossip.services._serf.clock import SEEN_BYTES_MAX, TICKS, Clock, SeenBuffer
 from trio_gossip.services._serf.service import LEAVE_SECONDS, Serf
 
-JOIN_OF_S2 = bytes.fromhex("0182a54c54696d6503a44e6f6465a57365726632")  # serf2, at 3
-LEAVE_OF_PY = bytes.fromhex("0083a54c54696d6508a44e6f6465a3707931a55072756e65c2")  # py1, at 8
+JOIN_OF_S2 = bytes.fromhex("0182a54c54696d6503a44e6f6465a57365726632")  # serf2, at Lamport time 3
+# py1, at Lamport time 8
+LEAVE_OF_PY = bytes.fromhex("0083a54c54696d6508a44e6f6465a3707931a55072756e65c2")
 
 
 def message(kind, **values):
@@ -102,7 +103,7 @@ def test_who_is_said_to_leave_and_stays_denies_it(serf, host):
 
 
 def test_who_says_more_of_us_than_we_did_hears_that_we_are_here(serf, host):
-    """Of two members the one that buries the other does not even say so."""
+    """In a cluster of two, the member that declares the other gone does not even announce it."""
     merge(serf, host, state(StatusLTimes={"py1": 30}, LTime=31))
     assert unpack(host.told["intent", "py1"])[1]["LTime"] > 30
     host.told.clear()
@@ -117,7 +118,7 @@ def test_nobody_is_told_to_forget_a_member(serf, host):
 
 @pytest.mark.parametrize("data", [message(1, LTime=2**33, Node="serf2"), state(LTime=2**33)])
 def test_a_time_that_no_cluster_can_have_reached_is_not_taken(serf, host, data):
-    """Else all that others tell later would be too old here, and all that we tell too new there."""
+    """Otherwise we would drop peers' later messages as too old, and they ours as too new."""
     if data[0] == 2:
         merge(serf, host, data)
     else:

@@ -1,6 +1,6 @@
-"""Shared keys under wrong clocks, lone members, long splits, restarts and full tables.
+"""A model of shared keys under clock skew, isolation, long partitions, restarts and full tables.
 
-The model judges a run by what users did, in true time, and not by the rules of the product.
+The model judges a run by what users did, in true time, and not by the implementation's rules.
 """
 
 import random
@@ -16,11 +16,11 @@ from trio_gossip.services._state.store import Store
 THIS = SimpleNamespace(
     reconcile=reconcile, errors=errors, store=SharedStore, records=records, wire=wire
 )
-"""The parts of one version. Members exchange bytes, so those of another commit can take part."""
+"""The modules of this version. Members exchange only bytes, so other versions can take part."""
 
 HOUR = 3600
 WRONG = [0, 0, 0, -2 * HOUR, 2 * HOUR, -50, 50, 30 * HOUR]
-"""Seconds by which a clock is set wrong."""
+"""Possible clock errors, in seconds."""
 
 
 def order(record):
@@ -29,7 +29,7 @@ def order(record):
 
 @attrs.define(eq=False)
 class Life:
-    """One life of a member, and for each key the newest deletion by a user that it has held."""
+    """One process lifetime of a member, with the newest user deletion it has held for each key."""
 
     version: SimpleNamespace
     keys: Store
@@ -41,19 +41,22 @@ class Life:
 
 
 class SharedModel:
-    """A schedule out of a seed; a step is a second.
+    """A random schedule of operations and faults, in steps of one second.
 
     Args:
-        seed: of the schedule.
-        versions: of the members, in turn. Keys are owed only to members in the first place.
-        clocks: how likely a clock is set, at each step; one time in five, all are.
-        limits: those of :class:`StateLimits` that are not the usual ones.
+        seed: The seed of the schedule.
+        versions: The versions, assigned to members in rotation. Only members of the first version
+            are required to keep keys.
+        clocks: The probability per step that a clock is changed. One change in five affects all
+            clocks.
+        limits: Overrides of the :class:`StateLimits` defaults.
 
     Attributes:
-        broken: ``lost``: a key is nowhere at the end, though nobody deleted it, or it was set by
-            one that knew its last deletion. ``early``, ``late``: a member showed a value again
-            after its deletion, within the tombstone time or after it. ``differ``: members show
-            other keys at the end, though all would fit. ``large``: a table was twice too large.
+        broken: The guarantees that were violated. ``lost``: no member has a key at the end,
+            although it was never deleted, or was set by a member that knew of its last deletion.
+            ``early`` and ``late``: a deleted value reappeared, within the tombstone time or after
+            it. ``differ``: members have different keys at the end, although all keys would fit.
+            ``large``: a table grew to twice its limit.
     """
 
     def __init__(self, seed, versions=(THIS,), *, clocks=0.03, **limits):
@@ -69,7 +72,9 @@ class SharedModel:
         self.lives = {name: self._born(name) for name in self.names}
         self.flying, self.comparisons = [], []
         self.owed = {}
-        """For each key that has to be there at the end, a value that has to be or be replaced."""
+        """For each key that must exist at the end, the record that must survive or be
+        superseded.
+        """
         self.deletions, self.last_deletion = {}, {}
         self.broken = set()
 
@@ -86,7 +91,7 @@ class SharedModel:
         return Life(version, version.store(name, gen, **how))
 
     def _restart(self, name):
-        """Restart a member. Keys that only this member holds are not owed afterwards."""
+        """Restart a member. Keys that only this member held need not survive."""
         others = [self.lives[each].shown() for each in self.judged if each != name]
         for key in self.lives[name].shown().keys() & self.owed.keys():
             if name in self.judged and not any(
@@ -109,7 +114,7 @@ class SharedModel:
             self.parts = dict.fromkeys(self.names, 0)
         elif chance < 0.065:
             self._restart(name)
-            if chance < 0.05:  # and finds nobody
+            if chance < 0.05:  # the restarted member is also isolated
                 self.parts[name] = self.now
         if rng.random() < self.clocks:
             wrong = rng.choice(WRONG)
@@ -195,7 +200,7 @@ class SharedModel:
             self._look(life)
 
     def run(self, steps=200):
-        """Run with faults, let the cluster settle, and return the promises that were broken."""
+        """Run with faults, let the cluster settle, and return the violated guarantees."""
         for _ in range(steps):
             self._faults()
             for _ in range(self.rng.randint(0, 2)):

@@ -1,4 +1,4 @@
-"""Records that no packet takes: announced by gossip, fetched by stream from who has them."""
+"""Records too large for a packet are announced by gossip, and fetched by stream."""
 
 import math
 
@@ -21,14 +21,14 @@ LONG = b"x" * 60_000
 
 
 def announce(world, source, *, of="a", key="k", version):
-    """Tell b that ``source`` has a record."""
+    """Announce to member b that ``source`` has a record."""
     gen = world.replica(of).gen
     news = Announced(Scope.STATE, of, gen, version, key)
     world.services["b"].news_untrusted(encode_announced(news), source)
 
 
 def written(names="ab", *, told="b"):
-    """a has a long record and has told the others of it."""
+    """Return a world in which member a has written a large record and announced it."""
     world = StateWorld(names)
     world.write("a", "k", LONG)
     world.gossip("a", *told)

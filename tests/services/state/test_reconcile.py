@@ -1,4 +1,4 @@
-"""Comparisons of the state service: they end, whatever a peer answers, and stay within bounds."""
+"""State reconciliation terminates and stays within its bounds, whatever a peer responds."""
 
 import pytest
 
@@ -92,7 +92,7 @@ def test_who_asks_too_much_is_refused_for_a_while():
 
 
 def test_keys_are_looked_at_once_for_each_comparison(monkeypatch):
-    """A member that has much to tell would be refused in the middle of it."""
+    """Otherwise a member with many records to send would hit the rate limit halfway through."""
     monkeypatch.setattr(rate_limit, "RECORDS_PER_UNIT", 0.01)
     world = StateWorld()
     world.write("b", "k", b"v")

@@ -1,4 +1,4 @@
-"""A shared value goes for a newer record of its key, and for nothing else."""
+"""A shared value is removed only by a newer record for the same key."""
 
 import sys
 from types import SimpleNamespace
@@ -173,7 +173,7 @@ def test_where_deletions_are_forgotten_keys_may_come_back_but_none_is_lost(limit
 
 
 class InfersDeletions(SharedStore):
-    """A store that takes every value older than a forgotten deletion for deleted."""
+    """A flawed store that treats every value older than a forgotten deletion as deleted."""
 
     def _forget_oldest(self):
         super()._forget_oldest()

@@ -1,4 +1,4 @@
-"""Several ``State`` services in one place."""
+"""Several ``State`` services on fake hosts."""
 
 from tests.services.hosts import Hosts
 from trio_gossip.services._state.records import Scope, StateLimits
@@ -8,7 +8,7 @@ START_MS = 1_000_000_000_000
 
 
 class StateWorld(Hosts):
-    """Members, what each was shown, and calls to look into them."""
+    """Members, the changes reported to each of them, and helpers to inspect them."""
 
     def __init__(self, names="ab", **limits):
         super().__init__()
@@ -32,20 +32,20 @@ class StateWorld(Hosts):
         return self.results[token][0]
 
     def gossip(self, source, *targets):
-        """Tell the targets all that the source has queued, once."""
+        """Deliver everything that ``source`` has queued to each of ``targets``, once."""
         told, self.hosts[source].told = self.hosts[source].told, {}
         for payload in told.values():
             for target in targets:
                 self.services[target].news_untrusted(payload, source)
 
     def start_reconcile(self, asker, giver, scope=Scope.STATE):
-        """Begin an exchange; returns a list for whether it found anything, when it has ended."""
+        """Start a reconciliation; return a list that receives whether it found differences."""
         found = []
         self.plane(asker, scope).reconcile(giver, found.append)
         return found
 
     def exchange_all(self, asker, giver, scope=Scope.STATE):
-        """A whole exchange, and whatever it brings about; returns how many requests that took."""
+        """Run a reconciliation and its follow-ups to the end; return the number of requests."""
         self.start_reconcile(asker, giver, scope)
         return self.settle()
 
