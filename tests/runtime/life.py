@@ -1,4 +1,4 @@
-"""A short life of one member that a test ends at any step, and what must not outlive it."""
+"""A short run of one member that can be interrupted at any step, with checks for leaks."""
 
 import errno
 import warnings
@@ -15,13 +15,13 @@ from trio_gossip.testing.scheduling import make_scheduling_repeatable
 from trio_gossip_transports import MemoryNetwork
 
 PAYLOAD = bytes(200_000)
-"""Three times the buffer of a stream, so that some steps lie in the middle of sending it."""
+"""A payload of three times a stream's buffer, so that some steps fall within its sending."""
 
 QUICK = {"leave_linger": 0.1, "stream_timeout": 1.0}
 
 
 class Counted(WrappedTransport):
-    """Counts calls and raises at one of them, as a transport does that dies; then for ever."""
+    """A transport that counts calls, and raises from call ``dies_at`` on, as if it had died."""
 
     def __init__(self, inner, dies_at, error):
         super().__init__(inner)
@@ -66,7 +66,7 @@ class Counted(WrappedTransport):
 
 
 class AtStep(trio.abc.Instrument):
-    """Does something before one step of the scheduler, counted from when it is armed."""
+    """An instrument that runs an action before a given scheduler step, counted from arming."""
 
     def __init__(self, step):
         self.steps = 0
@@ -82,7 +82,7 @@ class AtStep(trio.abc.Instrument):
 
 @attrs.define
 class Outcome:
-    """What a run came to."""
+    """The result of one run."""
 
     error: BaseException | None
     cancelled: bool
@@ -92,7 +92,7 @@ class Outcome:
 
 
 async def live(transport, how, admit):
-    """The life that is disturbed."""
+    """Run the member that the test interrupts."""
     config = config_of("a", admit=admit, **QUICK)
     if how == "open":
         async with open_cluster(config, transport) as cluster:
@@ -116,13 +116,13 @@ async def use(cluster):
     async with trio.open_nursery() as nursery:
         nursery.start_soon(cluster.send_reliable, "b", PAYLOAD)
         nursery.start_soon(cluster.ping, "b")
-    await trio.sleep(1.5)  # some probes, of both
+    await trio.sleep(1.5)  # time for both members to send some probes
 
 
 def run(step=0, *, how="open", action="cancel", call=0, ask=0, error=None):
-    """One life, ended at a step, at a call of the transport or when the hook is asked.
+    """Run the member, and interrupt it at a step, a transport call or an admission hook call.
 
-    Checks that nothing is left; returns what it came to.
+    Assert that nothing leaked, and return the outcome.
     """
     instrument = AtStep(step)
     fault = error or OSError(errno.EIO, "broken")
@@ -161,13 +161,13 @@ def run(step=0, *, how="open", action="cancel", call=0, ask=0, error=None):
                     outcome.steps = instrument.steps
                     instrument.action = None
                 outcome.cancelled = scope.cancelled_caught
-                # Before the transport closes: all streams of this side are closed already.
+                # All streams on this side are closed even before the transport closes.
                 for stream in transport.streams:
                     with pytest.raises(trio.ClosedResourceError):
                         await stream.receive_some(1)
             outcome.calls = transport.calls
             if not peer_scope.cancel_called:
-                # b notices that its streams broke, and is as it was.
+                # b notices the broken streams, and returns to its earlier state.
                 with trio.move_on_after(5):
                     while b.statistics().streams or b.statistics().engine.lifelines:
                         await trio.sleep(0.01)

@@ -1,4 +1,4 @@
-"""For tests that stand in for a peer and speak the wire of streams themselves."""
+"""Helpers for tests that act as a peer and speak the stream protocol directly."""
 
 import trio
 
@@ -9,16 +9,16 @@ from trio_gossip.codec.messages import Record, SyncEnd, SyncMembers, SyncOpen
 
 CODEC = NativeCodec()
 FAR = Address("10.0.9.9", 7946)
-"""Where the stand-in lives."""
+"""The address of the fake peer."""
 
 
 def record(name, address=FAR, *, meta=b"", state=0):
-    """One member as a table tells of it."""
+    """Return the push/pull record of one member."""
     return Record(name, address, meta, VERSIONS_DEFAULT, 1000, state)
 
 
 def table(*records, joining=True):
-    """The frames of a push/pull; the first record is the speaker's own."""
+    """Return the frames of a push/pull. The first record is the sender's own."""
     chunks = [list(records[start : start + 128]) for start in range(0, len(records), 128)]
     mine = records[0]
     return [
@@ -29,12 +29,12 @@ def table(*records, joining=True):
 
 
 def encoded(frames):
-    """Frames as they stand on a stream."""
+    """Return the bytes of ``frames`` as they are sent on a stream."""
     return b"".join(CODEC.encode_frame(frame) for frame in frames)
 
 
 async def read_all(stream):
-    """Everything up to the end of the stream, or up to its being broken."""
+    """Read until the stream ends or breaks, and return all the data."""
     data = bytearray()
     try:
         while piece := await stream.receive_some(65536):
@@ -45,5 +45,5 @@ async def read_all(stream):
 
 
 def frames_in(data):
-    """The whole frames in bytes that a member sent."""
+    """Decode and return the complete frames in the bytes that a member sent."""
     return list(CODEC.stream_decoder(accepted=False).feed_untrusted(data))

@@ -1,4 +1,4 @@
-"""The address that a member tells others, on hosts whose addresses change."""
+"""The advertised address of a member, on hosts whose addresses change."""
 
 import pytest
 import trio
@@ -12,7 +12,7 @@ from trio_gossip_transports._sockets import advertise as advertising
 
 
 class Anywhere(WrappedTransport):
-    """Listens on all interfaces of a host with the address ``own``."""
+    """A transport that listens on all interfaces of a host with the address ``own``."""
 
     def __init__(self, inner, own):
         super().__init__(inner)
@@ -45,7 +45,7 @@ async def test_a_host_that_gets_another_address_is_there_within_ten_seconds(worl
 
 
 async def test_a_host_without_an_address_tells_others_none_of_its_own(world, caplog):
-    """At boot a program may be there before the network is."""
+    """At boot, a program may start before the network is up."""
     a = await world.start("a")
     transport = Anywhere(world.network.transport("10.0.0.2"), Address("127.0.0.1", 7946))
     b = await world.start("b", transport=transport)
@@ -61,7 +61,7 @@ async def test_a_host_without_an_address_tells_others_none_of_its_own(world, cap
 
 @pytest.mark.long
 async def test_a_member_at_which_nobody_answers_is_not_alive_again_and_again(world, caplog):
-    """Its packets arrive, but it tells the address of another network."""
+    """The member's packets arrive, but it advertises an address on another network."""
     a = await world.start("a")
     b = await world.start("b", advertise=Address("10.9.9.9", 7946))
     with a.events() as events:

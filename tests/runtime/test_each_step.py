@@ -1,8 +1,8 @@
-"""Cancelled, killed and broken at each step of a short life: nothing may be left behind.
+"""Cancel, kill or break a member at every step of a short run, and check that nothing leaks.
 
-The life of ``a`` (open, join, read events, send reliably, ping, leave) takes some hundred steps
-of trio's scheduler. Each run ends it at another one, and then looks for tasks, endpoints,
-streams and warnings that outlived it. ``b`` must go on as if nothing had been.
+The run of ``a`` (open, join, read events, send reliably, ping, leave) takes a few hundred steps of
+trio's scheduler. Each iteration interrupts it at a different step, and then checks for leftover
+tasks, endpoints, streams and warnings. Member ``b`` must be unaffected.
 """
 
 import errno
@@ -24,12 +24,12 @@ from trio_gossip import (
 )
 
 SLICES = 4
-"""Each test takes every fourth step, so that they share the work among processes."""
+"""Number of tests that share the steps, so that they can run in parallel processes."""
 
 
 @pytest.fixture(autouse=True)
 def _collect_garbage():
-    """What is only noticed when it is collected (a coroutine, a socket) fails this test."""
+    """Fail the test on leaks that only garbage collection reveals (coroutines, sockets)."""
     yield
     with warnings.catch_warnings():
         warnings.simplefilter("error")
@@ -81,7 +81,7 @@ ALLOWED = (
     PeerUnreachableError,
     RemoteProtocolError,
     LocalProtocolError,
-    ExceptionGroup,  # of the test's own nursery around two calls
+    ExceptionGroup,  # from the test's own nursery around two calls
 )
 
 
@@ -94,12 +94,12 @@ def test_a_transport_that_dies_at_any_call_ends_the_life_with_its_own_error(how,
     for call in range(part + 1, last + 1, SLICES):
         error = OSError(errno.EIO, f"broken at call {call}")
         outcome = run(how=how, call=call, error=error)
-        # In groups only where the life has a nursery of its own; test_errors looks at that.
+        # The error is in a group only if the run has its own nursery; test_errors checks that.
         assert leaves(outcome.error) == [error], f"call {call}: {outcome.error!r}"
 
 
 def leaves(error):
-    """The errors in a group, without the groups."""
+    """Return the leaf exceptions of a possibly nested exception group."""
     if isinstance(error, BaseExceptionGroup):
         return [leaf for inner in error.exceptions for leaf in leaves(inner)]
     return [error]

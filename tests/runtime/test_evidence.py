@@ -1,4 +1,4 @@
-"""What the driver passes on of the network's word, and what it measures of itself."""
+"""The network evidence that the driver passes to the engine, and its measurement of lag."""
 
 import pytest
 import trio
@@ -16,7 +16,7 @@ from trio_gossip_transports import EncryptedTransport, Key, Keyring
 
 
 def spy(cluster, *names):
-    """The names of these inputs of its engine, in the order in which they are called."""
+    """Return a list that records calls to the named engine methods, in order."""
     engine = cluster._driver.engine
     calls = []
 
@@ -42,7 +42,7 @@ async def test_a_stream_is_connected_before_a_handshake_that_nobody_answers(worl
     sealed = EncryptedTransport(world.network.transport(host_of("a")), ring, b"test")
     a = await world.start("a", transport=sealed)
     calls = spy(a, *STEPS)
-    async with world.network.transport(host_of("b")):  # takes streams and never answers
+    async with world.network.transport(host_of("b")):  # accepts streams but never responds
         with trio.move_on_after(3):
             await a.join([seed_of("b")])
     assert calls[0] == "exchange_connected"
@@ -73,7 +73,7 @@ async def test_probes_by_stream_are_aborted_and_no_error_for_who_answers(world, 
 
     monkeypatch.setattr(streams_module, "abort_stream", abort)
     a, b = await world.cluster_of("ab")
-    world.network.set_faults(loss=1.0)  # of datagrams only
+    world.network.set_faults(loss=1.0)  # affects only datagrams
     await trio.sleep(20)
     answered = a.statistics().engine.counters["probe_acked_by_stream"]
     assert answered > 5
@@ -107,7 +107,7 @@ async def test_a_refusal_is_told_at_once_and_not_with_the_next_packet_or_timer(w
 
 
 class Refusing(WrappedTransport):
-    """Is told of refusals that the test makes up."""
+    """A transport that reports the port-closed errors that the test supplies."""
 
     made_up = ()
 
@@ -121,18 +121,18 @@ async def test_a_flood_of_refusals_is_bounded_and_counted(world):
     a = await world.start("a", transport=transport)
     number = int(3 * REFUSALS_PER_SECOND)
     transport.made_up = tuple(Refused(Address("10.9.9.9", port)) for port in range(1, number + 1))
-    transport.send_packet(b"x", transport.local_address)  # wakes it
+    transport.send_packet(b"x", transport.local_address)  # wakes the run loop
     await trio.sleep(0.01)
     statistics = a.statistics()
     assert statistics.engine.counters["packet_refused_stranger"] == REFUSALS_PER_SECOND
     assert statistics.refusals_dropped == 2 * REFUSALS_PER_SECOND
 
 
-# -- the lag of the loop ---------------------------------------------------------------------------
+# -- event loop lag --------------------------------------------------------------------------------
 
 
 class Hands:
-    """A clock that a test moves."""
+    """A clock that the test advances manually."""
 
     now = 1000.0
 
@@ -144,14 +144,14 @@ async def test_a_loop_that_is_blocked_between_two_deadlines_has_a_lag(world):
     a = await world.start("a")
     hands = Hands()
     a._driver.lag._meter._clock = hands
-    await trio.sleep(1)  # the pass in which the clocks changed
+    await trio.sleep(1)  # skip the pass in which the clock was replaced
     a._driver.lag.longest = a._driver.lag._meter.least_longest = 0.0
     a._driver.lag._meter.smoothed = 0.0
     await trio.sleep(10)
     lag = a.statistics().loop_lag
     assert (lag.last, lag.smoothed, lag.longest) == (0.0, 0.0, 0.0)
     assert lag.passes > 5
-    hands.now += 0.5  # as if this task had computed
+    hands.now += 0.5  # as if this task had blocked the loop
     await trio.lowlevel.checkpoint()
     lag = a.statistics().loop_lag
     assert (lag.last, lag.smoothed, lag.longest) == (0.5, 0.5 / 16, 0.5)
@@ -166,10 +166,10 @@ def test_a_process_that_was_stopped_while_it_waited_has_a_lag():
     hands = Hands()
     meter = LagMeter(hands)
     meter.readers.append(reader := Lag())
-    meter.before_io_wait(1.0)  # in the middle of a pass: nothing is known of its beginning
+    meter.before_io_wait(1.0)  # starts mid-pass, so the start of the pass is unknown
     assert meter.passes == 0
     hands.now += 0.25
-    meter.after_io_wait(1.0)  # an event came before the time was over
+    meter.after_io_wait(1.0)  # an event arrived before the timeout
     meter.before_io_wait(0.5)
     assert (meter.last, meter.passes) == (0.0, 1)
     hands.now += 2.5

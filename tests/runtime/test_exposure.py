@@ -1,4 +1,4 @@
-"""What a member says of its own exposure, and of peers that seal while it does not."""
+"""Warnings about an exposed, unencrypted member, and about peers that encrypt their traffic."""
 
 from contextlib import asynccontextmanager
 
@@ -15,7 +15,7 @@ RING = Keyring([Key.generate()])
 
 
 class Placed(WrappedTransport):
-    """A transport that says where it listens, and that others can listen in."""
+    """An unencrypted transport that reports ``host`` as its listening address."""
 
     def __init__(self, host):
         super().__init__(MemoryNetwork().transport("a"))

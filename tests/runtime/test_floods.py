@@ -1,7 +1,7 @@
-"""Floods against members in plain: they stay on time, accuse nobody, and hold a bounded number.
+"""Floods against unencrypted members, which must stay on time, bounded and accuse no peer.
 
-What the engine makes of each packet is in ``tests/engine``; sealed members are in
-``tests/transports/test_floods.py``.
+``tests/engine`` covers the handling of individual packets, and ``tests/transports/test_floods.py``
+covers encrypted members.
 """
 
 import random
@@ -20,13 +20,13 @@ from trio_gossip._runtime.streams import INBOUND_MAX
 from trio_gossip.codec.messages import Alive
 
 MEMBERS = "abcd"
-"""None of these may accuse another; strangers make up other names."""
+"""The real members, none of which may accuse another. Attackers invent other names."""
 
 JUNK = Packet(b"\xff", Address("10.0.9.9", 7946))
 
 
 class Flooded(WrappedTransport):
-    """Has a batch whenever somebody looks, and each batch costs some time."""
+    """A transport that returns packets on every poll, and spends ``seconds`` on each batch."""
 
     seconds = 0.0
 
@@ -41,8 +41,10 @@ class Flooded(WrappedTransport):
 
 @pytest.mark.parametrize("seconds", [0.002, 0.01, 0.03])
 async def test_draining_a_flood_does_not_itself_make_timers_late(world, seconds):
-    """64 batches of costly packets took half a second. Each packet of them counted as a stall of
-    this process, and its health score went up to the end of the scale."""
+    """Regression: draining 64 batches of expensive packets took half a second.
+
+    Each packet counted as a stall of the local process, so its health score reached the maximum.
+    """
     transport = Flooded(world.network.transport(host_of("a")))
     a = await world.start("a", transport=transport)
     b = await world.start("b")
@@ -82,13 +84,17 @@ async def test_names_that_a_stranger_makes_up_fill_the_table_to_its_bound_and_ac
     assert [alarm for alarm in alarms if alarm.member.name in MEMBERS] == []
     for cluster in clusters:
         assert {state_at(cluster, name) for name in "abc"} == {MemberState.ALIVE}
-        await until(lambda cluster=cluster: len(cluster.members(all=True)) == 3)  # all are reaped
+        # All invented members are reaped.
+        await until(lambda cluster=cluster: len(cluster.members(all=True)) == 3)
 
 
 @pytest.mark.long
 async def test_everything_at_once_from_several_hosts_accuses_nobody(world):
-    """Junk, joins, and streams: two hosts could take every place that there was for streams, and
-    no member could reach this one by stream any more."""
+    """Flood a member with junk, joins and streams at the same time.
+
+    Regression: two hosts could occupy all stream slots, so that no peer could reach the member by
+    stream.
+    """
     clusters = await world.cluster_of("abcd")
     alarms = world.listen(clusters, MemberSuspected, MemberFailed)
     strangers = [await world.stranger(f"10.0.9.{host}") for host in range(1, 4)]
@@ -122,7 +128,7 @@ async def test_everything_at_once_from_several_hosts_accuses_nobody(world):
             await trio.sleep(0.02)
         statistics = clusters[0].statistics()
         assert statistics.streams_rejected > 1000
-        # Three hosts that take all they can get leave the fourth share free.
+        # Three hosts that use their full shares leave the fourth share free.
         assert 0.7 * INBOUND_MAX < statistics.streams < 0.8 * INBOUND_MAX
         for cluster in clusters[1:]:
             await cluster.send_reliable("a", b"all the same")

@@ -1,4 +1,4 @@
-"""Seeds by name: resolved, every address tried, resolved again."""
+"""Seeds given as host names: resolution, trying each address, and re-resolution."""
 
 import socket
 from functools import partial
@@ -20,7 +20,7 @@ from trio_gossip._runtime.join import FIRST_LOOK_UP, LOOK_UP_SECONDS
 
 
 class Names(trio.abc.HostnameResolver):
-    """A resolver with a table that tests change. Numbers never get here."""
+    """A resolver with a table that tests can change. Numeric addresses never reach it."""
 
     def __init__(self, **hosts):
         self.hosts = hosts
@@ -41,19 +41,19 @@ class Names(trio.abc.HostnameResolver):
 
 
 class ByResolver(WrappedTransport):
-    """Asks the resolver, as sockets do; names of the made-up network stand for themselves."""
+    """A transport that uses the resolver, as sockets do. The in-memory one resolves nothing."""
 
     async def resolve(self, address):
         return await Transport.resolve(self, address)
 
 
 async def start_a(world):
-    """A member that asks the resolver."""
+    """Start member ``a`` with a transport that uses the resolver."""
     return await world.start("a", transport=ByResolver(world.network.transport("10.0.0.1")))
 
 
 def use_names(**hosts):
-    """Resolve through a table for the rest of this test's run."""
+    """Resolve names with the table ``hosts`` for the rest of the test."""
     names = Names(**hosts)
     trio.socket.set_custom_hostname_resolver(names)
     return names
@@ -79,8 +79,9 @@ async def test_a_name_joins_all_that_it_stands_for(world):
 
 
 class Thousand(WrappedTransport):
-    """Knows a name of a thousand addresses. The first that are dialled do not answer; ``b`` is
-    behind each of the others.
+    """A transport that resolves a name to a thousand addresses.
+
+    The first ``dead`` addresses that are dialled fail, and all the others lead to ``b``.
     """
 
     def __init__(self, inner, dead, fail):
@@ -112,7 +113,7 @@ async def refuse():
     [(0, refuse, 3), (2, refuse, 5), (3, trio.sleep_forever, 15), (999, refuse, 1000)],
 )
 async def test_of_a_name_with_a_thousand_addresses_a_few_are_dialled(world, dead, fail, most):
-    """Each start asked every member of the cluster for its whole table."""
+    """Regression: every start requested the whole table from every member of the cluster."""
     await world.start("b")
     transport = Thousand(world.network.transport("10.0.0.1"), dead, fail)
     a = await world.start("a", transport=transport)
@@ -123,7 +124,7 @@ async def test_of_a_name_with_a_thousand_addresses_a_few_are_dialled(world, dead
 
 @pytest.mark.long
 async def test_members_dial_different_addresses_of_a_name(world):
-    """Else those few would be asked by all, and halves of a cluster could miss each other."""
+    """Otherwise all would dial the same few, and two halves of a cluster might never meet."""
     await world.start("b")
     dialled = set()
     for name in "cdefghij":
@@ -173,7 +174,7 @@ async def test_a_name_that_cannot_be_resolved_for_a_while_stays_remembered(world
 
 
 async def test_pods_that_a_service_names_later_form_one_cluster(world):
-    """Each of them saw another half of the answer when it started."""
+    """Each pod saw a different half of the DNS response when it started."""
     names = use_names(gossip=["10.0.0.2"])
     a = await start_a(world)
     b = await world.start("b")
@@ -201,8 +202,10 @@ async def test_an_address_that_has_left_the_answer_is_no_seed_any_more(world):
 
 @pytest.mark.parametrize("hosts", [{}, {"gossip": ["10.0.0.77"]}], ids=["unknown", "elsewhere"])
 async def test_a_name_that_led_nowhere_at_first_is_found_when_it_appears(world, hosts):
-    """Only seeds that had resolved once were remembered, so that a host which starts after us
-    was never tried again; and then it was five minutes later."""
+    """Regression: a seed host that started after us was never retried, or only after 5 minutes.
+
+    Seeds were remembered only if they had been resolved at least once.
+    """
     names = use_names(**hosts)
     a = await start_a(world)
     with pytest.raises(JoinError, match="none of 1 seeds"):
@@ -224,7 +227,7 @@ async def test_a_seed_that_was_down_is_found_when_it_comes(world):
 
 @pytest.mark.parametrize("host", ["a..b", "x" * 64 + ".example", "-.-", "\u2488com", "xn--a"])
 async def test_a_name_that_no_resolver_can_even_spell_is_an_unknown_host(world, host):
-    """The encoder of host names raises UnicodeError, which came out of join as it was."""
+    """Regression: the UnicodeError from encoding the host name escaped from ``join``."""
     use_names()
     a = await start_a(world)
     with pytest.raises((JoinError, LocalProtocolError)):
@@ -249,8 +252,11 @@ async def test_a_resolver_that_hangs_is_left_by_cancelling(world):
 
 @pytest.mark.parametrize("patience", [2.0, 0.5])
 async def test_a_name_that_was_not_resolved_in_time_stays_remembered(world, patience):
-    """With a slow name server a seed was forgotten for ever, as another one had been joined or the
-    caller had no patience; a cluster that was split did not find together again by it."""
+    """Regression: with a slow name server, a seed was forgotten permanently.
+
+    That happened if another seed was joined first or the caller timed out. The forgotten seed could
+    then not heal a partition.
+    """
     names = use_names(slow=["10.0.0.2"])
     names.before = partial(trio.sleep, 5.0)
     a = await start_a(world)
@@ -264,8 +270,10 @@ async def test_a_name_that_was_not_resolved_in_time_stays_remembered(world, pati
 
 
 async def test_no_thread_to_look_up_a_name_does_not_end_the_cluster(world):
-    """A host that was at its limit of threads for a moment cost the member its life: names are
-    looked up again and again, each time in a new thread."""
+    """Regression: a host that briefly hit its thread limit stopped the member.
+
+    Names are resolved repeatedly, and each lookup needs a new thread.
+    """
     names = use_names()
     a = await start_a(world)
     with pytest.raises(JoinError):
@@ -286,7 +294,7 @@ async def test_no_thread_to_look_up_a_name_does_not_end_the_cluster(world):
 
 
 async def test_an_advertised_name_is_told_as_the_address_that_it_stands_for(world):
-    """Others cannot send datagrams to a name: the member was alive and heard no broadcast."""
+    """Peers cannot send datagrams to a name. Regression: the live member got no broadcasts."""
     use_names(node=["2001:db8::1", "10.0.0.1"])
     transport = ByResolver(world.network.transport("10.0.0.1"))
     a = await world.start("a", transport=transport, advertise=Address("node", 7946))
@@ -338,7 +346,7 @@ async def test_a_join_that_fails_tells_the_cause_of_each_seed(world):
     start = trio.current_time()
     with pytest.raises(JoinError, match="none of 3 seeds") as caught:
         await a.join(["10.0.0.77:1", "nowhere.example:1", seed_of("b")])
-    # All at once: as long as the slowest alone.
+    # Seeds are tried concurrently, so the join takes as long as the slowest seed.
     assert trio.current_time() - start == pytest.approx(10.0, abs=0.01)
     refused, unknown, timed_out = caught.value.exceptions
     assert str(refused) == "10.0.0.77:1: refused"
@@ -348,6 +356,6 @@ async def test_a_join_that_fails_tells_the_cause_of_each_seed(world):
     assert [result.error for result in caught.value.results] == list(caught.value.exceptions)
     assert a.statistics().streams == 0
     rest, _ = caught.value.split(lambda error: error in (refused, timed_out))
-    assert isinstance(rest, JoinError)  # also what `except*` hands on
+    assert isinstance(rest, JoinError)  # `except*` splits the group in the same way
     assert rest.exceptions == (refused, timed_out)
     assert rest.results == caught.value.results

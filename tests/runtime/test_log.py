@@ -1,4 +1,4 @@
-"""What a person can follow in the log."""
+"""The log messages that let an operator follow a member."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ async def test_of_many_changes_the_log_has_the_number(world, caplog, monkeypatch
 
 
 async def test_what_goes_on_is_told_less_and_less_often(world, caplog, monkeypatch):
-    """A member whose address was wrong had a line a minute, for as long as it ran."""
+    """Regression: a member with a wrong address logged a line every minute while it ran."""
     monkeypatch.setattr("trio_gossip._runtime.driver.REMARK_SECONDS", 1.0)
     monkeypatch.setattr("trio_gossip._runtime.driver.REMARK_SECONDS_MAX", 60.0)
     driver = (await world.start("a"))._driver

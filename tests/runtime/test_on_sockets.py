@@ -1,5 +1,6 @@
-"""The same on real sockets and real time, where something differs: descriptors, names, pauses, and
-how the end of a real process is seen by the others.
+"""Runtime tests that need real sockets and real time.
+
+They cover file descriptors, host names, pauses, and how peers detect the end of a real process.
 """
 
 import gc
@@ -45,12 +46,12 @@ pytestmark = pytest.mark.sockets
 HOST = "127.0.0.1"
 ROOT = Path(__file__).parents[2]
 PATIENCE = 60.0
-"""Real seconds after which something that did not happen is taken as a failure."""
+"""Timeout in real seconds, after which a wait fails the test."""
 
 
 @asynccontextmanager
 async def member(name, port=0, preset=Config.local, **changes):
-    """A member on the loopback, with a short goodbye: these tests wait for real."""
+    """Run a member on loopback, with a short leave because these tests wait in real time."""
     config = preset(**{"name": name, "leave_linger": 0.01, "seed": 1, **changes})
     async with (
         await open_socket_transport(HOST, port) as transport,
@@ -60,7 +61,7 @@ async def member(name, port=0, preset=Config.local, **changes):
 
 
 def descriptors():
-    """What this process has open."""
+    """Return a sorted description of this process's open file descriptors."""
     gc.collect()
     return sorted(
         os.readlink(f"/proc/self/fd/{number}").split(":")[0]
@@ -92,7 +93,7 @@ async def test_two_members_meet_exchange_messages_and_part():
 async def test_a_host_name_is_a_seed():
     with trio.fail_after(PATIENCE):
         async with member("a") as a, member("b") as b:
-            # Perhaps ::1 as well, where nobody listens: every address is tried.
+            # The name may also resolve to ::1, where nothing listens. Every address is tried.
             [result] = await b.join([f"localhost:{a.local.address.port}"])
             assert result.address == a.local.address
 
@@ -117,16 +118,16 @@ async def test_the_same_port_serves_the_next_life_at_once():
                         await b.join([str(a.local.address)])
                         await a.wait_member("b")
                         port = b.local.address.port
-                        scope.cancel()  # no goodbye
+                        scope.cancel()  # no leave message
             assert a.member("b") is not None
 
 
 def life_cut_at(step):
-    """Two members on sockets, one of them cancelled at a step; returns the steps there were."""
+    """Run two members on sockets, cancel one at ``step``, and return the number of steps."""
     instrument = AtStep(step)
 
     async def main():
-        async with member("b", leave_timeout=0.02) as b:  # it tells its goodbye to a dead a
+        async with member("b", leave_timeout=0.02) as b:  # b sends its leave message to the dead a
             with trio.CancelScope() as scope:
                 instrument.action = scope.cancel
                 async with member("a", leave_timeout=0.02) as a:
@@ -156,7 +157,7 @@ def test_a_life_that_is_cancelled_at_any_step_leaves_no_socket(part):
 
 @pytest.mark.long
 async def test_strangers_that_open_lifelines_in_the_names_of_members_change_nothing():
-    """Nothing tells them from members that live on the same host, but that they lead to nothing."""
+    """Impostors look like members on the same host, but their lifelines must have no effect."""
     async with AsyncExitStack() as stack:
         stack.enter_context(trio.fail_after(PATIENCE))
         clusters = []
@@ -188,14 +189,14 @@ async def test_strangers_that_open_lifelines_in_the_names_of_members_change_noth
 
 
 async def hold_all_here(clusters):
-    """Wait until three members of this process have the lifelines that they dialled."""
+    """Wait until three members in this process have established their lifelines."""
     for cluster in clusters:
         while cluster.statistics().engine.lifelines < 4:
             await trio.sleep(0.05)
 
 
 async def pretend(clusters, *, holds):
-    """Open lifelines in the names of others, each many times; returns those that are kept."""
+    """Open many lifelines under other members' names, and return those that stay open."""
     kept = []
     for _ in range(30):
         for target in clusters:
@@ -218,7 +219,7 @@ async def pretend(clusters, *, holds):
 
 
 async def start_child(nursery, program, *arguments):
-    """Run a program in a process of its own, which may end as it likes."""
+    """Run a program in a child process, without checking its exit code."""
     command = [sys.executable, "-c", program, *arguments]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "check": False}
     path = os.pathsep.join(sys.path)
@@ -227,7 +228,7 @@ async def start_child(nursery, program, *arguments):
 
 
 async def line_of(process, beginning):
-    """Read until a whole line begins so; returns it."""
+    """Read the child's output until a complete line starts with ``beginning``; return it."""
     data = b""
     while True:
         piece = await process.stdout.receive_some()
@@ -281,7 +282,7 @@ async def reporting_on_failure(cluster, process, caplog):
             for name in ("status", "wchan"):
                 with suppress(OSError):
                     print(thread / name, (thread / name).read_text(), sep="\n")
-        process.send_signal(signal.SIGUSR1)  # it prints its stacks and its table
+        process.send_signal(signal.SIGUSR1)  # the child prints its stacks and its table
         process.send_signal(signal.SIGCONT)
         with trio.move_on_after(2):
             await process.wait()
@@ -290,7 +291,7 @@ async def reporting_on_failure(cluster, process, caplog):
 
 @pytest.mark.long
 async def test_a_process_that_was_stopped_for_a_while_blames_nobody(caplog):
-    """Only a process can stand still alone: it wakes up with answers that nobody gave."""
+    """This needs a separate process, which pauses alone and wakes up to expired probes."""
     caplog.set_level(logging.DEBUG)
     with trio.fail_after(2 * PATIENCE):
         async with member("a") as a, trio.open_nursery() as nursery:
@@ -303,8 +304,8 @@ async def test_a_process_that_was_stopped_for_a_while_blames_nobody(caplog):
                 await a.wait_member("child", state="suspect")
                 logging.getLogger(__name__).info("SIGCONT")
                 process.send_signal(signal.SIGCONT)
-                await a.wait_member("child", state="alive")  # it refutes
-                await trio.sleep(2)  # two more of its probes
+                await a.wait_member("child", state="alive")  # the child refutes
+                await trio.sleep(2)  # time for two more of the child's probes
                 await process.stdin.send_all(b"stop\n")
                 output = await line_of(process, "explain")
             assert "suspected" not in output
@@ -339,7 +340,7 @@ trio.run(main)
 
 @pytest.mark.long
 async def test_a_forked_child_does_not_keep_its_dead_parent_alive():
-    """With the sockets of its parent it did, for eleven seconds, and kept the port for longer."""
+    """Regression: inherited sockets delayed detection by 11 s, and held the port even longer."""
     with trio.fail_after(PATIENCE):
         async with (
             member("a", preset=Config.lan) as a,
@@ -354,14 +355,14 @@ async def test_a_forked_child_does_not_keep_its_dead_parent_alive():
                 event = await next_of(events, MemberFailed)
             assert event.member.name == "child"
             assert event.evidence is Evidence.REFUSED
-            # The ports are free, though the child of the dead process is still there.
+            # The ports are free, although the child of the dead process is still running.
             async with await open_socket_transport(*event.member.address):
                 socket.create_server(page).close()
                 await process.stdin.aclose()
 
 
 def security(mode, folder, name):
-    """What an agent is told of keys and certificates."""
+    """Return an agent's options for keys and certificates in the given ``mode``."""
     if mode == "tls":
         files = write_member(folder, name)
         return ["--tls-cert", files.certificate, "--tls-key", files.key, "--tls-ca", files.ca]
@@ -374,13 +375,13 @@ def security(mode, folder, name):
 
 
 async def hold_all(sockets):
-    """Wait until three agents have all lifelines: two to others, and two of others."""
+    """Wait until each of three agents has two outgoing and two incoming lifelines."""
     for path in sockets:
         await count_lifelines(path, lambda count: count >= 4)
 
 
 async def count_lifelines(path, is_right):
-    """Wait until an agent has as many lifelines as that."""
+    """Wait until an agent's number of lifelines satisfies ``is_right``."""
     with trio.fail_after(PATIENCE):
         while True:
             answer = await trio.to_thread.run_sync(ask, path, "info")
@@ -392,7 +393,7 @@ async def count_lifelines(path, is_right):
 
 @asynccontextmanager
 async def three_agents(folder, options_of):
-    """Agents that see each other and have all lifelines, and their control sockets."""
+    """Yield three converged agents with all their lifelines, and their control sockets."""
     sockets = [str(folder / f"{name}.sock") for name in "abc"]
     agents, seeds = [], []
     async with AsyncExitStack() as stack:

@@ -1,4 +1,4 @@
-"""The poller serves descriptors without passes of trio, and takes nothing away from its tasks."""
+"""The poller serves descriptors between passes of trio's loop, without starving its tasks."""
 
 import select
 import socket
@@ -22,14 +22,14 @@ pytestmark = pytest.mark.skipif(not hasattr(select, "epoll"), reason="it needs t
 
 
 def run(test):
-    """Run a test with a poller, and a function that makes socket pairs."""
+    """Run ``test`` with a poller and a function that creates socket pairs."""
 
     async def main(poller, stack):
         def pair():
             return [stack.enter_context(each) for each in socket.socketpair()]
 
         poller.attach()
-        poller.add_reader(pair()[0].fileno(), bool)  # stands for the mailbox
+        poller.add_reader(pair()[0].fileno(), bool)  # stands in for the mailbox
         with trio.fail_after(30):
             await test(poller, pair)
 
@@ -101,7 +101,7 @@ def test_a_reader_that_declines_or_is_displaced_is_not_called_again(monkeypatch)
 
 
 class Recorder:
-    """A channel that records what arrives, and whether a task has read it."""
+    """A channel that records incoming data, and whether it was read inside a trio task."""
 
     has_data = is_writing = False
     unsent_frames = 0

@@ -1,5 +1,6 @@
-"""Hosts that others reach in odd ways: closed ports, packets from a second address, an address that
-two hosts have. Nobody flaps, and the member concerned is told once what to do.
+"""Hosts with unusual reachability: closed ports, a second source address, a shared address.
+
+No member may flap, and the affected member logs once what its operator should do.
 """
 
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -10,11 +11,11 @@ from tests.runtime.world import soon
 from trio_gossip import Address, Config, JoinError
 
 SETTLED = 60.0
-"""Virtual seconds after which all has been found out that ever will be."""
+"""Virtual seconds after which all reachability checks have reached their final result."""
 
 
 def events(network, since, kind):
-    """What members told their programs since then: who, and of what."""
+    """Return (member, text) for each event of ``kind`` at or after the time ``since``."""
     return [
         (name, text)
         for time, what, name, _, text in network.trace
@@ -63,7 +64,7 @@ async def test_a_member_that_nobody_answers_does_not_say_that_it_is_reached(goss
 @pytest.mark.long
 @pytest.mark.parametrize("closed", [{"streams": True}, {"target": "d"}], ids=["udp", "deaf"])
 async def test_a_member_that_is_gone_is_missed_where_no_helper_can_answer(gossip_network, closed):
-    """Helpers answer by datagram. Nobody was believed, so that the dead came back for ever."""
+    """Regression: intermediaries reply by datagram, so dead members were revived endlessly."""
     async with gossip_network.clusters("a", "b", "c", "d", "e") as (a, b, c, d, _):
         gossip_network.firewall(**closed)
         await gossip_network.run_for(SETTLED)
@@ -77,7 +78,7 @@ async def test_a_member_that_is_gone_is_missed_where_no_helper_can_answer(gossip
 
 @pytest.mark.long
 async def test_where_only_streams_pass_a_member_that_soon_failed_is_back_as_soon(gossip_network):
-    """It has to answer first. All asked it by datagram alone, for minutes."""
+    """The member must ack first. Regression: peers pinged it only by datagram, for minutes."""
     gossip_network.firewall(streams=True)
     async with (
         gossip_network.clusters("a", "b", "c", "d") as others,
@@ -93,7 +94,7 @@ async def test_where_only_streams_pass_a_member_that_soon_failed_is_back_as_soon
 
 @pytest.mark.long
 async def test_where_only_streams_pass_halves_that_forgot_each_other_heal(gossip_network):
-    """The seed never heard what was held against it, and stayed out for ever."""
+    """Regression: the seed never received the accusation against it, and stayed excluded."""
     gossip_network.firewall(streams=True)
     async with gossip_network.clusters("a", "b", "c", "d") as members:
         await gossip_network.run_for(SETTLED)
@@ -107,7 +108,7 @@ async def test_where_only_streams_pass_halves_that_forgot_each_other_heal(gossip
 async def test_a_host_that_is_gone_fails_as_fast_where_packets_come_from_elsewhere(
     gossip_network, moves
 ):
-    """Helpers know by name who asks; nobody believed anybody here."""
+    """Intermediaries identify the requester by name. Regression: all requests were distrusted."""
     seconds = {}
     for elsewhere in (False, True):
         names = ["a", "b", "c", "d"]
@@ -130,7 +131,7 @@ async def test_a_host_that_is_gone_fails_as_fast_where_packets_come_from_elsewhe
 
 @asynccontextmanager
 async def telling(network, addresses):
-    """Members ``a`` to ``d``, of which some tell others a wrong address."""
+    """Run members ``a`` to ``d``, some of which advertise a wrong address."""
 
     def config(name):
         wrong = addresses.get(name)
@@ -155,7 +156,7 @@ async def telling(network, addresses):
 async def test_a_member_that_tells_an_address_of_others_is_told_its_own(
     gossip_network, caplog, address, owners, wrong
 ):
-    """Vagrant and Docker give many hosts one address, and Debian's name for each is 127.0.1.1."""
+    """Vagrant and Docker give many hosts one address, and Debian maps host names to 127.0.1.1."""
     for name in owners:
         gossip_network.second_address(name, address)
 
@@ -171,8 +172,10 @@ async def test_a_member_that_tells_an_address_of_others_is_told_its_own(
 
 @pytest.mark.long
 async def test_members_that_nobody_reaches_are_done_with_each_other(gossip_network):
-    """As containers without a published port. What helpers found was sent to the wrong address as
-    well, so that they suspected each other for ever.
+    """This is the case of containers without a published port.
+
+    Regression: the intermediaries' nacks also went to the wrong address, so these members suspected
+    each other forever.
     """
     async with telling(gossip_network, {"c": "inside-c", "d": "inside-d"}) as members:
         assert [len(member.members()) for member in members] == [2, 2, 3, 3]
@@ -182,7 +185,7 @@ async def test_members_that_nobody_reaches_are_done_with_each_other(gossip_netwo
 
 
 async def test_members_that_all_tell_one_address_hear_so_when_they_join(gossip_network):
-    """As containers do that say nothing else: each host of Docker has a 172.17.0.2."""
+    """Containers do this by default: every Docker host has a 172.17.0.2."""
     for name in "ab":
         gossip_network.second_address(name, "172.17.0.2")
     told = {"advertise": Address("172.17.0.2", 7946)}

@@ -23,7 +23,7 @@ FRIEND = Address("10.0.0.2", 7946)
 
 
 class OnlyWhenAsked(WrappedTransport):
-    """Packets lie in the socket and nothing says so: they are found only by looking."""
+    """A transport that never signals readiness, so that its packets are found only by polling."""
 
     async def receive_packets(self):
         await trio.sleep_forever()
@@ -64,7 +64,7 @@ async def test_more_packets_than_one_batch_are_drained_before_a_timer(world):
 
 
 class PlainPairs(WrappedTransport):
-    """Of a transport whose author has not met the class ``Packet``."""
+    """A transport that returns plain tuples instead of ``Packet`` objects."""
 
     async def receive_packets(self):
         return [(data, source) for data, source in await self.inner.receive_packets()]
@@ -74,7 +74,7 @@ class PlainPairs(WrappedTransport):
 
 
 async def test_a_transport_may_give_plain_pairs_of_data_and_source(world):
-    """The first datagram ended the cluster with an AttributeError."""
+    """Regression: the first datagram stopped the cluster with an AttributeError."""
     a = await world.start("a", transport=PlainPairs(world.network.transport("10.0.0.1")))
     b = await world.start("b")
     await b.join([seed_of("a")])
@@ -83,7 +83,7 @@ async def test_a_transport_may_give_plain_pairs_of_data_and_source(world):
 
 
 class Stuffed(WrappedTransport):
-    """Gives out what a test has put there, a batch at a time, and notes what is sent."""
+    """A transport that returns the test's packets in batches, and records what is sent."""
 
     def __init__(self, inner):
         super().__init__(inner)
@@ -113,7 +113,7 @@ def packet_of(*messages, source=FRIEND):
 
 
 async def stuffed(world):
-    """A member that knows one other, and has nothing more to say of it."""
+    """Start a member that knows one peer and has finished gossiping about it."""
     transport = Stuffed(world.network.transport("10.0.0.1"))
     a = await world.start("a", transport=transport, scan_interval=1000.0, ring_interval=None)
     transport.stuff([packet_of(Alive(5, "b", FRIEND, b"", Versions().pack()))])
@@ -153,7 +153,8 @@ async def test_a_call_wakes_a_loop_that_sleeps_for_long(world):
         start = trio.current_time()
         a.broadcast(b"now")
         await soon(events.__anext__)
-    assert trio.current_time() - start == pytest.approx(0.0015)  # a moment for more news
+    # Gossip waits briefly for more updates.
+    assert trio.current_time() - start == pytest.approx(0.0015)
 
 
 @pytest.mark.long
@@ -163,7 +164,7 @@ async def test_a_process_that_was_paused_declares_nobody_failed(world, pause):
     clock = trio.lowlevel.current_clock()
     suspicions = world.listen(clusters, MemberSuspected, MemberFailed)
     for _ in range(20):
-        await trio.sleep(0.37)  # so that it happens at all moments of a probe
+        await trio.sleep(0.37)  # so that pauses fall on all phases of a probe
         clock.jump(pause)
     await trio.sleep(60)
     assert suspicions == []
@@ -200,7 +201,7 @@ async def test_a_silly_packet_is_counted_and_changes_nothing(world):
 async def test_a_change_that_was_dropped_in_a_flood_is_not_waited_for_for_ever(
     nursery, state, before, seconds
 ):
-    """The change followed, in one turn, on more messages than the wait's subscription holds."""
+    """The change comes in the same turn as more messages than the wait's subscription holds."""
     world = World(nursery, MemoryNetwork(seed=7, inbox_limit=4096))
     a = await world.start("a", transport=OnlyWhenAsked(world.network.transport("10.0.0.1")))
     b, c = await world.start("b"), await world.start("c")

@@ -1,4 +1,4 @@
-"""Streams of peers that are slow, silent, too many, gone or not what they should be."""
+"""Streams with peers that are slow, silent, too numerous, gone or misbehaving."""
 
 import pytest
 import trio
@@ -32,7 +32,7 @@ from trio_gossip_transports._memory.links import STREAM_BUFFER_BYTES
 AT_A = address_of("a")
 
 
-# -- streams that are opened to us -----------------------------------------------------------------
+# -- incoming streams ------------------------------------------------------------------------------
 
 
 async def test_a_stream_on_which_nothing_comes_is_closed_after_the_timeout(world):
@@ -94,7 +94,7 @@ async def test_beyond_the_cap_silent_streams_make_room_and_are_counted(world):
         async with await stranger.open_stream(AT_A) as stream:
             await stream.send_all(encoded([StreamPing(7, "a", "x")]))
             assert frames_in(await read_all(stream)) == [StreamAck(7)]
-        # What we open ourselves does not count.
+        # Outgoing streams do not count towards the limit.
         b = await world.start("b")
         await a.join([seed_of("b")])
     assert len(closed) == 300
@@ -129,7 +129,7 @@ async def test_garbage_gets_a_refusal_that_says_so(world, garbage, rest):
 
         @nursery.start_soon
         async def send():
-            # Also behind much more than fits any buffer the refusal has to get through.
+            # The refusal must arrive even if the peer sends far more than any buffer holds.
             await stream.send_all(garbage + bytes(rest))
             await stream.send_eof()
 
@@ -162,7 +162,7 @@ async def test_a_peer_that_ends_at_any_byte_leaves_nothing_behind(world, name, c
         await stranger.aclose()
         assert a.statistics().streams == 0
         assert a.statistics().engine.exchanges == 0
-        # What was not complete is not believed, and nothing was delivered.
+        # Incomplete data is not applied, and nothing was delivered.
         if size < len(data):
             assert names_of(a) == ["a"]
     b = await world.start("b")
@@ -170,7 +170,7 @@ async def test_a_peer_that_ends_at_any_byte_leaves_nothing_behind(world, name, c
 
 
 async def test_a_peer_that_says_the_end_early_is_answered_all_the_same(world):
-    """A stand-in may half-close after its last frame; some programs do."""
+    """A peer may half-close the stream after its last frame, as some programs do."""
     await world.start("a")
     stranger = await world.stranger()
     async with await stranger.open_stream(AT_A) as stream:
@@ -206,11 +206,11 @@ async def test_a_delivered_message_is_acknowledged_once(world):
 
 
 QUIET = {"stream_pings": False, "rejoin_interval": 3600.0, "push_pull_interval": 3600.0}
-"""Opens no streams of its own."""
+"""Settings with which a member opens no streams of its own."""
 
 
 async def test_a_message_that_is_refused_while_it_waits_for_a_reader_is_let_go(world):
-    """It was counted as gone and still held: fifty megabytes where two were the limit."""
+    """Regression: refused messages stayed in memory, 50 megabytes against a limit of two."""
     a = await world.start("a")
     stranger = await world.stranger()
     with a.events(limit=1) as events:
@@ -242,7 +242,7 @@ async def test_a_peer_that_does_not_read_the_middle_of_our_answer_is_dropped(wor
 
 
 async def fill_table(world):
-    """Make a's table much larger than a stream's buffer; returns the bytes of its answer."""
+    """Make a's table much larger than a stream's buffer; return the size of its response."""
     stranger = world.network.transport("10.0.9.9", 2)
     crowd = [record(f"x{number:03}", meta=bytes(500)) for number in range(200)]
     sizes = []
@@ -257,15 +257,17 @@ async def fill_table(world):
 
 @pytest.mark.long
 async def test_a_peer_that_does_not_read_our_last_frame_is_dropped_as_well(world):
-    """The exchange had ended for the engine when its last frame was queued, so that nobody
-    watched the writing any more: 256 such peers, and no stream was accepted ever again.
+    """Regression: 256 peers that did not read the last frame blocked all incoming streams.
+
+    The engine considered an exchange finished once its last frame was queued, so the write had no
+    timeout.
     """
     a = await world.start("a", **QUIET)
     answer = await fill_table(world)
     stranger = await world.stranger()
     async with await stranger.open_stream(AT_A) as stream:
         await stream.send_all(encoded(table(record("x000", meta=bytes(500)))))
-        wanted = answer - STREAM_BUFFER_BYTES - 3  # then all but three bytes have been written
+        wanted = answer - STREAM_BUFFER_BYTES - 3  # leaves exactly three bytes unwritten
         while wanted:
             wanted -= len(await stream.receive_some(wanted))
         await trio.sleep(30)
@@ -273,11 +275,11 @@ async def test_a_peer_that_does_not_read_our_last_frame_is_dropped_as_well(world
     assert a.local.name == "a"
 
 
-# -- streams that we open --------------------------------------------------------------------------
+# -- outgoing streams ------------------------------------------------------------------------------
 
 
 async def error_of_join(world, nursery, answer, *, close=True):
-    """Join a seed that reads what comes and answers with this; returns the one error."""
+    """Join a fake seed that reads the request and sends ``answer``; return the single error."""
 
     async def be_seed():
         transport = await world.stranger()

@@ -1,4 +1,4 @@
-"""A few members in one process on a made-up network, each with a life of its own."""
+"""Several members in one process on an in-memory network, started and stopped separately."""
 
 from contextlib import contextmanager
 
@@ -10,31 +10,31 @@ from trio_gossip._model.addresses import PORT_DEFAULT, Address
 from trio_gossip_transports import MemoryNetwork
 
 PATIENCE = 120.0
-"""Virtual seconds after which something that did not happen is taken as a failure."""
+"""Timeout in virtual seconds, after which a wait fails the test."""
 
 
 def host_of(name):
-    """The host on which a member lives unless it is told otherwise: ``"a"`` on 10.0.0.1.
+    """Return a member's default host, for example 10.0.0.1 for ``"a"``.
 
-    Numbers, because the default of ``Transport.resolve`` leaves them alone.
+    Hosts are numeric because the default ``Transport.resolve`` returns those unchanged.
     """
     return f"10.0.0.{ord(name[0]) - ord('a') + 1}"
 
 
 def seed_of(name, port=PORT_DEFAULT):
-    """The text with which others join a member."""
+    """Return the ``host:port`` string with which other members join ``name``."""
     return f"{host_of(name)}:{port}"
 
 
 def config_of(name, **changes):
-    """The LAN profile, with all chance and the incarnation fixed so that a run repeats itself."""
+    """Return the LAN profile with a fixed seed and incarnation, so that runs are repeatable."""
     settings = {"seed": sum(name.encode()), "incarnation": 1000}
     return Config.lan(name=name, **(settings | changes))
 
 
 @attrs.define(eq=False)
 class Life:
-    """One member: its cluster, its transport, and how to end it."""
+    """One running member: its cluster, its transport, and the scope that stops it."""
 
     cluster: Cluster
     transport: Transport
@@ -43,7 +43,7 @@ class Life:
 
 
 class World:
-    """Starts and kills members. Killing is what SIGKILL does: no goodbye, sockets gone."""
+    """A set of members to start and kill. A kill is like SIGKILL: no leave, and sockets close."""
 
     def __init__(self, nursery, network=None):
         self.network = network or MemoryNetwork(seed=7)
@@ -53,7 +53,7 @@ class World:
     async def start(
         self, name, *, host=None, port=PORT_DEFAULT, transport=None, config=None, **changes
     ):
-        """Bring a member to life; it knows nobody."""
+        """Start a member that knows no peers."""
         life = await self._nursery.start(
             self._live,
             config or config_of(name, **changes),
@@ -73,7 +73,7 @@ class World:
             ended.set()
 
     async def cluster_of(self, names, **changes):
-        """Members that all see each other as alive; the first is everybody's seed."""
+        """Start members, join them through the first, and wait until all see each other alive."""
         clusters = [await self.start(name, **changes) for name in names]
         for cluster in clusters[1:]:
             await cluster.join([seed_of(names[0])])
@@ -87,7 +87,7 @@ class World:
                 await soon(cluster.wait_member, other.local.name)
 
     def listen(self, clusters, *kinds):
-        """Note from now on what these members tell of these kinds; returns that list."""
+        """Return a list that collects these members' future events of the given ``kinds``."""
         told = []
 
         async def read(events):
@@ -100,19 +100,19 @@ class World:
         return told
 
     async def kill(self, name):
-        """End a member without a word; returns when its transport is closed."""
+        """Stop a member without a leave message, and wait until its transport is closed."""
         life = self.lives.pop(name)
         life.scope.cancel()
         await life.ended.wait()
 
     async def stranger(self, host="10.0.9.9"):
-        """An endpoint without a member, for tests that speak the wire themselves."""
+        """Return a transport without a member, for tests that speak the protocol directly."""
         return self.network.transport(host)
 
 
 @contextmanager
 def catching():
-    """Notes what is raised in the block, also what is no ``Exception``."""
+    """Yield a list that receives any ``BaseException`` raised in the block."""
     caught = []
     try:
         yield caught
@@ -121,13 +121,13 @@ def catching():
 
 
 async def soon(function, *arguments, **options):
-    """Await a call that has to end within some virtual minutes."""
+    """Await a call, and fail if it takes more than ``PATIENCE`` virtual seconds."""
     with trio.fail_after(PATIENCE):
         return await function(*arguments, **options)
 
 
 async def next_of(events, *kinds):
-    """The next event of these kinds, whatever else happens before it."""
+    """Return the next event of the given ``kinds``, skipping all other events."""
     with trio.fail_after(PATIENCE):
         async for event in events:
             if isinstance(event, kinds):
@@ -136,23 +136,23 @@ async def next_of(events, *kinds):
 
 
 async def until(condition, *, step=0.05):
-    """Look at a condition on virtual time until it holds."""
+    """Poll ``condition`` on virtual time until it is true."""
     with trio.fail_after(PATIENCE):
         while not condition():
             await trio.sleep(step)
 
 
 def names_of(cluster):
-    """The members that a cluster counts as its own, sorted."""
+    """Return the sorted names of a cluster's active members."""
     return sorted(member.name for member in cluster.members())
 
 
 def state_at(cluster, name):
-    """How a cluster sees a member; None when it does not know it."""
+    """Return the state in which ``cluster`` sees a member, or None if the member is unknown."""
     member = cluster.member(name)
     return None if member is None else member.state
 
 
 def address_of(name, port=PORT_DEFAULT):
-    """Where a member listens unless it is told otherwise."""
+    """Return a member's default listening address."""
     return Address(host_of(name), port)

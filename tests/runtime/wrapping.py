@@ -1,10 +1,10 @@
-"""A transport around a transport, for tests that change one thing about it."""
+"""A transport wrapper, for tests that override a single behaviour."""
 
 from trio_gossip import Transport
 
 
 class WrappedTransport(Transport):
-    """Does what the inner one does."""
+    """A transport that delegates everything to ``inner``."""
 
     def __init__(self, inner):
         self.inner = inner

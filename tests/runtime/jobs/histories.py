@@ -1,4 +1,4 @@
-"""Seeded random histories of jobs, which measure for how long a job had two runners or none.
+"""Seeded random histories of jobs, which measure how long a job had two runners or none.
 
 ``python -m tests.runtime.jobs.histories KIND[,KIND...] SEEDS`` prints the figures.
 """
@@ -23,7 +23,7 @@ PERIOD = 2
 
 
 class Ledger:
-    """Records where each job runs, and which periods were run."""
+    """A record of where each job runs, and of which periods were run."""
 
     def __init__(self):
         self.at = defaultdict(list)
@@ -108,7 +108,7 @@ class World:
             ledger.record(key, cluster, begins=False)
 
     async def end(self, name):
-        """End a process, and its jobs with it."""
+        """Kill a process, and record that its jobs have stopped."""
         cluster = self.network.cluster_of(name)
         for key in self.keys:
             self.ledger.record(key, cluster, begins=False)
@@ -122,7 +122,7 @@ class World:
         await self.network.run_for(self.chance.uniform(least, most))
 
     async def planned(self):
-        """Make one of the changes that a deploy makes."""
+        """Make one random change of a kind that occurs in a deploy."""
         network, name = self.network, self.chance.choice(NAMES)
         kind = self.chance.choice(["restart", "roll", "tag", "raise", "visitor", "two"])
         if kind in ("restart", "roll"):
@@ -198,7 +198,7 @@ KINDS = {
 
 
 async def history(network, kind, steps=6):
-    """Play one history and return its ledger. A kind may end with ``-sticky``."""
+    """Run one history and return its ledger. ``kind`` may end with ``-sticky``."""
     if kind == "start":
         return await start_at_once(network)
     step, majority_of, loss = KINDS[kind.removesuffix("-sticky")]

@@ -225,7 +225,7 @@ async def test_a_member_that_joins_during_a_lost_lease_does_not_repeat_the_perio
         new, runner, *others = (each.name for each in members[0].owners("job", 4))
         await gossip_network.cluster_of(new).leave()
         await gossip_network.crash(new)
-        for name in (runner, *others):  # the others' rows have the first record, and no later one
+        for name in (runner, *others):  # so that the others' entries hold only the first record
             nursery.start_soon(follow, gossip_network.cluster_of(name))
             await trio.sleep(10)
         await trio.sleep_until(101)

@@ -1,4 +1,4 @@
-"""``ask_any`` spreads calls, and keeps them from members that fail, leave or drop their tag."""
+"""Load balancing: ``ask_any`` avoids members that fail, leave or drop their tag."""
 
 from collections import Counter
 from functools import partial
@@ -48,7 +48,7 @@ def serve(cluster, broken=(), *, limit=100, seconds=1.0):
 
 
 async def call_steadily(caller, count, **options):
-    """Call ten times a second; return who answered how often, and the errors under None."""
+    """Call ten times a second; return the responses per member, with errors under None."""
     results = Counter()
 
     async def call():

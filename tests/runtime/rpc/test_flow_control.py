@@ -25,7 +25,7 @@ async def members(gossip_network):
 
 
 async def gather(count, *calls):
-    """Run each call ``count`` times at once, and return the lengths of the responses."""
+    """Run each call ``count`` times concurrently, and return the lengths of the responses."""
     lengths = []
 
     async def run(call):

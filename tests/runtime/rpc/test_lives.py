@@ -145,7 +145,7 @@ async def test_a_drain_ends_when_the_reader_of_a_long_response_is_gone(gossip_ne
 async def test_a_request_that_meets_a_closed_connection_goes_elsewhere(
     gossip_network, members, nursery, is_busy
 ):
-    """The caller hears no goodbye, and the end of the connection is still on its way."""
+    """The caller gets no leave message, and the connection's close is still in flight."""
     a, b, c = members
     await a.ask("b", "sleep")
     register(c)
@@ -158,7 +158,7 @@ async def test_a_request_that_meets_a_closed_connection_goes_elsewhere(
     if is_busy:
         nursery.start_soon(cut_off)
     await trio.sleep(0.1)
-    for _ in range(2):  # so that b is the less busy
+    for _ in range(2):  # so that b is the less busy member
         nursery.start_soon(a.ask, "c", "sleep", b"100")
     with gossip_network.lossy(1.0, target="a"), gossip_network.slow(0.05, source="b", target="a"):
         with trio.move_on_after(1.2 if is_busy else 0.01):

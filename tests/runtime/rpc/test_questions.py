@@ -1,4 +1,4 @@
-"""Questions to members, in virtual time: who answers, and what becomes of the others."""
+"""RPC in virtual time: which member responds, and what happens to the other calls."""
 
 import pytest
 import trio
@@ -13,7 +13,7 @@ from trio_gossip import (
 
 @pytest.fixture
 async def trio_of(gossip_network):
-    """Three members; b and c are workers that note what they begin and what is cancelled."""
+    """Yield three members. Workers b and c record the calls that start or are cancelled."""
     async with gossip_network.clusters("a", "b", "c") as members:
         notes = []
         for worker in members[1:]:
@@ -246,7 +246,7 @@ async def test_what_cannot_be_asked_is_refused_here(trio_of):
 
 @pytest.fixture
 async def small(gossip_network):
-    """Three members whose questions have 100,000 bytes at most; each takes 400,000 in all."""
+    """Yield three members with limits of 100,000 bytes per request and 400,000 in total."""
     async with gossip_network.clusters("a", "b", "c", message_bytes_max=100_000) as members:
         await gossip_network.run_for(1)
         yield members
@@ -281,7 +281,7 @@ async def test_beyond_the_bound_of_bytes_a_question_is_refused_at_once(
     began = gossip_network.now
     with pytest.raises(QuestionRefusedError, match="busy with too many bytes to take 100000 more"):
         await c.ask("b", "size", bytes(100_000))
-    assert gossip_network.now - began < 0.002  # without the rest of the question
+    assert gossip_network.now - began < 0.002  # the rest of the request was not sent
     assert await c.ask("b", "size", b"short") == b"5"
     assert counted(b, "asked_full") == [1]
 

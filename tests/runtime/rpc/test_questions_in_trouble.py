@@ -1,4 +1,4 @@
-"""Questions that go wrong, in virtual time: functions that fail, storms, liars, cuts and pauses."""
+"""RPC failures in virtual time: handler errors, floods, bad peers, partitions and pauses."""
 
 import pytest
 import trio
@@ -12,7 +12,7 @@ CODEC = NativeCodec()
 
 @pytest.fixture
 async def members(gossip_network):
-    """Two members; the second one echoes, holds for ever, and has functions that misbehave."""
+    """Yield two members. The second has handlers that echo, block forever or misbehave."""
     async with gossip_network.clusters("a", "b") as (a, b):
         b.notes = []
         teach(b)
@@ -159,11 +159,11 @@ async def answer(payload):
     return payload
 
 
-# -- liars ------------------------------------------------------------------------------
+# -- malicious peers -------------------------------------------------------------------------------
 
 
 async def connect_and_send(network, member, *frames):
-    """Send frames as somebody who asks; returns the stream."""
+    """Open an RPC connection as a client, send ``frames``, and return the stream."""
     stream = await network.transport("liar").open_stream(member.local.address)
     await stream.send_all(CODEC.encode_frame(wire.ServiceRequest("liar", "b", 3, b"")))
     accepted = wire.ServiceAnswer(member.local.life.to_bytes(8, "big"))
@@ -191,7 +191,7 @@ async def test_frames_that_make_no_sense_end_the_stream(gossip_network, members,
         pass
     assert counters(b)["asker_malformed"] == 1
     assert "RPC connection from liar: the peer violated the protocol" in caplog.text
-    for _ in range(2):  # the places are free again
+    for _ in range(2):  # the slots are free again
         with trio.move_on_after(1):
             await a.ask("b", "hold")
     assert await a.ask("b", "echo", b"still") == b"still"
@@ -239,7 +239,7 @@ async def test_answers_of_a_liar_reach_nobody(gossip_network, members, monkeypat
         await a.ask("b", "echo", b"2")
 
 
-# -- cuts and pauses --------------------------------------------------------------------
+# -- partitions and pauses -------------------------------------------------------------------------
 
 
 async def test_the_work_of_a_caller_that_is_cut_off_stops(gossip_network, members, nursery):
