@@ -1,4 +1,4 @@
-"""A writer of LZW as Go's is, for what members in Go send compressed."""
+"""An LZW compressor compatible with Go's, to imitate compressed messages from Go members."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ CLEAR, END, FULL = 256, 257, 4095
 
 
 def compress(data: bytes) -> bytes:
-    """LZW with the least significant bit first, and literals of 8 bits."""
+    """Compress ``data`` with LZW, least significant bit first and with 8-bit literals."""
     codes: list[tuple[int, int]] = [(CLEAR, 9)]
     table = {bytes((value,)): value for value in range(256)}
     highest, width = END, 9
@@ -48,6 +48,6 @@ def compress(data: bytes) -> bytes:
 
 
 def compressed(message: bytes) -> bytes:
-    """A message in the wrapping of compressed ones."""
+    """Compress ``message`` and wrap it in memberlist's envelope for compressed messages."""
     body = compress(message)
     return b"\x09\x82\xa4Algo\x00\xa3Buf\xdb" + len(body).to_bytes(4, "big") + body

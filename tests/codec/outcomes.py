@@ -1,4 +1,4 @@
-"""What the codec makes of bytes, in a word; everything that it must not do fails the test."""
+"""Helpers that summarise a decoding result in one word, and fail on forbidden behaviour."""
 
 from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec._native.frames import FrameDecoder, frame_header
@@ -8,7 +8,7 @@ FRAME_REASONS = PACKET_REASONS - {"oversized"} | {"frame_length", "unknown_frame
 
 
 def packet_outcome(data):
-    """``"ok"`` or the reason; every other exception passes through and fails the test."""
+    """Return ``"ok"`` or the reason for rejecting a packet. Other exceptions fail the test."""
     try:
         messages = NativeCodec().unpack_untrusted(data)
     except DecodeError as error:
@@ -18,12 +18,12 @@ def packet_outcome(data):
 
 
 def frame_outcome(body):
-    """The same for the body of one frame."""
+    """Return ``"ok"`` or the reason for rejecting the body of one frame."""
     return stream_outcome(frame_header(len(body)) + body)
 
 
 def stream_outcome(data):
-    """The same for the bytes of a stream; ``"partial"`` when more are wanted."""
+    """Return ``"ok"``, the reason for rejecting stream bytes, or ``"partial"`` if incomplete."""
     decoder = FrameDecoder()
     try:
         frames = decoder.feed_untrusted(data)

@@ -1,4 +1,4 @@
-"""The range of every field: the last value that passes, and the first that does not."""
+"""The boundaries of every field: the last valid value and the first invalid value."""
 
 import pytest
 from cbor2 import dumps
@@ -87,20 +87,20 @@ VERSIONS_BAD = [b"", VERSIONS[:5], VERSIONS + b"\x00", bytes(6), bytes((2, 1, 1,
 
 
 def outcome(name, items):
-    """What becomes of a message, of a frame, or of a record in the only frame that has some."""
+    """Return the decoding outcome of a message, a frame, or a record inside its frame."""
     if name in MESSAGES:
         return packet_outcome(dumps([1, items]))
     return frame_outcome(dumps([1, 17, [items]] if name == "record" else [1, *items]))
 
 
 def with_field(name, at, value):
-    """What becomes of it when one field has another value."""
+    """Return the decoding outcome when the field at index ``at`` is replaced by ``value``."""
     items = GOOD[name]
     return outcome(name, [*items[:at], value, *items[at + 1 :]])
 
 
 def places_of(*values):
-    """Every field that has one of these values where it is good."""
+    """Return (name, index) for every field whose valid example has one of ``values``."""
     return [
         (name, at)
         for name, items in GOOD.items()
@@ -113,13 +113,13 @@ def places_of(*values):
 def test_a_field_missing_or_added_is_refused(name):
     items = GOOD[name]
     assert outcome(name, items) == "ok"
-    # Which of the words is a matter of how a table's frame is read.
+    # For a record, the reason depends on how the table's frame is decoded.
     expected = {"shape", "field", "cbor", "trailing"} if name == "record" else {"shape"}
     assert outcome(name, items[:-1]) in expected
     for extra in (None, 0, b""):
-        # The summary of a ping and of an ack may be missing, but is never empty.
-        # What a helper and an accuser found may be missing as well, and is then never 0: nothing
-        # has two spellings.
+        # The summary of a ping or an ack may be absent, but is never empty. The evidence of an
+        # intermediary or an accuser may also be absent, but is never an explicit 0. No value has
+        # two encodings.
         once, twice = name in ("ping", "ack", "nack"), name == "suspect"
         assert outcome(name, [*items, extra]) in ({"field"} if once else expected)
         assert outcome(name, [*items, extra, extra]) in ({"field"} if twice else expected)
@@ -131,10 +131,11 @@ def test_a_field_of_another_type_is_refused(name):
         for value in OTHER_TYPES:
             is_code = at == 0 and name != "record"
             is_optional = good is None and type(value) in (str, bytes)
-            is_mode = name == "sync open" and at == 3 and value == 1  # beside push/pull's flag
+            # The mode shares its field with the join flag.
+            is_mode = name == "sync open" and at == 3 and value == 1
             if is_code or is_optional or is_mode or type(value) is type(good):
                 continue
-            # An array or a map may be refused by the CBOR reader.
+            # The CBOR decoder itself may reject an array or a map.
             nested = {"cbor", "shape"} if type(value) in (list, dict) else set()
             assert with_field(name, at, value) in {"field"} | nested, (at, value)
 
@@ -143,7 +144,7 @@ def test_a_field_of_another_type_is_refused(name):
 def test_a_bad_name_is_refused_in_every_place_of_a_name(bad):
     for name, at in places_of("a", "b"):
         assert with_field(name, at, bad) == "field", name
-    if bad:  # there need not be a voucher
+    if bad:  # the voucher is optional
         assert with_field("alive", 6, bad) == "field"
 
 
@@ -151,7 +152,7 @@ def test_a_bad_name_is_refused_in_every_place_of_a_name(bad):
 def test_a_bad_address_is_refused_in_every_place_of_an_address(bad):
     for name, at in places_of(IPV4, IPV6):
         assert with_field(name, at, bad) == "field", name
-    if bad is not None:  # where it is optional, null is an answer
+    if bad is not None:  # null is valid where the address is optional
         assert with_field("ping", 4, bad) == "field"
         assert with_field("indirect ping", 7, bad) == "field"
 
@@ -204,7 +205,7 @@ def test_a_value_is_accepted_to_its_limit_and_no_further(name, at, good, bad):
     assert [value for value in bad if with_field(name, at, value) != "field"] == []
 
 
-# -- fields that may be missing --------------------------------------------------------------------
+# -- optional fields -------------------------------------------------------------------------------
 
 
 def test_the_summary_of_a_ping_has_eight_bytes():
@@ -312,7 +313,7 @@ def test_a_code_is_one_byte(code):
 
 @pytest.mark.parametrize("code", [0, 10, 15, 30, 255, 256, -1, True, None, "16"])
 def test_an_unknown_frame_ends_the_stream(code):
-    # A frame cannot be skipped as a message can: the exchange would wait for its answer.
+    # Unlike a message, a frame cannot be skipped: the peer would wait for a response to it.
     assert frame_outcome(dumps([1, code, 1])) == "unknown_frame"
 
 

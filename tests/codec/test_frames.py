@@ -1,4 +1,4 @@
-"""The decoder of one direction of a stream: cut anywhere, bounded, and dead after an error."""
+"""The stream decoder accepts any chunking, bounds its buffer, and stays failed after an error."""
 
 import pytest
 

@@ -1,5 +1,7 @@
-"""Bytes from strangers: cut, longer than they say, altered, or with the parts of CBOR that are
-weapons. Any bytes at all are the business of ``tests/fuzz``.
+"""Hostile input to the native codec.
+
+The input is truncated, longer than declared, altered, or uses dangerous features of CBOR.
+``tests/fuzz`` covers arbitrary bytes.
 """
 
 import math
@@ -89,15 +91,15 @@ def test_a_packet_longer_than_any_datagram_is_refused_unread():
     assert packet_outcome(packet + b"\x00") == "oversized"
 
 
-# -- the parts of CBOR that are weapons ------------------------------------------------------------
+# -- dangerous features of CBOR --------------------------------------------------------------------
 
 PING = PACKETS[0]
-FIELD_AT = 4  # where the sequence number stands in it
-UNKNOWN = b"\x82\x01\x82\x18\xc8"  # a message of code 200: the checks of fields never see it
+FIELD_AT = 4  # offset of the sequence number in PING
+UNKNOWN = b"\x82\x01\x82\x18\xc8"  # a message with code 200, which field validation never sees
 
 
 def head(major, argument, *, width=None):
-    """A CBOR head: major type 0 to 7 and its argument, in ``width`` bytes if that is given."""
+    """Return a CBOR head: major type 0 to 7 and its argument, in ``width`` bytes if given."""
     if width is None and argument < 24:
         return bytes((major << 5 | argument,))
     width = width or next(size for size in (1, 2, 4, 8) if argument < 256**size)
@@ -109,7 +111,7 @@ def unhex(texts):
 
 
 def everywhere(item):
-    """``item`` as the packet, as the version, as a message, as a field of a message."""
+    """Return packets with ``item`` as the whole packet, the version, a message or a field."""
     return [
         item,
         b"\x82" + item + PING[2:],
@@ -132,7 +134,7 @@ def test_the_places_are_good_ones_when_a_number_stands_there():
     assert frame_outcome(b"\x83\x01\x15\x01") == "ok"
 
 
-# cbor2 reads what is in a tag before it asks about some tags, and after for others.
+# For some tags cbor2 decodes the content before it calls our hook, and for others after.
 TAGS = (*range(6), 25, 28, 29, 30, 35, 36, 37, 52, 54, 100, 256, 258, 260, 261, 1004, 43000, 55799)
 FLOATS = (0.0, 1.0, -0.0, 1.5, math.nan, math.inf, -math.inf, 1e300)
 SIMPLE = [number for number in range(256) if number not in (20, 21, 22)]
@@ -143,7 +145,7 @@ WEAPONS = {
     "maps": unhex("a0 a10000 a1616100 a200000001 a18000 a1a000 a1f97e0000"),
     "floats, even whole ones": [dumps(f, canonical=c) for f in FLOATS for c in (False, True)],
     "simple values": [head(7, n) if n < 24 else bytes((0xF8, n)) for n in SIMPLE],
-    # In Python True == 1, so that a careless check takes true for version 1 or sequence 1.
+    # In Python True == 1, so a careless check would accept true as version 1 or sequence 1.
     "true and false for numbers": unhex("f4 f5"),
     "big numbers": [
         tag + head(2, size) + b"\xff" * size
@@ -198,7 +200,7 @@ MEANINGFUL = {
     55799: 1,
     60000: 1,
 }
-"""Content with which cbor2 itself would take a tag."""
+"""For each tag, content that cbor2 on its own would accept."""
 
 
 def test_no_part_of_a_packet_is_beyond_the_rules():
@@ -257,7 +259,7 @@ def test_no_frame_makes_us_hold_more_than_120_times_its_bytes(unit):
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    # With the three copies of the frame itself: as sent, buffered, and cut out.
+    # This includes three copies of the frame itself: as sent, as buffered, and as sliced out.
     assert peak < 120 * FRAME_BYTES_MAX
 
 
@@ -267,7 +269,7 @@ def test_the_decoder_takes_exactly_what_was_asked_for():
             load_arrays_untrusted(b"\x81\x00" * (1 + extra), 0, 1)
 
 
-# -- the short way through the decoder: it reads what the long way reads, or leaves it to it -------
+# -- the decoder's fast path agrees with the general path, or falls back to it ---------------------
 
 PLAIN = st.integers(0, 2**33) | st.binary(max_size=30) | st.text(max_size=30) | st.none()
 HEADS = st.sampled_from([0x00, 0x17, 0x18, 0x1A, 0x41, 0x57, 0x58, 0x61, 0x77, 0x78, 0x81, 0xF6])
@@ -330,7 +332,7 @@ def test_the_shortest_way_never_reads_anything_else_than_the_long_way(message):
     damaged += [good[:at] + good[at + 1 :] for at in range(len(good))]
     for each in damaged:
         found = read_probe(each, 0)
-        # Behind a message of another kind all take the long way.
+        # After a message of another kind, all messages take the general path.
         packet = b"\x83\x01" + codec.encode(Nack(1)) + each
         assert found is None or codec.unpack_untrusted(packet) == [Nack(1), found]
 

@@ -1,5 +1,7 @@
-"""Bytes from strangers on memberlist's wire: cut, longer than they say, altered, nested, or with
-values that no member has. Each is refused by a known reason, and costs little.
+"""Hostile input to the memberlist codec.
+
+The input is truncated, longer than declared, altered, nested, or has impossible values. Each case
+must be rejected cheaply and with a known reason.
 """
 
 import json
@@ -35,7 +37,7 @@ ALIVE = {
 
 
 def outcome(data):
-    """``"ok"``, ``"unknown"`` where a message was left out, or the reason."""
+    """Return ``"ok"``, ``"unknown"`` if a message was skipped, or the reason for rejection."""
     try:
         messages = CODEC.unpack_untrusted(data)
     except DecodeError as error:

@@ -1,4 +1,4 @@
-"""memberlist's wire, byte for byte as Go programs write it."""
+"""The memberlist wire format, byte for byte as Go programs write it."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_a_ping_that_names_nobody_is_for_us():
 
 
 def test_checksum_and_compression_are_taken_off():
-    packed = "0982a4416c676f00a3427566ac00c3081c48b0a0c183040302"  # 32 times an "a"
+    packed = "0982a4416c676f00a3427566ac00c3081c48b0a0c183040302"  # "a" repeated 32 times
     assert CODEC.unpack_untrusted(bytes.fromhex(packed)) == [Unknown(ord("a"))]
     assert CODEC.unpack_untrusted(bytes.fromhex("0ca5cfa8170b81a55365714e6f2a")) == [Nack(42)]
     with pytest.raises(DecodeError, match="checksum"):

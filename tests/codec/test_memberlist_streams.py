@@ -1,4 +1,4 @@
-"""Streams on memberlist's wire: tables and messages as they come, compressed by members in Go."""
+"""Incremental decoding of memberlist streams: tables and messages, compressed as in Go."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def table(count, state=b""):
 
 
 def read_all(data, size, codec=CODEC):
-    """What a stream says whose bytes come in pieces of a size, and the most frames of one turn."""
+    """Decode ``data`` in chunks of ``size``; return the frames and the most in one turn."""
     reader = codec.stream_decoder(accepted=True)
     found, most = [], 0
     for at in range(0, len(data), size):
@@ -86,12 +86,12 @@ def test_a_compressed_table_is_read_as_it_comes(size):
     tables = [each.records for each in found if isinstance(each, SyncMembers)]
     assert list(chain.from_iterable(tables)) == records
     assert found[-1].count == 3000
-    assert most < 500  # a turn does so much, whatever has come
+    assert most < 500  # the work per turn is bounded, however much data has arrived
 
 
 @pytest.mark.long
 def test_few_bytes_that_stand_for_many_take_no_room():
-    """A message of nothing but zeros is a proper one; what it needs must not follow its length."""
+    """A message of only zeros is valid, and decoding it must not need memory for its length."""
     size = 1_000_000
     data = compressed(CODEC.encode_frame(MessageOpen("", "me", size)) + bytes(size))
     assert len(data) < 2500
@@ -117,7 +117,7 @@ def test_few_bytes_that_stand_for_many_take_no_room():
         (b"\x09\x82\xa4Algo\x01\xa3Buf\xa1a", "compression"),
         (b"\x09\x81\xa4Algo\x00", "compression"),
         (b"\x09\x82\xa4Algo\x00\xa3Buf\x07", "compression"),
-        (compressed(table(2)[1])[:-1] + b"\0", "compression"),  # its end is missing
+        (compressed(table(2)[1])[:-1] + b"\0", "compression"),  # the end code is missing
         (b"\x06\x83\xa4Join\xc2\xa5Nodes\xd2\x7f\xff\xff\xff\xacUserStateLen\x00", "field"),
         (b"\x06\x81\xa5Nodes\xd0\xff", "field"),
         (b"\x06" + b"\x91" * 50_000, "msgpack"),

@@ -1,6 +1,6 @@
-"""Messages and frames as bytes: exactly these, and what one member writes, another reads.
+"""The encoding of messages and frames: golden vectors and round trips.
 
-The wire is pinned: other programs, and other versions of this one, rely on each byte.
+The wire format is pinned, because other programs and other versions rely on every byte.
 """
 
 from pathlib import Path
@@ -78,7 +78,7 @@ def test_a_message_of_a_later_version_does_not_spoil_the_packet():
 
 @pytest.mark.parametrize("code", vectors.all_hex())
 def test_every_vector_stands_in_the_documentation(code):
-    # The pages group the bytes in pairs, a line for each field; comments follow two blanks.
+    # The page groups hex digits in pairs, one field per line. Comments follow two spaces.
     page = WIRE.read_text(encoding="utf-8")
     fields = (line.strip().partition("  ")[0] for line in page.splitlines())
     assert code in "".join(field.replace(" ", "") if field else "|" for field in fields)
@@ -94,7 +94,7 @@ def test_every_message_and_every_frame_has_a_code_a_vector_and_a_strategy():
     assert FRAME_CODERS.keys() == {kind.code for kind in frames}
 
 
-# -- whatever is in them ---------------------------------------------------------------------------
+# -- arbitrary contents ----------------------------------------------------------------------------
 
 
 @pytest.mark.long
@@ -162,7 +162,7 @@ def test_an_address_is_told_in_one_spelling_and_without_what_means_nothing_to_an
         assert read_address(pack_address(Address(told, 80))) == Address(heard, 80)
 
 
-# -- which packets are handled before others: seen by their first bytes ----------------------------
+# -- urgent packets are recognised by their first bytes --------------------------------------------
 
 
 @pytest.mark.parametrize(("message", "packet"), vectors.MESSAGES, ids=title)

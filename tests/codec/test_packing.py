@@ -1,4 +1,4 @@
-"""The account of a packet's space is exact to the byte: nothing is over, nothing is wasted."""
+"""Packet space accounting is exact to the byte: packets never overflow or waste space."""
 
 import pytest
 from hypothesis import given
@@ -22,7 +22,7 @@ VERSIONS = b"\xff" * 6
 
 
 def _fill(limit, parts):
-    """Take parts in order; check each answer of the room against the packet itself."""
+    """Add parts in order, and check each decision of the ``Room`` against the real packet."""
     room = codec.room(limit)
     taken = []
     for part in parts:
@@ -107,7 +107,7 @@ def test_the_longest_alive_message_of_a_member_with_an_ip_address_fits_the_small
 
 
 def test_vouchers_and_host_names_of_full_length_need_more_than_the_smallest_limit():
-    # docs/wire.rst says so: at less than 1,400 bytes these two are the ones left out.
+    # As docs/wire.rst states, these two messages are the ones omitted below 1,400 bytes.
     vouched = Alive(INCARNATION_MAX, NAME, IPV6, b"m" * META_BYTES_MAX, VERSIONS, NAME)
     hosted = Alive(INCARNATION_MAX, NAME, HOST, b"m" * META_BYTES_MAX, VERSIONS)
     sizes = [len(codec.pack([codec.encode(each)])) for each in (vouched, hosted)]

@@ -1,4 +1,4 @@
-"""Packets and streams that somebody sealed are told from mere garbage."""
+"""Encrypted packets and streams are distinguished from garbage."""
 
 import pytest
 from hypothesis import given
@@ -35,8 +35,9 @@ def stream_fault(data):
 
 
 def one_that_shows(label):
-    """What memberlist's format seals. One nonce of fourteen begins as a plain message does, and
-    such a packet cannot be told from one.
+    """Return a packet in memberlist's encrypted format that is recognisable as encrypted.
+
+    One nonce in fourteen starts like a plaintext message, which makes its packet unrecognisable.
     """
     at = 2 + len(label) + 1 if label else 1
     while True:

@@ -1,4 +1,4 @@
-"""Addresses as people write them, and as members compare them."""
+"""Parsing, printing and comparison of addresses."""
 
 import contextlib
 
@@ -112,7 +112,8 @@ def test_the_default_port_is_the_callers_to_choose(port):
 @pytest.mark.long
 @given(strategies.addresses)
 def test_what_an_address_prints_is_read_back(address):
-    assume(not address.host.startswith("["))  # no DNS name; only the in-memory network takes it
+    # Not a DNS name; only the in-memory network accepts it.
+    assume(not address.host.startswith("["))
     assert parse_address(str(address)) == address
 
 

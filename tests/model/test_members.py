@@ -1,4 +1,4 @@
-"""The values that every part shares: members, states, versions, names."""
+"""The shared value types: members, states, versions and names."""
 
 import attrs
 import pytest
@@ -53,7 +53,7 @@ def test_limits_are_those_of_memberlist():
 
 
 def test_plausible_incarnations_leave_room_above_them():
-    # A refutation goes one above an accusation that was believed; both must stay believable.
+    # A refutation is one above an accepted accusation, and both must remain plausible.
     assert INCARNATION_JUMP_MAX > 2**32, "seconds since 1970, for another eighty years"
     assert INCARNATION_MAX + INCARNATION_JUMP_MAX < 2**63
 
@@ -81,7 +81,7 @@ def test_what_is_no_name_gets_a_few_words(name, fault):
 @pytest.mark.long
 @given(strategies.names | st.text(max_size=300))
 def test_a_member_may_have_exactly_the_names_that_others_accept(name):
-    # Text with half a surrogate never reaches the decoder: the CBOR around it is refused.
+    # Text with a lone surrogate never reaches the field check, because its CBOR is rejected.
     try:
         accepted = fields.name(name) == name
     except (DecodeError, UnicodeEncodeError):

@@ -1,4 +1,4 @@
-"""Packets that wait: urgent ones first, within bounds, and none for ever."""
+"""The packet inbox: urgent packets first, bounded size, and no starvation."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Which of many equal warnings reach the log."""
+"""Throttling of repeated warnings in the log."""
 
 from trio_gossip._util.throttle import LogThrottle
 
