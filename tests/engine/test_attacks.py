@@ -61,9 +61,7 @@ def test_two_processes_of_one_name_do_not_outbid_each_other_at_the_speed_of_the_
 
 
 def test_a_member_outbids_whatever_others_could_be_made_to_believe_of_it():
-    """Regression: an alive claim far ahead, then a dead claim above it, removed a member
-    forever.
-    """
+    """Regression: an alive claim far ahead and a higher dead claim removed a member forever."""
     world = cluster("x", "y", "v")
     start = world.processes["v"].engine.local.incarnation
     far = start + INCARNATION_JUMP_MAX

@@ -97,9 +97,7 @@ class Patch:
 
     @staticmethod
     def _raw(owner: type | ModuleType, name: str) -> Any:
-        """Return the owner's own attribute. An inherited one would be restored on the wrong
-        class.
-        """
+        """Return the owner's own attribute; an inherited one would be wrongly restored."""
         found = vars(owner).get(name, _ABSENT)
         if found is _ABSENT:
             raise PatchError(f"{_of(owner)} has no {name} of its own")

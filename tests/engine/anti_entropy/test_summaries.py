@@ -391,9 +391,7 @@ def test_without_summaries_an_answer_that_says_nothing_is_none_of_a_stranger():
 
 
 def test_who_answers_for_another_one_knows_us():
-    """An intermediary forwards the ack without a summary, which does not mean it lacks our
-    entry.
-    """
+    """A forwarded ack has no summary, even if the intermediary knows us."""
     made = watching("x", *OTHERS, summaries=True)
     ping = look(made)
     helper = helpers_of(made, ping.sequence)[0].address

@@ -117,9 +117,7 @@ def test_of_three_members_the_only_helper_keeps_a_dead_one_as_long_as_it_lies(li
 
 
 def test_requests_to_help_without_any_time_made_us_flood_the_member_they_named():
-    """Regression: their slots were freed immediately, so a packet caused 32 pings and 16
-    streams.
-    """
+    """Regression: their slots were freed instantly, so one packet caused 32 pings, 16 streams."""
     bench = watching("x", *OTHERS)
     packets = 100
     for packet in range(packets):

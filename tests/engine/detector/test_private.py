@@ -249,9 +249,7 @@ def test_when_no_question_is_free_the_second_round_counts_as_unconfirmed(monkeyp
 
 
 def test_an_age_is_never_more_than_the_quiet_time_and_one_attempt():
-    """Without this bound, peers declared a member failed half a second after the first
-    accusation.
-    """
+    """Without this bound, peers failed a member half a second after the first accusation."""
     bench = watching("x", *OTHERS, isolate_after=64)
     in_private(bench)
     for _ in range(2):

@@ -167,9 +167,7 @@ def test_only_what_changes_something_is_worth_telling():
 @pytest.mark.long
 @given(wanted, st.dictionaries(names, evidence, min_size=1, max_size=9), st.randoms())
 def test_the_order_in_which_accusers_are_heard_does_not_matter(wanted, found, rng):
-    """This holds up to the number of accusers kept, and always for those reporting a closed
-    port.
-    """
+    """This holds up to the number of accusers kept, and always for REFUSED evidence."""
     most = wanted + 1 + SPARE_ACCUSERS
     if len(found) > most:
         found = dict.fromkeys(found, REFUSED)

@@ -72,9 +72,7 @@ class SharedModel:
         self.lives = {name: self._born(name) for name in self.names}
         self.flying, self.comparisons = [], []
         self.owed = {}
-        """For each key that must exist at the end, the record that must survive or be
-        superseded.
-        """
+        """For each key that must survive, the record that must remain or be superseded."""
         self.deletions, self.last_deletion = {}, {}
         self.broken = set()
 
