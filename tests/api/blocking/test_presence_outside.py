@@ -68,7 +68,7 @@ def test_with_threads_errors_are_raised_in_the_caller(monkeypatch):
             blocks.enter_context(a.presence.enter("lobby", 7))
         for _ in range(20):
             blocks.enter_context(a.presence.enter("lobby", "ann"))
-        with pytest.raises(LocalProtocolError, match="holds 20 presence"):
+        with pytest.raises(LocalProtocolError, match="at most 20 presence"):
             blocks.enter_context(a.presence.enter("lobby", "ann"))
         a.leave()
         with pytest.raises(LocalProtocolError, match="has left"):

@@ -150,7 +150,7 @@ def test_the_number_of_jobs_is_bounded(monkeypatch):
     board = Boards("a").boards["a"]
     board.offer(SPECS[0], 0.0)
     board.offer(SPECS[1], 0.0)
-    with pytest.raises(LocalProtocolError, match="2 jobs already"):
+    with pytest.raises(LocalProtocolError, match="at most 2 jobs"):
         board.offer(SPECS[2], 0.0)
 
 

@@ -1,4 +1,8 @@
-"""Replication of the job tables: each member has one, with a row for each of its jobs."""
+"""Replication of job tables by versioned deltas.
+
+Each member has a table with one entry (a ``Row``) per job. Only that member writes to the table,
+and it sends each peer the changes after the version that the peer has acknowledged.
+"""
 
 from __future__ import annotations
 
@@ -30,30 +34,38 @@ if TYPE_CHECKING:
     from trio_gossip.services._jobs.scores import Numbers
 
 ROWS_MAX: Final = 16_384
-"""Jobs of one member. A further call raises, and a peer's further rows are not acknowledged."""
+"""Maximum number of jobs per member. A further call raises an error, and a peer's further entries
+are not acknowledged.
+"""
 
 DROPPED_MAX: Final = 1024
-"""Removed members that are remembered for having had jobs, to fetch their rows if they return.
-Beyond it the oldest is forgotten, and its rows arrive with its next change."""
+"""Maximum number of removed members that are remembered as having had jobs, so that their entries
+are fetched if they return. Beyond it the oldest member is forgotten, and its entries arrive with
+its next change.
+"""
 
 
 @attrs.define(eq=False)
 class Peer:
-    """One life of another member.
+    """The replication state for one process of another member.
 
     Attributes:
-        session: ours with it; ``its_session`` is 0 until it has sent a message.
-        is_legacy: it runs a release without this service.
-        had_rows: it had jobs when it was last removed, and may not know that we dropped them.
-        claims: names of its rows that claim a job.
-        received: the version up to which we have its rows; ``head`` is its latest version, and
-            ``complete`` the last one at which we had all rows.
-        acked: its ``received`` of our table.
-        seen: our copy of its table is at least as new as its knowledge of this version of ours.
-        rivals: the rival claimants that it reported then.
-        stamp: its latest clock reading, which we echo.
-        echo: our latest clock reading that it has echoed.
-        leased_until: set once it is removed; its leased claims count until then.
+        session: Our session number for this peer.
+        its_session: The peer's session number for us, or 0 until it has sent a message.
+        is_legacy: Whether the peer runs a release without this service.
+        had_rows: Whether the peer had jobs when it was last removed. It may not know that we
+            dropped them.
+        claims: The names of the jobs that the peer claims.
+        received: The version up to which we have the peer's entries.
+        head: The latest version of the peer's table.
+        complete: The last version at which we had all of the peer's entries.
+        acked: The version up to which the peer has our entries.
+        seen: The latest version of our table that the peer had fully received when it sent the
+            state that we hold. Our copy of its table is therefore at least that recent.
+        rivals: The rival claimants that the peer reported with ``seen``.
+        stamp: The peer's latest clock reading, which we echo.
+        echo: Our latest clock reading that the peer has echoed.
+        leased_until: Set once the peer is removed. Its leased claims are honoured until this time.
     """
 
     member: Member
@@ -78,19 +90,19 @@ class Peer:
 
 
 class Tables:
-    """Holds this member's table and copies of the others, and tracks acknowledgements.
+    """The local job table, replicas of the peers' tables, and their acknowledgements.
 
     Args:
-        changed: called with each row of another member that is added, changed or deleted.
+        changed: Called with each entry of another member that is added, changed or deleted.
 
     Attributes:
-        peers: the other alive and suspect members.
-        lingering: removed members whose leases may not have expired.
-        by_job: the rows of both.
-        claimants: for each job, those of them that claim it.
-        own: our rows with their versions, oldest first.
-        head: the version of our table.
-        fence: the highest token that we know of.
+        peers: The other alive and suspect members.
+        lingering: Removed members whose leases may not have expired.
+        by_job: The entries of ``peers`` and ``lingering``, indexed by job.
+        claimants: The subset of ``by_job`` that claims each job.
+        own: The local entries with their versions, oldest first.
+        head: The version of the local table.
+        fence: The highest known fencing token.
     """
 
     def __init__(self, changed: Callable[[bytes, Row], None]) -> None:
@@ -105,12 +117,12 @@ class Tables:
         self._changed = changed
 
     def next_token(self, wall_us: int) -> int:
-        """Return a number above all known tokens, and not below the wall clock."""
+        """Return a fencing token above all known tokens, and not below the wall clock."""
         self.fence = min(max(self.fence + 1, wall_us), TOKEN_MAX)
         return self.fence
 
     def write(self, name: bytes, row: Row) -> None:
-        """Set a row of our table."""
+        """Set an entry of the local table."""
         if self.own.get(name, (0, DELETED))[1] != row:
             self.head += 1
             self.own.pop(name, None)
@@ -141,7 +153,7 @@ class Tables:
         self._dropped.pop(member.name, None)
 
     def remove(self, peer: Peer, leased_until: float) -> None:
-        """Drop a member's rows. Its leased claims stay until the given time."""
+        """Drop a peer's entries, but keep its leased claims until ``leased_until``."""
         del self.peers[peer.member.name]
         peer.leased_until = leased_until
         if peer.rows:
@@ -230,7 +242,7 @@ class Tables:
         return reversed(found)
 
     def receive(self, peer: Peer, message: Message, now: float) -> None:
-        """Apply a message. Messages may arrive late, twice and in any order."""
+        """Apply a message. Messages may be delayed, duplicated or reordered."""
         if message.session > peer.its_session:  # the peer has dropped its state for us
             peer.its_session = message.session
             peer.received = peer.head = peer.complete = peer.acked = peer.seen = peer.stamp = 0

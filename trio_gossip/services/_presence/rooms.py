@@ -1,4 +1,4 @@
-"""The sorted list of each room, over the entries of all members."""
+"""An index of all members' presence entries by room."""
 
 from __future__ import annotations
 
@@ -14,10 +14,12 @@ if TYPE_CHECKING:
 
 
 class Rooms:
-    """Keeps each room sorted, so that listing it is one copy, which any thread may make.
+    """The entries of each room, kept sorted.
+
+    Listing a room is therefore a single copy, which any thread may make.
 
     Args:
-        changed: called with the name of a room after each change to it.
+        changed: Called with a room's name after each change to the room.
     """
 
     def __init__(self, changed: Callable[[str], None]) -> None:

@@ -1,4 +1,4 @@
-"""A publisher's recent messages, indexed by topic so that no request has to search them."""
+"""The replay log of a publisher's recent messages, indexed by topic to avoid scans."""
 
 from __future__ import annotations
 
@@ -9,28 +9,30 @@ from zlib import crc32
 from trio_gossip.services._topics.wire import NEVER
 
 LOG_BYTES_MAX: Final = 12 * 1024 * 1024
-"""Bytes of a member's own messages that it keeps for subscribers that connect late or reconnect.
-The oldest are evicted, and a subscriber that needs them gets a gap."""
+"""Maximum number of bytes of its own messages that a member keeps for subscribers that connect late
+or reconnect. The oldest messages are evicted, and a subscriber that needs them gets a gap.
+"""
 
 LOG_SECONDS: Final = 60.0
-"""Seconds after which a message is evicted from the log in any case."""
+"""Maximum age in seconds of a message in the log."""
 
 ENTRY_OVERHEAD: Final = 256
-"""Bytes that an entry of the log counts in addition to its topic and body."""
+"""Number of bytes charged for each log entry in addition to its topic and body."""
 
 BUCKETS: Final = 4096
-"""Hash buckets that remember the newest stamp of topics which have left the log. Topics that share
-a bucket may get each other's gaps."""
+"""Number of hash buckets that remember the newest stamp of topics that were evicted from the log.
+Topics that share a bucket may get each other's gaps.
+"""
 
 Entry: TypeAlias = tuple[int, bytes, int, bytes, int]
 """Stamp, topic, kind of record, body, and the stamp of the topic's previous entry."""
 
 
 class Log:
-    """Entries in the order of their stamps. Those of one topic form a linked list.
+    """Log entries in stamp order. The entries of each topic form a linked list.
 
     Attributes:
-        size: the bytes that count against :data:`LOG_BYTES_MAX`.
+        size: The number of bytes that count against :data:`LOG_BYTES_MAX`.
     """
 
     def __init__(self) -> None:
@@ -65,11 +67,11 @@ class Log:
                 self._evicted[crc32(topic) % BUCKETS] = stamp
 
     def read(self, topic: bytes, after: int, budget: int) -> tuple[list[Entry], int, int]:
-        """Collect a topic's entries after a stamp, newest first, for at most ``budget`` bytes.
+        """Collect a topic's entries after a stamp, newest first, up to ``budget`` bytes.
 
         Returns:
             The entries, their size, and the stamp of the newest message that may precede them. If
-            that is greater than ``after``, messages are missing.
+            that stamp is greater than ``after``, messages are missing.
         """
         found: list[Entry] = []
         stamp, size = self._newest_of(topic), 0

@@ -1,7 +1,7 @@
-"""The publishing side: a log, and a connection for each member that reads it.
+"""The publisher side of pub/sub: a log, and a connection for each member that reads it.
 
-Nothing is kept for a reader that is not connected. One that connects names the stamp after which it
-wants each topic, and gets those messages from the log or is told of a gap.
+No position is kept for a disconnected reader. On connecting, a reader sends the stamp after which
+it wants each topic. The publisher replays those messages from the log, or reports a gap.
 """
 
 from __future__ import annotations
@@ -22,26 +22,30 @@ if TYPE_CHECKING:
     from trio_gossip.services._topics.subscriber import Subscriber
 
 READERS_MAX: Final = 100
-"""Members that read one publisher. One more is refused (``topic_reader_refused``), and its
-subscriptions get gaps."""
+"""Maximum number of members that read from one publisher. Further members are refused
+(``topic_reader_refused``), and their subscriptions get gaps.
+"""
 
 REPLAY_RATE: Final = 4 * 1024 * 1024
-"""Bytes of the log that one member may have replayed each second. Instead of more it gets a gap
-(``topic_replay_limited``)."""
+"""Maximum rate, in bytes per second, at which the log is replayed to one member. Beyond it the
+member gets a gap (``topic_replay_limited``).
+"""
 
 REPLAY_BURST: Final = 48 * 1024 * 1024
-"""Bytes of the log that one member may have replayed at once, over all its connections."""
+"""Maximum number of bytes replayed to one member in a burst, across all its connections."""
 
 BUDGETS_MAX: Final = 1024
-"""Members whose replay budget is remembered. The one that connected longest ago is forgotten."""
+"""Maximum number of members whose replay budget is remembered. The least recently connected member
+is forgotten first.
+"""
 
 
 class Reader(TopicChannel):
     """The publisher's end of a connection.
 
     Attributes:
-        numbers: the topics that are being sent, with the reader's number for each.
-        has_everything: whether the reader has acknowledged the end of the log.
+        numbers: The topics that are being sent, with the reader's number for each topic.
+        has_everything: Whether the reader has acknowledged the end of the log.
     """
 
     def __init__(self, publisher: Publisher, life: int, budget: TokenBucket) -> None:
@@ -56,7 +60,7 @@ class Reader(TopicChannel):
         self._awaited: int | None = None
 
     def mark(self) -> None:
-        """Tell the reader up to which stamp everything was sent, and whether more can follow."""
+        """Send a watermark: the stamp up to which all was sent, and whether more can follow."""
         publisher = self._publisher
         self._marked = publisher.next_stamp()
         if publisher.is_sealed:
@@ -67,7 +71,7 @@ class Reader(TopicChannel):
         self.wake()
 
     def on_record(self, kind: int, number: int, stamp: int, body: bytes) -> None:
-        """Handle a request of the reader."""
+        """Handle a request from the reader."""
         if kind == wire.SUBSCRIBE:
             if len(body) > NAME_BYTES_MAX or len(self.numbers) + len(self._requested) >= TOPICS_MAX:
                 raise DecodeError("field")
@@ -87,7 +91,7 @@ class Reader(TopicChannel):
             self._publisher.on_progress()
 
     def _replay(self) -> None:
-        """Send what the log has of the requested topics, and from then on their new messages."""
+        """Replay the requested topics from the log, and start forwarding their new messages."""
         publisher, requested, self._requested = self._publisher, self._requested, {}
         now, current = publisher.clock(), publisher.next_stamp()
         available = budget = self._budget.available(now)
@@ -109,17 +113,17 @@ class Reader(TopicChannel):
 
 
 class Publisher:
-    """Stamps, logs and sends the messages of one process.
+    """The publisher that stamps, logs and sends the messages of one process.
 
     Args:
-        local: the subscriptions of the same member, which get messages without a connection.
-        life: this process's life.
+        local: The same member's subscriber, which receives messages without a connection.
+        life: The id of this process lifetime.
 
     Attributes:
-        readers: the connections, by the name of the member.
-        newest: the stamp of the latest message.
-        is_sealed: whether readers were told that nothing more is published.
-        on_progress: called when a reader has acknowledged that.
+        readers: The connections, by member name.
+        newest: The stamp of the latest message.
+        is_sealed: Whether the end of the log was announced, so that nothing more is published.
+        on_progress: Called when a reader has acknowledged the end of the log.
     """
 
     def __init__(self, local: Subscriber, life: int) -> None:
@@ -134,7 +138,7 @@ class Publisher:
         self._budgets: LRUDict[str, TokenBucket] = LRUDict()
 
     def next_stamp(self) -> int:
-        """Return the nanoseconds of the monotonic clock, but never the same value twice."""
+        """Return the monotonic clock in nanoseconds, but never the same value twice."""
         self._stamp = max(self._stamp + 1, int(1e9 * self.clock()))
         return self._stamp
 
@@ -170,15 +174,15 @@ class Publisher:
             reader.mark()
 
     def set_sealed(self, is_sealed: bool) -> None:
-        """Tell the readers that nothing more is published, or take that back."""
+        """Announce the end of the log to the readers, or retract that announcement."""
         if is_sealed != self.is_sealed:
             self.is_sealed = is_sealed
             self.tick()
 
     def accept(self, name: str, life: int) -> tuple[Reader, bytes] | None:
-        """Return a member's new connection and the answer's payload, or None if there is no room.
+        """Return a member's new connection and the handshake response, or None at the limit.
 
-        An earlier connection of the same name is closed.
+        An earlier connection from the same member name is closed.
         """
         self.disconnect(name)
         if len(self.readers) >= READERS_MAX:
