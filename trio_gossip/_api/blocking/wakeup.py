@@ -1,4 +1,4 @@
-"""Resumes an asyncio task from a mailbox, without another pass of its loop."""
+"""Futures that resume an asyncio task directly from a mailbox, which saves a pass of the loop."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ R = TypeVar("R")
 
 
 class Wakeup(asyncio.Future[None]):
-    """A future for one task to await. It is cancelled like any other."""
+    """A future that a single task awaits. Cancellation works as for any other future."""
 
     _waiter: tuple[Callable[[Any], object], Context] | None = None
 
@@ -42,14 +42,14 @@ class Wakeup(asyncio.Future[None]):
 
 
 class LoopResult(Generic[R]):
-    """The outcome of a call, set in the member's thread for one task. It needs no lock.
+    """The outcome of a call, set by the member's thread and read by one task. It needs no lock.
 
     Args:
-        loop: the task's loop.
-        post: runs a function in that loop.
+        loop: The task's loop.
+        post: A function that schedules a callback in that loop.
 
     Attributes:
-        wakeup: done when the outcome has reached the loop.
+        wakeup: A future that is done when the outcome has reached the loop.
     """
 
     _value: R
