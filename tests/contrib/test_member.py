@@ -15,7 +15,7 @@ def test_a_missing_extra_is_named(extra, monkeypatch):
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, extra, None)
     monkeypatch.delitem(sys.modules, f"trio_gossip.contrib.{extra}", raising=False)
-    with pytest.raises(ModuleNotFoundError, match=f"needs? the extra {extra} of trio-gossip"):
+    with pytest.raises(ModuleNotFoundError, match=rf"needs? trio-gossip\[{extra}\]"):
         import_module(f"trio_gossip.contrib.{extra}")
 
 

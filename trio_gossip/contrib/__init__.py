@@ -1,1 +1,1 @@
-"""Adapters that put topics in the place of a framework's message broker. Each needs an extra."""
+"""Adapters that replace a framework's message broker with topics. Each needs a package extra."""

@@ -1,8 +1,9 @@
-"""The channels and groups of one process, and their traffic with other processes.
+"""Routing of Django Channels messages within a process and between processes.
 
-A process subscribes to one topic for all its channels, and to one for each group that has a channel
-here. A group's topic carries encoded messages; a process's topic carries MessagePack arrays of an
-operation, a channel and the operation's arguments. Local channels are served without the cluster.
+A process subscribes to one topic for all its channels, and to one topic for each group that has a
+local channel. A group's topic carries encoded messages. A process's topic carries MessagePack
+arrays of an operation, a channel and the operation's arguments. Messages for local channels bypass
+the cluster.
 """
 
 # msgpack has no types.
@@ -31,21 +32,26 @@ if TYPE_CHECKING:
     from trio_gossip.contrib._member import Losses
 
 CHANNELS_MAX: Final = 200_000
-"""Channels of a channel layer in one process. Past it ``new_channel`` raises."""
+"""Maximum number of channels of a channel layer in one process. Beyond it, ``new_channel``
+raises.
+"""
 
 MEMBERSHIPS_MAX: Final = 1_000_000
-"""Pairs of a group and a channel in one process. Past it ``group_add`` raises."""
+"""Maximum number of (group, channel) pairs in one process. Beyond it, ``group_add`` raises."""
 
 CHANNEL_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Unread bytes of one channel. Past it the channel is full, as past its ``capacity``."""
+"""Maximum number of unread bytes in one channel. Beyond it the channel is full, as it is beyond its
+``capacity``.
+"""
 
 CONFIRM_SECONDS: Final = 5
-"""Seconds for which ``group_add`` and ``group_discard`` wait for the process that has the channel.
-Then they raise :exc:`TimeoutError`."""
+"""Maximum time in seconds that ``group_add`` and ``group_discard`` wait for the process that owns
+the channel. They then raise :exc:`TimeoutError`.
+"""
 
 
 def pack(value: object) -> bytes:
-    """Encode a value as MessagePack; raise TypeError for a type that it does not have."""
+    """Encode a value as MessagePack, or raise TypeError for an unsupported type."""
     return cast("bytes", msgpack.packb(value))
 
 
@@ -58,12 +64,12 @@ def unpack(data: bytes) -> Any:
 
 
 def token_of(member: str) -> str:
-    """Return what stands for a member in channel names, which allow only a few characters."""
+    """Return the token that identifies a member in channel names, which allow few characters."""
     return hashlib.sha256(member.encode()).hexdigest()[:16]
 
 
 def owner_of(channel: str) -> str:
-    """Return the token of the member that has a channel."""
+    """Return the token of the member that owns a channel."""
     return channel.partition("!")[0].rpartition(".")[2]
 
 
@@ -87,9 +93,10 @@ class _Channel:
 
 
 class Router:
-    """Delivers messages to the channels of one member. Any thread and event loop may use it.
+    """The router that delivers messages to one member's channels, from any thread or event loop.
 
-    A thread reads the subscription, since callers' event loops may last for only one call.
+    A dedicated thread reads the subscription, since a caller's event loop may last for only one
+    call.
     """
 
     def __init__(
@@ -112,7 +119,7 @@ class Router:
         # Reentrant: the garbage collector may finalize an abandoned `receive` at any point.
         self._lock = threading.RLock()
         self._channels: dict[str, _Channel] = {}
-        self._unused: OrderedDict[str, float] = OrderedDict()  # with the time to close each
+        self._unused: OrderedDict[str, float] = OrderedDict()  # name -> time at which to close it
         self._groups: dict[str, set[_Channel]] = {}
         self._memberships = 0
         self._subscription: Any = None  # a process that only sends has none
@@ -174,7 +181,7 @@ class Router:
                 self._clear(channel)
 
     async def receive(self, name: str) -> bytes:
-        """Return the next message of a local channel. A cancelled call has taken nothing."""
+        """Return the next message of a local channel. A cancelled call consumes no message."""
         channel = self._acquire(name)
         try:
             while True:
@@ -232,7 +239,7 @@ class Router:
             self._put(tuple(self._groups.get(group, ())), body)
 
     def _put(self, channels: Iterable[_Channel], body: bytes) -> bool:
-        """Queue a message for each channel that has room, and return whether all had."""
+        """Queue a message on each channel that is not full. Return False if any was full."""
         now = time.monotonic()
         entry = (now + self._expiry, body)
         waiters: list[asyncio.Future[None]] = []
@@ -258,7 +265,8 @@ class Router:
     async def change_group(self, operation: str, group: str, name: str) -> None:
         """Apply ``"add"`` or ``"discard"`` to a channel of any process.
 
-        The other process confirms the change, so that it holds for the caller's next message.
+        For a remote channel, wait until its process confirms the change, so that the change applies
+        to the caller's next message.
         """
         if self.is_local(name):
             self._change_here(operation, group, name)
@@ -273,7 +281,7 @@ class Router:
                 async with asyncio.timeout(CONFIRM_SECONDS):
                     refusal = await self.receive(reply.name)
             except TimeoutError:
-                raise TimeoutError(f"the process of {name!r} did not confirm the change") from None
+                raise TimeoutError(f"the owner of {name!r} did not confirm the change") from None
             if refusal:
                 raise LocalProtocolError(refusal.decode(errors="replace"))
         finally:
@@ -308,7 +316,7 @@ class Router:
             with suppress(LocalProtocolError):  # the member has stopped
                 self._subscription.discard(self._group_topic + group)
 
-    # -- messages of other processes ----------------------------------------------------
+    # -- messages from other processes --------------------------------------------------
 
     def _subscribe(self) -> None:
         self._subscription = self.cluster.subscribe(self._process_topic + self._token, gaps=True)
@@ -343,7 +351,7 @@ class Router:
                 try:
                     self._publish_operation("send", reply, refusal)
                 except (GossipError, ValueError) as error:
-                    self._losses.record("refused", "cannot confirm a change of a group: %r", error)
+                    self._losses.record("refused", "cannot confirm a group change: %r", error)
             case _:
                 self._losses.record_malformed()
 

@@ -1,4 +1,4 @@
-"""A channel layer for Django Channels. Needs the extra ``channels``."""
+"""A channel layer for Django Channels. Requires the ``channels`` extra."""
 
 # Channels has only partial stubs.
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false
@@ -18,7 +18,7 @@ try:
     from channels.layers import BaseChannelLayer
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(
-        f"{error.name} is not installed: the channel layer needs the extra channels of trio-gossip",
+        f"{error.name} is not installed: the channel layer needs trio-gossip[channels]",
         name=error.name,
     ) from None
 
@@ -33,14 +33,15 @@ __all__ = ["GossipChannelLayer"]
 
 
 class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base has no types
-    """A channel layer on topics. Each process that uses it becomes a member.
+    """A channel layer built on topics. Each process that uses it becomes a cluster member.
 
     Args:
-        prefix: starts the names of its topics; separates layers that share a cluster.
-        expiry: seconds for which an unread message, or a channel that nobody uses, is kept.
-        capacity: unread messages of one channel.
-        channel_capacity: other capacities, by glob or regular expression of the channel's name.
-        options: arguments of :func:`~trio_gossip.open_member`.
+        prefix: The prefix of the layer's topic names. It separates layers that share a cluster.
+        expiry: The time in seconds for which an unread message or an unused channel is kept.
+        capacity: The maximum number of unread messages per channel.
+        channel_capacity: Overrides of ``capacity``, keyed by a glob or regular expression that
+            matches channel names.
+        options: Arguments for :func:`~trio_gossip.open_member`.
     """
 
     extensions = ("groups", "flush")
@@ -67,7 +68,7 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
 
     @property
     def counters(self) -> Counter[str]:
-        """What this process has lost or refused, by kind."""
+        """Return the counts of what this process has lost or refused, by kind."""
         return self._member.losses.counts()
 
     async def start(self) -> BlockingCluster:
@@ -75,7 +76,7 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
         return (await self._get_router()).cluster
 
     async def close(self) -> None:
-        """Deliver what was sent and leave the cluster. The next use starts a new member."""
+        """Flush sent messages and leave the cluster. The next use starts a new member."""
         await asyncio.to_thread(self._member.close)
 
     def _running_router(self) -> Router | None:
@@ -87,7 +88,8 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
             return router
         if not would_die_at_sigterm():
             return await asyncio.to_thread(self._start)
-        # A script: only the main thread can install the handler that makes the member leave.
+        # Probably a script. Only the main thread can install the SIGTERM handler that makes the
+        # member leave.
         if in_main_thread():
             return self._start()
         return await sync_to_async(self._start)()  # runs in the caller of async_to_sync
@@ -156,7 +158,7 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
         await (await self._get_router()).change_group(operation, group, channel)
 
     async def group_send(self, group: str, message: dict[str, Any]) -> None:
-        """Send to every channel of a group that has room."""
+        """Send to every channel of a group, skipping channels that are full."""
         self.require_valid_group_name(group)
         body = _encode(message)
         (await self._get_router()).send_to_group(group, body)

@@ -1,4 +1,4 @@
-"""Client managers for python-socketio. They need the extra ``socketio``."""
+"""Client managers for python-socketio. Requires the ``socketio`` extra."""
 
 # python-socketio has no types.
 # pyright: reportMissingTypeStubs=false, reportUnknownMemberType=false
@@ -18,8 +18,7 @@ try:
     from socketio.pubsub_manager import PubSubManager
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(
-        f"{error.name} is not installed: the client managers need the extra socketio of"
-        " trio-gossip",
+        f"{error.name} is not installed: the client managers need trio-gossip[socketio]",
         name=error.name,
     ) from None
 
@@ -33,11 +32,16 @@ __all__ = ["AsyncGossipManager", "GossipManager"]
 
 
 class _Stopped(BaseException):
-    """Ends python-socketio's listener, which logs an error after a return or an Exception."""
+    """The signal that ends python-socketio's listener.
+
+    The listener would log an error after a plain return or an ``Exception``.
+    """
 
 
 class _OnTopics:
-    """What both managers share. It precedes python-socketio's class in their bases."""
+    """The mixin that both managers share. It must precede python-socketio's class in their
+    bases.
+    """
 
     name = "trio-gossip"
     server: Any
@@ -62,7 +66,10 @@ class _OnTopics:
 
     @property
     def host_id(self) -> str:
-        """Differs in each forked worker: a manager ignores messages that carry its own id."""
+        """Return an id that differs in each forked worker.
+
+        A manager ignores messages that carry its own id.
+        """
         return f"{self._host_id}-{os.getpid()}"
 
     @host_id.setter
@@ -71,11 +78,11 @@ class _OnTopics:
 
     @property
     def counters(self) -> Counter[str]:
-        """What this process has lost, by kind."""
+        """Return the counts of what this process has lost, by kind."""
         return self._member.losses.counts()
 
     def initialize(self) -> None:
-        """Subscribe before the server accepts its first client, so that it misses nothing."""
+        """Subscribe before the server accepts its first client, so that no message is missed."""
         if not self.write_only:
             try:
                 cluster = self._member.start()
@@ -107,26 +114,28 @@ class _OnTopics:
 
 
 class AsyncGossipManager(_OnTopics, AsyncPubSubManager):  # type: ignore[misc]  # an untyped base
-    """The client manager for ``socketio.AsyncServer``. Each process that uses it becomes a member.
+    """The client manager for ``socketio.AsyncServer``.
+
+    Each process that uses it becomes a cluster member.
 
     Args:
-        channel: separates Socket.IO servers that share a cluster.
-        write_only: only emit, as in a script.
-        logger: see python-socketio.
-        json: see python-socketio.
-        options: arguments of :func:`~trio_gossip.open_member`.
+        channel: A name that separates Socket.IO servers that share a cluster.
+        write_only: Emit without receiving, for example from a script.
+        logger: Passed to python-socketio's manager.
+        json: Passed to python-socketio's manager.
+        options: Arguments for :func:`~trio_gossip.open_member`.
     """
 
     async def start(self) -> BlockingCluster:
         """Start the member ahead of the first use, and return it."""
         if (cluster := self._member.running) is not None:
             return cluster
-        if would_die_at_sigterm() and in_main_thread():  # a script
+        if would_die_at_sigterm() and in_main_thread():  # probably a script
             return self._member.start()
         return await asyncio.to_thread(self._member.start)
 
     async def close(self) -> None:
-        """Deliver what was emitted and leave the cluster."""
+        """Flush emitted messages and leave the cluster."""
         await asyncio.to_thread(self._member.close)
 
     async def _publish(self, data: object) -> None:
@@ -157,7 +166,7 @@ class GossipManager(_OnTopics, PubSubManager):  # type: ignore[misc]  # an untyp
         return self._member.start()
 
     def close(self) -> None:
-        """Deliver what was emitted and leave the cluster."""
+        """Flush emitted messages and leave the cluster."""
         self._member.close()
 
     def _publish(self, data: object) -> None:
