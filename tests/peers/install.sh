@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Puts the programs in Go that the tests beside this file talk to into a folder, unless they are
-# installed. They are unpacked from Debian's packages, not installed: that needs no root and starts no
-# service. Without a package archive the tests are skipped.
+# Download the Go programs for the interoperability tests into the given directory, unless they are
+# already installed. Debian's packages are only unpacked, which needs no root access and starts no
+# service. If no package archive is reachable, the tests are skipped.
 #
-# Debian's Alertmanager reads two templates at a fixed path. They are put there if this user may do
-# that; otherwise its test is skipped.
+# Debian's Alertmanager reads two templates from a fixed path. They are copied there if the current
+# user has permission; otherwise the Alertmanager test is skipped.
 set -uo pipefail
 
 folder=$1
