@@ -86,12 +86,12 @@ async def test_tls_keeps_strangers_out_and_is_reloaded(tmp_path, tls_packets):
             tls(tmp_path, "a", leaf=issued("a", last=99))
             renewed = await a.reload_certificates()
             tls(tmp_path, "a", leaf=issued("a", ca=OTHER_CA))
-            with pytest.raises(ConfigError, match=r"^tls_cert .* no CA in"):
+            with pytest.raises(ConfigError, match=r"^tls_cert .* not signed by any CA in"):
                 await a.reload_certificates()
             tls(tmp_path, "a")
             assert (renewed - await a.reload_certificates()).days in (89, 90)
             assert await b.ask("a", "echo", b"hi") == b"hi"
-        with pytest.raises(ConfigError, match="it names 'b', and not 'c'"):
+        with pytest.raises(ConfigError, match="issued for 'b', not for 'c'"):
             async with open_member("c", HERE, **tls(tmp_path, "b"), **both):
                 raise AssertionError("it went on")
         async with open_member("plain", HERE, **QUICK) as plain:

@@ -52,7 +52,7 @@ async def test_it_goes_on_alone_while_no_seed_answers(caplog):
         seed = f"127.0.0.1:{closed.getsockname()[1]}"
         async with open_member("a", HERE, join=[seed]) as a:
             assert [member.name for member in a.members()] == ["a"]
-    assert "they are retried in the background" in caplog.text
+    assert "retrying in the background" in caplog.text
 
 
 @pytest.mark.long
@@ -62,7 +62,7 @@ async def test_it_goes_on_alone_while_its_seed_is_busy(caplog):
         a._driver.engine._components.push_pull.responders = a.config.sync_concurrent_max
         async with open_member("b", HERE, join=[a.local.address], config=hasty) as b:
             assert len(b.members()) == 1
-    assert "retried in the background" in caplog.text
+    assert "retrying in the background" in caplog.text
 
 
 async def test_a_name_that_is_taken_is_an_error():

@@ -64,7 +64,7 @@ async def test_who_gets_the_usual_port_finds_those_that_came_before(a, usual):
 async def test_keys_are_no_reason_not_to_start(a, caplog):
     async with open_member("b", HERE, cluster="shop", keyring=Keyring([Key.generate()])) as b:
         assert [member.name for member in b.members()] == ["b"]
-    assert "no other process of this host is of this cluster" in caplog.text
+    assert "found no other member of this cluster on this host" in caplog.text
 
 
 async def test_some_other_server_is_left_alone(usual, caplog, nursery):

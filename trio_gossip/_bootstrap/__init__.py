@@ -1,1 +1,1 @@
-"""The setup of a member in one call: sockets, keys, the cluster, seeds and signals."""
+"""Setup of a member in one call: sockets, encryption, seeds and signal handling."""

@@ -1,4 +1,7 @@
-"""Optional tasks beside a program's member. Their modules are imported only when they are used."""
+"""Optional background tasks of a member: the control socket and the snapshot file.
+
+Their modules are imported only when they are used.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ if TYPE_CHECKING:
     from trio_gossip._bootstrap.snapshot import Snapshot
 
 LAST_WRITE_SECONDS: Final = 2.0
-"""Seconds for which a member that stops waits for its snapshot to be written."""
+"""Maximum time in seconds that a stopping member waits for its snapshot to be written."""
 
 
 @asynccontextmanager
@@ -39,10 +42,10 @@ async def background() -> AsyncGenerator[trio.Nursery]:
 async def control_socket(
     control: bool | str | os.PathLike[str] | None, name: str
 ) -> AsyncGenerator[Callable[[Cluster[Any], Security, dict[str, Any]], None]]:
-    """Listen for commands, and yield a function that starts serving them once the member exists.
+    """Open the control socket, and yield a function that starts serving once the member exists.
 
     Raises:
-        ConfigError: the path cannot be used, or the system has no Unix sockets.
+        ConfigError: The path cannot be used, or the system has no Unix sockets.
     """
     if control is None or control is False:
         yield lambda _member, _security, _about: None
@@ -77,7 +80,7 @@ def load_snapshot(path: str | os.PathLike[str] | None) -> Snapshot | None:
 
 @asynccontextmanager
 async def keep_snapshot(snapshot: Snapshot | None, member: Cluster[Any]) -> AsyncGenerator[None]:
-    """Look for the members of a snapshot, and keep it up to date until the block ends."""
+    """Rejoin the members in a snapshot, and keep the file up to date until the block ends."""
     if snapshot is None:
         yield
         return

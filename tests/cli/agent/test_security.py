@@ -115,15 +115,15 @@ def test_a_key_is_read_from_a_file_or_standard_input(tmp_path, monkeypatch, key)
     type_in(monkeypatch, f"  # new\n{key.text}".encode())
     assert read_key("-") == key
     monkeypatch.setattr(module.sys, "stdin", None)  # it is closed
-    with refused("standard input: no key in it"):
+    with refused("standard input: no key found"):
         read_key("-")
 
 
 @pytest.mark.parametrize(
     ("text", "part"),
     [
-        ("", "no key in it"),
-        ("# only a comment\n", "no key in it"),
+        ("", "no key found"),
+        ("# only a comment\n", "no key found"),
         ("{key}\n{key}\n", "expected one key, found 2"),
         ("{key}x{key}", "a key must be base64"),
         ("\u00fc", "a key must be base64"),
@@ -149,7 +149,7 @@ def test_what_is_not_one_key_is_one_line_without_it(tmp_path, monkeypatch, key, 
 
 def test_a_key_in_place_of_its_file_was_repeated_in_the_error(key):
     for load in (read_key, load_keyring):
-        with refused("a key where a file is expected: no such file") as caught:
+        with refused("(a key was given instead of a path): no such file") as caught:
             load(key.text)
         assert key.text not in str(caught.value)
 
@@ -204,12 +204,18 @@ def test_files_that_go_together_are_taken_also_with_a_ca_between(tmp_path, files
 @pytest.mark.parametrize(
     ("leaf", "part"),
     [
-        (lambda: issued("a", first=-9, last=-1), "it has expired, or that of its CA; here it is"),
-        (lambda: issued("a", first=1, last=9), "it is not valid yet; here it is"),
-        (lambda: issued("a", ca=OTHER_CA), "has signed it"),
-        (lambda: issued("b", "b.example"), "it names 'b' and 'b.example', and not 'a'"),
-        (lambda: CA.issue_cert("10.0.0.1"), "it names nobody"),
-        (lambda: latin(CA), "it names nobody"),
+        (
+            lambda: issued("a", first=-9, last=-1),
+            "the certificate or its CA has expired; the current time is",
+        ),
+        (
+            lambda: issued("a", first=1, last=9),
+            "the certificate is not valid yet; the current time is",
+        ),
+        (lambda: issued("a", ca=OTHER_CA), "not signed by any CA in"),
+        (lambda: issued("b", "b.example"), "issued for 'b' and 'b.example', not for 'a'"),
+        (lambda: CA.issue_cert("10.0.0.1"), "issued for no usable name"),
+        (lambda: latin(CA), "issued for no usable name"),
     ],
 )
 def test_a_certificate_that_peers_would_refuse_is_refused_here(tmp_path, leaf, part):
@@ -221,7 +227,7 @@ def test_a_certificate_that_peers_would_refuse_is_refused_here(tmp_path, leaf, p
 
 def test_a_key_of_another_certificate_is_refused(tmp_path, files):
     other = write_member(tmp_path, "b")
-    with refused(f"--tls-key {other.key}: it is not the key of the certificate in"):
+    with refused(f"--tls-key {other.key}: does not match the certificate in"):
         load(files, key=other.key)
 
 
@@ -231,7 +237,7 @@ def test_a_key_with_a_password_is_refused_and_nobody_is_asked_for_it(files):
         Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(b"password")
     )
     Path(files.key).write_bytes(locked)
-    with refused(f"--tls-key {files.key}: it has a password"):
+    with refused(f"--tls-key {files.key}: the key has a password"):
         load(files)
 
 
@@ -249,7 +255,8 @@ def test_a_file_of_something_else_is_refused_by_its_option(files, field, content
     path = getattr(files, field)
     Path(path).write_bytes(content)
     option = {"certificate": "--tls-cert", "key": "--tls-key", "ca": "--tls-ca"}[field]
-    with refused(f"{option} {path}: there is no "):
+    expected = "private key" if field == "key" else "certificate"
+    with refused(f"{option} {path}: no {expected} in PEM format found"):
         load(files)
 
 
@@ -258,8 +265,8 @@ def test_a_file_of_something_else_is_refused_by_its_option(files, field, content
     [
         ("missing", "no such file or directory"),
         ("folder", "is a directory"),
-        ("pipe", "it is not a plain file"),
-        ("long", "it is longer than 1048576 bytes"),
+        ("pipe", "not a regular file"),
+        ("long", "the file is larger than 1048576 bytes"),
         ("null", "embedded null byte"),
     ],
 )
@@ -285,7 +292,9 @@ def test_a_private_key_that_everybody_can_read_is_one_warning(files, caplog):
     assert caplog.messages == []
     Path(files.key).chmod(0o644)
     load(files)
-    assert caplog.messages == [f"--tls-key {files.key}: every user can get at this private key"]
+    assert caplog.messages == [
+        f"--tls-key {files.key}: this private key is accessible to all users"
+    ]
 
 
 # -- the transport made of it -----------------------------------------------------------
@@ -308,7 +317,7 @@ def test_what_openssl_alone_finds_wrong_is_one_line_too(files, monkeypatch):
         raise ssl.SSLError(1, "[SSL: EE_KEY_TOO_SMALL] ee key too small")
 
     monkeypatch.setattr("trio_gossip_transports._tls.contexts.tls_contexts", refuse)
-    with refused(f"--tls-cert {files.certificate}: it cannot be used: "):
+    with refused(f"--tls-cert {files.certificate}: cannot be used: "):
         load(files)
 
 

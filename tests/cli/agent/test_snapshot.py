@@ -7,7 +7,7 @@ import trio
 
 from tests.cli.processes import agent, refusal
 from trio_gossip import Config, JoinError, MemberState, open_cluster
-from trio_gossip._bootstrap.snapshot import HEAD, Snapshot, _written
+from trio_gossip._bootstrap.snapshot import HEAD, Snapshot, _format_name
 
 pytestmark = pytest.mark.usefixtures("in_this_thread")
 
@@ -171,7 +171,7 @@ async def test_a_file_that_cannot_be_written_is_told_once_and_written_later(
         file.parent.rmdir()
         await me.join([a.local.address])
         await gossip_network.run_for(20)
-        assert caplog.text.count("cannot be written") == 1
+        assert caplog.text.count("cannot write snapshot") == 1
         file.parent.mkdir()
         await gossip_network.run_for(2)
         assert [*file.parent.iterdir()] == [file]
@@ -194,7 +194,7 @@ async def test_a_seed_that_is_in_the_snapshot_too_stays_a_seed(gossip_network, f
 
 @pytest.mark.parametrize("name", [" ", "a ", "#1", "a #1", '"a"', '"', "a#1", "a b", "a\\"])
 def test_each_name_is_read_as_it_was_written(file, name):
-    file.write_text(f"10.0.0.1:7946 {_written(name)}\n")
+    file.write_text(f"10.0.0.1:7946 {_format_name(name)}\n")
     assert list(Snapshot(str(file))._known) == [name]
 
 
@@ -204,11 +204,11 @@ def test_what_is_no_snapshot_is_refused_and_left_alone(file, tmp_path):
 
     for line in ('bind = "10.0.0.1"', "10.0.0.1:7946", "dear reader", "10.0.0.1:0 a"):
         file.write_text(f"\n{line}")
-        assert f"{file}:2: a line of a snapshot is HOST:PORT NAME" in said(file)
+        assert f"{file}:2: expected HOST:PORT NAME" in said(file)
         assert file.read_text() == f"\n{line}"
-    assert "no plain file" in said(tmp_path)
-    assert "no plain file" in said("/dev/null")
-    assert "no writable folder" in said(tmp_path / "missing" / "members")
+    assert "not a regular file" in said(tmp_path)
+    assert "not a regular file" in said("/dev/null")
+    assert "not a writable directory" in said(tmp_path / "missing" / "members")
 
 
 @pytest.mark.long

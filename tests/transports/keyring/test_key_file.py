@@ -54,14 +54,14 @@ def test_a_file_of_any_editor_with_comments_in_any_language_is_read(path, encodi
 @pytest.mark.parametrize(
     ("content", "words"),
     [
-        (b"", "no key in it"),
-        (b"# only words\n", "no key in it"),
+        (b"", "no key found"),
+        (b"# only words\n", "no key found"),
         (b"\xff\xfe", "no key"),
         (b"secret-but-no-base64!\n", "line 1: a key must be base64"),
         (b"# x\n" + b"QUJD\n", "line 2: a key must have 16, 24 or 32 bytes, not 3"),
         (b"#" * (FILE_BYTES_MAX + 1), "longer than"),
         ("".join(f"{Key(bytes([n]) * 16).text}\n" for n in range(9)), "at most 8"),
-        (f"retired 1e300 {ONE}\n", "no key in it"),
+        (f"retired 1e300 {ONE}\n", "no key found"),
         *(
             (f"{TWO}\n{line}\n", "line 2: expected 'retired'")
             for line in ("retired", "retired 1", f"retired x {ONE}", f"retired nan {ONE}")
