@@ -21,13 +21,15 @@ class EngineStatistics:
         members: Number of entries in the table, including members that have failed or left.
         health_score: The local health score. Zero is healthy.
         isolated: Whether no probe target or intermediary responds to this member.
-        membership_queue, user_queue: Number of messages waiting to be gossiped.
+        membership_queue: Number of membership updates waiting to be gossiped.
+        user_queue: Number of application broadcasts waiting to be gossiped.
         exchanges: Number of open streams, not counting lifelines.
         questions: Number of pings, indirect pings and leave messages that await an ack.
         timers: Number of timers that are set.
         next_deadline_reason: The kind of the next timer, or an empty string when idle.
-        stalls, stalled_seconds, lateness_max: Number of stalls of this process, their total length,
-        and the greatest lateness of a turn, both in seconds.
+        stalls: Number of stalls of this process.
+        stalled_seconds: Total length of those stalls.
+        lateness_max: Greatest lateness of a turn, in seconds.
         lifelines: Number of lifelines, inbound and outbound. A lifeline is an idle stream whose
             closing shows that a neighbour's process has ended.
         reached: How other members can reach this member: "yes", "by datagrams only", "by streams
