@@ -1,4 +1,9 @@
-"""Recent changes of records: what to push next, and what explains a digest."""
+"""Bounded records of recent changes, for anti-entropy.
+
+:class:`Changes` selects the records to send in the next push rounds (rumour mongering).
+:class:`ChangeLog` maps the difference between two digests to the records that caused it, which
+often saves a full comparison.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +18,17 @@ K = TypeVar("K")
 
 
 def push_rounds(n: int) -> int:
-    """Rounds in which a rumour that all who know it push to one member each reaches all of ``n``:
-    ``log2 n + ln n``, rounded up (Frieze and Grimmett 1985; Pittel 1987), and one more.
+    """Return the number of push rounds in which a rumour reaches all ``n`` members.
+
+    In each round, every member that knows the rumour pushes it to one other member. This takes
+    ``log2 n + ln n`` rounds (Frieze and Grimmett 1985; Pittel 1987). The result is rounded up, and
+    one round is added.
     """
     return math.ceil(math.log2(max(n, 1)) + math.log(max(n, 1))) + 1
 
 
 class Changes(Generic[K]):
-    """Pushes what has changed for as many rounds as it needs, until all should know."""
+    """The keys of recently changed records, each kept for enough push rounds to reach everyone."""
 
     def __init__(self, most: int) -> None:
         self._left: LRUDict[K, int] = LRUDict()
@@ -30,13 +38,15 @@ class Changes(Generic[K]):
         return len(self._left)
 
     def record(self, key: K, members: int) -> bool:
-        """Push ``key`` in the next rounds, in a cluster of so many; False when the one that changed
-        longest ago had to go for it, which waits for the next comparison of all.
+        """Schedule ``key`` for the next push rounds in a cluster of ``members`` members.
+
+        Return False if this evicted the least recently changed key, which then has to wait for the
+        next full comparison.
         """
         return self._left.put(key, push_rounds(members), self._most) is None
 
     def next_round(self) -> list[K]:
-        """What to push in this round, what changed first before the rest."""
+        """Start a round, and return the keys to push in it, oldest change first."""
         keys = list(self._left)
         for key in keys:
             self._left[key] -= 1
@@ -46,39 +56,43 @@ class Changes(Generic[K]):
 
 
 CHANGES_MAX: Final = 512
-"""Records whose last changes are remembered; the one that changed longest ago is forgotten. What
-it would explain is then found by comparing buckets."""
+"""Maximum number of records whose recent changes are remembered. The least recently changed record
+is evicted, and a difference that it caused is then found by comparing buckets.
+"""
 
 VERSIONS_MAX: Final = 4
-"""Former versions that are remembered of each: a peer may have missed more than the last one. The
-oldest is forgotten."""
+"""Maximum number of earlier versions remembered for each record, because a peer may have missed
+more than one change. The oldest version is evicted.
+"""
 
 RUN_MAX: Final = 32
-"""Last changes that are tried in pairs, and together: a peer that was deaf for a moment has missed
-all of them since then."""
+"""Maximum number of recent changes that are tried, in pairs and as a run, to explain a digest
+difference. A peer that was briefly unreachable has missed a run of consecutive changes.
+"""
 
 
 class ChangeLog:
-    """Says which records a peer lacks, from the difference of two digests.
+    """A log that identifies the records a peer lacks from the difference between two digests.
 
-    A record contributes one number to a digest, 0 while there is none. When it goes from one to
-    another, all peers that have not heard of it differ by just that. So a difference is looked up
-    among those of single records, of pairs of which one is recent, and of the latest together.
+    Each record contributes one term to a digest, and an absent record contributes 0. When a record
+    changes, every peer that missed the change differs by exactly the difference between the two
+    terms. A digest difference is therefore looked up among the differences of single records, of
+    pairs that include a recent change, and of runs of the latest changes.
     """
 
     __slots__ = ("_names", "_terms")
 
     def __init__(self) -> None:
         self._terms: OrderedDict[str, tuple[int, ...]] = OrderedDict()
-        """By name what it contributed, the present number last; the latest change last."""
+        """Each record's terms by name, ending with the current term. Ordered by last change."""
         self._names: dict[int, str] = {}
-        """Differences to former versions."""
+        """Record names, by the difference between the current term and an earlier term."""
 
     def __len__(self) -> int:
         return len(self._terms)
 
     def record(self, name: str, old: int, new: int) -> None:
-        """A record has changed, and what it contributes with it."""
+        """Log that the term of the record ``name`` changed from ``old`` to ``new``."""
         former = self._terms.pop(name, None)
         if former is None:
             former = (old,)
@@ -97,8 +111,9 @@ class ChangeLog:
             self._names.pop(difference, None)
 
     def explain(self, difference: int) -> list[str]:
-        """The names of records that make up ``difference`` together, the earliest changed first;
-        none when it is not known.
+        """Return the names of the records whose changes add up to ``difference``.
+
+        The oldest change comes first. The list is empty if the log cannot explain the difference.
         """
         single = self._names.get(difference)
         if single is not None:
@@ -120,6 +135,6 @@ class ChangeLog:
 
 
 def _differences(terms: tuple[int, ...]) -> list[int]:
-    """The last term less each former one that is not equal to it."""
+    """Return the nonzero differences between the last term and each earlier term."""
     last = terms[-1]
     return [(last - term) & SUM_MASK for term in terms[:-1] if term != last]

@@ -1,4 +1,8 @@
-"""What is too long for gossip is announced, and fetched by stream from a member that has it."""
+"""Lazy push: gossip announces a large payload, and receivers fetch it over a stream.
+
+Long broadcasts and long state records both use this mechanism. A member announces only a payload
+that it already holds, so the origin never has to send the payload to every member.
+"""
 
 from __future__ import annotations
 
@@ -17,22 +21,29 @@ if TYPE_CHECKING:
     from trio_gossip.services.base import Host
 
 WANTED_MAX: Final = 256
-"""Long broadcasts that wait or are under way, and as many long records. A further one waits for its
-next announcement."""
+"""Maximum number of long broadcasts that are waiting or being fetched, and separately of long
+records. A further payload is not fetched until it is announced again.
+"""
 
 WANTED_EACH_MAX: Final = 64
-"""Those of them that one member announced first. A member that does not give what it announces
-takes no more places than that."""
+"""Maximum number of pending fetches that one member was the first to announce. A member that does
+not serve what it announces cannot occupy more slots than this.
+"""
 
 HOLDERS_MAX: Final = 8
-"""Members remembered for each that said they have it; further ones are not asked."""
+"""Maximum number of members remembered as holders of one announced payload. Further holders are not
+contacted.
+"""
 
 FETCH_SECONDS: Final = 1.0
-"""Seconds after which the next member is asked for one, even if the last has not answered yet."""
+"""Seconds after which a payload is requested from the next holder, even if the previous holder has
+not responded yet.
+"""
 
 GIVE_UP_SECONDS: Final = 20.0
-"""Seconds after which nobody is asked for one any more. A broadcast is lost then; comparing finds a
-record."""
+"""Seconds after which a fetch is abandoned. A broadcast is then lost, whereas a state record is
+recovered by anti-entropy.
+"""
 
 Announcement = TypeVar("Announcement")
 Content = TypeVar("Content")
@@ -47,24 +58,26 @@ class _Fetch(Generic[Announcement]):
     until: float
     request_at: float
     untried: list[str] = attrs.Factory(list[str])
-    """Not asked yet, the latest first."""
+    """Holders that have not been contacted yet, most recent announcement first."""
     tried: list[str] = attrs.Factory(list[str])
-    """To be asked again, in this order."""
+    """Holders that have been contacted, in the order in which to retry them."""
     in_flight: int = 0
     is_fetched: bool = False
 
 
 class Fetcher(ABC, Generic[Announcement, Content]):
-    """Fetches the ``Goods`` that ``News`` announce, once.
+    """Base class that fetches the ``Content`` of each ``Announcement`` once.
 
-    A member announces only what it has. So each is asked by the few that it told, and nobody sends
-    to all. One teller is asked at a time: the next when that one has failed, or after a second.
+    A member announces only content that it holds, so it gets requests only from the few members
+    that it gossiped to. Holders are contacted one at a time: the next request goes out when the
+    previous request fails, or after a second.
 
     Args:
-        at_once: most requests under way; others wait.
-        at_once_each: the same for one member.
-        asks_again: tellers are asked in turn until the time is over. Otherwise each is asked once,
-            which is enough for what comes by another way as well.
+        concurrency: Maximum number of requests in flight. Further requests wait.
+        member_concurrency: Maximum number of requests in flight to one member.
+        retries: Whether to retry the holders in turn until the fetch times out. Otherwise each
+            holder is contacted once, which is enough for content that can also arrive by another
+            path.
     """
 
     _host: Host
@@ -78,28 +91,28 @@ class Fetcher(ABC, Generic[Announcement, Content]):
 
     @abstractmethod
     def _read_untrusted(self, announcement: Announcement, response: bytes) -> Content | None:
-        """What an answer holds, if that is what was announced."""
+        """Return the content of a response, or None if it does not match the announcement."""
 
     @abstractmethod
     def _on_fetched(self, announcement: Announcement, content: Content, holder: str) -> None:
-        """It has come. Called once, even if it was given up or replaced meanwhile."""
+        """Handle fetched content, once, even if the fetch was abandoned or replaced meanwhile."""
 
     @abstractmethod
     def _count(self, *, is_lost: bool) -> None:
-        """A request was in vain, or one is given up."""
+        """Count a failed request or, if ``is_lost``, an abandoned fetch."""
 
     @abstractmethod
     def _set_deadline(self) -> None:
-        """``_fetch_at`` may have changed."""
+        """Update the service's deadline, because ``_fetch_deadline`` may have changed."""
 
     def _lacks(self, announcement: Announcement) -> bool:
-        """False once it has come by another way."""
+        """Return whether the content is still missing; it may have arrived by another path."""
         del announcement
         return True
 
     @property
     def _fetch_deadline(self) -> float:
-        """Engine time at which ``_fetch_on`` has something to do; inf for never."""
+        """Return the engine time at which ``_advance_fetches`` is next due, or infinity."""
         times = (
             min(fetch.until, fetch.request_at) if fetch.untried or fetch.tried else fetch.until
             for fetch in self._fetches.values()
@@ -107,7 +120,7 @@ class Fetcher(ABC, Generic[Announcement, Content]):
         return min(times, default=math.inf)
 
     def _advance_fetches(self) -> None:
-        """Ask for what may be asked for now; forget what has come otherwise or took too long."""
+        """Send the requests that are due, and drop fetches that are obsolete or have timed out."""
         now = self._host.now + MOMENT
         for fetch in list(self._fetches.values()):
             if not self._lacks(fetch.announcement):
@@ -129,7 +142,7 @@ class Fetcher(ABC, Generic[Announcement, Content]):
     def _start_fetch(
         self, key: object, announcement: Announcement, request: bytes, holder: str
     ) -> None:
-        """Begin to fetch, in the place of what is wanted under this key."""
+        """Start a fetch, replacing any pending fetch with the same key."""
         now = self._host.now
         until, request_at = now + GIVE_UP_SECONDS, now + FETCH_SECONDS
         fetch = self._fetches[key] = _Fetch(key, announcement, request, holder, until, request_at)
@@ -141,13 +154,13 @@ class Fetcher(ABC, Generic[Announcement, Content]):
             fetch.untried.insert(0, holder)
             fetch.request_at = max(
                 fetch.request_at, self._host.now
-            )  # a past deadline looks like a stall
+            )  # a deadline in the past would look like a stall
             if not fetch.in_flight:
                 self._request(fetch, fetch.untried)
             self._set_deadline()
 
     def _request(self, fetch: _Fetch[Announcement], holders: list[str]) -> None:
-        """Ask the first of these that has a place, if any has."""
+        """Send a request to the first of ``holders`` that has a free slot, if there is any."""
         in_flight = self._in_flight
         holder = next(
             (each for each in holders if in_flight[each] < self._member_concurrency), None
@@ -160,7 +173,7 @@ class Fetcher(ABC, Generic[Announcement, Content]):
         fetch.request_at = self._host.now + FETCH_SECONDS
         try:
             self._host.request(holder, fetch.request, partial(self._on_response, fetch, holder))
-        except LocalProtocolError:  # it is gone, or too many requests are under way
+        except LocalProtocolError:  # the holder is gone, or too many requests are in flight
             self._failed(fetch)
         else:
             fetch.in_flight += 1
@@ -170,7 +183,7 @@ class Fetcher(ABC, Generic[Announcement, Content]):
         self, fetch: _Fetch[Announcement], holder: str, response: bytes | Exception
     ) -> None:
         fetch.in_flight -= 1
-        self._in_flight -= Counter([holder])  # drops a member at zero
+        self._in_flight -= Counter([holder])  # subtraction removes a count that reaches zero
         content = (
             None
             if isinstance(response, Exception)
@@ -183,7 +196,7 @@ class Fetcher(ABC, Generic[Announcement, Content]):
             if self._fetches.get(fetch.key) is fetch:
                 del self._fetches[fetch.key]
             self._on_fetched(fetch.announcement, content, holder)
-        self._advance_fetches()  # a place is free
+        self._advance_fetches()  # a request slot has become free
 
     def _failed(self, fetch: _Fetch[Announcement]) -> None:
         self._count(is_lost=False)

@@ -1,4 +1,4 @@
-"""What repair needs of each kind of knowledge that all members are to have alike."""
+"""The interface between anti-entropy and each replicated data set, called a *plane*."""
 
 from __future__ import annotations
 
@@ -11,67 +11,70 @@ if TYPE_CHECKING:
     from trio_gossip.codec.messages import Message
 
 SUM_MASK: Final = 2**64 - 1
-"""Digests and their differences are numbers modulo 2**64."""
+"""Mask for digests and their differences, which are integers modulo 2**64."""
 
 MEMBERS: Final = 0
-"""The code of the plane of members. That of a service's plane is its own, above 0."""
+"""Code of the membership plane. Services choose codes greater than 0 for their planes."""
 
 Ended: TypeAlias = Callable[[bool], None]
-"""Takes what a comparison came to: True when anything was found that the two had otherwise. Called
-once for each answer of the peer."""
+"""Callback for the result of a comparison: True if the two members' records differed. It is called
+once for each response from the peer.
+"""
 
 
 class Plane(Protocol):
-    """A kind of knowledge: the members, or the state that a service spreads.
+    """A replicated data set: the membership table, or the state of a service.
 
-    Its digest is a sum of keyed hashes, one for each record, so that the difference of two digests
-    is the sum of the differences of the records. It must be the same for all members once all
-    have heard of everything: what they may for good have otherwise (how long ago something was
-    forgotten, what one of them refuses) has no place in it.
+    A plane's digest is a sum of keyed hashes, one for each record, so the difference between two
+    digests is the sum of the differences between their records. All members must have the same
+    digest once they have received every update. The digest must therefore exclude anything on which
+    members may disagree permanently, such as how long ago a record was dropped, or records that one
+    member rejects.
 
-    Two planes of one member must use different keys, as their digests are added up.
+    The planes of one member must use different hash keys, because their digests are added together.
     """
 
     @property
     def code(self) -> int:
-        """Which plane this is, 0 to 255; members compare planes of one code."""
+        """Return the plane's identifier, from 0 to 255. Members compare planes with equal codes."""
         ...
 
     @property
     def digest(self) -> int:
-        """The sum, modulo 2**64. Costs nothing: asked for with every ping."""
+        """Return the digest, modulo 2**64. This must be cheap, because every ping reads it."""
         ...
 
     @property
     def changed_at(self) -> float:
-        """Engine time of the last change of the digest."""
+        """Return the engine time at which the digest last changed."""
         ...
 
     def explain(self, difference: int) -> Sequence[Message]:
-        """The records that make up ``difference``, our digest less that of a peer.
+        """Return the records that account for a difference between two digests.
 
         Args:
-            difference: modulo 2**64, not 0.
+            difference: The local digest minus the peer's digest, modulo 2**64. It is never 0.
 
         Returns:
-            Messages for the peer, few enough for one or two packets; none when the last changes
-            do not explain it, perhaps because it is the peer that has the news.
+            Messages for the peer, few enough to fit one or two packets. The result is empty if
+            recent changes do not explain the difference, for example because the peer has the newer
+            records.
         """
         ...
 
     def reconcile(self, peer: str, ended: Ended) -> None:
-        """Find out what a peer has otherwise, and exchange it. May take as long as it likes.
+        """Find the records that differ from a peer's, and exchange them. There is no time limit.
 
         Args:
-            peer: an active member.
-            ended: called with what was found; never when packets of the comparison are lost.
+            peer: The name of an active member.
+            ended: Called with the result. It is not called if the comparison's packets are lost.
         """
         ...
 
 
 def total_of(planes: Sequence[Plane]) -> int:
-    """What a ping says of all planes: the sum of their digests, modulo 2**64."""
+    """Return the digest that a ping carries: the sum of all planes' digests, modulo 2**64."""
     total = 0
-    for plane in planes:  # asked for with every ping: a generator would cost more than the rest
+    for plane in planes:  # runs for every ping, and a generator would dominate the cost
         total += plane.digest
     return total & SUM_MASK
