@@ -97,7 +97,7 @@ def test_a_request_that_makes_no_sense_is_refused(at, value):
     wrong = dumps([*GOOD[:at], value, *GOOD[at + 1 :]])
     with pytest.raises(DecodeError):
         decode_request_untrusted(wrong)
-    with pytest.raises(RequestRefusedError, match="no request for keys"):
+    with pytest.raises(RequestRefusedError, match="malformed key request"):
         KeyWorld().services["a"].answer_untrusted(wrong, "b")
 
 

@@ -145,7 +145,7 @@ def test_who_gives_up_while_it_is_asked_for_changes_nothing(world):
 
 
 def test_a_key_that_is_not_here_cannot_be_named(world):
-    with pytest.raises(LocalProtocolError, match="not installed at this member"):
+    with pytest.raises(LocalProtocolError, match="not installed on this member"):
         world.call(USE, NEW.id)
 
 

@@ -189,7 +189,7 @@ def test_there_is_a_bound_for_open_questions_and_for_their_size(world, serf):
         world.ask(NAMES[1], payload=bytes(1000))
     for number in range(QUERIES_MAX):
         serf.call(Ask("a", b"", (NAMES[1],), 1.0, print), number)
-    with pytest.raises(LocalProtocolError, match="are open already"):
+    with pytest.raises(LocalProtocolError, match="queries are already pending"):
         world.ask(NAMES[1])
     for number in range(QUERIES_MAX):
         serf.abandon(number)

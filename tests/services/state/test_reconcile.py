@@ -55,7 +55,7 @@ def test_a_member_of_before_refuses_sums_and_is_asked_for_everything(scope):
     world.start_reconcile("b", "a", scope)
     letter = world.letters.popleft()
     assert is_sheet(letter.payload)
-    letter.answered(RemoteProtocolError("that is no question about state"))
+    letter.answered(RemoteProtocolError("malformed state request"))
     assert world.letters[0].payload == encode_dump_request(DumpRequest(scope))
     world.settle()
     assert world.get("b", "l", scope=scope) == b"v"

@@ -120,7 +120,7 @@ def test_a_stamp_from_the_future_is_logged_once_and_names_only_its_writer():
         world.gossip("b", "c")
         assert world.get("c", key, scope=Scope.SHARED) == b"w"
     (line,) = lines
-    assert line.startswith("a wrote a shared key with a stamp 3.0 hours ahead")
+    assert line.startswith("a wrote a shared key with a timestamp 3.0 hours ahead")
 
 
 def test_deletions_that_only_outbid_those_of_a_fast_clock_blame_nobody_else():

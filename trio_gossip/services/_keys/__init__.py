@@ -1,1 +1,1 @@
-"""Cluster-wide key rotation, coordinated by one member and applied everywhere or nowhere."""
+"""Cluster-wide key rotation, coordinated by one member and checked on all before it starts."""

@@ -1,5 +1,7 @@
-"""The asking side of one operation: check everywhere, then do it everywhere, or nowhere; one
-question to many members, a few at a time.
+"""The coordinator of a key operation: check on every member, then apply on every member.
+
+If any member fails the check, the leases are released and nothing changes. Each phase sends one
+request to all members, with bounded concurrency.
 """
 
 from __future__ import annotations
@@ -27,19 +29,21 @@ if TYPE_CHECKING:
     from trio_gossip.services.base import Host
 
 REQUESTS_AT_ONCE: Final = 16
-"""Members that are asked at the same time by one operation; the others wait for their turn."""
+"""Maximum number of members that one key operation contacts concurrently. The other members wait in
+a queue.
+"""
 
 
 class KeyRound:
-    """Asks every member the same, and calls ``done`` with their answers when the last is there.
+    """A fan-out of one request to a set of members, which collects their responses.
 
     Args:
-        host: the way to the other members.
-        request: what is asked.
-        names: the members to ask; this member itself goes first, so that what is wrong here goes
-            nowhere.
-        locally: answers for this member itself.
-        done: called once, maybe before :meth:`start` returns.
+        host: The engine's interface.
+        request: The request to send.
+        names: The members to contact. The local member goes first, so that a request that fails
+            locally is never sent.
+        locally: Handles the request on the local member.
+        done: Called once with all responses, possibly before :meth:`start` returns.
     """
 
     def __init__(
@@ -60,7 +64,7 @@ class KeyRound:
         self._answers: dict[str, KeyAnswer] = {}
 
     def start(self) -> None:
-        """Ask the first members."""
+        """Send requests up to the concurrency limit, or call ``done`` if none remain."""
         while self._waiting and self._in_flight < REQUESTS_AT_ONCE:
             name = self._waiting.popleft()
             if name == self._host.name:
@@ -78,7 +82,7 @@ class KeyRound:
             self._done(self._answers)
 
     def stop(self) -> None:
-        """Ask nobody else. ``done`` is called with those that were asked."""
+        """Send no more requests. ``done`` gets the responses of the members already contacted."""
         self._waiting.clear()
 
     def _on_response(self, name: str, answer: bytes | Exception) -> None:
@@ -87,23 +91,26 @@ class KeyRound:
             try:
                 self._answers[name] = decode_answer_untrusted(answer)
             except DecodeError as error:
-                self._answers[name] = KeyAnswer(ok=False, error=f"makes no sense: {error.reason}")
+                self._answers[name] = KeyAnswer(
+                    ok=False, error=f"malformed response: {error.reason}"
+                )
         else:
-            # The member that reports it says who it was.
+            # The report adds the member's name to each error.
             self._answers[name] = KeyAnswer(ok=False, error=str(answer).removeprefix(f"{name} "))
         self.start()
 
 
 CHECK_SECONDS: Final = LEASE_SECONDS / 2
-"""Longest time for asking all members if a change is possible; then nothing is changed. The rest of
-the lease is for doing it."""
+"""Time limit in seconds for the check phase of a key change, after which nothing is changed. The
+rest of the lease is reserved for applying the change.
+"""
 
-NEWCOMER: Final = KeyAnswer(ok=False, error="came during the change")
-"""Stands for a member that was not there when the change was checked."""
+NEWCOMER: Final = KeyAnswer(ok=False, error="joined during the change")
+"""The response recorded for a member that joined after the check phase."""
 
 
 class KeyListing:
-    """Asks all active members for the ids of their keys."""
+    """An operation that collects the key IDs of all active members."""
 
     def __init__(
         self,
@@ -117,11 +124,11 @@ class KeyListing:
         self._round = KeyRound(host, request, names, locally, self._done)
 
     def start(self) -> None:
-        """Ask."""
+        """Send the first requests."""
         self._round.start()
 
     def abandon(self) -> None:
-        """Nobody wants to know any more."""
+        """Send no more requests, because the caller has cancelled."""
         self._round.stop()
 
     def _done(self, answers: Mapping[str, KeyAnswer]) -> None:
@@ -129,16 +136,17 @@ class KeyListing:
 
 
 class KeyChange:
-    """Installs, uses or removes a key at all active members, or at none.
+    """An operation that installs, activates or removes a key, if all active members agree.
 
     Args:
-        host: the way to the others.
-        operation: what is to be done.
-        key_id: to which key.
-        secret: the key, to be installed; empty otherwise.
-        leaked: remove without grace.
-        locally: does what is asked of this member itself.
-        ended: called once with the report, and the error if it was not all as wished.
+        host: The engine's interface.
+        operation: The change to make.
+        key_id: The ID of the affected key.
+        secret: The key material for an install, and otherwise empty.
+        leaked: Whether to remove the key without a grace period.
+        locally: Handles a request on the local member.
+        ended: Called once with the report, and with an error if the change was refused or is
+            incomplete.
     """
 
     def __init__(
@@ -164,12 +172,14 @@ class KeyChange:
         self._is_wanted = True
 
     def start(self) -> None:
-        """Check at all members."""
+        """Start the check phase on all active members."""
         self._check(self._active())
 
     def abandon(self) -> None:
-        """The caller is gone. While it is only checked, nothing will change. What is being done
-        is done to the end: half a change is of no use to anybody.
+        """Cancel the change if it is still in the check phase.
+
+        A change that is already being applied runs to completion, because a partial change is
+        useless.
         """
         self._is_wanted = False
         if self._checking is not None:
@@ -186,7 +196,7 @@ class KeyChange:
     def _active(self) -> list[str]:
         return [member.name for member in self._host.members()]
 
-    # -- checking -----------------------------------------------------------------------
+    # -- check phase --------------------------------------------------------------------
 
     def _check(self, names: list[str]) -> None:
         checking = KeyRound(self._host, self._request, names, self._locally, self._checked)
@@ -197,12 +207,12 @@ class KeyChange:
         self._checking = None
         known = self._answers | answers
         active = self._active()
-        # A member that is gone in the meantime has no say, and is brought up should it come back.
+        # A member that has gone since the check has no vote. It has to catch up if it returns.
         self._answers = {name: known[name] for name in active if name in known}
         leased = [name for name, answer in self._answers.items() if answer.ok]
         newcomers = [name for name in active if name not in known]
         if self._host.now >= self._started + CHECK_SECONDS:
-            late = f"checking took more than {CHECK_SECONDS:g} seconds"
+            late = f"the check phase took more than {CHECK_SECONDS:g} seconds"
             self._answers[self._host.name] = KeyAnswer(ok=False, error=late)
         if not self._is_wanted or not all(each.ok for each in self._answers.values()):
             self._release(leased)
@@ -212,11 +222,11 @@ class KeyChange:
             self._commit()
 
     def _release(self, leased: list[str]) -> None:
-        """Give back what was leased, so that the next one need not wait for its end."""
+        """Release the leases, so that the next change need not wait for them to expire."""
         release = attrs.evolve(self._request, phase=Phase.RELEASE)
         self._run_round(release, leased, lambda _: self._end(refused=True))
 
-    # -- doing --------------------------------------------------------------------------
+    # -- commit phase -------------------------------------------------------------------
 
     def _commit(self) -> None:
         self._request = attrs.evolve(self._request, phase=Phase.DO, secret=self._secret)
@@ -225,7 +235,7 @@ class KeyChange:
 
     def _done(self, answers: dict[str, KeyAnswer]) -> None:
         if list(answers) == [self._host.name] and not answers[self._host.name].ok:
-            # It did not begin here, so nobody else was asked.
+            # The change failed locally, so it was not sent to any other member.
             others = [name for name in self._answers if name != self._host.name]
             self._answers |= answers
             self._request = attrs.evolve(self._request, secret=b"")

@@ -1,4 +1,4 @@
-"""The answering side: one member's keys, and the lease that keeps two operators apart."""
+"""The participant in a key change: one member's keys, and the lease that serializes changes."""
 
 from __future__ import annotations
 
@@ -13,13 +13,14 @@ if TYPE_CHECKING:
     from trio_gossip._model.keystore import KeyStore
 
 LEASE_SECONDS: Final = 60.0
-"""How long a checked change of the keys may take until it is done. Until then any other one in the
-cluster is refused with a ``KeyChangeError``."""
+"""Seconds within which a key change that passed its check must be applied. While the lease lasts,
+any other change in the cluster is refused with a ``KeyChangeError``.
+"""
 
 
 @attrs.frozen
 class Lease:
-    """The right to change the keys of this member, until ``until`` of the engine's clock."""
+    """The exclusive right to change the local keys, until the engine time ``until``."""
 
     holder: str
     change: int
@@ -27,12 +28,12 @@ class Lease:
 
 
 class KeyParticipant:
-    """Does what others ask of this member's keys, or says why not.
+    """The handler that checks and applies coordinators' requests on the local keys.
 
     Args:
-        store: the keys.
-        is_active: tells if a member of a name is alive or suspect: the lease of one that is
-            gone is void.
+        store: The local member's keys.
+        is_active: Returns whether the named member is alive or suspect. A lease is void once its
+            holder is no longer active.
     """
 
     def __init__(self, store: KeyStore, is_active: Callable[[str], bool]) -> None:
@@ -41,7 +42,7 @@ class KeyParticipant:
         self._lease: Lease | None = None
 
     def act(self, request: KeyRequest, source: str, now: float) -> str:
-        """Do what ``source`` asks. Returns why it was not done, or an empty text."""
+        """Handle a request from ``source``. Return the reason for a failure, or ``""``."""
         try:
             if request.operation is not KeyOperation.LIST:
                 self._change(request, source, now)
@@ -59,9 +60,10 @@ class KeyParticipant:
             self._lease = Lease(source, request.change, now + LEASE_SECONDS)
         elif request.phase is Phase.DO:
             if not holds_lease:
-                raise ValueError("the lease for this change has run out")
+                raise ValueError("the lease for this change has expired")
             self._lease = None
-            self._check_fault()  # a key must not leave for the others if that began meanwhile
+            # A fault that began after the check must still keep the key from being sent.
+            self._check_fault()
             self._commit(request)
         elif holds_lease:
             self._lease = None

@@ -1,4 +1,4 @@
-"""What a call of ``cluster.keys`` returns or raises. Ids of keys only, never a secret."""
+"""Results and errors of ``cluster.keys``. They contain key IDs only, never key material."""
 
 from __future__ import annotations
 
@@ -11,18 +11,19 @@ from trio_gossip._model.errors import GossipError
 from trio_gossip._util.exports import exported_from
 
 NAMED_MAX: Final = 5
-"""Members that an error names; the report has them all."""
+"""Maximum number of members named in an error message. The report lists all members."""
 
 
 @exported_from("trio_gossip")
 @attrs.frozen
 class KeyAnswer:
-    """What one member said.
+    """One member's response to a key operation.
 
     Attributes:
-        ok: it did as asked, or had nothing against it.
-        error: why not, in one line; empty when it is ok.
-        keys: ids of its keys as hexadecimal, the primary first; empty when it did not answer.
+        ok: Whether the member performed the operation, or raised no objection to it.
+        error: A one-line reason for the failure, or an empty string if ``ok`` is true.
+        keys: The hexadecimal IDs of the member's keys, primary key first. Empty if the member did
+            not respond.
     """
 
     ok: bool
@@ -31,19 +32,19 @@ class KeyAnswer:
 
     @property
     def primary(self) -> str:
-        """The id of the key that it encrypts with; empty when it did not answer."""
+        """Return the ID of the member's encryption key, or ``""`` if it did not respond."""
         return self.keys[0] if self.keys else ""
 
 
 @exported_from("trio_gossip")
 @attrs.frozen
 class KeyReport:
-    """The answers of all members that were active.
+    """The responses of all members that were active during a key operation.
 
     Attributes:
         operation: ``"list"``, ``"install"``, ``"use"`` or ``"remove"``.
-        key: the id of the key in question as hexadecimal; empty for ``"list"``.
-        answers: by name of the member, in order of the names.
+        key: The hexadecimal ID of the affected key. Empty for ``"list"``.
+        answers: Each member's response, keyed and sorted by member name.
     """
 
     operation: str
@@ -52,20 +53,21 @@ class KeyReport:
 
     @property
     def failed(self) -> tuple[str, ...]:
-        """Names of the members that did not answer, or not as wished."""
+        """Return the names of the members that did not respond or that reported an error."""
         return tuple(name for name, answer in self.answers.items() if not answer.ok)
 
 
 @exported_from("trio_gossip")
 class KeyChangeError(GossipError):
-    """A change of the cluster's keys that was refused, or that not every member has made.
+    """A cluster-wide key change was refused, or was not applied by every member.
 
-    State: if ``refused``, no member has changed its keys. Otherwise those that are not in
-    ``report.failed`` have: repeat the same call to complete it. Nobody is locked out meanwhile.
+    State: if ``refused`` is true, no member has changed its keys. Otherwise, the members that are
+    not in ``report.failed`` have applied the change; repeat the same call to complete it. No member
+    is locked out in the meantime.
 
     Attributes:
-        report: what each member said.
-        refused: True when nothing was changed.
+        report: Each member's response.
+        refused: Whether the change was refused, so that nothing was changed.
     """
 
     def __init__(self, report: KeyReport, *, refused: bool) -> None:
@@ -86,10 +88,10 @@ def _refused(report: KeyReport) -> str:
 
 
 def _incomplete(report: KeyReport) -> str:
-    everybody, failed = len(report.answers), len(report.failed)
+    total, failed = len(report.answers), len(report.failed)
     return (
-        f"{_operation(report)} done at {everybody - failed} of {everybody} members,"
-        f" but not everywhere: {_reasons(report)}; repeat it to complete it"
+        f"{_operation(report)} succeeded on only {total - failed} of {total} members:"
+        f" {_reasons(report)}; repeat the operation to complete it"
     )
 
 

@@ -1,4 +1,9 @@
-"""Changing the keys of the whole cluster: the service behind ``cluster.keys``."""
+"""Cluster-wide key rotation on the native protocol: the service behind ``cluster.keys``.
+
+A change resembles a two-phase commit. ``coordinator`` drives it from the member that received the
+command, and ``participant`` applies it on each member. There is no rollback: a change that fails in
+the second phase is reported as incomplete, and the operator repeats it.
+"""
 
 from __future__ import annotations
 
@@ -29,18 +34,22 @@ if TYPE_CHECKING:
     from trio_gossip.services.base import Host
 
 KEYS_SERVICE: Final = 1
-"""Code of the service on the wire."""
+"""The service's code on the wire."""
 
 SAVE_SECONDS: Final = 10.0
-"""Seconds between two tries to write down keys for which the disk had no room."""
+"""Seconds between attempts to save keys that could not be written to disk."""
 
 LISTINGS_MAX: Final = 8
-"""Calls of ``cluster.keys.list`` that may be under way; one more raises ``LocalProtocolError``."""
+"""Maximum number of concurrent calls of ``cluster.keys.list``. A further call raises
+``LocalProtocolError``.
+"""
 
 
 @attrs.frozen
 class KeyCommand:
-    """What :meth:`Keys.call` takes. ``key`` is the secret to install, else the id of a key."""
+    """A command for :meth:`Keys.call`. ``key`` is the secret for an install, and otherwise a key
+    ID.
+    """
 
     operation: KeyOperation
     key: bytes = attrs.field(default=b"", repr=False)
@@ -48,14 +57,14 @@ class KeyCommand:
 
 
 class Keys(Service):
-    """Lists, installs, uses and removes keys at all members, and answers others who do.
+    """The service that lists, installs, activates and removes keys on all members.
 
-    A change has two phases. First all active members are asked if it is possible; each that says
-    yes gives a lease, so that no second operator gets in between. Only when all said yes is it
-    done. Every step may be repeated: what is done already is done.
+    A change has two phases. First, every active member checks whether it can apply the change. A
+    member that agrees grants a lease, which keeps a second operator from interfering. The change is
+    applied only if all members agreed. Every step is idempotent, so a change can be repeated.
 
     Args:
-        store: the keys of this member.
+        store: The local member's keys.
     """
 
     code = KEYS_SERVICE
@@ -64,7 +73,7 @@ class Keys(Service):
 
     def __init__(self, store: KeyStore) -> None:
         self._participant = KeyParticipant(store, self._is_active)
-        # Not in the protocol: a store that was written before they existed has neither.
+        # These methods are optional, because existing KeyStore implementations may lack them.
         self._unsaved: Callable[[], str] = getattr(store, "unsaved", str)
         self._save_again: Callable[[], object] = getattr(store, "save_again", str)
         self._listings: dict[int, KeyListing] = {}
@@ -72,25 +81,27 @@ class Keys(Service):
         self._change_token: int | None = None
 
     def attach(self, host: Host) -> None:
-        """Take the host."""
+        """Bind the service to its engine."""
         self._host = host
 
     def call(self, command: object, token: int) -> None:
-        """Begin a :class:`KeyCommand`; completes with a :class:`KeyReport`, or with a
-        :class:`KeyChangeError`.
+        """Start a :class:`KeyCommand`.
+
+        The command completes with a :class:`KeyReport` or a :class:`KeyChangeError`.
 
         Raises:
-            LocalProtocolError: it is none, the key is no key, or too many lists are under way.
+            LocalProtocolError: The command is not a :class:`KeyCommand`, the key is invalid, or too
+                many listings are in progress.
         """
         if not isinstance(command, KeyCommand):
-            raise LocalProtocolError(f"not a command for keys: {type(command).__name__}")
+            raise LocalProtocolError(f"not a key command: {type(command).__name__}")
         if command.operation is KeyOperation.LIST:
             self._list(token)
         else:
             self._start(command, token)
 
     def abandon(self, token: int) -> None:
-        """Stop what was called with ``token``, unless it is being done already."""
+        """Cancel the command with this token, unless its change is already being applied."""
         listing = self._listings.get(token)
         if listing is not None:
             listing.abandon()
@@ -98,14 +109,14 @@ class Keys(Service):
             self._change.abandon()
 
     def answer_untrusted(self, payload: bytes, source: str) -> bytes:
-        """Answer the service of another member."""
+        """Return the response to a request from another member's coordinator."""
         try:
             request = decode_request_untrusted(payload)
         except DecodeError as error:
-            raise RequestRefusedError(f"no request for keys: {error.reason}") from None
+            raise RequestRefusedError(f"malformed key request: {error.reason}") from None
         return encode_answer(*self._act(request, source))
 
-    # -- inside -------------------------------------------------------------------------
+    # -- internals ----------------------------------------------------------------------
 
     def _is_active(self, name: str) -> bool:
         return any(member.name == name for member in self._host.members())
@@ -119,24 +130,28 @@ class Keys(Service):
         return error, self._participant.store.ids()
 
     def _schedule_save(self) -> None:
-        """What could not be written down is tried again until it is."""
+        """Schedule another attempt to save the keys if they are not on disk yet."""
         if self._unsaved():
             self._host.set_deadline(self._host.now + SAVE_SECONDS)
 
     def handle_timeout(self) -> None:
-        """See :class:`Service`."""
+        """Retry saving the keys."""
         self._save_again()
         self._schedule_save()
 
     def _locally(self, request: KeyRequest) -> KeyAnswer:
-        """What could not be saved is done all the same, and the others are to follow."""
+        """Handle a request on the local member.
+
+        A change that was applied but could not be saved counts as done, so that the other members
+        apply it too.
+        """
         error, ids = self._act(request, self._host.name)
         is_done = error in ("", self._unsaved())
         return KeyAnswer(is_done, error, tuple(each.hex() for each in ids))
 
     def _list(self, token: int) -> None:
         if len(self._listings) >= LISTINGS_MAX:
-            raise LocalProtocolError(f"{LISTINGS_MAX} lists of keys are under way already")
+            raise LocalProtocolError(f"{LISTINGS_MAX} key listings are already in progress")
 
         def ended(report: KeyReport) -> None:
             del self._listings[token]
@@ -174,13 +189,13 @@ class Keys(Service):
         self._change.start()
 
     def _id_and_secret(self, command: KeyCommand) -> tuple[bytes, bytes]:
-        """The id and, if it is to be installed, the secret of a key."""
+        """Return the ID of the command's key and, for an install, its secret."""
         if command.operation is not KeyOperation.INSTALL:
             if len(command.key) != KEY_ID_BYTES:
-                raise LocalProtocolError(f"the id of a key has {KEY_ID_BYTES} bytes")
+                raise LocalProtocolError(f"a key ID must be {KEY_ID_BYTES} bytes")
             return command.key, b""
         if len(command.key) > SECRET_BYTES_MAX:
-            raise LocalProtocolError(f"a key has at most {SECRET_BYTES_MAX} bytes")
+            raise LocalProtocolError(f"a key must be at most {SECRET_BYTES_MAX} bytes")
         try:
             return self._participant.store.identify(command.key), command.key
         except ValueError as error:
@@ -188,7 +203,7 @@ class Keys(Service):
 
     def _reject_second(self, command: KeyCommand, key_id: bytes, token: int) -> None:
         name = self._host.name
-        answer = KeyAnswer(ok=False, error=f"{name} is changing the keys already")
+        answer = KeyAnswer(ok=False, error=f"{name} is already changing the keys")
         report = KeyReport(command.operation.name.lower(), key_id.hex(), {name: answer})
         self._host.bump("key_change_refused")
         self._host.complete(token, report, KeyChangeError(report, refused=True))

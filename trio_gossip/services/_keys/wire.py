@@ -1,4 +1,4 @@
-"""What the ``keys`` services of two members say to each other, and its bytes."""
+"""The requests and responses of the ``keys`` service, and their CBOR encoding."""
 
 from __future__ import annotations
 
@@ -15,22 +15,24 @@ from trio_gossip.codec._native.fields import data, flag, text, uint64
 from trio_gossip.services._keys.report import KeyAnswer
 
 KEYS_VERSION: Final = 1
-"""First item of each request and answer; another one is refused."""
+"""Format version, the first item of each request and response. Other versions are refused."""
 
 SECRET_BYTES_MAX: Final = 64
-"""Longest key that a request carries. A longer one raises ``LocalProtocolError``, and is refused by
-a receiver."""
+"""Maximum size in bytes of a key in a request. A longer key raises ``LocalProtocolError`` at the
+sender, and is refused by a receiver.
+"""
 
 IDS_MAX: Final = 64
-"""Keys that an answer lists; a store with more tells of the first ones."""
+"""Maximum number of key IDs in a response. A member with more keys reports only the first ones."""
 
 ERROR_TEXT_MAX: Final = 200
-"""Characters of explanation in an answer. What is longer is cut when it is sent, and counts as no
-answer when it comes."""
+"""Maximum number of characters in a response's error message. The sender truncates a longer
+message, and a receiver treats a response with a longer message as malformed.
+"""
 
 
 class KeyOperation(IntEnum):
-    """What is to happen to a key; the number is the wire value."""
+    """An operation on the keys. The values are used on the wire."""
 
     LIST = 0
     INSTALL = 1
@@ -39,26 +41,29 @@ class KeyOperation(IntEnum):
 
 
 class Phase(IntEnum):
-    """How far a change has come; the number is the wire value."""
+    """A phase of a key change. The values are used on the wire."""
 
     CHECK = 0
-    """Would it be possible? Yes means: and you have the lease. A list has this phase only."""
+    """Check that the change is possible, and grant the lease if so. A listing has only this
+    phase.
+    """
     DO = 1
-    """Do it, and the lease ends."""
+    """Apply the change, and end the lease."""
     RELEASE = 2
-    """It will not be done: the lease ends."""
+    """Abort the change, and end the lease."""
 
 
 @attrs.frozen
 class KeyRequest:
-    """One member asks another.
+    """A request from a coordinator to a participant.
 
     Attributes:
-        operation, phase: what is wanted.
-        change: number of the change, by chance; a lease belongs to it and to the asker.
-        key_id: the key in question; empty for a list.
-        secret: the key itself, where it is installed and nowhere else.
-        leaked: the key is to be removed without grace.
+        operation: The requested operation.
+        phase: The phase of that operation.
+        change: A random ID of the change. A lease is bound to this ID and to the coordinator.
+        key_id: The ID of the affected key. Empty for a listing.
+        secret: The key material. It is present only in the ``DO`` phase of an install.
+        leaked: Whether to remove the key without a grace period.
     """
 
     operation: KeyOperation
@@ -70,7 +75,7 @@ class KeyRequest:
 
 
 def encode_request(request: KeyRequest) -> bytes:
-    """The bytes of a request."""
+    """Encode a request."""
     return dumps(
         [
             KEYS_VERSION,
@@ -85,10 +90,10 @@ def encode_request(request: KeyRequest) -> bytes:
 
 
 def decode_request_untrusted(payload: bytes) -> KeyRequest:
-    """Read a request.
+    """Decode a request.
 
     Raises:
-        DecodeError: it is none.
+        DecodeError: The payload is not a valid request.
     """
     items = _items(payload, 7)
     try:
@@ -116,16 +121,16 @@ def decode_request_untrusted(payload: bytes) -> KeyRequest:
 
 
 def encode_answer(error: str, ids: tuple[bytes, ...]) -> bytes:
-    """The bytes of an answer; ``error`` is empty for yes."""
+    """Encode a response. An empty ``error`` means success."""
     plain = "".join(letter if letter.isprintable() else " " for letter in error[:ERROR_TEXT_MAX])
     return dumps([KEYS_VERSION, plain, b"".join(ids[:IDS_MAX])])
 
 
 def decode_answer_untrusted(payload: bytes) -> KeyAnswer:
-    """Read an answer.
+    """Decode a response.
 
     Raises:
-        DecodeError: it is none.
+        DecodeError: The payload is not a valid response.
     """
     items = _items(payload, 3)
     error = text(items[1], ERROR_TEXT_MAX)

@@ -1,4 +1,4 @@
-"""Lamport clocks, and what was heard in their last ticks."""
+"""Serf's Lamport clocks, and the buffer of recent messages that suppresses duplicates."""
 
 from __future__ import annotations
 
@@ -7,37 +7,40 @@ from typing import Final
 import attrs
 
 AHEAD_MAX: Final = 2**32
-"""Ticks by which a message may be ahead of a clock. One that is further ahead is dropped: taken, it
-would make all later ones too old for every member."""
+"""Maximum number of ticks by which a Serf message may be ahead of the local Lamport clock. A
+message that is further ahead is dropped, because accepting it would make all later messages look
+too old to every member.
+"""
 
 TICKS: Final = 512
-"""So many ticks are remembered. What is older was told long ago, and is dropped."""
+"""Number of recent ticks whose messages are remembered. An older message is dropped as stale."""
 
 SEEN_BYTES_MAX: Final = 512 * 1024
-"""Bytes of what was heard in these ticks. When there are more, the oldest ticks are forgotten, and
-what comes of them is too old."""
+"""Maximum bytes of Serf messages remembered for duplicate suppression. Beyond this, the oldest
+ticks are evicted, and messages from those ticks are dropped as too old.
+"""
 
 ITEM_BYTES: Final = 64
-"""What remembering takes beside the bytes themselves."""
+"""Bytes charged for each remembered message in addition to its contents."""
 
 
 class Clock:
-    """Counts what happens in a cluster: what came after something has a higher time.
+    """A Lamport clock: a message has a higher time than every message that caused it.
 
     Attributes:
-        time: of what is told next.
+        time: The time of the next local message.
     """
 
     def __init__(self) -> None:
         self.time = 1
 
     def tick(self) -> int:
-        """The time of something that this member tells now."""
+        """Return the time for a new local message, and advance the clock."""
         self.time += 1
         return self.time - 1
 
     def witness(self, time: int) -> bool:
-        """Somebody told something at ``time``; False if nobody can have."""
+        """Advance the clock past a received ``time``. Return False if that time is implausible."""
         if time > self.time + AHEAD_MAX:
             return False
         self.time = max(self.time, time + 1)
@@ -52,10 +55,10 @@ class _Tick:
 
 
 class SeenBuffer:
-    """What came in the last ticks of a clock, so that each is told once.
+    """The messages seen in a clock's recent ticks, so that each is handled only once.
 
     Attributes:
-        oldest: what is older does not count any more.
+        oldest: The earliest time that is still accepted.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -65,7 +68,7 @@ class SeenBuffer:
         self.oldest = 0
 
     def is_new(self, time: int, item: object, size: int) -> bool:
-        """Remember something that came; False if it is known or too old."""
+        """Remember a message, and return whether it is neither a duplicate nor too old."""
         if time < max(self.oldest, self._clock.time - TICKS):
             return False
         tick = self._ticks.get(time % TICKS)
@@ -89,8 +92,9 @@ class SeenBuffer:
             self._size -= tick.size
 
     def latest(self) -> list[tuple[int, list[object]]]:
-        """What came in the later half of the ticks, by time. Agents may find older ones too
-        old, and write a warning for each.
+        """Return the messages in the newer half of the buffer's time window, grouped by time.
+
+        Serf agents may consider older messages too old, and log a warning for each.
         """
         since = self._clock.time - TICKS // 2
         return [

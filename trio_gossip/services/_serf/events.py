@@ -1,4 +1,4 @@
-"""User events: what a program tells all members, each of which hears of it once."""
+"""Serf's user events: application broadcasts that each member delivers at most once."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ if TYPE_CHECKING:
 
 @attrs.frozen
 class Announce:
-    """An event of this member. With a ``key``, members may keep the last one of its name only, and
-    this one replaces a queued one of the same key.
+    """A command to broadcast a user event.
+
+    If ``key`` is given, receivers may coalesce events with the same name and keep only the latest,
+    and the event replaces any queued event with the same key.
     """
 
     name: str
@@ -27,29 +29,29 @@ class Announce:
 
 
 class Events:
-    """Tells events, and those of others to the application."""
+    """The sender of local user events, and the receiver of other members' events."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._seen = SeenBuffer(clock)
 
     def attach(self, host: Host) -> None:
-        """Take the host."""
+        """Bind to the engine."""
         self._host = host
 
     def announce(self, command: Announce) -> None:
-        """Tell all members.
+        """Gossip an event to all members.
 
         Raises:
-            LocalProtocolError: it is too long.
+            LocalProtocolError: The event is too long.
         """
         name, payload = command.name, command.payload
         event = UserEvent(self._clock.time, name, payload, command.key is not None)
         data = write_event(event)
         if len(data) > EVENT_BYTES_MAX:
             raise LocalProtocolError(
-                f"an event with a name and {len(payload)} bytes takes {len(data)} of them, and at"
-                f" most {EVENT_BYTES_MAX} are allowed"
+                f"an event with a payload of {len(payload)} bytes encodes to {len(data)} bytes,"
+                f" which is over the limit of {EVENT_BYTES_MAX} bytes"
             )
         self._clock.tick()
         self._seen.is_new(event.time, (name, payload), len(data))
@@ -57,7 +59,7 @@ class Events:
         self._host.tell(("event", self._host.name, key), data, is_ours=True)
 
     def receive(self, event: UserEvent) -> bool:
-        """An event came; True if others may not know it."""
+        """Deliver a received event if it is new, and return whether to gossip it further."""
         if not self._clock.witness(event.time):
             self._host.bump("serf_time")
             return False
@@ -68,11 +70,13 @@ class Events:
         return True
 
     def start_at(self, time: int) -> None:
-        """What was told before this member came is not for it."""
+        """Ignore events before ``time``, which were sent before this member joined."""
         self._seen.oldest = max(self._seen.oldest, time)
 
     def recent(self) -> list[dict[str, object]]:
-        """The last events, for members that have missed some."""
+        """Return the recent events for a push/pull state, so that peers can recover missed
+        events.
+        """
         return [
             {
                 "Events": [

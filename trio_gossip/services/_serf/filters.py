@@ -1,4 +1,4 @@
-"""Whom a question is for: members by name, or by patterns of their tags."""
+"""Serf's query filters, which select members by name or by regular expressions on tags."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ BY_NAME, BY_TAG = 0, 1
 
 
 def write_names(names: Iterable[str]) -> bytes:
-    """For members with one of these names."""
+    """Encode a filter that selects the members with these names."""
     return bytes((BY_NAME,)) + write(list(names))
 
 
 def selects(filters: Iterable[bytes], name: str, tags: Mapping[str, str]) -> bool:
-    """Whether a question is for the member with this name and these tags.
+    """Return whether all filters select the member with this name and these tags.
 
     Raises:
-        DecodeError: a filter is malformed.
-        PatternError: a pattern is invalid, or would take too long.
+        DecodeError: A filter is malformed.
+        PatternError: A pattern is invalid, or is too expensive to match.
     """
     budget = Budget()
     return all(_selects(each, name, tags, budget) for each in filters)
@@ -45,7 +45,7 @@ def _selects(data: bytes, name: str, tags: Mapping[str, str], budget: Budget) ->
 
 
 def _names(data: bytes) -> Iterator[object]:
-    """The names in an array."""
+    """Yield the names in an encoded array."""
     reader = unpacker(MESSAGE_BYTES_MAX)
     reader.feed(data)
     try:

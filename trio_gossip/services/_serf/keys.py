@@ -1,4 +1,8 @@
-"""Keys of all members, changed by Serf's own questions."""
+"""Cluster-wide key rotation through Serf's internal queries.
+
+Unlike the native protocol, Serf has no check phase or lease, and its messages identify a key by the
+key material itself.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ if TYPE_CHECKING:
     from trio_gossip.services.base import Host
 
 ANSWER_SECONDS: Final = 5.0
-"""Seconds for which the answers of all members are awaited."""
+"""Seconds to wait for all members' responses to a Serf key query."""
 
 _QUERY_NAMES: Final = {
     KeyOperation.LIST: "list-keys",
@@ -38,14 +42,14 @@ Answers = dict[str, KeyAnswer]
 
 
 class SerfKeys(Service):
-    """Answers ``serf keys``, and does the same for ``cluster.keys``.
+    """The service that responds to ``serf keys``, and implements ``cluster.keys`` for Serf.
 
-    Serf's members change their keys as soon as they are asked. So all are asked for a list before,
-    and nothing is changed unless each has answered, and could do it.
+    Serf members apply a key change as soon as they receive it. This service therefore lists all
+    members' keys first, and sends the change only if every member responded and can apply it.
 
     Args:
-        serf: the way to the others.
-        store: the keys of this member; None for one that has none.
+        serf: The service that carries the queries.
+        store: The local member's keys, or None if it has no keyring.
     """
 
     code = SERF_KEYS
@@ -56,23 +60,23 @@ class SerfKeys(Service):
         self._serf = serf
         self._store = store
         self._changing: int | None = None
-        """The token of the change that is under way."""
+        """The token of the change that is in progress."""
         for operation, name in _QUERY_NAMES.items():
             serf.queries.internal[name] = partial(self._answer, operation)
 
     def attach(self, host: Host) -> None:
-        """Take the host."""
+        """Bind the service to its engine."""
         self._host = host
 
     def answer_untrusted(self, payload: bytes, source: str) -> bytes:
-        """Nobody asks by stream on this wire."""
+        """Refuse the request, because Serf's protocol has no requests over streams."""
         del payload, source
-        raise RequestRefusedError("Serf's members take no requests")
+        raise RequestRefusedError("Serf members do not accept stream requests")
 
-    # -- answering ----------------------------------------------------------------------
+    # -- responding ---------------------------------------------------------------------
 
     def _answer(self, operation: KeyOperation, query: Query) -> bytes:
-        """Do what an operator wants, and say how it went."""
+        """Perform a requested key operation, and return the encoded result."""
         try:
             self._act(operation, query.payload)
         except (ValueError, LocalProtocolError) as error:
@@ -88,7 +92,7 @@ class SerfKeys(Service):
         store = self._store
         if store is None:
             raise LocalProtocolError("this member has no keyring")
-        if store.fault():  # also for a list, which has the keys themselves in it
+        if store.fault():  # applies to a listing too, because it contains the key material
             raise LocalProtocolError(store.fault())
         if operation is KeyOperation.LIST:
             self._secrets()
@@ -105,50 +109,51 @@ class SerfKeys(Service):
             store.remove(key_id, leaked=False)
 
     def _secrets(self) -> tuple[bytes, ...]:
-        """The keys themselves, the primary first: so Serf tells them."""
-        # Not in the protocol: a store that was written for the native wire tells no secrets.
+        """Return the key material, primary key first, as Serf's listing requires."""
+        # This method is optional, because a KeyStore for the native protocol never reveals secrets.
         secrets: Callable[[], tuple[bytes, ...]] | None = getattr(self._store, "secrets", None)
         if secrets is None:
-            raise LocalProtocolError("the keyring of this member does not tell its keys")
+            raise LocalProtocolError("this member's keyring does not reveal its keys")
         return secrets()
 
-    # -- asking -------------------------------------------------------------------------
+    # -- coordinating -------------------------------------------------------------------
 
     def call(self, command: object, token: int) -> None:
-        """Begin a :class:`KeyCommand`; completes with a :class:`KeyReport`, or with a
-        :class:`KeyChangeError`.
+        """Start a :class:`KeyCommand`.
+
+        The command completes with a :class:`KeyReport` or a :class:`KeyChangeError`.
 
         Raises:
-            LocalProtocolError: it is none, the key is not known here, or another change is under
-                way.
+            LocalProtocolError: The command is not a :class:`KeyCommand`, the key is not installed
+                locally, or another change is in progress.
         """
         if not isinstance(command, KeyCommand):
-            raise LocalProtocolError(f"not a command for keys: {type(command).__name__}")
+            raise LocalProtocolError(f"not a key command: {type(command).__name__}")
         operation, secret = command.operation, self._secret_of(command)
         if operation is KeyOperation.LIST:
             self._ask(operation, b"", partial(self._end, token, operation, b""))
             return
         if self._changing is not None:
-            raise LocalProtocolError("this member is changing the keys already")
+            raise LocalProtocolError("this member is already changing the keys")
         assert self._store is not None, "a member with a secret has a store"
         key_id = self._store.identify(secret)
         self._ask(KeyOperation.LIST, b"", partial(self._checked, token, operation, secret, key_id))
         self._changing = token
 
     def abandon(self, token: int) -> None:
-        """Nothing is changed if members are still asked for their lists."""
+        """Cancel a change if the members' keys are still being listed."""
         if self._changing == token:
             self._changing = None
 
     def _secret_of(self, command: KeyCommand) -> bytes:
-        """Serf names keys by themselves."""
+        """Return the key material for a command, because Serf does not use key IDs."""
         if command.operation in (KeyOperation.LIST, KeyOperation.INSTALL):
             return command.key
         store = self._store
         for secret in self._secrets():
             if store is not None and store.identify(secret) == command.key:
                 return secret
-        raise LocalProtocolError(f"key {command.key.hex()} is not installed at this member")
+        raise LocalProtocolError(f"key {command.key.hex()} is not installed on this member")
 
     def _ask(self, operation: KeyOperation, secret: bytes, done: Callable[[Answers], None]) -> None:
         names = tuple(member.name for member in self._host.members())
@@ -175,18 +180,20 @@ class SerfKeys(Service):
                 ok=True, keys=tuple(dict.fromkeys(map(self._id_of, filter(None, keys))))
             )
         except (ValueError, TypeError):
-            return KeyAnswer(ok=False, error="its answer makes no sense")
+            return KeyAnswer(ok=False, error="malformed response")
 
     def _id_of(self, encoded: object) -> str:
-        assert self._store is not None, "a member without keys asks for none"
+        assert self._store is not None, "a member without a keyring sends no key queries"
         return self._store.identify(base64.b64decode(cast("bytes", encoded), validate=True)).hex()
 
     def _checked(
         self, token: int, operation: KeyOperation, secret: bytes, key_id: bytes, answers: Answers
     ) -> None:
-        """All have told their keys, or not: is the change possible?"""
+        """Send the change if the listing shows that every member can apply it, or else refuse
+        it.
+        """
         if self._changing != token:
-            return  # nobody wants it any more
+            return  # the caller has cancelled
         key = key_id.hex()
         for name, answer in answers.items():
             if answer.ok and operation is KeyOperation.USE and key not in answer.keys:

@@ -10,11 +10,14 @@ from typing import Final, TypeAlias
 import attrs
 
 REPEAT_MAX: Final = 1000
-"""Highest count of a repetition in a tag pattern, with nested counts multiplied. A pattern with a
-higher one matches nobody, as in Go."""
+"""Maximum repetition count in a tag pattern, with nested counts multiplied. A pattern with a higher
+count matches no member, as in Go.
+"""
 
 NESTING_MAX: Final = 100
-"""Depth of groups in a tag pattern. A deeper pattern is logged and does not match."""
+"""Maximum nesting depth of groups in a tag pattern. A deeper pattern is logged and does not
+match.
+"""
 
 
 class PatternError(ValueError):
@@ -117,7 +120,8 @@ def parse(pattern: str) -> Node:
     """Parse a pattern.
 
     Raises:
-        PatternError: Go would refuse it, it is nested too deeply, or it names a Unicode script.
+        PatternError: Go would reject the pattern, it is nested too deeply, or it names a Unicode
+            script.
     """
     tree = _Parser(pattern).group(0)
     if _copies(tree) > REPEAT_MAX:
@@ -245,7 +249,9 @@ class _Parser:
 
 
 def _repeat(body: Node, found: re.Match[str]) -> Repeat:
-    """Build a repetition. Whether it is greedy makes no difference to whether a text matches."""
+    """Build a repetition. Greediness is ignored, because it cannot change whether a text
+    matches.
+    """
     if found[1]:
         return Repeat(body, *_OPERATORS[found[1]])
     least = int(found[2])

@@ -25,8 +25,9 @@ from trio_gossip.services._serf.pattern_syntax import (
 )
 
 STEPS_MAX: Final = 50_000
-"""Steps that the tag patterns of one question may take together. A question that needs more is
-logged and not answered, but still passed on."""
+"""Maximum number of steps for matching all tag patterns of one query. A query that needs more steps
+is logged and not answered, but is still gossiped further.
+"""
 
 _RARE_CASES: Final = (
     "\u00b5\u017f\u0345\u03c2\u03d0\u03d1\u03d5\u03d6\u03f0\u03f1\u03f4\u03f5"
@@ -36,13 +37,13 @@ _RARE_CASES: Final = (
 
 
 class Budget:
-    """The steps that are left for the patterns of one question."""
+    """The remaining matching steps for the patterns of one query."""
 
     def __init__(self) -> None:
         self._left = STEPS_MAX
 
     def spend(self, steps: int = 1) -> None:
-        """Take steps from the budget, or raise :exc:`PatternError` if there are too few."""
+        """Deduct steps from the budget, and raise :exc:`PatternError` if it is exhausted."""
         self._left -= steps
         if self._left < 0:
             raise PatternError(f"it takes more than {STEPS_MAX} steps")
@@ -52,7 +53,7 @@ def matches(pattern: str, text: str, budget: Budget) -> bool:
     """Return whether a pattern matches anywhere in a text, as Go's ``regexp.MatchString`` does.
 
     Raises:
-        PatternError: the pattern is invalid, or the budget is used up.
+        PatternError: The pattern is invalid, or the budget is exhausted.
     """
     budget.spend(len(pattern) + len(text))
     return _Automaton(text, budget).search(parse(pattern))
@@ -62,9 +63,9 @@ def matches(pattern: str, text: str, budget: Budget) -> bool:
 class _State:
     following: list[int]
     allowed: int = -1
-    """The positions at which this state can be passed."""
+    """Bit mask of the text positions at which this state can be passed."""
     width: int = 0
-    """Characters that passing it consumes."""
+    """Number of characters that passing this state consumes."""
     reached: int = 0
 
 
@@ -134,7 +135,7 @@ class _Automaton:
     def _mask(self, node: Characters | Anchor) -> int:
         """Return the positions of the text at which a node matches."""
         if isinstance(node, Characters):
-            self._budget.spend(len(node.parts))  # for hashing it
+            self._budget.spend(len(node.parts))  # the cost of hashing the node
         if node not in self._masks:
             if isinstance(node, Anchor):
                 self._budget.spend(len(self._text))

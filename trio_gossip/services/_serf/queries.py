@@ -1,4 +1,9 @@
-"""Questions to many members at once. Each that fits answers by a datagram, once at most."""
+"""Serf queries: a request is gossiped, and each selected member responds by datagram.
+
+A member responds at most once. Because datagrams get lost, a query can ask for copies of each
+response to be relayed through other members. Responses are sent and relayed only to addresses of
+known members.
+"""
 
 from __future__ import annotations
 
@@ -37,20 +42,27 @@ if TYPE_CHECKING:
     from trio_gossip.services.base import Host
 
 INTERNAL: Final = "_serf_"
-"""Questions whose names begin so are answered by Serf itself."""
+"""Name prefix of the queries that Serf handles itself, without the application."""
 
 QUERIES_MAX: Final = 1024
-"""Questions of this member that wait for answers. One more raises ``LocalProtocolError``."""
+"""Maximum number of local Serf queries that wait for responses. A further query raises
+``LocalProtocolError``.
+"""
 
 RELAYS_MAX: Final = 5
-"""By so many other members an answer goes as well at most, whatever the question asks for."""
+"""Maximum number of members through which copies of a response are relayed, regardless of the
+query's relay factor.
+"""
 
 RELAY_FACTOR: Final = 2
-"""Members by way of which each answer to a question of this member is to come as well, as datagrams
-get lost."""
+"""Relay factor of local queries: the number of members that relay a copy of each response, because
+datagrams get lost.
+"""
 
 RELAY_TARGETS: Final = 16
-"""To so many members at most. Of more, too many would answer at once."""
+"""Maximum number of targets for which a query requests relays. With more targets, too many
+responses would arrive together.
+"""
 
 ALIVE, LEFT, FAILED = 1, 3, 4
 _VERSIONS: Final = (
@@ -62,11 +74,11 @@ _STATUS: Final = {MemberState.LEFT: LEFT, MemberState.FAILED: FAILED}
 
 @attrs.frozen
 class Ask:
-    """A question of this member.
+    """A command to send a query.
 
     Attributes:
-        members: the members that are to answer.
-        heard: called with the name of a member and its answer, or None for its receipt.
+        members: The names of the members that should respond.
+        heard: Called with a member's name and its response, or with None for its ack.
     """
 
     name: str
@@ -78,7 +90,7 @@ class Ask:
 
 @attrs.frozen
 class Reply:
-    """The answer of this member to a question."""
+    """A command to send the application's response to a query."""
 
     query: Query
     payload: bytes = attrs.field(repr=False)
@@ -86,7 +98,7 @@ class Reply:
 
 @attrs.define(eq=False)
 class _PendingQuery:
-    """A question of ours that is open; a long one goes out in several parts."""
+    """A local query that waits for responses. A long list of targets splits it into parts."""
 
     command: Ask
     done: Callable[[], None]
@@ -98,15 +110,15 @@ class _PendingQuery:
 
 
 QueryHandler = Callable[[Query], None]
-"""Takes a question for the application."""
+"""Callback that passes a received query to the application."""
 
 
 class Queries:
-    """Asks, answers, and passes answers on.
+    """The sender, responder and relay for queries.
 
     Args:
-        clock: that of questions.
-        pending: takes those for the application.
+        clock: The Lamport clock for queries.
+        on_query: Called with each query for the application.
     """
 
     def __init__(self, clock: Clock, on_query: QueryHandler) -> None:
@@ -115,19 +127,19 @@ class Queries:
         self._on_query = on_query
         self._pending: dict[tuple[int, int], _PendingQuery] = {}
         self.internal: dict[str, Callable[[Query], bytes | None]] = {"conflict": self._conflict}
-        """What Serf answers itself, by the rest of the name."""
+        """Handlers of Serf's internal queries, by query name without the prefix."""
 
     def attach(self, host: Host) -> None:
-        """Take the host."""
+        """Bind to the engine."""
         self._host = host
 
-    # -- asking -------------------------------------------------------------------------
+    # -- sending queries ----------------------------------------------------------------
 
     def ask(self, command: Ask, done: Callable[[], None], token: int | None = None) -> None:
-        """Ask, and call ``done`` when all have answered or the time is over.
+        """Send a query, and call ``done`` when all targets have responded or it times out.
 
         Raises:
-            LocalProtocolError: it is too long, or too many are open.
+            LocalProtocolError: The query is too long, or too many queries are pending.
         """
         host = self._host
         members = set(command.members)
@@ -136,7 +148,7 @@ class Queries:
         )
         queries = self._split(command, command.members)
         if len(self._pending) + len(queries) > QUERIES_MAX:
-            raise LocalProtocolError(f"{QUERIES_MAX} questions are open already")
+            raise LocalProtocolError(f"{QUERIES_MAX} queries are already pending")
         for make in queries:
             query = make(self._clock.tick())
             number = query.time, query.number
@@ -148,7 +160,10 @@ class Queries:
                 self._answer(query)
 
     def _split(self, command: Ask, names: tuple[str, ...]) -> list[Callable[[int], Query]]:
-        """The question for these members, in parts if their names are too many for one."""
+        """Return query factories for these members, several if the names do not fit one query.
+
+        Each factory takes the query's Lamport time.
+        """
         host = self._host
         me = host.find(host.name)
         assert me is not None, "this member is in its own table"
@@ -171,12 +186,12 @@ class Queries:
         half = len(names) // 2
         if not half:
             raise LocalProtocolError(
-                f"a question of {size} bytes is over the limit of {QUERY_BYTES_MAX} bytes"
+                f"a query of {size} bytes is over the limit of {QUERY_BYTES_MAX} bytes"
             )
         return [*self._split(command, names[:half]), *self._split(command, names[half:])]
 
     def abandon(self, token: int) -> None:
-        """Nobody waits for the answers any more."""
+        """Cancel the query with this token."""
         for pending in dict.fromkeys(self._pending.values()):
             if pending.token == token:
                 self._forget(pending)
@@ -186,7 +201,9 @@ class Queries:
             del self._pending[number]
 
     def handle_response(self, response: Response) -> None:
-        """An answer came, or a receipt. What comes by several ways counts once."""
+        """Handle a response or an ack. Copies that arrive through relays are delivered only
+        once.
+        """
         pending = self._pending.get((response.time, response.number))
         member = response.member
         if pending is None or member not in (
@@ -208,20 +225,21 @@ class Queries:
 
     @property
     def next_deadline(self) -> float:
-        """When the time of the next question is over."""
+        """Return the time at which the next pending query times out, or infinity."""
         return min((pending.until for pending in self._pending.values()), default=math.inf)
 
     def expire(self) -> None:
-        """End the questions whose time is over."""
+        """End the queries that have timed out."""
         now = self._host.now + MOMENT
-        for pending in dict.fromkeys(self._pending.values()):  # in order: a run can be repeated
+        # ordered, to keep simulations deterministic
+        for pending in dict.fromkeys(self._pending.values()):
             if pending.until <= now:
                 self._end(pending)
 
-    # -- answering ----------------------------------------------------------------------
+    # -- responding ---------------------------------------------------------------------
 
     def receive(self, query: Query) -> bool:
-        """A question came; True if others may not know it."""
+        """Handle a received query, and return whether to gossip it further."""
         if not self._clock.witness(query.time):
             self._host.bump("serf_time")
             return False
@@ -235,7 +253,7 @@ class Queries:
             self._host.bump(f"serf_{error.reason}")
         except PatternError as error:
             self._host.bump("serf_filter")
-            text = f"the query {query.name[:100]!r} is not answered, because {error}"
+            text = f"the query {query.name[:100]!r} was not answered, because {error}"
             self._host.remark("tag pattern", text)
         return not query.flags & NO_BROADCAST
 
@@ -251,19 +269,19 @@ class Queries:
             self._host.bump("serf_answer_too_long")
 
     def reply(self, reply: Reply) -> None:
-        """Send the answer of the application.
+        """Send the application's response.
 
         Raises:
-            LocalProtocolError: it is too long.
+            LocalProtocolError: The response is too long.
         """
         size = self._respond(reply.query, reply.payload)
         if size > QUERY_BYTES_MAX:
             raise LocalProtocolError(
-                f"an answer of {size} bytes is over the limit of {QUERY_BYTES_MAX} bytes"
+                f"a response of {size} bytes is over the limit of {QUERY_BYTES_MAX} bytes"
             )
 
     def _respond(self, query: Query, payload: bytes, *, is_ack: bool = False) -> int:
-        """Send an answer or a receipt, unless it is too long; returns its size."""
+        """Send a response or an ack unless it is too long, and return its encoded size."""
         host = self._host
         response = Response(query.time, query.number, host.name, is_ack, payload)
         data = write_response(response)
@@ -276,7 +294,7 @@ class Queries:
         return len(data)
 
     def _send_via_relays(self, query: Query, data: bytes) -> None:
-        """Send an answer by way of others as well."""
+        """Send copies of a response through randomly chosen relays."""
         host = self._host
         relays = min(query.relays, RELAYS_MAX)
         relayed = write_relayed(query.address, query.source, data) if relays else b""
@@ -286,27 +304,29 @@ class Queries:
                 self._send(member.address, relayed)
 
     def relay(self, relayed: Relayed) -> None:
-        """Pass an answer on; nothing else, and to members only."""
+        """Forward a relayed message, but only if it is a response and is addressed to a member."""
         if relayed.message[:1] == bytes((RESPONSE,)):
             self._send(relayed.address, relayed.message)
         else:
             self._host.bump("serf_type")
 
     def _send(self, address: Address, data: bytes) -> bool:
-        """Send to a member; False if there is none."""
+        """Send a datagram to the member at ``address``. Return False if that is not possible."""
         name = self._host.name_at(address)
         try:
             if name is not None:
                 self._host.send(name, data)
                 return True
-        except LocalProtocolError:  # it has gone, or is this one
+        except LocalProtocolError:  # the member is gone, or is the local member
             pass
         self._host.bump("serf_answer_to_stranger")
         return False
 
     def _conflict(self, query: Query) -> bytes | None:
-        """Two processes have one name, and ask who is known by it. Nothing is said of ourselves, as
-        in Go, nor of an unknown member, which would count against both.
+        """Respond to a name conflict query with the member that is known here under that name.
+
+        As in Go, a member does not respond about itself. It also does not respond about an unknown
+        member, because that response would count as a vote against both processes.
         """
         member = self._host.find(query.payload.decode(errors="replace"))
         if member is None or member.name == self._host.name:

@@ -1,4 +1,8 @@
-"""Serf's state at the end of a table: clocks, who joined and left when, and late events."""
+"""Serf's push/pull state: Lamport clocks, the time of each member's intent, and recent events.
+
+The state follows the membership table in an exchange. It is decoded incrementally, so that it can
+be merged over several turns.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +26,18 @@ from trio_gossip.services._serf.wire import (
 )
 
 CHUNK_BYTES: Final = 64 * 1024
-"""So much of a state is looked at together, and no value in it may be longer than twice that."""
+"""Bytes of a state that are fed to the decoder at a time. A single value may be at most twice this
+size.
+"""
 
 EVENTS_MAX: Final = 1024
-"""Events of one tick in a state; one with more makes no sense."""
+"""Maximum number of events with the same Lamport time in a peer's state. A state with more is
+malformed.
+"""
 
 MEMBERS, EVENTS, QUERIES = "LTime", "EventLTime", "QueryLTime"
 CLOCKS: Final = (MEMBERS, EVENTS, QUERIES)
-"""Names of the clocks."""
+"""The clocks' field names on the wire."""
 
 _CLOCKS: Final[dict[object, str]] = {name.encode(): name for name in CLOCKS}
 
@@ -38,14 +46,14 @@ Value = TypeVar("Value")
 
 @attrs.frozen
 class ClockTime:
-    """The time of one of the ``CLOCKS``: that of what is told next."""
+    """The time of one of a peer's ``CLOCKS``, which the peer's next message will carry."""
 
     clock: str
     time: int
 
 
 StateItem: TypeAlias = Intent | UserEvent | ClockTime | None
-"""Something that a state says. None stands for what says nothing."""
+"""One item of a peer's state. None stands for an item that was read but needs no action."""
 
 
 def write_state(
@@ -54,16 +62,18 @@ def write_state(
     left: list[str],
     events: list[dict[str, object]],
 ) -> bytes:
-    """Clocks, when each member told something of itself last, who has left, and late events."""
+    """Encode the clocks, each member's intent time, the members that left, and recent events."""
     return write_map(STATE, **times, Events=events, LeftMembers=left, StatusLTimes=statuses)
 
 
 def read_state_untrusted(data: bytes) -> Iterator[StateItem]:
-    """What a state says, as messages, one at a time. Statuses are joins, as a member that has left
-    says so by its record.
+    """Decode a peer's state lazily, and yield its items as messages.
+
+    Every status is yielded as a join intent, because the membership table already shows which
+    members have left.
 
     Raises:
-        DecodeError: the rest makes no sense.
+        DecodeError: The remainder of the state is malformed.
     """
     reader = _StateReader(data)
     try:
@@ -82,7 +92,7 @@ def read_state_untrusted(data: bytes) -> Iterator[StateItem]:
             elif name == b"Events":
                 for _ in range(reader.count(reader.unpacker.read_array_header)):
                     yield from _events(reader)
-            elif name == b"LeftMembers":  # their records say so
+            elif name == b"LeftMembers":  # skipped: the membership table has this information
                 for _ in range(reader.count(reader.unpacker.read_array_header)):
                     reader.read_value(reader.unpacker.unpack)
                     yield None
@@ -95,7 +105,7 @@ def read_state_untrusted(data: bytes) -> Iterator[StateItem]:
 
 
 def _events(reader: _StateReader) -> Iterator[UserEvent | None]:
-    """The events of one tick, or nil."""
+    """Yield the events of one Lamport time, or a single None if there are no events."""
     events: list[object] = []
     found: RawMap = {}
     for _ in range(reader.count(reader.unpacker.read_map_header)):
@@ -116,7 +126,7 @@ def _events(reader: _StateReader) -> Iterator[UserEvent | None]:
 
 
 class _StateReader:
-    """Gives an unpacker a piece when it has read the one before."""
+    """A MessagePack reader that feeds its unpacker one chunk at a time."""
 
     def __init__(self, data: bytes) -> None:
         self.unpacker = unpacker(2 * CHUNK_BYTES)
@@ -126,7 +136,7 @@ class _StateReader:
         self._at = 1
 
     def read_value(self, read: Callable[[], Value]) -> Value:
-        """What ``read`` gives."""
+        """Return the result of ``read``, feeding the unpacker more chunks as needed."""
         while True:
             try:
                 return read()
@@ -138,7 +148,7 @@ class _StateReader:
                 self.unpacker.feed(chunk)
 
     def count(self, read: Callable[[], int]) -> int:
-        """How many follow; none for nil."""
+        """Read an array or map header, and return its length. Nil counts as empty."""
         try:
             return self.read_value(read)
         except DecodeError:

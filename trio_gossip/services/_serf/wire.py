@@ -1,4 +1,4 @@
-"""Serf's messages: a byte for their type, and a map."""
+"""Serf's wire format: each message is a type byte followed by a MessagePack map."""
 
 from __future__ import annotations
 
@@ -19,33 +19,39 @@ if TYPE_CHECKING:
 (LEAVE, JOIN, STATE, EVENT, QUERY, RESPONSE, CONFLICT, KEY_REQUEST, KEY_RESPONSE, RELAY) = range(10)
 
 MESSAGE_BYTES_MAX: Final = 9 * 1024
-"""Longest message that is read, and the longest that Serf writes, whatever it is told."""
+"""Maximum size in bytes of a received Serf message. Serf sends nothing larger, however it is
+configured.
+"""
 
 TIME_MAX: Final = 2**63 - 1
-"""Highest time of a clock."""
+"""Highest valid Lamport time."""
 
 TEXT_BYTES_MAX: Final = 1024
-"""Longest name of an event or a question that is read."""
+"""Maximum size in bytes of a received event name, query name or tag pattern."""
 
 FILTERS_MAX: Final = 16
-"""Most filters of a question. One with more is dropped: few bytes could promise long arrays."""
+"""Maximum number of filters in a query. A query with more is dropped, because a few bytes could
+otherwise declare a huge array.
+"""
 
 QUERY_BYTES_MAX: Final = 1024
-"""Longest question and answer that may be sent, all told."""
+"""Maximum encoded size in bytes of an outgoing query or response."""
 
 EVENT_BYTES_MAX: Final = 512
-"""Longest event that may be sent, all told."""
+"""Maximum encoded size in bytes of an outgoing user event."""
 
 TIMEOUT_MAX: Final = 3600.0
-"""Most seconds for which a question of another member is answered."""
+"""Maximum seconds for which another member's query can be answered."""
 
 ACK, NO_BROADCAST = 1, 2
-"""Flags: of a question that wants a receipt, and of the receipt; of one that is not passed on."""
+"""Flags. ``ACK`` marks a query that requests an ack, and the ack itself. ``NO_BROADCAST`` marks a
+query that is not gossiped further.
+"""
 
 
 @attrs.frozen
 class Intent:
-    """A member joins, or leaves. With ``prune`` all are to forget it."""
+    """A member's intent to join or leave. ``prune`` asks all members to forget that member."""
 
     time: int
     member: str
@@ -55,7 +61,7 @@ class Intent:
 
 @attrs.frozen
 class UserEvent:
-    """Something that a program tells all members."""
+    """An application's broadcast to all members."""
 
     time: int
     name: str
@@ -65,12 +71,12 @@ class UserEvent:
 
 @attrs.frozen
 class Query:
-    """A question to all members that fit its filters.
+    """A request to all members that match its filters.
 
     Attributes:
-        address: where its answers are awaited.
-        relays: by how many other members an answer is to come as well.
-        timeout: seconds in which it has to come.
+        address: The address to which responses are sent.
+        relays: The number of other members that should relay a copy of each response.
+        timeout: The seconds within which a response has to arrive.
     """
 
     time: int
@@ -87,7 +93,7 @@ class Query:
 
 @attrs.frozen
 class Response:
-    """The answer of a member to a question, or its receipt."""
+    """A member's response to a query, or its acknowledgement of the query."""
 
     time: int
     number: int
@@ -98,7 +104,7 @@ class Response:
 
 @attrs.frozen
 class Relayed:
-    """Something for the member at ``address``, to be passed on."""
+    """A message that the receiver should forward to the member at ``address``."""
 
     address: Address
     message: bytes
@@ -108,10 +114,10 @@ Message: TypeAlias = Intent | UserEvent | Query | Response | Relayed
 
 
 def read_untrusted(data: bytes) -> Message:
-    """The message in ``data``.
+    """Decode a Serf message.
 
     Raises:
-        DecodeError: it is none.
+        DecodeError: The message is malformed, too long or of an unknown type.
     """
     if not data or len(data) > MESSAGE_BYTES_MAX:
         raise DecodeError("size")
@@ -124,10 +130,10 @@ def read_untrusted(data: bytes) -> Message:
 
 
 def read_map(data: bytes) -> RawMap:
-    """A map with bytes for texts.
+    """Decode a MessagePack map, leaving its strings as bytes.
 
     Raises:
-        DecodeError: it is none.
+        DecodeError: The data is not a valid map.
     """
     try:
         return fields.as_map(read(data, raw=True, arrays=FILTERS_MAX))
@@ -138,26 +144,26 @@ def read_map(data: bytes) -> RawMap:
 
 
 def write_map(kind: int, **values: object) -> bytes:
-    """A message."""
+    """Encode a message of type ``kind`` with the given fields."""
     return bytes((kind,)) + write(values)
 
 
 def write_intent(intent: Intent) -> bytes:
-    """A member joins, or leaves; ``prune`` is never written."""
+    """Encode a join or leave intent. ``prune`` is never sent."""
     if intent.leaves:
         return write_map(LEAVE, LTime=intent.time, Node=intent.member, Prune=False)
     return write_map(JOIN, LTime=intent.time, Node=intent.member)
 
 
 def write_event(event: UserEvent) -> bytes:
-    """Something for all members."""
+    """Encode a user event."""
     return write_map(
         EVENT, CC=event.coalesces, LTime=event.time, Name=event.name, Payload=event.payload
     )
 
 
 def write_query(query: Query) -> bytes:
-    """A question."""
+    """Encode a query."""
     return write_map(
         QUERY,
         Addr=fields.pack_host(query.address),
@@ -175,7 +181,7 @@ def write_query(query: Query) -> bytes:
 
 
 def write_response(response: Response) -> bytes:
-    """An answer, or a receipt."""
+    """Encode a response or an ack."""
     return write_map(
         RESPONSE,
         Flags=ACK if response.is_ack else 0,
@@ -187,24 +193,24 @@ def write_response(response: Response) -> bytes:
 
 
 def write_relayed(address: Address, name: str, message: bytes) -> bytes:
-    """A message for another member, to be passed on by the receiver."""
+    """Wrap a message so that its receiver forwards it to another member."""
     target = {"IP": fields.pack_host(address), "Port": address.port, "Zone": ""}
     return write_map(RELAY, DestAddr=target, DestName=name) + message
 
 
 def time_of(found: RawMap) -> int:
-    """The time of a clock."""
+    """Return the Lamport time in a decoded map."""
     return fields.number(found, b"LTime", TIME_MAX)
 
 
 def intent_of(found: RawMap, *, leaves: bool = False) -> Intent:
-    """A member joins, or leaves."""
+    """Build an intent from a decoded map."""
     prune = found.get(b"Prune") is True
     return Intent(time_of(found), fields.member(found, b"Node"), leaves, prune)
 
 
 def event_of(found: RawMap) -> UserEvent:
-    """Something for all members."""
+    """Build a user event from a decoded map."""
     name = fields.text(found, b"Name", TEXT_BYTES_MAX)
     payload = fields.data(found, b"Payload")
     return UserEvent(time_of(found), name, payload, found.get(b"CC") is True)
@@ -239,7 +245,7 @@ def _response_of(found: RawMap) -> Response:
 
 
 def _read_relayed(data: bytes) -> Relayed:
-    """A map, and the message right behind it."""
+    """Decode a relay header, which is a map that is directly followed by the relayed message."""
     reader = unpacker(MESSAGE_BYTES_MAX)
     reader.feed(data[1:])
     try:

@@ -1,9 +1,10 @@
 """The replica of ``cluster.state``: keys that only their owner writes.
 
 The owner is the authority for its keys, as in Scuttlebutt and chitchat. That makes it safe to infer
-deletions: each owner has a *horizon*, its newest deletion that was forgotten, and an unknown value
-below the horizon is answered with a deletion. If that guess is wrong, the owner writes the key
-again. A new life of the owner, with a larger generation, ends all keys of its earlier lives.
+deletions. Each owner has a *horizon*, which is its newest tombstone that has been dropped. An
+unknown value below the horizon is *late*, and is answered with a tombstone. If that inference is
+wrong, the owner writes the key again. A larger generation of the owner, as after a restart, removes
+all keys of its earlier generations.
 """
 
 from __future__ import annotations
@@ -31,26 +32,31 @@ if TYPE_CHECKING:
     from trio_gossip.services._state.wire import Announced
 
 WAITING_MAX: Final = 65_536
-"""Own keys without room that are remembered by their hash; the oldest is forgotten, and counts as
-late when it comes after deletions as young as it were forgotten."""
+"""Maximum number of per-member records that are remembered, by hash, as rejected for lack of space.
+The oldest is evicted, and is then treated as deleted if it arrives again after equally recent
+tombstones have been dropped.
+"""
 
 DELETED_SHARES: Final = 4
-"""A deleted own key is forgotten after so many times as many further writes of its owner as it may
-have keys: gossip of older ones may be under way for seconds."""
+"""Multiple of an owner's key quota that gives the number of further writes after which its
+tombstone is dropped. The margin is needed because gossip about older writes can be in flight for
+seconds.
+"""
 
 REBIRTH_MS: Final = 1000
-"""Milliseconds between two lives that begin because others tell of keys that we never wrote. With
-each, all our keys are written anew."""
+"""Minimum milliseconds between two generations that start because peers report records that this
+member never wrote. Each new generation rewrites all of the member's keys.
+"""
 
 
 class OwnStore(Store):
-    """One member's replica of the own keys of all members."""
+    """One member's replica of the per-member keys of all members."""
 
     scope = Scope.STATE
 
     def _setup(self) -> None:
         self._latest_versions: Counter[str] = Counter()
-        """The newest version of each owner's present life."""
+        """The highest version in each owner's current generation."""
         self._reborn_ms = -REBIRTH_MS
         self._waiting: LRUDict[int, None] = LRUDict()
         self._expiring: list[tuple[int, Slot]] = []
@@ -60,7 +66,7 @@ class OwnStore(Store):
         return Record(self.name, self.gen, self._latest_versions[self.name] + 1, key, stamp, value)
 
     def _make_room(self, record: Record, shares: int = 1) -> str:
-        """Forget deletions before their time if that makes room."""
+        """Drop tombstones early if that makes room. Return the exceeded limit, or ``""``."""
         slots = self.slots
         limit = slots.lacks_room(record, shares=shares)
         if limit and (bare := slots.lacks_room(record, shares=shares, is_bare=True)):
@@ -82,14 +88,14 @@ class OwnStore(Store):
     # -- records of other members ---------------------------------------------------------
 
     def lacks(self, announcement: Announced) -> bool:
-        """See :class:`Store`."""
+        """Return whether an announced record could be new, and is from another known member."""
         is_old = self._generation_of(announcement.writer) > announcement.gen
         if is_old or announcement.writer == self.name or not self.is_member(announcement.writer):
             return False
         return super().lacks(announcement)
 
     def newer(self, record: Record) -> Record | None:
-        """See :class:`Store`. A late value is answered with a deletion."""
+        """Return the record that supersedes ``record``; for a late value, a tombstone."""
         is_unknown = self._rival(record) is None
         if is_unknown and record.is_live and self._is_late(record):
             return self._inferred_deletion(record)
@@ -101,7 +107,7 @@ class OwnStore(Store):
         return super()._rival(record)
 
     def _latest(self, owner: str) -> Record | None:
-        """Return any record of the present life of an owner, which ends all earlier lives."""
+        """Return any record of an owner's current generation, which supersedes all earlier ones."""
         return self.slots.first(owner) or self.horizons.get(owner)
 
     def _generation_of(self, owner: str) -> int:
@@ -111,7 +117,7 @@ class OwnStore(Store):
     def receive(
         self, record: Record, *, now_ms: int, is_horizon: bool = False, is_exact: bool = False
     ) -> Outcome:
-        """See :class:`Store`."""
+        """Store a record from another member if it is new; see :meth:`Store.receive`."""
         ahead = max(record.stamp >> COUNTER_BITS, record.gen >> RANDOM_BITS) - now_ms
         is_ours = record.writer == self.name
         if ahead > self.limits.clock_skew_ms and not is_ours:
@@ -155,18 +161,19 @@ class OwnStore(Store):
         return Outcome.STORED
 
     def _is_late(self, record: Record) -> bool:
-        """Return whether a deletion of the record's key may have been forgotten here."""
+        """Return whether a tombstone for the record's key may already have been dropped here."""
         horizon = self.horizons.get(record.writer)
         return horizon is not None and self.order(record) <= self.order(horizon)
 
     def _inferred_deletion(self, late: Record) -> Record:
-        """Return the owner's horizon as a deletion of a late value's key."""
+        """Return the owner's horizon as a tombstone for a late value's key."""
         return attrs.evolve(self.horizons[late.writer], key=late.key)
 
     def _refute(self, record: Record, now_ms: int) -> Outcome:
         """Correct what another member reports about one of our own keys."""
         if (record.gen, record.version) > (self.gen, self._latest_versions[self.name]):
-            # Of a life before the clock was set back, or forged. Others believe the larger one.
+            # The record is forged, or is from a process that ran before the clock was set back.
+            # Peers accept the larger generation, so ours has to exceed it.
             if abs(now_ms - self._reborn_ms) < REBIRTH_MS:
                 self.increment("state_rebirth_held")
                 return Outcome.REJECTED
@@ -183,7 +190,7 @@ class OwnStore(Store):
         return Outcome.KNOWN
 
     def _end_generation(self, owner: str) -> None:
-        """Drop everything that an owner wrote in an earlier life."""
+        """Drop everything that an owner wrote in an earlier generation."""
         for record in self.slots.of(owner):
             self.drop((owner, record.key))
         self._set_horizon(owner, None)
@@ -203,21 +210,24 @@ class OwnStore(Store):
             if record.is_live:
                 self._write(self._next(record.key, record.value, now_ms), now_ms)
 
-    # -- forgetting -----------------------------------------------------------------------
+    # -- garbage collection ---------------------------------------------------------------
 
     def _is_outdated(self, deletion: Record) -> bool:
-        """Return whether the owner has written so much since that the deletion has to make room."""
+        """Return whether the owner has made so many later writes that the tombstone is dropped."""
         writes = DELETED_SHARES * self.limits.owner_records
         return deletion.version <= self._latest_versions[deletion.writer] - writes
 
     def is_expired(self, record: Record, now_ms: int, *, is_horizon: bool = False) -> bool:
-        """See :class:`Store`. For a horizon the sender's clock decides, if it may be right."""
+        """Return whether a record is an expired tombstone.
+
+        For a horizon, the sender's clock is trusted within the allowed skew.
+        """
         if is_horizon:
             now_ms += self.limits.clock_skew_ms
         return not record.is_live and (self._expiry(record) <= now_ms or self._is_outdated(record))
 
     def _schedule_expiry(self, deletion: Record) -> None:
-        """Schedule a deletion's expiry, and rebuild the heap when most of it is stale."""
+        """Schedule a tombstone's expiry, and rebuild the heap when most of it is stale."""
         heappush(self._expiring, (self._expiry(deletion), (deletion.writer, deletion.key)))
         if len(self._expiring) > 2 * len(self.slots.tombstones) + 64:
             held = self.slots.held
@@ -226,11 +236,11 @@ class OwnStore(Store):
 
     @property
     def expires_ms(self) -> float:
-        """See :class:`Store`."""
+        """Return the wall time at which the next tombstone expires, or infinity."""
         return self._expiring[0][0] if self._expiring else math.inf
 
     def collect(self, *, now_ms: int) -> int:
-        """See :class:`Store`."""
+        """Drop up to ``COLLECTED_MAX`` expired tombstones, and return their number."""
         count = 0
         while self.expires_ms <= now_ms and count < COLLECTED_MAX:
             expiry, slot = heappop(self._expiring)
@@ -246,7 +256,7 @@ class OwnStore(Store):
         self._learn_horizon(deletion)
 
     def _learn_horizon(self, deletion: Record) -> Outcome:
-        """Apply a deletion, and keep it only as its owner's horizon."""
+        """Apply a tombstone, and keep it only as its owner's horizon."""
         slot = (deletion.writer, deletion.key)
         held = self.slots.get(slot)
         is_new = held is not None and self.order(held) < self.order(deletion)
@@ -266,13 +276,16 @@ class OwnStore(Store):
             self.horizons[owner] = horizon
 
     def forget(self, owner: str) -> None:
-        """See :class:`Store`."""
+        """Drop the keys of a member that was reaped."""
         if owner != self.name:
             self._end_generation(owner)
             del self.sums[owner]
 
     def on_clock_corrected(self, now_ms: int) -> None:
-        """Rewrite our records from the future, and drop those of others until they do the same."""
+        """Rewrite local records with future timestamps, and drop such records of other owners.
+
+        The dropped records return when their owners rewrite them.
+        """
         for owner, horizon in list(self.horizons.items()):
             if not self.is_expired(horizon, now_ms):
                 self._set_horizon(owner, None)

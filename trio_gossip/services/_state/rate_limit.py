@@ -1,4 +1,4 @@
-"""How much work the questions of one peer may cause."""
+"""Per-peer rate limiting of state requests, with a token bucket that counts units of work."""
 
 from __future__ import annotations
 
@@ -7,25 +7,30 @@ from typing import Final
 from trio_gossip._util.lru import LRUDict
 
 WORK_BURST: Final = 4096.0
-"""Units of work for one peer without a pause: enough for all that two scopes hold."""
+"""Units of work that one peer may cause in a burst, which is enough to transfer two full scopes."""
 
 WORK_RATE: Final = 256.0
-"""Units of work for one peer each second after that."""
+"""Units of work per second that one peer may cause after its burst is used up."""
 
 BYTES_PER_UNIT: Final = 4096
-"""A question costs one unit, and one for each so many bytes of it, since they are read..."""
+"""Request bytes that cost one unit of work to parse, in addition to one unit for each request."""
 
 RECORDS_PER_UNIT: Final = 512
-"""...and one for each so many records that are looked at to answer it: a peer that has everything
-and asks again and again would otherwise cost most."""
+"""Scanned records that cost one unit of work. Without this charge, an up-to-date peer that keeps
+repeating its request would cause the most work.
+"""
 
 PEERS_MAX: Final = 1024
-"""Peers whose units of work are counted; the one not heard for longest is forgotten."""
+"""Maximum number of peers whose state requests are rate limited individually. The least recently
+seen peer is evicted.
+"""
 
 
 class RateLimiter:
-    """A bucket of work for each peer. A question may use more than is left, and then the next ones
-    are refused until that is made up for.
+    """A token bucket of work units for each peer.
+
+    A request may overdraw the bucket. Later requests are then refused until the bucket has
+    refilled.
     """
 
     def __init__(self) -> None:
@@ -35,7 +40,7 @@ class RateLimiter:
         return len(self._left)
 
     def admits(self, peer: str, now: float) -> bool:
-        """True if a question of ``peer`` may be looked at; it costs one unit."""
+        """Return whether a request from ``peer`` may be handled, and charge one unit if so."""
         left = self._now(peer, now)
         if left < 1.0:
             return False
@@ -43,7 +48,7 @@ class RateLimiter:
         return True
 
     def charge(self, peer: str, now: float, *, size: int = 0, records: int = 0) -> None:
-        """A question of so many bytes came, or so many records were looked at for one."""
+        """Charge ``peer`` for ``size`` request bytes and for scanning ``records`` records."""
         cost = size / BYTES_PER_UNIT + records / RECORDS_PER_UNIT
         self._left.put(peer, (self._now(peer, now) - cost, now), PEERS_MAX)
 

@@ -1,11 +1,12 @@
-"""The replica of ``cluster.shared``: keys that every member may write.
+"""The replica of ``cluster.shared``: last-writer-wins registers that every member may write.
 
 Invariant: a value is removed only by a newer record of the same key. A deletion is never inferred
-from absence, so no clock, partition or restart can lose a key that nobody deleted. The price, as in
-Cassandra after ``gc_grace_seconds``, is that a key can come back once its tombstone is forgotten.
+from absence, so no clock error, partition or restart can lose a key that nobody deleted. The price,
+as in Cassandra after ``gc_grace_seconds``, is that a deleted key can come back once its tombstone
+has been dropped.
 
-Some released versions keep a horizon for shared keys: the newest deletion that they forgot. They
-answer any older value with a copy of that deletion under the value's key. ``is_doubtful`` and
+Some released versions keep a horizon for shared keys: the newest tombstone that they dropped. They
+answer any older value with a copy of that tombstone under the value's key. ``is_doubtful`` and
 ``_is_invented`` recognise those copies.
 """
 
@@ -28,10 +29,14 @@ from trio_gossip.services._state.records import (
 from trio_gossip.services._state.store import COLLECTED_MAX, Store
 
 CENTURY_MS: Final = 100 * 365 * 86_400_000
-"""A shared key with a stamp further ahead is refused, so that there is always a larger stamp."""
+"""Maximum milliseconds by which a shared key's timestamp may be ahead of the local clock. The limit
+guarantees that a larger timestamp always exists.
+"""
 
 DOTS_MAX: Final = 8192
-"""Deletions of shared keys whose original key is remembered; the oldest is forgotten."""
+"""Maximum number of tombstones of shared keys whose original key is remembered. The oldest entry is
+evicted.
+"""
 
 
 class SharedStore(Store):
@@ -42,15 +47,15 @@ class SharedStore(Store):
     def _setup(self) -> None:
         self._version = 0
         self._forgotten_stamp = 0
-        """The largest stamp of a forgotten deletion, which other members may still hold."""
+        """The largest timestamp of a dropped tombstone, which other members may still hold."""
         self._deleted_keys: LRUDict[tuple[str, int, int], str] = LRUDict()
-        """The key of each recent deletion, by its dot."""
+        """The key of each recent tombstone, by its dot."""
 
     def _next(self, key: str, value: bytes | None, now_ms: int) -> Record:
-        # Whatever the clock says, a write beats the record that it replaces.
+        # A write must beat the record that it replaces, regardless of the wall clock.
         held = self.slots.get(("", key))
         floor = max(held.stamp if held else 0, self._forgotten_stamp)
-        # A slow clock must not make a new deletion the next one to be forgotten.
+        # A slow clock must not make a new tombstone the next to be dropped.
         half = (self.limits.deletions + 1) // 2
         if value is None and 0 < half <= len(self.slots.deleted):
             floor = max(floor, self._deletion(-half).stamp)
@@ -72,7 +77,7 @@ class SharedStore(Store):
     def receive(
         self, record: Record, *, now_ms: int, is_horizon: bool = False, is_exact: bool = False
     ) -> Outcome:
-        """See :class:`Store`."""
+        """Store a record from another member if it is new; see :meth:`Store.receive`."""
         if not is_exact and self.is_doubtful(record, now_ms):
             self.increment("state_doubted")
             return Outcome.KNOWN
@@ -84,32 +89,34 @@ class SharedStore(Store):
         if held is not None and self.order(record) <= self.order(held):
             self.increment("state_old")
             return Outcome.KNOWN
-        # Only the writer checks its own limit: receivers that did would keep different keys.
+        # Only the writer enforces its quota. If receivers did, they would keep different keys.
         if record.is_live and self.slots.lacks_room(record, shares=0, is_bare=True):
             self.increment("state_full")
             return Outcome.REJECTED
         if self._is_invented(record):
             self.increment("state_doubted")
-            if held is not None and held.is_live:  # restore it where the deletion was believed
+            # Restore the value on members that accepted the tombstone.
+            if held is not None and held.is_live:
                 self._write(attrs.evolve(held, stamp=record.stamp + 1), now_ms)
             return Outcome.KNOWN
         self._store(record, now_ms)
         if record.is_live:
             return Outcome.STORED
         self.collect(now_ms=now_ms)
-        # Gossiping a deletion that is forgotten at once would let it chase its value for ever.
+        # A tombstone that expired on arrival is not gossiped, or it could chase its value for ever.
         return Outcome.STORED if self.slots.get(slot) is record else Outcome.KNOWN
 
     def _check_stamp(self, record: Record, held: Record | None, now_ms: int) -> bool:
-        """Observe a plausible stamp, report one from the future, and return whether to accept it.
+        """Observe a plausible timestamp or report a future one, and return whether to accept it.
 
-        A stamp from the future does not advance our clock, so it affects only its own key.
+        A timestamp from the future does not advance the local clock, so it affects only its own
+        key.
         """
         ahead_ms = (record.stamp >> COUNTER_BITS) - now_ms
         if ahead_ms <= self.limits.clock_skew_ms:
             self.clock.observe(record.stamp)
             return True
-        # A writer that only outbid an earlier stamp from the future is not at fault.
+        # A writer that only had to exceed an earlier timestamp from the future is not at fault.
         outbid = 0 if held is None else held.stamp
         if not record.is_live and 2 * len(self.slots.deleted) >= self.limits.deletions:
             outbid = max(outbid, self.slots.deleted[-1][0][0] if self.slots.deleted else 0)
@@ -119,29 +126,29 @@ class SharedStore(Store):
         return ahead_ms <= CENTURY_MS
 
     def is_doubtful(self, record: Record, now_ms: int) -> bool:
-        """Return whether a record is a deletion that is old enough to be a copy of a horizon."""
+        """Return whether a record is a tombstone that is old enough to be a copy of a horizon."""
         if record.is_live:
             return False
         margin = min(2 * self.limits.clock_skew_ms, self.limits.tombstone_ms // 2)
         return self._expiry(record) <= now_ms + margin
 
     def _is_invented(self, record: Record) -> bool:
-        """Return whether a record is a deletion that we know under another key."""
+        """Return whether a record is a tombstone that is already known under another key."""
         return not record.is_live and self._deleted_keys.get(record.dot, record.key) != record.key
 
     def _deletion(self, index: int) -> Record:
-        """Return a tombstone by its position in the order of stamps."""
+        """Return a tombstone by its position in timestamp order."""
         return self.slots.held[self.slots.deleted[index][1]].record
 
     @property
     def expires_ms(self) -> float:
-        """See :class:`Store`. The newest ``limits.deletions`` tombstones never expire."""
+        """Return the time of the next expiry. The newest ``limits.deletions`` never expire."""
         if len(self.slots.deleted) <= self.limits.deletions:
             return math.inf
         return self._expiry(self._deletion(0))
 
     def collect(self, *, now_ms: int) -> int:
-        """See :class:`Store`."""
+        """Drop up to ``COLLECTED_MAX`` expired tombstones, and return their number."""
         count = 0
         while self.expires_ms <= now_ms and count < COLLECTED_MAX:
             self._forget_oldest()
@@ -158,9 +165,10 @@ class SharedStore(Store):
         """Drop nothing: shared keys outlive their writer."""
 
     def on_clock_corrected(self, now_ms: int) -> None:
-        """Keep all keys, but give up a generation and stamps that other members refuse."""
+        """Keep all keys, but replace a generation and timestamps that other members reject."""
         if self.gen >> RANDOM_BITS > now_ms + self.limits.clock_skew_ms:
-            self.gen = first_generation(now_ms, self.rng)  # some released versions refuse it
+            # Some released versions reject a future generation.
+            self.gen = first_generation(now_ms, self.rng)
             self._version = 0
         highest = (now_ms + CENTURY_MS) << COUNTER_BITS
         if self._forgotten_stamp > highest:
