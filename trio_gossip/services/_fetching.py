@@ -30,7 +30,7 @@ WANTED_EACH_MAX: Final = 64
 not serve what it announces cannot occupy more slots than this.
 """
 
-HOLDERS_MAX: Final = 8
+ANNOUNCERS_MAX: Final = 8
 """Maximum number of members remembered as holders of one announced payload. Further holders are not
 contacted.
 """
@@ -150,7 +150,7 @@ class Fetcher(ABC, Generic[Announcement, Content]):
 
     def _add_holder(self, fetch: _Fetch[Announcement], holder: str) -> None:
         known = fetch.untried + fetch.tried
-        if holder not in known and len(known) < HOLDERS_MAX:
+        if holder not in known and len(known) < ANNOUNCERS_MAX:
             fetch.untried.insert(0, holder)
             fetch.request_at = max(
                 fetch.request_at, self._host.now

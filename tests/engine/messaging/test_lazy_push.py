@@ -224,12 +224,12 @@ def test_all_tellers_together_have_so_many_places():
 
 def test_as_many_tellers_are_remembered_as_there_may_be():
     bench = Bench()
-    names = [f"n{number}" for number in range(fetching.HOLDERS_MAX + 4)]
+    names = [f"n{number}" for number in range(fetching.ANNOUNCERS_MAX + 4)]
     bench.know("a", *names)
     for name in names:
         bench.receive(name, NEWS)
     (fetch,) = bench.engine._components.messaging.lazy_push._fetches.values()
-    assert fetch.untried + fetch.tried == [*names[fetching.HOLDERS_MAX - 1 :: -1]]
+    assert fetch.untried + fetch.tried == [*names[fetching.ANNOUNCERS_MAX - 1 :: -1]]
 
 
 def test_what_is_held_goes_after_its_time_or_when_there_is_too_much():
