@@ -75,7 +75,7 @@ async def test_a_restart_elsewhere_waits_for_its_name(gossip_network, wire, capl
         b = await gossip_network.restart("b", port=8000, join=())
         async with background() as nursery:
             await _join(b, [a.local.address], nursery)
-        assert "and is released in about half a minute; they are retried" in caplog.text
+        assert "and is released in about half a minute; retrying in the" in caplog.text
         await gossip_network.run_for(120)
         assert a.member("b").address.port == 8000
         assert names(b) == ["a", "b", "c"]
