@@ -42,7 +42,7 @@ def packets(world, seconds):
 
 
 def test_two_members_told_different_addresses_of_a_third_do_not_answer_each_other_for_ever():
-    """Regression: two forged packets kept two healthy members busy at half a core each."""
+    """Two forged packets must not keep two healthy members busy indefinitely."""
     world = cluster("x", "y")
     forge(world, "x", alive("z", 7))
     forge(world, "y", alive("z", 7, address=Address("h-z-too", 1)))
@@ -61,7 +61,7 @@ def test_two_processes_of_one_name_do_not_outbid_each_other_at_the_speed_of_the_
 
 
 def test_a_member_outbids_whatever_others_could_be_made_to_believe_of_it():
-    """Regression: an alive claim far ahead and a higher dead claim removed a member forever."""
+    """An alive claim far ahead and a higher dead claim must not remove a member forever."""
     world = cluster("x", "y", "v")
     start = world.processes["v"].engine.local.incarnation
     far = start + INCARNATION_JUMP_MAX
@@ -80,7 +80,7 @@ def test_a_forged_incarnation_bars_no_name_from_coming():
 
 
 def test_nobody_names_a_voucher_at_second_hand():
-    """Regression: a forged voucher permanently took the name of a live member."""
+    """A forged voucher must not permanently take the name of a live member."""
     world = cluster("x", "y", "v")
     incarnation = world.processes["v"].engine.local.incarnation
     for name in ("x", "y"):
@@ -128,7 +128,7 @@ def test_an_address_stays_known_when_another_name_claimed_it_for_a_while():
 
 
 def test_a_packet_of_many_pings_is_answered_a_few_times_and_carries_news_once():
-    """Regression: one packet with a member's spoofed source caused 131 KB and 433 ms of work."""
+    """Without a limit, one packet with a spoofed source causes 131 KB and 433 ms of work."""
     bench = Bench()
     for number in range(200):
         bench.receive("x", alive(f"n{number}", meta=b"m" * 400))
@@ -159,7 +159,7 @@ def test_due_work_is_done_in_slices():
 
 
 def test_a_stream_of_tiny_frames_is_refused():
-    """Regression: one read of 64 KiB blocked the engine for 102 ms."""
+    """Without a limit, one read of 64 KiB blocks the engine for 102 ms."""
     bench = Bench()
     exchange = bench.accept()
     opening = CODEC.encode_frame(MessageOpen("s", "me", 1000))
@@ -202,7 +202,7 @@ def test_invented_accusers_do_not_shorten_a_suspicion():
 
 
 def test_a_claim_beyond_the_bound_at_first_hand_is_not_asked_for_again():
-    """Regression: requests and responses looped at network speed, 16,000 packets in 5 seconds."""
+    """Requests and responses must not loop at network speed."""
     world = cluster("x", "v")
     engine = world.processes["v"].engine
     engine._components.refutation.raise_incarnation(
@@ -292,9 +292,9 @@ def test_whatever_was_forged_a_member_that_lives_comes_back(seed):
 
 
 def test_a_flood_of_packets_from_strangers_is_dropped_unread_and_members_are_heard():
-    """Regression: decoding took up to 0.4 ms per packet.
+    """Decoding such a packet can take up to 0.4 ms.
 
-    At 20,000 packets a second no time was left for acks, so live members were suspected.
+    At 20,000 packets a second that leaves no time for acks, and live members are suspected.
     """
     bench = Bench()
     bench.know("a")
@@ -320,7 +320,7 @@ def heard(world, name):
 @pytest.mark.parametrize("refuted", [0, 3])
 @pytest.mark.parametrize("counter", [2, 1024, JUMP_MAX])
 def test_one_forged_broadcast_silences_nobody_for_good(counter, refuted):
-    """Regression: peers dropped the member's later broadcasts for their lower counter or epoch."""
+    """Otherwise peers drop the member's later broadcasts for their lower counter or epoch."""
     world = cluster("x", "y", "v")
     engine = world.processes["v"].engine
     epoch = engine.local.incarnation
@@ -415,7 +415,7 @@ def test_who_leaves_is_not_brought_back_by_it():
 
 @pytest.mark.parametrize("refuted", [0, 3])
 def test_an_announcement_of_what_nobody_has_silences_nobody_for_good(refuted):
-    """Regression: no peer relays such an announcement, so its alleged origin never saw it."""
+    """No peer relays such an announcement, so gossip alone never shows it to its alleged origin."""
     world = cluster("x", "y", "v")
     engine = world.processes["v"].engine
     epoch = engine.local.incarnation

@@ -89,7 +89,7 @@ def test_a_member_that_was_late_leaves_its_news_to_the_rounds():
 
 
 def test_what_the_only_other_member_told_us_is_not_kept_for_others():
-    """Regression: such messages stayed queued, and a new member received hundreds of old ones."""
+    """If such messages stayed queued, a new member would receive hundreds of old ones."""
     bench = Bench()
     bench.know("a")
     bench.receive("a", Broadcast("a", 1, 1, b"x"))
@@ -197,7 +197,7 @@ def test_a_newcomer_has_its_place_after_a_moment_and_who_is_gone_has_none():
 
 
 def test_amid_other_news_chance_says_who_hears_first():
-    """Regression: under load, one member got all first copies, at a thousand packets a second."""
+    """Under load, one member must not get all first copies, at a thousand packets a second."""
     bench = quiet(*MEMBERS, eager_burst=1, eager_rate=100.0)
     for number in range(60):
         bench.do("broadcast", b"%d" % number)
@@ -250,8 +250,8 @@ def test_a_pace_for_some_levels_holds_back_the_others_that_are_not_hot():
 def test_later_copies_in_a_small_cluster_do_not_wait_for_the_end_of_a_flood():
     """With two peers, each peer is the successor for several copies.
 
-    Regression: each round sent a peer only the earliest of these copies, and during a flood there
-    was always a new first copy.
+    A round must send more than the earliest of these, because during a flood there is always a new
+    first copy.
     """
     rounds_alone = {"eager_burst": 1, "eager_rate": 1.0}
     bench = quiet("n1", "n2", **UNPROBED, **rounds_alone)

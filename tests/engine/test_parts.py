@@ -227,10 +227,10 @@ def test_a_stall_re_arms_the_deadlines_and_lowers_our_health():
 
 
 def test_after_any_stall_a_deadline_is_not_served_before_its_time():
-    """Regression: rounding occasionally fired a timer early.
+    """Rounding must not fire a timer early.
 
-    The handler found that its deadline was still ahead and set the timer again. That loops forever
-    on a virtual clock, which advances only when all work is done.
+    The handler would find its deadline still ahead and set the timer again. That loops forever on a
+    virtual clock, which advances only when all work is done.
     """
     bench = Bench(gossip_interval=0.1)
     rng = random.Random(1)

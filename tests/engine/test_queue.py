@@ -55,7 +55,7 @@ def test_fewest_transmissions_then_oldest_come_first():
 
 
 def test_a_message_is_hot_at_first_and_then_told_one_by_one_with_growing_gaps():
-    """Regression: a member that was deaf for 300 ms lost half of all transmissions in one burst."""
+    """A member that is deaf for 300 ms must not lose half of all transmissions in one burst."""
     pace = Pace(copies=6, eager=2, gaps=(0.125, 0.25), interval=1.0, packets=1)
     lane = Lane(100, Drops())
     lane.put("a", b"aaaa")
@@ -155,10 +155,10 @@ def test_a_user_message_longer_than_its_share_waits_until_its_room_has_come_toge
 
 
 def test_answers_with_little_room_do_not_use_up_the_turns_of_a_long_user_message():
-    """Regression: a long user message starved when its turn always fell on a packet with a ping.
+    """A long user message must not starve when its turn always falls on a packet with a ping.
 
-    Every second packet was reserved for the message. The ping left too little room, so the message
-    was never sent and the packet carried no updates at all.
+    Every second packet is reserved for the message, but the ping leaves too little room. The
+    message would never be sent, and that packet would carry no updates at all.
     """
     subject, _ = queue(share=0.25)
     for number in range(1000):

@@ -397,7 +397,7 @@ def test_inputs_for_an_exchange_that_has_ended_are_ignored():
 
 
 def test_frames_after_the_end_of_a_table_are_refused():
-    """Regression: each extra end frame rescanned the table, and extra members went unchecked."""
+    """An extra end frame must not rescan the table, and extra members must not go unchecked."""
     bench = Bench()
     exchange = bench.accept()
     bench.frames(exchange, *table(record("peer")), SyncMembers([record("late")]))

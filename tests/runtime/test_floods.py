@@ -41,9 +41,10 @@ class Flooded(WrappedTransport):
 
 @pytest.mark.parametrize("seconds", [0.002, 0.01, 0.03])
 async def test_draining_a_flood_does_not_itself_make_timers_late(world, seconds):
-    """Regression: draining 64 batches of expensive packets took half a second.
+    """Draining 64 batches of expensive packets takes half a second.
 
-    Each packet counted as a stall of the local process, so its health score reached the maximum.
+    If each packet counted as a stall of the local process, its health score would reach the
+    maximum.
     """
     transport = Flooded(world.network.transport(host_of("a")))
     a = await world.start("a", transport=transport)
@@ -92,8 +93,7 @@ async def test_names_that_a_stranger_makes_up_fill_the_table_to_its_bound_and_ac
 async def test_everything_at_once_from_several_hosts_accuses_nobody(world):
     """Flood a member with junk, joins and streams at the same time.
 
-    Regression: two hosts could occupy all stream slots, so that no peer could reach the member by
-    stream.
+    Two hosts must not be able to occupy all stream slots and keep peers from reaching the member.
     """
     clusters = await world.cluster_of("abcd")
     alarms = world.listen(clusters, MemberSuspected, MemberFailed)

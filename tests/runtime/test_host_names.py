@@ -113,7 +113,7 @@ async def refuse():
     [(0, refuse, 3), (2, refuse, 5), (3, trio.sleep_forever, 15), (999, refuse, 1000)],
 )
 async def test_of_a_name_with_a_thousand_addresses_a_few_are_dialled(world, dead, fail, most):
-    """Regression: every start requested the whole table from every member of the cluster."""
+    """A start must not request the whole table from every member of the cluster."""
     await world.start("b")
     transport = Thousand(world.network.transport("10.0.0.1"), dead, fail)
     a = await world.start("a", transport=transport)
@@ -202,9 +202,9 @@ async def test_an_address_that_has_left_the_answer_is_no_seed_any_more(world):
 
 @pytest.mark.parametrize("hosts", [{}, {"gossip": ["10.0.0.77"]}], ids=["unknown", "elsewhere"])
 async def test_a_name_that_led_nowhere_at_first_is_found_when_it_appears(world, hosts):
-    """Regression: a seed host that started after us was never retried, or only after 5 minutes.
+    """A seed host that starts after us must be retried soon.
 
-    Seeds were remembered only if they had been resolved at least once.
+    So seeds are remembered even if they have never been resolved.
     """
     names = use_names(**hosts)
     a = await start_a(world)
@@ -227,7 +227,7 @@ async def test_a_seed_that_was_down_is_found_when_it_comes(world):
 
 @pytest.mark.parametrize("host", ["a..b", "x" * 64 + ".example", "-.-", "\u2488com", "xn--a"])
 async def test_a_name_that_no_resolver_can_even_spell_is_an_unknown_host(world, host):
-    """Regression: the UnicodeError from encoding the host name escaped from ``join``."""
+    """The UnicodeError from encoding the host name must not escape from ``join``."""
     use_names()
     a = await start_a(world)
     with pytest.raises((JoinError, LocalProtocolError)):
@@ -252,10 +252,10 @@ async def test_a_resolver_that_hangs_is_left_by_cancelling(world):
 
 @pytest.mark.parametrize("patience", [2.0, 0.5])
 async def test_a_name_that_was_not_resolved_in_time_stays_remembered(world, patience):
-    """Regression: with a slow name server, a seed was forgotten permanently.
+    """A slow name server must not make the member forget a seed.
 
-    That happened if another seed was joined first or the caller timed out. The forgotten seed could
-    then not heal a partition.
+    The lookup is still pending when another seed is joined or the caller times out. A forgotten
+    seed could not heal a partition.
     """
     names = use_names(slow=["10.0.0.2"])
     names.before = partial(trio.sleep, 5.0)
@@ -270,7 +270,7 @@ async def test_a_name_that_was_not_resolved_in_time_stays_remembered(world, pati
 
 
 async def test_no_thread_to_look_up_a_name_does_not_end_the_cluster(world):
-    """Regression: a host that briefly hit its thread limit stopped the member.
+    """A host that briefly hits its thread limit must not stop the member.
 
     Names are resolved repeatedly, and each lookup needs a new thread.
     """
@@ -294,7 +294,7 @@ async def test_no_thread_to_look_up_a_name_does_not_end_the_cluster(world):
 
 
 async def test_an_advertised_name_is_told_as_the_address_that_it_stands_for(world):
-    """Peers cannot send datagrams to a name. Regression: the live member got no broadcasts."""
+    """Peers cannot send datagrams to a name, so the live member would get no broadcasts."""
     use_names(node=["2001:db8::1", "10.0.0.1"])
     transport = ByResolver(world.network.transport("10.0.0.1"))
     a = await world.start("a", transport=transport, advertise=Address("node", 7946))

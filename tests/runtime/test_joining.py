@@ -54,7 +54,7 @@ async def test_no_seeds_are_nothing_to_do(world):
 
 
 async def test_a_member_that_left_comes_back_without_seeds(world):
-    """The first member of a cluster has no seeds. Regression: its rejoin did nothing."""
+    """The first member of a cluster has no seeds, but must be able to rejoin."""
     a, b = await world.cluster_of("ab")
     await a.leave()
     assert await a.join([]) == []
@@ -96,7 +96,7 @@ async def test_one_text_is_no_list_of_seeds(world):
 
 
 async def test_seeds_may_be_addresses_and_come_out_of_a_generator(world):
-    """Regression: a generator was iterated twice, which hid every failure."""
+    """Iterating a generator twice would hide every failure."""
     a = await world.start("a")
     b = await world.start("b")
     [result] = await a.join(address for address in [b.local.address])
@@ -205,7 +205,7 @@ async def test_a_join_that_is_given_up_leaves_no_stream_and_no_command(world):
 
 @pytest.mark.long
 async def test_what_the_cluster_holds_is_there_when_join_returns(world):
-    """Regression: state arrived just after the join, so a default could overwrite a real value."""
+    """If state arrived just after the join, a default could overwrite a real value."""
     a = await world.start("a")
     b = await world.start("b")
     await b.join([seed_of("a")])
@@ -223,7 +223,7 @@ async def test_what_the_cluster_holds_is_there_when_join_returns(world):
 
 
 async def test_a_seed_that_hangs_costs_no_patience_when_another_one_answers(world):
-    """Regression: one unreachable host delayed every start by ten seconds."""
+    """One unreachable host must not delay every start by ten seconds."""
     a = await world.start("a")
     await world.start("b")
     await world.start("c")
@@ -246,7 +246,7 @@ async def test_that_we_join_ourselves_is_no_reason_to_hurry(world):
 
 
 async def test_who_leaves_while_a_join_waits_for_another_seed_has_joined(world):
-    """Regression: the join raised because the member had left, hiding the successful seed."""
+    """The join must not raise because the member has left, and so hide the successful seed."""
     a = await world.start("a")
     await world.start("b")
     await world.start("c")

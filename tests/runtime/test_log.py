@@ -53,7 +53,7 @@ async def test_of_many_changes_the_log_has_the_number(world, caplog, monkeypatch
 
 
 async def test_what_goes_on_is_told_less_and_less_often(world, caplog, monkeypatch):
-    """Regression: a member with a wrong address logged a line every minute while it ran."""
+    """A member with a wrong address must not log a line every minute for as long as it runs."""
     monkeypatch.setattr("trio_gossip._runtime.driver.REMARK_SECONDS", 1.0)
     monkeypatch.setattr("trio_gossip._runtime.driver.REMARK_SECONDS_MAX", 60.0)
     driver = (await world.start("a"))._driver

@@ -340,7 +340,7 @@ trio.run(main)
 
 @pytest.mark.long
 async def test_a_forked_child_does_not_keep_its_dead_parent_alive():
-    """Regression: inherited sockets delayed detection by 11 s, and held the port even longer."""
+    """Inherited sockets would delay detection by 11 s, and hold the port even longer."""
     with trio.fail_after(PATIENCE):
         async with (
             member("a", preset=Config.lan) as a,

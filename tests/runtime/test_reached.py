@@ -64,7 +64,7 @@ async def test_a_member_that_nobody_answers_does_not_say_that_it_is_reached(goss
 @pytest.mark.long
 @pytest.mark.parametrize("closed", [{"streams": True}, {"target": "d"}], ids=["udp", "deaf"])
 async def test_a_member_that_is_gone_is_missed_where_no_helper_can_answer(gossip_network, closed):
-    """Regression: intermediaries reply by datagram, so dead members were revived endlessly."""
+    """Intermediaries reply by datagram, which must not revive dead members endlessly."""
     async with gossip_network.clusters("a", "b", "c", "d", "e") as (a, b, c, d, _):
         gossip_network.firewall(**closed)
         await gossip_network.run_for(SETTLED)
@@ -78,7 +78,7 @@ async def test_a_member_that_is_gone_is_missed_where_no_helper_can_answer(gossip
 
 @pytest.mark.long
 async def test_where_only_streams_pass_a_member_that_soon_failed_is_back_as_soon(gossip_network):
-    """The member must ack first. Regression: peers pinged it only by datagram, for minutes."""
+    """The member must ack first, so peers must not ping it only by datagram."""
     gossip_network.firewall(streams=True)
     async with (
         gossip_network.clusters("a", "b", "c", "d") as others,
@@ -94,7 +94,7 @@ async def test_where_only_streams_pass_a_member_that_soon_failed_is_back_as_soon
 
 @pytest.mark.long
 async def test_where_only_streams_pass_halves_that_forgot_each_other_heal(gossip_network):
-    """Regression: the seed never received the accusation against it, and stayed excluded."""
+    """A seed that never receives the accusation against it would stay excluded."""
     gossip_network.firewall(streams=True)
     async with gossip_network.clusters("a", "b", "c", "d") as members:
         await gossip_network.run_for(SETTLED)
@@ -108,7 +108,7 @@ async def test_where_only_streams_pass_halves_that_forgot_each_other_heal(gossip
 async def test_a_host_that_is_gone_fails_as_fast_where_packets_come_from_elsewhere(
     gossip_network, moves
 ):
-    """Intermediaries identify the requester by name. Regression: all requests were distrusted."""
+    """Intermediaries identify the requester by name, so they can trust its requests."""
     seconds = {}
     for elsewhere in (False, True):
         names = ["a", "b", "c", "d"]
@@ -174,8 +174,8 @@ async def test_a_member_that_tells_an_address_of_others_is_told_its_own(
 async def test_members_that_nobody_reaches_are_done_with_each_other(gossip_network):
     """This is the case of containers without a published port.
 
-    Regression: the intermediaries' nacks also went to the wrong address, so these members suspected
-    each other forever.
+    If the intermediaries' nacks also went to the wrong address, these members would suspect each
+    other forever.
     """
     async with telling(gossip_network, {"c": "inside-c", "d": "inside-d"}) as members:
         assert [len(member.members()) for member in members] == [2, 2, 3, 3]

@@ -74,7 +74,7 @@ class PlainPairs(WrappedTransport):
 
 
 async def test_a_transport_may_give_plain_pairs_of_data_and_source(world):
-    """Regression: the first datagram stopped the cluster with an AttributeError."""
+    """The first datagram must not stop the cluster with an AttributeError."""
     a = await world.start("a", transport=PlainPairs(world.network.transport("10.0.0.1")))
     b = await world.start("b")
     await b.join([seed_of("a")])

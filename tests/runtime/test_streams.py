@@ -210,7 +210,7 @@ QUIET = {"stream_pings": False, "rejoin_interval": 3600.0, "push_pull_interval":
 
 
 async def test_a_message_that_is_refused_while_it_waits_for_a_reader_is_let_go(world):
-    """Regression: refused messages stayed in memory, 50 megabytes against a limit of two."""
+    """Refused messages must not stay in memory beyond the limit."""
     a = await world.start("a")
     stranger = await world.stranger()
     with a.events(limit=1) as events:
@@ -257,10 +257,10 @@ async def fill_table(world):
 
 @pytest.mark.long
 async def test_a_peer_that_does_not_read_our_last_frame_is_dropped_as_well(world):
-    """Regression: 256 peers that did not read the last frame blocked all incoming streams.
+    """256 peers that do not read the last frame must not block all incoming streams.
 
-    The engine considered an exchange finished once its last frame was queued, so the write had no
-    timeout.
+    The engine considers an exchange finished once its last frame is queued, so that write needs its
+    own timeout.
     """
     a = await world.start("a", **QUIET)
     answer = await fill_table(world)

@@ -138,7 +138,7 @@ def test_a_member_that_speaks_another_version_is_not_learned_and_blocks_nobody()
 
 @pytest.mark.parametrize("verdict", [None, 1, "yes"])
 def test_a_hook_that_answers_neither_yes_nor_no_is_told_so(verdict):
-    """Regression: an ``async def`` hook admitted every member, because a coroutine is truthy."""
+    """A coroutine is truthy, so an ``async def`` hook would admit every member."""
     bench = Bench(admit=lambda _: verdict)
     with pytest.raises(TypeError, match="must return True or False"):
         bench.receive("a", alive("a"))

@@ -49,8 +49,8 @@ def test_the_same_alive_again_changes_nothing():
     "other", [{"address": Address("elsewhere", 7946)}, {"meta": b"other"}], ids=["address", "meta"]
 )
 def test_two_views_of_one_incarnation_are_brought_before_the_member_itself(other):
-    # Regression: two members had different addresses for a third, both at incarnation 7, so neither
-    # claim could ever win.
+    # If two members have different addresses for a third at the same incarnation, neither claim can
+    # win without this rule.
     bench = bench_with("a", "b")
     claim = alive("a", 1, **other)
     bench.receive("b", claim)
@@ -253,9 +253,9 @@ def test_the_answer_to_a_stranger_is_no_longer_than_its_packet():
 
 
 def test_a_confirmation_that_ends_a_suspicion_at_once_is_no_stall():
-    """Regression: the shortened deadline lay in the past, which looked like a late wake-up.
+    """A shortened deadline in the past must not look like a late wake-up.
 
-    The engine's clock then paused for that long, so it probed no members, and its health got worse.
+    That would pause the engine's clock, stop its probes and worsen its health score.
     """
     bench = Bench(**UNPROBED)
     bench.know("a", "b", "c", "d", "e")
@@ -394,7 +394,7 @@ def test_a_conflict_that_makes_no_sense_is_counted():
 
 
 def test_conflicts_are_reported_so_often_and_no_more():
-    """Regression: fifty packets with invented claimants caused six thousand events."""
+    """Fifty packets with invented claimants could otherwise cause six thousand events."""
     bench = Bench()
     bench.know("a")
     for port in range(1, 200):
@@ -409,9 +409,9 @@ def test_conflicts_are_reported_so_often_and_no_more():
 
 @pytest.mark.parametrize("left", [False, True])
 def test_a_reaped_member_that_asks_from_elsewhere_hears_what_is_held_against_it(left):
-    """Regression: the member stayed unknown until its tombstone expired, a day later.
+    """Otherwise the member stays unknown until its tombstone expires, a day later.
 
-    Its claims were stale, the response to them went to its former address, and its pings were only
+    Its claims are stale, the response to them goes to its old address, and its pings are only
     acked.
     """
     bench = Bench()

@@ -276,7 +276,7 @@ THIEF = Address("h-thief", 7946)
 
 
 def test_incarnations_that_add_up_in_one_packet_exile_nobody():
-    """Regression: each claim made the largest allowed jump, and the member was dead for a day."""
+    """Repeating the largest allowed jump must not keep the member dead for a day."""
     world = cluster("x", "y", "v")
     start = world.processes["v"].engine.local.incarnation
     far = start + 2 * INCARNATION_JUMP_MAX
@@ -287,7 +287,7 @@ def test_incarnations_that_add_up_in_one_packet_exile_nobody():
 
 
 def test_one_accusation_hides_a_member_from_no_newcomer():
-    """Regression: the refutation's incarnation was so high that later members rejected it."""
+    """The refutation's incarnation must stay low enough for later members to accept it."""
     world = cluster("x", "y", "v")
     start = world.processes["v"].engine.local.incarnation
     forge(world, "v", Dead(start + INCARNATION_JUMP_MAX // 2, "v", "z"))
@@ -300,7 +300,7 @@ def test_one_accusation_hides_a_member_from_no_newcomer():
 
 @pytest.mark.parametrize("way", ["by a voucher", "by a death"])
 def test_who_is_said_to_be_elsewhere_takes_its_name_back(way):
-    """Regression: the hijacker acked, so it won the conflict and kept the name indefinitely."""
+    """A hijacker must not win the conflict and keep the name just because it acks."""
     bench = Bench(**QUIET)
     bench.know("v", "liar")
     if way == "by a death":
@@ -328,7 +328,7 @@ def test_a_name_that_has_moved_for_good_is_not_taken_back_unasked():
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_paused_member_that_was_replaced_is_at_one_place_for_all(seed):
-    """Regression: members that had probed the old address kept the new one; the rest reverted."""
+    """Members must agree on the address, whether or not they probed the old one."""
     world = cluster("v", "x", "y", "z", "u", seed=seed)
     world.pause("v")
     world.run(1.0)
@@ -342,7 +342,7 @@ def test_a_paused_member_that_was_replaced_is_at_one_place_for_all(seed):
 
 
 def test_whoever_asks_thousands_leaves_room_for_probes(monkeypatch):
-    """Regression: 4,096 invented names stopped all probing for a minute."""
+    """4,096 invented names must not stop all probing for a minute."""
     monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", RESERVED)
     assert QUESTIONS_MAX > 2 * RESERVED
     bench = Bench(**(QUIET | {"scan_interval": 1.0}))
@@ -399,7 +399,7 @@ def moved_within_its_host(bench):
 
 
 def test_one_process_at_two_addresses_of_its_host_says_itself_which_one_counts():
-    """Regression: this counted as a name conflict, and peers kept the old address."""
+    """This is not a name conflict, so peers must not keep the old address."""
     bench = Bench(**QUIET)
     (opened,) = moved_within_its_host(bench)
     assert opened.address == address_of("a")

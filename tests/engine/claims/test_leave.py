@@ -164,7 +164,7 @@ def test_after_a_leave_commands_that_need_membership_say_so():
 def test_the_goodbye_of_a_twin_is_not_that_of_the_member_that_has_the_name():
     """A process is started by mistake under a name that is in use.
 
-    Regression: when it was stopped, all peers saw the healthy member leave.
+    When it is stopped, peers must not see the healthy member leave.
     """
     bench = Bench()
     bench.know("a")

@@ -83,7 +83,7 @@ def test_all_know_of_a_host_that_is_gone_within_five_and_a_half_seconds(count, r
 @pytest.mark.parametrize("host", [False, True])
 @pytest.mark.parametrize("count", [2, 3, 4, 6])
 def test_who_is_left_alone_knows_it_in_the_end(count, host):
-    """No peer is left to confirm. Regression: the last of three members waited forever."""
+    """No peer is left to confirm, but the last of three members must not wait forever."""
     world = peace(count, 1)
     for number in range(1, count):
         world.crash(f"n{number:03}", host=host)
@@ -92,9 +92,9 @@ def test_who_is_left_alone_knows_it_in_the_end(count, host):
 
 
 def test_a_process_whose_port_another_member_has_was_thought_to_stand_still():
-    """Regression: detection took ten seconds when another member had taken over the port.
+    """Another member takes over the port, and refuses every stream.
 
-    The new member refused every stream, and that was mistaken for evidence of a stalled process.
+    Mistaking that for evidence of a stalled process would delay detection to ten seconds.
     """
     world = peace(8, 1)
     port = world.processes["n002"].engine.local.address

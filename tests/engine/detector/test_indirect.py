@@ -89,8 +89,7 @@ def test_who_is_asked_for_hearsay_hears_what_is_held_against_it_in_the_same_pack
 
 
 def test_a_doubt_that_was_refuted_meanwhile_is_not_told_again():
-    # Regression: its acks were lost and peers relayed its refutation, but each ping still carried
-    # the accusation.
+    # Its acks are lost, but peers relay its refutation, so pings must stop carrying the accusation.
     bench = watching("x", "a", "b")
     heard(bench, "x", 2)
     bench.know("x", incarnation=2)
@@ -292,9 +291,9 @@ def test_a_relay_pings_members_at_their_own_address_only():
 
 @pytest.mark.parametrize("want_nack", [True, False])
 def test_a_relay_does_not_say_that_a_member_answers_at_an_address_where_it_is_not(want_nack):
-    # Regression: one member believed a forged address change. Its intermediaries pinged the name at
-    # the real address and forwarded the acks, so the member never suspected its entry and kept the
-    # wrong address permanently.
+    # One member believes a forged address change. If its intermediaries pinged the name at the real
+    # address and forwarded the acks, it would never suspect its entry, and would keep the wrong
+    # address permanently.
     bench = Bench()
     bench.know("asker", "target")
     bench.clear()

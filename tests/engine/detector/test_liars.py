@@ -56,7 +56,7 @@ def is_failed(world, name):
 
 @pytest.mark.long
 def test_accusing_everybody_all_the_time_made_them_wait_for_the_dead_six_times_as_long():
-    """Regression: each refutation worsened the refuter's health, which lengthened its timeouts."""
+    """If each refutation worsened the refuter's health, a liar could lengthen its timeouts."""
     world = cluster(*MEMBERS)
 
     def accuse():
@@ -117,7 +117,7 @@ def test_of_three_members_the_only_helper_keeps_a_dead_one_as_long_as_it_lies(li
 
 
 def test_requests_to_help_without_any_time_made_us_flood_the_member_they_named():
-    """Regression: their slots were freed instantly, so one packet caused 32 pings, 16 streams."""
+    """If their slots were freed instantly, one packet could cause 32 pings and 16 streams."""
     bench = watching("x", *OTHERS)
     packets = 100
     for packet in range(packets):
@@ -174,7 +174,7 @@ def test_nobody_speaks_through_us():
 
 
 def test_an_accuser_that_is_not_known_may_begin_a_suspicion_and_adds_nothing_to_one():
-    """Regression: invented accusers, which cost nothing, forced a verdict within a second."""
+    """Invented accusers cost nothing, so they must not force a verdict within a second."""
     bench = watching("x", *OTHERS)
     bench.receive("a", accuse("x", *GHOSTS, evidence=REFUSED))
     assert suspicion_of(bench, "x").found == {GHOSTS[0]: SILENT}

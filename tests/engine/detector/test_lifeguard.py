@@ -275,7 +275,7 @@ def test_an_unexpected_ack_is_counted():
 
 @pytest.mark.parametrize(("interval", "timeout", "late"), [(700.0, 0.5, 0.0), (1.0, 0.95, 0.08)])
 def test_the_budget_of_a_helper_stays_within_what_the_wire_takes(interval, timeout, late):
-    """Regression: a 700 s round, or a wake-up 80 ms late, gave packets that all peers dropped."""
+    """A 700 s round, or a wake-up 80 ms late, must not produce packets that peers drop."""
     bench = Bench(probe_interval=interval, probe_timeout=timeout)
     bench.know("a", "b")
     _, ping = bench.wait_for(Ping, limit=1000.0)

@@ -213,7 +213,7 @@ def test_a_member_holds_so_many_and_one_for_each_name():
 
 
 def test_strangers_in_the_names_of_members_do_not_keep_out_who_is_next():
-    """Regression: impostors held all slots permanently, which left none for later members."""
+    """Impostors must not hold all slots permanently and leave none for later members."""
     near, *names = nearest_first(*(f"n{number}" for number in range(HOLDERS_MAX + 1)))
     bench = held(near, *names)
     exchanges = [ask(bench, LineOpen(name, "me"), name)[0] for name in names]
@@ -261,7 +261,7 @@ def test_a_process_that_has_ended_is_failed_after_a_moment_of_silence():
 
 
 def test_whose_lifeline_is_reset_has_the_time_of_a_suspect():
-    """Regression: a firewall that rejected all traffic for half a second failed a live member."""
+    """A firewall that rejects all traffic for half a second must not fail a live member."""
     bench = held(*OTHERS)
     name = ended(bench, DialFailure.RESET)
     refuse_all(bench, name)

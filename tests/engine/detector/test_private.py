@@ -264,7 +264,7 @@ def test_an_age_is_never_more_than_the_quiet_time_and_one_attempt():
 
 
 def test_a_refutation_ends_a_private_suspicion_and_its_age():
-    """Regression: the age kept growing, so the next suspicion was reported as far too old."""
+    """If the age kept growing, the next suspicion would be reported as far too old."""
     bench = watching("x", *OTHERS)
     in_private(bench)
     bench.wait(1.5)

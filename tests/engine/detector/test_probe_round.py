@@ -344,7 +344,7 @@ def test_findings_about_a_member_that_failed_or_left_meanwhile_count_nothing():
 
 
 def test_a_name_that_began_anew_far_below_meanwhile_is_not_accused_of_its_former_life():
-    """Regression: the accusation had become implausible and created no suspicion, which raised."""
+    """An accusation that has become implausible creates no suspicion, and must not raise."""
     bench = watching("x", "a", "b", reap_time=0.0, gossip_to_dead_time=0.0, tombstone_time=0.0)
     bench.know("x", incarnation=1000)
     ping = doubt(bench, "x", 1000 + INCARNATION_JUMP_MAX, wide=True)

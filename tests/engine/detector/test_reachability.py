@@ -153,7 +153,7 @@ def test_no_single_member_proposes_an_address():
 
 
 def test_a_seed_that_is_called_at_another_address_tells_one_that_leads_nowhere():
-    """Regression: peers kept dialling the seed, so its warning only asked for UDP to be opened."""
+    """Peers keep dialling the seed, but its warning must not ask only for UDP to be opened."""
     bench = reaching("a", "b")
     for _ in range(4):
         bench.do("exchange_failed", bench.accept("a"), DialFailure.OTHER)

@@ -216,7 +216,7 @@ def test_what_is_told_comes_back_whole(wanted, testimony, age):
 
 
 def test_with_the_longest_names_it_still_fits_the_smallest_packet():
-    """Regression: an accusation that was longer than a packet was never sent."""
+    """An accusation that is longer than a packet could never be sent."""
     made = GradedSuspicion(INCARNATION_MAX, 0.0, 0.0, 2, {"a" * 255: SILENT})
     for letter in "bcdefgh":
         made.confirm(letter * 255, SILENT if letter < "d" else REFUSED)

@@ -93,8 +93,8 @@ def test_two_members_have_no_third_opinion():
 def test_who_restarted_under_another_name_is_no_witness_that_its_former_life_waits_for(seed):
     """One of two members is killed, and restarts at the same address under a new name.
 
-    Regression: the old name stayed for 24 s (73 s with the WAN profile), because the detector
-    waited for a confirmation from the third member.
+    Waiting for a confirmation from the third member would keep the old name for 24 s, or 73 s with
+    the WAN profile.
     """
     world = cluster("a", "old", seed=seed)
     world.run(10.0)

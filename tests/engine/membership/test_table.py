@@ -100,7 +100,7 @@ def test_a_burial_in_the_middle_of_a_round_skips_nobody(size, victim, walked, se
 
 
 def test_an_invented_name_at_the_address_of_a_member_speaks_for_it_only_until_it_is_doubted():
-    """Regression: the fake name kept the address until reaped, and fetches went to that name."""
+    """A fake name must not keep the address until it is reaped, or fetches go to that name."""
     bench = Bench()
     bench.know("x", "real")
     place = address_of("real")

@@ -130,7 +130,7 @@ def test_no_more_is_watched_than_there_may_be(monkeypatch):
 
 
 def test_a_question_beyond_the_rate_waits_and_is_no_vain_try(monkeypatch):
-    """Regression: a member returning to many senders gave up on half its gaps without a request."""
+    """A member that returns to many senders must not give up on gaps without a request."""
     monkeypatch.setattr(gaps, "ASK_RATE", 3.0)
     bench = bench_of_three()
     receive_broadcasts(bench, *range(1, 61, 2))
@@ -163,7 +163,7 @@ def test_who_has_missed_a_broadcast_gets_it_from_its_sender():
 
 
 def test_a_long_broadcast_that_is_held_no_more_is_not_announced_again():
-    """Regression: futile fetches of many such broadcasts left a member no slots for new ones."""
+    """Futile fetches of many such broadcasts must not use up the slots for new ones."""
     bench = bench_of_three()
     bench.do("broadcast", bytes(5000))
     bench.wait(lazy_push.HOLD_SECONDS - 1.0)
@@ -229,7 +229,7 @@ def bench_of_sender(count, size):
 
 @pytest.mark.long
 def test_a_packet_with_questions_brings_only_a_few_packets():
-    """Regression: one forgeable packet of 270 bytes made a member send 400 packets to a peer."""
+    """One forgeable packet of 270 bytes must not make a member send 400 packets to a peer."""
     bench = bench_of_sender(512, 950)
     bench.receive("b", *(word(QUESTION, 10, first, 2**64 - 1) for first in range(1, 512, 64)))
     assert len(bench.sent) == ANSWERS_MAX
@@ -383,7 +383,7 @@ def test_what_the_sender_has_replaced_is_not_waited_for():
 
 
 def test_what_came_before_the_word_that_it_is_gone_is_not_lost():
-    """Regression: the broadcast was never delivered, and its bytes were never released."""
+    """Otherwise the broadcast is never delivered, and its bytes are never released."""
     bench = ordered()
     receive_broadcasts(bench, 1, 5)
     tries(bench, 1)
@@ -399,7 +399,7 @@ def test_what_came_before_the_word_that_it_is_gone_is_not_lost():
 
 
 def test_what_nobody_asks_for_is_waited_for_no_longer_than_it_may_be_late(monkeypatch):
-    """Regression: a returning member got all it requested promptly, but delivered it 5 s later."""
+    """A returning member that promptly gets all it requested must not wait 5 s to deliver it."""
     bench = ordered()
     receive_broadcasts(bench, 1)
     bench.receive("b", Announce("a", 1, 2, len(LONG)))

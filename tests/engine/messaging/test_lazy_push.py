@@ -143,7 +143,7 @@ def test_a_teller_that_is_gone_is_not_dialled():
 
 
 def test_who_left_right_after_it_is_asked_while_it_lingers():
-    """Regression: a large broadcast sent just before exit was announced but never fetched."""
+    """A large broadcast sent just before exit must be fetched, not only announced."""
     bench = bench_of_three()
     bench.receive("a", Dead(1, "a", "a"))
     bench.receive("a", NEWS)
@@ -179,9 +179,9 @@ def test_no_more_are_fetched_at_once_than_there_is_room_for():
 
 
 def test_who_gives_nothing_leaves_places_and_requests_to_others():
-    """Regression: one packet of 64 announcements blocked all other senders' large broadcasts.
+    """One packet of 64 announcements must not block other senders' large broadcasts.
 
-    It also used up the request slots that all of the receiver's services share.
+    Nor may it use up the request slots that all of the receiver's services share.
     """
     bench = bench_of_three()
     bench.receive("b", *(Announce("b", 1, number + 1, 10) for number in range(64)))
@@ -246,7 +246,7 @@ def test_what_is_held_goes_after_its_time_or_when_there_is_too_much():
 
 
 def test_what_is_given_up_is_not_announced_to_who_comes_later():
-    """Regression: a lone member kept announcements queued, and later peers fetched in vain."""
+    """If a lone member kept announcements queued, later peers would fetch in vain."""
     bench = Bench()
     bench.do("broadcast", LONG)
     bench.do("broadcast", b"short")
