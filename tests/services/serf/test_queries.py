@@ -11,7 +11,7 @@ from trio_gossip.codec._base import DecodeError
 from trio_gossip.services._serf import filters
 from trio_gossip.services._serf.events import Announce
 from trio_gossip.services._serf.pattern_syntax import PatternError
-from trio_gossip.services._serf.queries import QUERIES_MAX, RELAYS_MAX, Ask, Reply
+from trio_gossip.services._serf.queries import QUERIES_MAX, RELAY_FACTOR_MAX, Ask, Reply
 from trio_gossip.services._serf.service import Serf
 
 OF_AN_AGENT = bytes.fromhex(
@@ -221,7 +221,7 @@ def test_an_answer_goes_by_way_of_few_others_as_well(world, serf, host):
         world.services[f"other{number}"] = None
     serf.news_untrusted(query(RelayFactor=255), NAMES[1])
     names = [name for name, _ in host.sent]
-    assert len(names) == len(set(names)) == 1 + RELAYS_MAX
+    assert len(names) == len(set(names)) == 1 + RELAY_FACTOR_MAX
     assert host.sent[0][0] == NAMES[1]
 
 

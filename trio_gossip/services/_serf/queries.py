@@ -49,7 +49,7 @@ QUERIES_MAX: Final = 1024
 ``LocalProtocolError``.
 """
 
-RELAYS_MAX: Final = 5
+RELAY_FACTOR_MAX: Final = 5
 """Maximum number of members through which copies of a response are relayed, regardless of the
 query's relay factor.
 """
@@ -296,7 +296,7 @@ class Queries:
     def _send_via_relays(self, query: Query, data: bytes) -> None:
         """Send copies of a response through randomly chosen relays."""
         host = self._host
-        relays = min(query.relays, RELAYS_MAX)
+        relays = min(query.relays, RELAY_FACTOR_MAX)
         relayed = write_relayed(query.address, query.source, data) if relays else b""
         others = [each for each in host.members() if each.name not in (host.name, query.source)]
         if relays <= len(others) and len(relayed) <= QUERY_BYTES_MAX:
