@@ -12,6 +12,7 @@ import symtable
 import sys
 import tomllib
 from importlib import import_module
+from operator import attrgetter
 from pathlib import Path
 from types import ModuleType
 
@@ -232,6 +233,14 @@ def test_the_architecture_names_every_theme_of_the_engine_and_nothing_that_is_no
     files = [f"/{path.relative_to(ROOT)}" for path in project_files(ending=".py")]
     for named in re.findall(r"`([\w/]+\.py)", text):
         assert any(file.endswith(f"/{named}") for file in files), named
+
+
+def test_the_classes_and_functions_that_the_architecture_points_to_exist():
+    found = re.findall(r"`([\w/]+)\.py:([\w.]+)`", (ROOT / "ARCHITECTURE.md").read_text())
+    assert len(found) > 30
+    for path, name in found:
+        module = import_module(f"trio_gossip.{path.replace('/', '.')}")
+        assert attrgetter(name)(module)
 
 
 def test_signatures_showed_where_attrs_keeps_default_values_and_not_the_values():
