@@ -29,7 +29,7 @@ def nobody_asks(monkeypatch):
 
 @breaks("announced-to-all")
 def answers_are_dropped(monkeypatch):
-    monkeypatch.setattr(LazyPush, "_answered", nothing)
+    monkeypatch.setattr(LazyPush, "_on_response", nothing)
     return "form work letters time rest"
 
 

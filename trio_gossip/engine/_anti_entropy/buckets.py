@@ -180,26 +180,26 @@ class Buckets:
             comparison.ended(True)
             return
         theirs = _decode_entries(message.rows)
-        told: dict[int, str] = {}
+        offered: dict[int, str] = {}
         for mark, entry in self._active():
             if not message.buckets >> bucket_of(mark) & 1:
                 continue
             mine = entry.member.incarnation & INCARNATION_MASK
             version = theirs.get(id_of(mark))
             if version is None or _is_newer(mine, version):
-                told[id_of(mark)] = entry.member.name
+                offered[id_of(mark)] = entry.member.name
             if version is not None and not _is_newer(version, mine):
                 del theirs[id_of(mark)]
-        comparison.ended(bool(told or theirs))
-        if told or theirs:
-            ids = list(told)[:RECORDS_MAX]
+        comparison.ended(bool(offered or theirs))
+        if offered or theirs:
+            ids = list(offered)[:RECORDS_MAX]
             wants = BucketWants(
                 message.sequence,
                 context.name,
                 _encode_ids(list(theirs)[:RECORDS_MAX]),
                 _encode_ids(ids),
             )
-            self._send_claims(source, message.source, [told[each] for each in ids], wants)
+            self._send_claims(source, message.source, [offered[each] for each in ids], wants)
 
     def on_wants(self, message: BucketWants, source: Address) -> None:
         """Send claims about the members that a peer requested (step 4).
@@ -217,8 +217,8 @@ class Buckets:
             del self._served[key]
         wanted = _decode_ids(message.wanted)
         names = [e.member.name for mark, e in self._active() if id_of(mark) in wanted]
-        told = _decode_ids(message.told)
-        names += [name for name in self._inactive_names() if id_of(mark_of(name)) in told]
+        offered = _decode_ids(message.told)
+        names += [name for name in self._inactive_names() if id_of(mark_of(name)) in offered]
         self._send_claims(source, message.source, names[:RECORDS_MAX])
 
     def _inactive_names(self) -> Iterator[str]:
