@@ -83,7 +83,7 @@ async def test_all_that_are_reached_forget_a_member(gossip_network):
         assert gone(a) == [], "that it is reaped does not list it again"
         assert (await c.forget("b"))["a"] is False
         assert gone(d) == []
-        with pytest.raises(LocalProtocolError, match="c is here"):
+        with pytest.raises(LocalProtocolError, match="c is active"):
             await a.forget("c")
         with pytest.raises(LocalProtocolError, match="the name is empty"):
             await a.forget("")

@@ -127,6 +127,6 @@ async def test_calls_during_the_start_wait_for_their_handlers(monkeypatch):
             async with trio.open_nursery() as calls:
                 calls.start_soon(ask, "echo")
                 calls.start_soon(ask, "other")
-            assert results == {"echo": b"hello", "other": "b: nothing answers 'other'"}
+            assert results == {"echo": b"hello", "other": "b: no handler named 'other'"}
             assert await a.ask("b", "echo", b"again") == b"again"
         done.set()

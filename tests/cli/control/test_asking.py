@@ -135,7 +135,7 @@ async def test_json_has_whole_answers_and_reasons(asked):
         (["web-9", "echo"], "'web-9' is not an alive or suspect member"),
         (["--tag", "role=cat", "echo"], "no live member has the tag 'role=cat'"),
         (["web-1", "what\x1b"], "'what\\x1b' is not a valid handler name"),
-        (["web-1", "what"], "web-1: nothing answers 'what'"),
+        (["web-1", "what"], "web-1: no handler named 'what'"),
     ],
 )
 async def test_a_question_that_nobody_can_answer_is_one_line(asked, options, why):

@@ -114,7 +114,7 @@ async def test_ask_all_does_not_copy_its_payload(gossip_network):
             peak = tracemalloc.get_traced_memory()[1]
         finally:
             tracemalloc.stop()
-    assert [str(each)[3:] for each in replies.missing.values()] == ["nothing answers 'none'"] * 6
+    assert [str(each)[3:] for each in replies.missing.values()] == ["no handler named 'none'"] * 6
     assert peak < len(payload) // 2
 
 

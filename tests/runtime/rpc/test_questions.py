@@ -52,7 +52,7 @@ async def test_an_error_is_an_answer_and_harms_nobody(trio_of):
     a, *_ = trio_of
     with pytest.raises(AnswerError, match="b: ValueError: no luck"):
         await a.ask("b", "broken", b"luck")
-    with pytest.raises(QuestionRefusedError, match="nothing answers 'other'"):
+    with pytest.raises(QuestionRefusedError, match="no handler named 'other'"):
         await a.ask("b", "other")
     assert await a.ask("b", "slow") == b"b for a"
 
@@ -215,7 +215,7 @@ async def test_a_quiet_asker_makes_room_for_another_one(monkeypatch, trio_of, nu
     assert await c.ask("b", "slow") == b"b for c"
     nursery.start_soon(a.ask, "b", "slow")
     await trio.sleep(1)
-    with pytest.raises(QuestionRefusedError, match="others want to ask"):
+    with pytest.raises(QuestionRefusedError, match="too many connections; try again"):
         await c.ask("b", "slow")
 
 
@@ -263,7 +263,7 @@ async def test_one_member_cannot_take_all_room_for_questions(gossip_network, sma
     for _ in range(2):
         nursery.start_soon(a.ask, "b", "hold", bytes(100_000))
     await gossip_network.run_for(1)
-    with pytest.raises(QuestionRefusedError, match="too many bytes"):
+    with pytest.raises(QuestionRefusedError, match="memory budget has no room"):
         await a.ask("b", "size", bytes(100_000))
     assert await c.ask("b", "size", bytes(100_000)) == b"100000"
     assert counted(b, "asked_full") == [1]
@@ -279,7 +279,7 @@ async def test_beyond_the_bound_of_bytes_a_question_is_refused_at_once(
         nursery.start_soon(asker.ask, "b", "hold", bytes(100_000))
         await gossip_network.run_for(1)
     began = gossip_network.now
-    with pytest.raises(QuestionRefusedError, match="busy with too many bytes to take 100000 more"):
+    with pytest.raises(QuestionRefusedError, match="budget has no room for 100000 more bytes"):
         await c.ask("b", "size", bytes(100_000))
     assert gossip_network.now - began < 0.002  # the rest of the request was not sent
     assert await c.ask("b", "size", b"short") == b"5"

@@ -206,7 +206,7 @@ async def test_harmless_nonsense_is_passed_over(gossip_network, members):
     while len(frames) < 2:
         frames += answers.feed_untrusted(await stream.receive_some())
     assert [(frame.number, frame.payload) for frame in frames] == [
-        (8, b"nothing answers 'none'"),
+        (8, b"no handler named 'none'"),
         (9, b"hi"),
     ]
 

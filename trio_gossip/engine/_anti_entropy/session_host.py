@@ -207,8 +207,8 @@ class SessionHost:
             text = f"{context.name} does not admit {name}"
             if claim.address == context.me.member.address:
                 text = (
-                    f"{name} tells the address {claim.address}, which is that of {context.name}:"
-                    " tell others where each is reached, with advertise"
+                    f"{name} advertises {claim.address}, the address of {context.name}:"
+                    " give each member its own advertise address"
                 )
             return RefusalReason.NOT_ADMITTED, text
         return None
