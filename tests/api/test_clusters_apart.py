@@ -1,4 +1,4 @@
-"""Two clusters on one network stay two."""
+"""Two clusters on the same network do not merge."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from trio_gossip import JoinError
 @pytest.mark.long
 @pytest.mark.parametrize("restarts", ["at once", "later"])
 async def test_the_address_of_a_dead_member_leads_to_no_other_cluster(world, restarts):
-    """A cluster manager gives it to the next pod, whosever that is."""
+    """An orchestrator gives the address to the next pod, which may belong to any cluster."""
     a, b, _ = await world.cluster_of("abc")
     x, y = await world.cluster_of("xy")
     await world.kill("c")
@@ -80,7 +80,7 @@ async def test_a_cluster_gets_its_name_one_member_after_the_other(world):
 
 @pytest.mark.long
 async def test_a_member_without_a_name_leads_no_two_clusters_into_each_other(world):
-    """A monitor that was given a seed of each."""
+    """An example is a monitor that was given a seed from each cluster."""
     a, b = await world.cluster_of("ab", cluster="shop")
     x, y = await world.cluster_of("xy", cluster="bank")
     monitor = await world.start("m")

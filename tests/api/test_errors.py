@@ -1,4 +1,4 @@
-"""Errors arrive as themselves, whoever raised them, and nothing goes on after them."""
+"""Errors propagate unwrapped, wherever they were raised, and the cluster stops after them."""
 
 import contextlib
 import errno
@@ -14,7 +14,7 @@ from trio_gossip import GossipError, JoinError, LocalProtocolError, open_cluster
 
 
 class Dying(WrappedTransport):
-    """Works until it is told to die: then the next call of one method raises."""
+    """A transport that works until it is set to fail; the next call of one method then raises."""
 
     def __init__(self, inner, method):
         super().__init__(inner)
@@ -65,7 +65,7 @@ class Dying(WrappedTransport):
 
 
 class Custom(BaseException):
-    """Not even an Exception."""
+    """An error that does not derive from Exception."""
 
 
 @pytest.mark.parametrize(
@@ -93,7 +93,7 @@ async def test_an_error_of_the_block_arrives_as_itself(world, error):
                     raise context
                 except OSError:
                     raise error  # noqa: B904 - the context is what is tested
-    if isinstance(error, BaseExceptionGroup):  # trio makes a copy of groups on their way
+    if isinstance(error, BaseExceptionGroup):  # trio copies exception groups as they propagate
         assert type(caught[0]) is type(error)
         assert caught[0].exceptions == error.exceptions
         assert caught[0].message == error.message
@@ -115,7 +115,7 @@ async def test_two_real_errors_stay_a_group(world):
     assert transport.error in caught.value.exceptions
 
 
-async def test_a_cancellation_from_outside_is_clean(world):
+async def test_an_external_cancellation_is_clean(world):
     async with world.network.transport("10.0.0.1") as transport:
         with trio.move_on_after(3) as scope:
             async with open_cluster(config_of("a"), transport):
@@ -132,8 +132,8 @@ async def test_a_cancellation_inside_of_the_block_is_the_block_s_own(world):
         assert cluster.local.state == "left"
 
 
-async def test_an_error_during_a_cancellation_from_outside_arrives_as_itself(world):
-    """The tasks that were cancelled beside it made it a group of one."""
+async def test_an_error_during_an_external_cancellation_arrives_as_itself(world):
+    """Sibling tasks are cancelled too, which must not wrap the error in a group."""
     error = KeyError("x")
     async with world.network.transport("10.0.0.1") as transport:
         with catching() as caught, trio.move_on_after(3):
@@ -190,7 +190,7 @@ async def test_the_error_of_a_dying_transport_ends_a_served_cluster_as_itself(wo
 
 
 async def test_a_transport_that_is_closed_during_a_dial_ends_the_block_with_one_error(world):
-    """Each stream that was being opened said so too, and it was a group."""
+    """Every stream that is being opened fails too, but the errors do not form a group."""
     world.network.partition("10.0.0.1", "10.0.0.2")
     transport = world.network.transport("10.0.0.1")
 
@@ -208,7 +208,7 @@ async def test_a_transport_that_is_closed_during_a_dial_ends_the_block_with_one_
 
 @pytest.mark.parametrize("number", range(8))  # trio runs tasks in any order
 async def test_a_call_that_waits_when_the_transport_is_closed_adds_no_error(world, number):
-    """It said that the cluster has stopped before the block was told why."""
+    """The pending call must not report the stop before the block receives its cause."""
     await world.start("b")
     transport = world.network.transport("10.0.0.1")
 
@@ -225,7 +225,7 @@ async def test_a_call_that_waits_when_the_transport_is_closed_adds_no_error(worl
 
 
 async def test_a_second_cluster_on_one_transport_ends_with_one_error(world):
-    """It was a group of two, one for packets and one for streams."""
+    """The packet task and the stream task both fail, but the errors do not form a group."""
     a, b = await world.cluster_of("ab")
     with pytest.raises(trio.BusyResourceError):
         async with open_cluster(config_of("c"), world.lives["a"].transport):
@@ -241,7 +241,7 @@ async def test_a_call_from_a_thread_is_refused_and_the_cluster_lives_on(world):
         for call in (lambda: a.state.set("progress", b"1"), lambda: a.broadcast(b"done")):
             try:
                 call()
-            except RuntimeError as error:  # trio's: must be called from async context
+            except RuntimeError as error:  # trio's "must be called from async context"
                 errors.append(type(error))
 
     thread = Thread(target=work)
@@ -255,7 +255,7 @@ async def test_a_call_from_a_thread_is_refused_and_the_cluster_lives_on(world):
 
 
 async def test_a_call_that_was_broken_off_ends_the_cluster_and_no_call_hangs(world, monkeypatch):
-    """As by a Ctrl-C in the middle of a call, which the block catches."""
+    """This simulates a Ctrl-C in the middle of a call, which the block catches."""
     transport = world.network.transport("10.0.0.1")
 
     def interrupted(*_, **__):
@@ -273,11 +273,11 @@ async def test_a_call_that_was_broken_off_ends_the_cluster_and_no_call_hangs(wor
         await call_on()
 
 
-# -- what stops a cluster from inside, and who waits when it stops ---------------------------------
+# -- internal errors that stop a cluster ---------------------------------------------------------
 
 
 async def outcome_of(world, admit):
-    """Let c and then b join a cluster with that hook; returns what came out of its block."""
+    """Join c and then b to a cluster with the ``admit`` hook; return the outcome of its block."""
     outcome = []
 
     async def live(*, task_status):
@@ -298,15 +298,16 @@ async def outcome_of(world, admit):
 
 ERRORS = [
     *(KeyError("x"), OSError("full"), trio.BrokenResourceError(), trio.ClosedResourceError()),
-    KeyboardInterrupt(),  # it was lost, and the program went on without its cluster
+    KeyboardInterrupt(),  # if swallowed, the program would continue without its cluster
 ]
 
 
 @pytest.mark.parametrize("error", ERRORS, ids=lambda error: type(error).__name__)
 @pytest.mark.parametrize("about", ["b", "c"])
 async def test_what_the_hook_raises_stops_the_cluster(world, error, about):
-    """About a third member it was raised while a stream was written to, and an OSError passed
-    for an error of that stream."""
+    """For a third member, the hook runs during a stream write, where an OSError must not be
+    mistaken for an error of that stream.
+    """
 
     raised = []
 
@@ -317,7 +318,7 @@ async def test_what_the_hook_raises_stops_the_cluster(world, error, about):
         return True
 
     assert await outcome_of(world, admit) == [error]
-    assert len(raised) == 1  # the first time, and nothing went on after it
+    assert len(raised) == 1  # the cluster stopped at the first error
 
 
 # -- calls that wait when the cluster stops --------------------------------------------------------
@@ -325,7 +326,7 @@ async def test_what_the_hook_raises_stops_the_cluster(world, error, about):
 
 @pytest.mark.parametrize("call", ["join", "leave", "ping", "send_reliable", "wait_member"])
 async def test_a_call_that_waits_when_the_cluster_stops_ends_with_an_error(world, call):
-    """It waited for ever: nobody was left to complete it."""
+    """No task remains to complete the call, so it must fail instead of hanging."""
     a, _ = await world.cluster_of("ab")
     world.network.partition("10.0.0.1", "10.0.0.2")
     arguments = {
@@ -368,7 +369,7 @@ class Small(WrappedTransport):
 
 
 async def test_a_join_of_several_seeds_ends_with_one_error_when_the_cluster_stops(world):
-    """It was a group with the same error for each seed, which no ``except GossipError`` takes."""
+    """A group with one error per seed would escape ``except GossipError``."""
     a = await world.start("a")
     await world.cluster_of("bc")
     world.network.partition("10.0.0.1", ["10.0.0.2", "10.0.0.3"])

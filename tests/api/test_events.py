@@ -1,4 +1,4 @@
-"""What subscribers are told, and that they are in nobody's way."""
+"""The events that subscribers receive, and the isolation of slow subscribers."""
 
 import pytest
 import trio
@@ -47,7 +47,7 @@ async def test_events_and_the_snapshot_fit_together_without_a_gap(world):
 
     async with trio.open_nursery() as nursery:
         for name in "bcdefg":
-            # One subscription before each step, so that each starts in another middle.
+            # Subscribe before each step, so that each subscription starts from a different state.
             subscriptions.append(a.events())
             nursery.start_soon(read, subscriptions[-1])
             member = await world.start(name)
@@ -115,7 +115,7 @@ async def test_the_whole_life_of_a_killed_member_is_told_with_its_reasons(world)
 
 @pytest.mark.parametrize(("cut", "reason"), [(1.0, Reason.ANSWERED), (3.0, Reason.REFUTED)])
 async def test_a_member_that_was_only_cut_off_recovers(world, cut, reason):
-    """For a while nobody but its accuser knows of it, and an answer to that one will do."""
+    """At first only the accuser knows of the suspicion, so answering the accuser is enough."""
     a, b, _ = await world.cluster_of("abc")
     with a.events() as events:
         world.network.partition("10.0.0.2", ["10.0.0.1", "10.0.0.3"])
@@ -133,27 +133,27 @@ async def test_a_member_that_was_only_cut_off_recovers(world, cut, reason):
 
 @pytest.mark.parametrize("value", [*Evidence, *RefusalReason], ids=str)
 def test_evidence_is_a_word_in_a_text_and_a_number_on_the_wire(value):
-    """An ``f"{event.evidence}"`` was ``0``, beside words for the reason and the state."""
+    """``f"{event.evidence}"`` gives a word, as the reason and the state do."""
     assert f"{value}" == str(value) == value.name.lower()
     assert f"{value:d}" == str(int(value))
 
 
-# -- subscriptions: bounded, in order, and never in the way of the driver or of each other ---------
+# -- subscriptions: bounded, ordered, and never blocking the driver or each other ----------------
 
 
-async def take(events, count):
+async def read_events(events, count):
     return [await soon(events.__anext__) for _ in range(count)]
 
 
 async def send_numbers(world, numbers):
-    """Have a receive one datagram for each number, in order."""
+    """Send one datagram per number from b to a, in order."""
     for number in numbers:
         world.lives["b"].cluster.send("a", b"%d" % number)
         await trio.sleep(0.01)
 
 
 def numbers_in(events):
-    """The numbers; minus the count where a Lagged stands."""
+    """Return the number in each event, or the negated count of missed events for a Lagged."""
     return [
         -event.missed if isinstance(event, Lagged) else int(event.payload)
         for event in events
@@ -165,9 +165,9 @@ async def test_what_does_not_fit_becomes_one_lagged_at_its_place(world):
     a, _ = await world.cluster_of("ab")
     with a.events(limit=3) as events:
         await send_numbers(world, range(10))
-        assert numbers_in(await take(events, 4)) == [0, 1, 2, -7]
+        assert numbers_in(await read_events(events, 4)) == [0, 1, 2, -7]
         await send_numbers(world, range(10, 12))
-        assert numbers_in(await take(events, 2)) == [10, 11]
+        assert numbers_in(await read_events(events, 2)) == [10, 11]
     assert a.statistics().events_missed == 7
 
 
@@ -184,20 +184,20 @@ async def test_room_that_opens_again_is_used_behind_the_gap(world):
     a, _ = await world.cluster_of("ab")
     with a.events(limit=3) as events:
         await send_numbers(world, range(5))
-        assert numbers_in(await take(events, 1)) == [0]
-        await send_numbers(world, range(5, 6))  # two events and a gap wait: full as before
-        assert numbers_in(await take(events, 1)) == [1]
-        await send_numbers(world, range(6, 8))  # one place has become free
-        assert numbers_in(await take(events, 4)) == [2, -3, 6, -1]
+        assert numbers_in(await read_events(events, 1)) == [0]
+        await send_numbers(world, range(5, 6))  # two events and a gap are queued: still full
+        assert numbers_in(await read_events(events, 1)) == [1]
+        await send_numbers(world, range(6, 8))  # one slot is free now
+        assert numbers_in(await read_events(events, 4)) == [2, -3, 6, -1]
 
 
 async def test_a_limit_of_one_still_delivers(world):
     a, _ = await world.cluster_of("ab")
     with a.events(limit=1) as events:
         await send_numbers(world, range(3))
-        assert numbers_in(await take(events, 2)) == [0, -2]
+        assert numbers_in(await read_events(events, 2)) == [0, -2]
         await send_numbers(world, range(3, 4))
-        assert numbers_in(await take(events, 1)) == [3]
+        assert numbers_in(await read_events(events, 1)) == [3]
 
 
 @pytest.mark.parametrize("limit", [0, -1])
@@ -214,7 +214,7 @@ async def test_a_subscriber_that_never_reads_costs_nobody_anything(world):
         for number in range(200):
             b.send("a", b"%d" % number)
             await trio.sleep(0.001)
-        assert numbers_in(await take(events, 200)) == list(range(200))
+        assert numbers_in(await read_events(events, 200)) == list(range(200))
         await trio.sleep(60)
         assert await a.ping("b") == pytest.approx(0.001)
     assert a.statistics().events_missed == 198
@@ -223,7 +223,7 @@ async def test_a_subscriber_that_never_reads_costs_nobody_anything(world):
 
 @pytest.mark.long
 async def test_a_consumer_that_sleeps_for_a_minute_costs_nobody_else_anything(world):
-    """Neither other members, nor other consumers at its own, nor the member that it runs in."""
+    """It delays neither other members, nor other consumers, nor its own member."""
     a, b, c = await world.cluster_of("abc")
     with (
         b.events(limit=1000) as of_another,
@@ -236,14 +236,14 @@ async def test_a_consumer_that_sleeps_for_a_minute_costs_nobody_else_anything(wo
             a.shared.set(f"key {number % 3}", b"%d" % number)
             await trio.sleep(0.1)
         for events in (of_another, beside_it):
-            assert sorted(numbers_in(await take(events, 600))) == list(range(600))
+            assert sorted(numbers_in(await read_events(events, 600))) == list(range(600))
         for cluster in (a, b, c):
             assert cluster.statistics().engine.stalls == 0
             await until(lambda cluster=cluster: not cluster.statistics().engine.user_queue)
             assert cluster.health_score == 0
             assert len(cluster.members()) == 3
         assert await a.ping("c") == pytest.approx(0.001)
-        assert numbers_in(await take(slept_over, 11))[-1] == -590
+        assert numbers_in(await read_events(slept_over, 11))[-1] == -590
         last = [await soon(changes.__anext__) for _ in range(3)]
         assert sorted(change.value or b"" for change in last) == [b"597", b"598", b"599"]
 
@@ -296,7 +296,7 @@ async def test_closing_inside_of_the_iteration_ends_it(world):
                 events.close()
     assert numbers_in(seen) == [0, 1]
     assert a.statistics().subscriptions == 0
-    events.close()  # once more is harmless
+    events.close()  # closing twice is harmless
     await send_numbers(world, range(2))
     assert [event async for event in events] == [], "nothing that came later"
 
@@ -339,7 +339,7 @@ async def test_there_is_a_bound_on_subscriptions(world):
 
 
 async def test_a_loop_left_without_closing_keeps_no_reliable_message_waiting(world):
-    """Nobody could read what it had subscribed to, and what was full for ever took no message."""
+    """An abandoned subscription has no reader, so its full queue must not block messages."""
     a, b = await world.cluster_of("ab")
     b.send("a", b"first")
     async for _ in a.events(limit=2):
@@ -390,5 +390,5 @@ async def test_an_iteration_cancelled_at_any_step_loses_no_event(world, waits):
                 for _ in range(step):
                     await trio.lowlevel.checkpoint()
                 scope.cancel()
-        got += await take(events, 8 - len(got))
+        got += await read_events(events, 8 - len(got))
     assert numbers_in(got) == list(range(8))

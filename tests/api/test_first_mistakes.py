@@ -1,4 +1,4 @@
-"""What people do wrong on their first day is said in words that help."""
+"""Common beginner mistakes produce helpful error messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a person on call is told: who is gone and why, and what is wrong with this member."""
+"""Diagnostics for operators: which members are gone and why, and the local member's problems."""
 
 import pytest
 import trio
@@ -122,7 +122,7 @@ async def test_of_too_many_changes_the_number_is_told(gossip_network, monkeypatc
 
 @pytest.mark.long
 async def test_cut_off_and_slow_are_told_apart(gossip_network, monkeypatch):
-    lag = LoopLag()  # of the machine that runs this test otherwise
+    lag = LoopLag()  # otherwise the real lag of the test machine is used
     monkeypatch.setattr("trio_gossip._runtime.loop_lag.Lag.snapshot", lambda _: lag)
     async with gossip_network.clusters(*"abc") as (a, b, _):
         assert a.trouble() is None
@@ -144,7 +144,7 @@ def kind(cluster):
 
 @pytest.fixture
 def on_time(monkeypatch):
-    """The lag is that of the machine that runs the test otherwise."""
+    """Report no event loop lag, instead of the real lag of the test machine."""
     monkeypatch.setattr("trio_gossip._runtime.loop_lag.Lag.snapshot", lambda _: LoopLag())
 
 
@@ -196,6 +196,6 @@ async def test_cut_off_lasts_until_nobody_is_missed(gossip_network, on_time, det
 
 async def test_a_member_that_keeps_no_list_has_nothing_to_forget(gossip_network):
     async with gossip_network.clusters(*"abc") as (a, b, c):
-        b._driver.rpc_server.by_name.clear()  # as an older one
+        b._driver.rpc_server.by_name.clear()  # simulate an older version
         await c.leave()
         assert await a.forget("c") == {"a": True, "b": False}

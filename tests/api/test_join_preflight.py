@@ -1,4 +1,8 @@
-"""On memberlist's wire nobody can refuse a table: members look first, and say why they stop."""
+"""Join preflight on memberlist's wire protocol.
+
+The protocol cannot reject a push/pull, so a joining member inspects the seed's table first, and
+reports why it does not join.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ VERSIONS = bytes((1, 5, 2, 0, 0, 0))
 
 
 async def refusal(cluster, seed):
-    """Why a join fails."""
+    """Return the error message of a join that must fail."""
     with pytest.raises(JoinError) as error:
         await cluster.join([seed])
     return str(error.value)
@@ -102,7 +106,7 @@ async def test_a_table_that_is_too_long_to_be_told_is_an_error(gossip_network, m
 
 
 async def answer(endpoint, answers):
-    """A member that says the same to whoever comes, once for each answer, and then is gone."""
+    """Act as a seed that sends the next canned response on each connection, and then stops."""
     for data in answers:
         stream, _ = await endpoint.accept_stream()
         async with stream:

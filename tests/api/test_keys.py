@@ -1,4 +1,4 @@
-"""``cluster.keys``: keys of a running cluster, changed under load and when something is wrong."""
+"""``cluster.keys``: key rotation in a running cluster, under load and with faults."""
 
 import base64
 import itertools
@@ -23,12 +23,15 @@ OLD, NEW, OTHER = (Key(bytes([number]) * 32) for number in (1, 2, 3))
 
 GRACE = 3600.0
 CERTAIN = {"retransmit_mult": 12}
-"""Gossip misses a member now and then, keys or not: about one broadcast of a thousand in a cluster
-of five. Told three times as often it does not, and what is missing here was lost by the keys."""
+"""Settings that make gossip reliable enough to blame any lost broadcast on the keys.
+
+With or without encryption, about one broadcast in a thousand misses a member in a cluster of five.
+With three times as many retransmissions, none does.
+"""
 
 
 class SealedWorld(World):
-    """Members with keyrings."""
+    """A test world whose members have keyrings."""
 
     def __init__(self, nursery):
         super().__init__(nursery)
@@ -63,7 +66,7 @@ async def rotate(cluster, old, new):
     return [await soon(keys.install, new), await soon(keys.use, new), await soon(keys.remove, old)]
 
 
-# -- the whole thing -------------------------------------------------------------------------------
+# -- complete rotations --------------------------------------------------------------------------
 
 
 @pytest.mark.long
@@ -74,7 +77,7 @@ async def test_a_rotation_under_load_loses_nothing_and_suspects_nobody(sealed):
     sent = {name: Counter() for name in told}
     ended = trio.Event()
 
-    async def talk(cluster):
+    async def send_traffic(cluster):
         name = cluster.local.name
         others = [other for other in told if other != name]
         for number in itertools.count():
@@ -91,7 +94,7 @@ async def test_a_rotation_under_load_loses_nothing_and_suspects_nobody(sealed):
 
     async with trio.open_nursery() as nursery:
         for cluster in clusters:
-            nursery.start_soon(talk, cluster)
+            nursery.start_soon(send_traffic, cluster)
         await trio.sleep(5)
         reports = await rotate(clusters[2], OLD, NEW)
         await trio.sleep(5)
@@ -187,7 +190,7 @@ async def test_no_key_is_installed_while_a_member_speaks_in_the_clear(sealed, sw
 
 
 async def test_a_member_without_the_service_is_named(sealed):
-    """Its transport hides the keyring; so does that of an earlier version."""
+    """The member's transport hides its keyring, as that of an earlier version does."""
     [a] = await sealed.cluster("a")
     ring = Keyring([OLD])
 
@@ -209,7 +212,7 @@ async def test_who_has_left_changes_no_keys(sealed):
         await a.keys.list()
 
 
-# -- several at once, and calls that are given up --------------------------------------------------
+# -- concurrent and cancelled calls --------------------------------------------------------------
 
 
 @pytest.mark.long
@@ -231,7 +234,7 @@ async def test_a_cancelled_change_is_made_everywhere_or_nowhere(sealed):
 
 
 async def absent_during_a_rotation(sealed, grace, *, leaked=False):
-    """``c`` is cut off, the others rotate, and it is let in again after five minutes."""
+    """Partition ``c``, rotate the key on the others, and heal the partition after five minutes."""
     a, b, c = await sealed.cluster("abc", grace=grace)
     sealed.network.partition({host_of("c")}, {host_of("a"), host_of("b")})
     await soon(a.wait_member, "c", state="failed")
@@ -256,9 +259,7 @@ async def test_who_was_away_is_brought_up_within_the_grace(sealed):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("grace", "leaked"), [(60.0, False), (3600.0, True)])
-async def test_who_was_away_for_longer_or_has_a_key_that_leaked_stays_outside(
-    sealed, grace, leaked
-):
+async def test_a_member_absent_for_longer_or_with_a_leaked_key_is_rejected(sealed, grace, leaked):
     (a, b), c = await absent_during_a_rotation(sealed, grace, leaked=leaked)
     await trio.sleep(300)
     assert names_of(a) == names_of(b) == ["a", "b"]

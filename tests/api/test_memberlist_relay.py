@@ -1,4 +1,4 @@
-"""Relaying of broadcasts in whole clusters on memberlist's wire, in virtual time."""
+"""Relaying of broadcasts in whole clusters on memberlist's wire protocol, in virtual time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clusters on memberlist's wire, in virtual time."""
+"""Clusters on memberlist's wire protocol, in virtual time."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ async def test_a_member_ends_and_returns(gossip_network):
 
 
 async def test_members_may_have_any_names(gossip_network):
-    """This wire knows no host names, so that each has a number as well."""
+    """This protocol does not support host names, so each member also has an IP address."""
     async with gossip_network.clusters("a", "b", "c", wire="memberlist") as (one, _, _):
         assert one.member("b").address == Address("10.0.0.3", 7946)
         with gossip_network.isolate("c"):
@@ -135,8 +135,8 @@ async def test_a_job_has_an_owner_that_is_alive(gossip_network):
 
 @pytest.mark.long
 async def test_nobody_is_asked_for_what_a_go_member_would_not_understand(gossip_network):
-    """Members that miss messages, are reached badly or stand still ask much on the native wire;
-    here the codec has no words for it, and raises.
+    """On the native protocol, message loss, bad links and pauses trigger extra requests. The
+    memberlist codec cannot encode those requests, and would raise.
     """
     async with gossip_network.clusters(*NAMES, wire="memberlist") as clusters:
         gossip_network.set_faults(loss=0.3)
@@ -151,7 +151,7 @@ async def test_nobody_is_asked_for_what_a_go_member_would_not_understand(gossip_
 
 @pytest.mark.long
 async def test_a_compressed_table_is_taken_over_as_it_comes(gossip_network):
-    """As a member in Go sends it: all of it in a few kilobytes, and nothing after it."""
+    """A Go member sends the whole table in a few kilobytes, with no data after it."""
     count = 1500
     records = [
         Record(f"m{n}", Address(f"10.1.{n // 250}.{n % 250 + 1}", 7946), b"", VERSIONS, 5, 0)

@@ -1,4 +1,4 @@
-"""Coming, going and being seen: members, waiting for states, explanations."""
+"""Membership: joining, leaving, listing members, waiting for states, and explanations."""
 
 import pytest
 import trio
@@ -32,7 +32,7 @@ async def test_a_lone_member_knows_itself(world):
 
 async def test_an_advertised_address_is_what_others_hear(world):
     a = await world.start("a")
-    # Behind a translation of addresses: it listens at one place and is told at another.
+    # As behind NAT: the member binds one address and advertises another.
     b = await world.start("b", advertise=address_of("b", 9999))
     await b.join([seed_of("a")])
     assert (await soon(a.wait_member, "b")).address == address_of("b", 9999)
@@ -51,7 +51,7 @@ async def test_leaving_the_block_says_goodbye(world):
         async with open_cluster(config_of("b"), transport) as b:
             await b.join([seed_of("a")])
             await soon(a.wait_member, "b")
-        # Acknowledged: nothing has to be waited for here.
+        # The leave was acknowledged, so there is no need to wait.
         assert state_at(a, "b") is MemberState.LEFT
 
 
@@ -190,7 +190,7 @@ async def test_a_stopped_cluster_says_so(world):
     ):
         with pytest.raises(LocalProtocolError, match=stopped):
             await start()
-    assert names_of(a) == ["a", "b"]  # looking is still allowed
+    assert names_of(a) == ["a", "b"]  # reading is still allowed
     with a.events() as events:
         assert [event async for event in events] == []
 

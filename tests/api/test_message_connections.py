@@ -1,4 +1,4 @@
-"""Reliable messages on lasting connections, and subscriptions that are slow or not read."""
+"""Reliable messages on persistent connections, and subscriptions that are slow or not read."""
 
 import pytest
 import trio
@@ -121,7 +121,7 @@ async def test_a_slow_reader_beside_a_quick_one_misses_nothing(world, nursery):
     with b.events(limit=2) as slow, b.events() as quick:
         nursery.start_soon(collect, slow, slowly, 4.0)
         nursery.start_soon(collect, quick, quickly)
-        await trio.sleep(6)  # time without events is no stall
+        await trio.sleep(6)  # idle time does not count as a stall
         for payload in sent:
             await a.send_reliable("b", payload)
         await trio.sleep(9)
@@ -138,7 +138,7 @@ async def wait_for_a_member(cluster, _folder):
 
 async def keep_a_snapshot(cluster, folder):
     snapshot = Snapshot(str(folder / "members"))
-    snapshot.write = discard  # no thread in virtual time
+    snapshot.write = discard  # avoid a thread in virtual time
     await snapshot.keep(cluster)
 
 

@@ -1,4 +1,4 @@
-"""Messages of the application: to all, to one, and reliably to one; and pings."""
+"""Application messages (broadcasts, datagrams and reliable messages) and pings."""
 
 import itertools
 from collections import Counter
@@ -163,7 +163,7 @@ async def test_pings_at_once_do_not_mix(world):
 
 
 async def test_a_restart_within_one_second_loses_no_broadcast(world, monkeypatch):
-    """Its number had been given by the life before, so that all took it for old."""
+    """A restarted member must not reuse sequence numbers, which peers drop as duplicates."""
     clock = SimpleNamespace(wall=itertools.count(1_800_000_000.25, 1e-3).__next__)
     monkeypatch.setattr("trio_gossip._runtime.driver.real_clock", clock)
     a = await world.start("a")
@@ -178,7 +178,7 @@ async def test_a_restart_within_one_second_loses_no_broadcast(world, monkeypatch
 
 
 async def test_the_first_broadcast_of_a_member_is_not_held_back(world):
-    """It had a high number, and who wants them in order waited for all that came before."""
+    """Its sequence number is high, but ordered receivers must not wait for lower numbers."""
     a = await world.start("a", config=Config.lan(name="a", seed=1, broadcasts_in_order=True))
     b = await world.start("b", config=Config.lan(name="b", seed=1))
     await b.join([seed_of("a")])
@@ -189,7 +189,7 @@ async def test_the_first_broadcast_of_a_member_is_not_held_back(world):
             assert (await next_of(events, MessageReceived)).payload == b"first"
 
 
-# -- reliable ones: whole, acknowledged, and with the pressure of the receiver behind them ---------
+# -- reliable messages: complete, acknowledged, and subject to backpressure ----------------------
 
 
 RELIABLE_MAX = 20 * 1024 * 1024
@@ -201,7 +201,7 @@ async def test_a_reliable_message_of_any_size_arrives_whole(world, size):
     payload = bytes(range(256)) * (size // 256) + bytes(size % 256)
     with b.events() as events:
         await soon(a.send_reliable, "b", payload)
-        # Acknowledged means that it is here: nothing has to be waited for.
+        # An acknowledged message has been delivered, so there is no need to wait.
         start = trio.current_time()
         event = await soon(events.__anext__)
         assert trio.current_time() == start
@@ -225,7 +225,7 @@ async def test_a_message_over_the_receiver_s_own_cap_is_refused_by_it(world):
     await a.send_reliable("b", bytes(1000))
     with pytest.raises(RemoteProtocolError, match=r"b refused the message \(too large\).*1000"):
         await a.send_reliable("b", bytes(1001))
-    # Much more than any buffer holds: the refusal arrives while the sender still writes.
+    # The payload exceeds every buffer, so the rejection arrives while the sender is writing.
     with pytest.raises(RemoteProtocolError, match="too large"):
         await a.send_reliable("b", bytes(5_000_000))
     await until(lambda: not a.statistics().streams + b.statistics().streams)
@@ -288,7 +288,7 @@ async def test_a_receiver_that_does_not_read_makes_the_sender_wait_until_it_read
 
             await trio.sleep(9)
             assert not sent.is_set()
-            # Nothing else stands still meanwhile.
+            # Other traffic is not blocked meanwhile.
             assert await a.ping("b") > 0
             assert (await next_of(events, MessageReceived)).payload == b"fills the place"
             with trio.fail_after(1):
@@ -311,7 +311,7 @@ async def test_a_receiver_that_never_reads_fails_the_send_and_nothing_else(world
         assert len(b.members()) == len(a.members()) == 3
         assert a.explain("b").count("suspected") == 0
         events.close()
-        # A caller that gave up must not have its message delivered long after.
+        # The message of a cancelled call must not be delivered long afterwards.
         with b.events() as later:
             await a.send_reliable("b", b"goes through")
             assert (await next_of(later, MessageReceived)).payload == b"goes through"
@@ -320,7 +320,7 @@ async def test_a_receiver_that_never_reads_fails_the_send_and_nothing_else(world
 async def test_many_reliable_messages_at_once_all_arrive(world):
     a, b, c = await world.cluster_of("abc")
     got = Counter()
-    with c.events(limit=4) as events:  # so few places that they have to queue
+    with c.events(limit=4) as events:  # so few slots that the senders have to queue
         async with trio.open_nursery() as nursery:
             for number in range(60):
                 sender = (a, b)[number % 2]
@@ -341,10 +341,10 @@ async def test_a_send_that_is_given_up_closes_its_stream(world):
 
 
 async def test_a_send_given_up_before_its_dial_began_leaves_no_dial_behind(world):
-    """The close came before the task that dials had run, and nothing interrupted the dial."""
+    """A close that happens before the dial task first runs still cancels the dial."""
     a, _ = await world.cluster_of("ab")
     world.network.partition("10.0.0.1", "10.0.0.2")
-    for _ in range(20):  # which of the two tasks runs first is chance
+    for _ in range(20):  # the two tasks run in random order
         with trio.CancelScope() as scope:
             scope.cancel()
             await a.send_reliable("b", b"never mind")

@@ -1,4 +1,4 @@
-"""What Prometheus reads of a member."""
+"""The Prometheus metrics of a member."""
 
 import json
 from contextlib import AsyncExitStack
@@ -33,7 +33,7 @@ def own_labels(sample):
 
 
 def samples(text):
-    """Values by name and labels, without the two that all have."""
+    """Return the sample values by name and labels, omitting the two labels common to all."""
     return {
         (sample.name.removeprefix(PREFIX), *own_labels(sample)): sample.value
         for family in text_string_to_metric_families(text)
@@ -119,7 +119,7 @@ async def test_packets_are_counted_by_the_layer_that_carries_them():
         told = a.statistics().transport
         assert found["packets_total", "sent"] == told.inner.packets.sent > 5
         assert found["bytes_total", "received"] > 9 * found["packets_total", "received"] > 0
-        # It shook hands, which the counters tell, and lost nothing.
+        # The counters show that a handshake took place and that nothing was lost.
         assert told.packets["hello_sent"]
         assert not sum(count for (name, *_), count in found.items() if "dropped" in name)
 
@@ -169,4 +169,4 @@ def test_a_member_of_a_program_without_trio_is_read_as_well():
     with start_member("a", "127.0.0.1:0") as a:
         registry = registered(a)
         assert samples(generate_latest(registry).decode())["members", "alive"] == 1
-    assert generate_latest(registry) == b""  # as after a run of trio
+    assert generate_latest(registry) == b""  # as after trio.run has returned

@@ -1,4 +1,4 @@
-"""Members that are not let in: by the hook, by versions, by networks; told to both sides."""
+"""Members rejected by the admit hook, by version or by network; both sides are notified."""
 
 import pytest
 import trio
@@ -8,7 +8,7 @@ from trio_gossip import JoinError, MemberState, RemoteProtocolError, Versions
 
 
 async def refusal_of_join(cluster, seed):
-    """Join in vain; returns what the one error says."""
+    """Attempt a join that must fail, and return the message of its only error."""
     with pytest.raises(JoinError) as caught:
         await cluster.join([seed])
     [error] = caught.value.exceptions
@@ -32,7 +32,7 @@ async def test_a_hook_that_says_no_is_told_to_who_joins(world):
     assert [(member.name, member.meta) for member in asked] == [("b", b"foe")]
     assert names_of(a) == ["a"]
     assert a.statistics().engine.counters["exchange_refused_not_admitted"] == 1
-    await trio.sleep(100)  # nor by any other way
+    await trio.sleep(100)  # it is not admitted later by another route either
     assert names_of(a) == ["a"]
 
     c = await world.start("c", meta=b"friend")
@@ -78,13 +78,13 @@ async def test_versions_that_do_not_fit_are_refused_in_words(world):
     assert "user protocol 3" in text
     assert names_of(a) == ["a"]
     assert names_of(b) == ["b"]
-    # An overlap is enough.
+    # Overlapping version ranges are enough.
     c = await world.start("c", versions=Versions(user_min=2, user_max=4, user=2))
     await c.join([seed_of("a")])
     assert names_of(a) == ["a", "c"]
 
 
-async def test_addresses_outside_of_the_allowed_networks_are_refused(world):
+async def test_addresses_not_in_the_allowed_networks_are_refused(world):
     a = await world.start("a", allowed_networks=("10.0.0.0/24",))
     stranger = await world.start("x", host="10.0.1.1")
     text = await refusal_of_join(stranger, seed_of("a"))

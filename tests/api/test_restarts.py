@@ -1,4 +1,4 @@
-"""Processes that come back: at the same place, at another one, beside a twin."""
+"""Process restarts: at the same address, at a new address, and with a name conflict."""
 
 from itertools import product
 
@@ -19,11 +19,11 @@ from trio_gossip import (
 )
 
 SOON = 2.0
-"""Virtual seconds within which a restarted process is alive everywhere, on the LAN profile."""
+"""Maximum virtual seconds until all members see a restarted process alive (LAN profile)."""
 
 
 async def alive_everywhere_at(clusters, name, address):
-    """Wait until all see ``name`` alive at ``address``, at most for SOON."""
+    """Wait up to SOON seconds until all members see ``name`` alive at ``address``."""
 
     def is_there(cluster):
         member = cluster.member(name)
@@ -77,7 +77,7 @@ async def test_a_process_restarted_at_once_is_alive_everywhere_within_two_second
 async def test_a_process_restarted_at_once_that_joins_nobody_is_not_alone_for_minutes(
     world, members
 ):
-    """As a first member does, which has no seeds: all others saw it alive, and told it nothing."""
+    """A first member has no seeds, and its peers, which still see it alive, have no updates."""
     await world.cluster_of(members)
     await trio.sleep(20)
     await world.kill("a")
@@ -118,7 +118,7 @@ async def test_a_restart_elsewhere_is_a_failure_and_a_return(world):
         again = await world.start("b", port=7999, incarnation=1001)
         await again.join([seed_of("a")])
         event = await soon(events.__anext__)
-        # The host of the old process says that it is gone, so that it may be suspected first.
+        # The old process's host reports it gone, so a suspicion may come first.
         while isinstance(event, MemberSuspected | MemberRecovered):
             event = await soon(events.__anext__)
         joined = await soon(events.__anext__)
@@ -150,12 +150,12 @@ async def test_a_twin_is_a_conflict_on_both_sides(world):
         await twin.join([seed_of("a")])
     await until(lambda: all(conflicts))
     await trio.sleep(20)
-    # Not more than one a minute for the same other: it repeats itself with every exchange.
+    # The conflict recurs with every push/pull, but is reported at most once a minute per peer.
     [at_a], [at_b], [at_twin] = conflicts
     assert (at_b.existing.address, at_b.other) == (b.local.address, twin.local.address)
     assert (at_twin.existing.address, at_twin.other) == (twin.local.address, b.local.address)
     assert {each.holder for each in (at_a, at_b, at_twin)} == {b.local.address}
-    # The member that was there first stays.
+    # The member that joined first keeps the name.
     assert a.member("b").address == address_of("b")
 
 
@@ -189,8 +189,8 @@ async def test_when_a_twin_ends_nobody_sees_the_other_one_leave(world):
 
 
 async def test_twins_that_are_alone_are_told_of_each_other(world):
-    """Each takes the other for itself, and there is no third member to find out. That is how it
-    looks where all processes of a deployment were given one name.
+    """Each could mistake the other for itself, and no third member can detect the conflict. This
+    happens when all processes of a deployment are given the same name.
     """
     first = await world.start("b")
     twin = await world.start("twin", host="10.0.7.7", config=config_of("b"))

@@ -1,4 +1,4 @@
-"""Clusters on Serf's wire, in virtual time. Members have addresses for names."""
+"""Clusters on Serf's wire protocol, in virtual time. Members are named after their addresses."""
 
 import pytest
 import trio
@@ -219,7 +219,7 @@ async def test_who_buries_a_live_member_hears_of_it_also_where_there_is_nobody_e
         driver = one._driver
         leave = write_map(LEAVE, LTime=30, Node=NAMES[0], Prune=False)
         driver.turn(driver.engine.receive_packet, b"\x08" + leave, other.local.address)
-        await gossip_network.run_for(0.05)  # before tables are exchanged again
+        await gossip_network.run_for(0.05)  # before the next push/pull
         serf = other._driver.engine._components.requests.find(SERF_SERVICE)
         assert serf._statuses[NAMES[0]] == 31
 

@@ -1,4 +1,4 @@
-"""``cluster.state`` and ``cluster.shared``: what every member writes and reads."""
+"""Reading and writing replicated state through ``cluster.state`` and ``cluster.shared``."""
 
 from enum import StrEnum
 from functools import partial
@@ -11,7 +11,7 @@ from trio_gossip._runtime.watch import CHANGES_SUBSCRIPTIONS_MAX
 
 
 async def settled(*clusters, key, value, of=None):
-    """Wait until each of them has been told of a value, or that there is none."""
+    """Wait until every member has the given value for a key, or has no value if it is None."""
     for each in clusters:
         view = each.shared if of is None else each.state
         get = view.get if of is None else partial(view.get, member=of)
@@ -219,7 +219,7 @@ async def test_loops_over_changes_that_were_left_are_not_counted_for_ever(gossip
 
 
 async def test_writing_the_same_value_again_changes_nothing(gossip_network):
-    """A watcher that wrote the same value back on each change looped for ever."""
+    """Otherwise a watcher that writes the same value back on each change would loop forever."""
     async with gossip_network.clusters("a") as (a,):
         a.shared.set("key", b"value")
         with trio.move_on_after(1.0), a.shared.changes() as changes:
@@ -230,7 +230,7 @@ async def test_writing_the_same_value_again_changes_nothing(gossip_network):
 
 @pytest.mark.long
 async def test_a_program_that_runs_for_a_moment_again_and_again_is_heard_each_time(gossip_network):
-    """From its 17th run on, whatever it wrote or deleted was lost."""
+    """Writes and deletions still take effect after more than 16 restarts."""
     async with gossip_network.clusters("a", "b") as (a, b):
         for run in range(1, 21):
             async with gossip_network.cluster("tool") as tool:
@@ -243,9 +243,9 @@ async def test_a_program_that_runs_for_a_moment_again_and_again_is_heard_each_ti
 
 @pytest.mark.long
 async def test_state_arrives_also_where_datagrams_are_blocked(gossip_network):
-    """Pings that nobody answers find no difference, so exchanges have to bring state along."""
+    """Unanswered pings cannot detect a digest mismatch, so push/pull has to carry the state."""
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):
-        await gossip_network.run_for(60)  # until pings have shown that all know the same
+        await gossip_network.run_for(60)  # until pings have shown that all digests match
         gossip_network.lossy(1.0)
         a.state.set("load", b"0.5")
         a.shared.set("mode", b"fast")
@@ -280,7 +280,7 @@ async def test_text_and_json_come_back_as_they_were(gossip_network):
 
 async def test_what_is_written_after_a_clock_was_wrong_for_a_moment_is_believed(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
-        await gossip_network.run_for(5.5)  # between two looks at the clock
+        await gossip_network.run_for(5.5)  # between two checks of the wall clock
         gossip_network.set_clock("a", 7200.0)
         a.shared.set("leader", b"early")
         a.state.set("load", b"early")

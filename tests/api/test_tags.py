@@ -1,4 +1,4 @@
-"""Tags: metadata that people can read and ask for."""
+"""Tags: human-readable metadata by which members can be selected."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""What an editor and a type checker know of the public names."""
+"""The public names are visible to editors and type checkers."""
 
 import attrs
 

@@ -1,4 +1,4 @@
-"""Fixtures for members that were not told a port."""
+"""Fixtures for members that are started without an explicit port."""
 
 from functools import partial
 
@@ -10,7 +10,7 @@ from trio_gossip._model.addresses import parse_address
 
 @pytest.fixture
 def usual(monkeypatch):
-    """Make the port of somebody the usual one, and others the next ones."""
+    """Provide a function that overrides the default port and its fallback ports."""
 
     def make_usual(port, *following):
         monkeypatch.setattr(ports, "parse_address", partial(parse_address, default_port=port))

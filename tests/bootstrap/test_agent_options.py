@@ -1,4 +1,4 @@
-"""What the agent's options do, the arguments of ``open_member`` do too."""
+"""The arguments of ``open_member`` have the same effects as the agent's options."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""On memberlist's and Serf's wire a member joins only what it was told to join."""
+"""On the memberlist and Serf protocols, a member joins only the seeds that it was given."""
 
 import pytest
 import trio

@@ -1,4 +1,4 @@
-"""``label=`` separates clusters on every wire, with and without keys."""
+"""``label=`` separates clusters on every wire protocol, with and without encryption."""
 
 import asyncio
 

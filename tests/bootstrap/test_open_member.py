@@ -1,4 +1,4 @@
-"""A member in one call, as the README has it."""
+"""Starting a member with a single call, as the README does."""
 
 import pytest
 import trio

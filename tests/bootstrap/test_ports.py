@@ -1,4 +1,4 @@
-"""Several processes of one host, none of which was told a port."""
+"""Port selection for several processes on one host, none of which has an explicit port."""
 
 import pytest
 import trio

@@ -1,4 +1,4 @@
-"""SIGTERM for programs that have members, each a process of its own: no deploy is a failure."""
+"""SIGTERM handling in real processes: members leave, so a deploy never looks like a failure."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def slowly_closing(name):
 
 
 async def run(code, *names, prefix=()):
-    """Run a program: how it ends, its lines, its errors, and how others see its members end."""
+    """Run a program; return its exit code, output, errors, and how a peer saw its members end."""
     ends = {}
     with trio.fail_after(PATIENCE):
         async with open_member("watcher", HERE) as watcher:

@@ -1,4 +1,4 @@
-"""A seed that is slow to answer does not hold up the start. In virtual time."""
+"""A slow seed does not delay start-up. These tests run in virtual time."""
 
 from contextlib import asynccontextmanager
 

@@ -1,4 +1,4 @@
-"""Certificates in files, of every kind that a test needs."""
+"""Helpers that write certificate files for tests."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ def days(number: int) -> datetime:
 
 @cache
 def issued(*names: str, ca: trustme.CA = CA, first: int = -1, last: int = 9) -> trustme.LeafCert:
-    """A certificate for names, valid between two days counted from today."""
+    """Issue a certificate for ``names``, valid from ``first`` to ``last`` days from today."""
     return ca.issue_cert(*names, not_before=days(first), not_after=days(last))
 
 
 def write_member(
     folder: Path, *names: str, leaf: trustme.LeafCert | None = None, ca: trustme.CA = CA
 ) -> CertificateFiles:
-    """The three files of a member; overwrites those of the same first name."""
+    """Write a member's certificate, key and CA files, overwriting those for the same first name."""
     leaf = leaf or issued(*names)
     files = [folder / f"{names[0]}.{kind}" for kind in ("pem", "key", "ca")]
     files[0].write_bytes(b"".join(blob.bytes() for blob in leaf.cert_chain_pems))

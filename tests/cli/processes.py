@@ -1,4 +1,4 @@
-"""Commands for tests: run in this process, or started as a user starts them and followed."""
+"""Helpers that run CLI commands, either in this process or as monitored subprocesses."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ ROOT = Path(__file__).parents[2]
 COMMAND = [sys.executable, "-m", "trio_gossip"]
 ANY_PORT = "127.0.0.1:0"
 PATIENCE = 60
-"""Seconds after which a test that waits for a line fails; never part of a result."""
+"""Timeout in seconds for waiting for a line. No test result depends on its value."""
 
 AS_PROCESS_1 = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"]
-"""Starts a program as the first process of a container is started."""
+"""Command prefix that runs a program as PID 1, as in a container."""
 
 needs_containers = pytest.mark.skipif(
     shutil.which("unshare") is None
@@ -38,7 +38,7 @@ needs_containers = pytest.mark.skipif(
 
 @contextmanager
 def no_files_left() -> Iterator[None]:
-    """Nothing more can be opened in this process."""
+    """Make every attempt to open a file descriptor in this process fail during the block."""
     limit, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, most))
     try:
@@ -53,17 +53,17 @@ def environment() -> dict[str, str]:
 
 
 def run(*options: object, given: str | None = None, charset: str = "utf-8") -> Result:
-    """Run a command in this process, on a terminal with these letters."""
+    """Run a command in this process, with ``charset`` as the terminal's encoding."""
     return CliRunner(charset).invoke(commands, [str(option) for option in options], input=given)
 
 
 async def command(*options: object, given: str | None = None) -> Result:
-    """Run a command in this process, beside the agents that it asks."""
+    """Run a command in a worker thread, so that agents in this process can respond to it."""
     return await trio.to_thread.run_sync(partial(run, *options, given=given))
 
 
 def refusal(*options: object) -> str:
-    """The one line that is all a command says of bad input."""
+    """Run a command that must reject its input, and return its one-line error."""
     result = run(*options)
     assert_refused(result.exit_code, result.stdout, result.stderr)
     return result.stderr
@@ -75,7 +75,7 @@ def assert_refused(code: int, output: str, errors: str) -> None:
 
 
 def run_python(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    """Run some code in a process of its own."""
+    """Run Python code in a subprocess."""
     command = [sys.executable, "-c", code, *arguments]
     more = {"capture_output": True, "text": True, "timeout": 2 * PATIENCE, "check": False}
     return subprocess.run(command, env=environment(), **more)
@@ -89,7 +89,7 @@ def run_to_end(*options: str, **more: Any) -> subprocess.CompletedProcess[str]:
 
 
 class Running:
-    """A process whose lines are read as the test asks for them."""
+    """A subprocess whose output lines are read on demand."""
 
     def __init__(self, process: trio.Process) -> None:
         self.process = process
@@ -99,7 +99,7 @@ class Running:
         self._more = trio.Event()
 
     async def line(self) -> str:
-        """The next line of standard output; fails at its end."""
+        """Return the next line of standard output, or fail at end of file."""
         stdout = self.process.stdout
         with trio.fail_after(PATIENCE):
             while b"\n" not in self._rest:
@@ -111,21 +111,21 @@ class Running:
         return self.lines[-1]
 
     async def event(self, name: str, key: str = "event", **fields: Any) -> dict[str, Any]:
-        """The next object of that name whose fields have these values; skips others."""
+        """Return the next JSON object with this name and these field values, skipping others."""
         while True:
             found = json.loads(await self.line())
             if found[key] == name and all(found[each] == fields[each] for each in fields):
                 return found
 
     async def member_event(self, name: str, member: str) -> dict[str, Any]:
-        """The next event of that name about that member."""
+        """Return the next event called ``name`` about ``member``."""
         while True:
             found = await self.event(name)
             if found["member"]["name"] == member:
                 return found
 
     async def rest(self) -> list[dict[str, Any]]:
-        """Every object up to the end."""
+        """Return all remaining JSON objects, up to end of file."""
         stdout = self.process.stdout
         with trio.fail_after(PATIENCE):
             async for data in stdout:
@@ -136,12 +136,12 @@ class Running:
         await self.process.stdin.send_all(text)
 
     async def end(self) -> int:
-        """Its exit code, once it has ended."""
+        """Wait for the process to exit, and return its exit code."""
         with trio.fail_after(PATIENCE):
             return await self.process.wait()
 
     async def error_line(self, part: bytes) -> None:
-        """Wait until standard error has a line with this in it."""
+        """Wait until standard error contains ``part``."""
         with trio.fail_after(PATIENCE):
             while part not in self.errors:
                 await self._more.wait()
@@ -155,12 +155,12 @@ class Running:
 
 @asynccontextmanager
 async def running(*options: str, prefix: Sequence[str] = (), **more: Any) -> AsyncIterator[Running]:
-    """Start a command; it is killed at the end of the block if it still runs.
+    """Start a command, and kill it at the end of the block if it is still running.
 
     Args:
-        options: of the command.
-        prefix: what starts a program elsewhere, in another namespace for example.
-        more: for the process.
+        options: The command's arguments.
+        prefix: A wrapper command, for example one that enters another namespace.
+        more: Keyword arguments for starting the process.
     """
 
     async def kill(process: trio.Process) -> None:
@@ -189,7 +189,7 @@ async def running(*options: str, prefix: Sequence[str] = (), **more: Any) -> Asy
 
 @asynccontextmanager
 async def agent(name: str, *options: str, **more: Any) -> AsyncIterator[tuple[Running, str]]:
-    """An agent that listens; yields it and its address."""
+    """Start an agent, and yield it and its address once it is listening."""
     base = ["agent", "--json", "--profile", "local", "--name", name, "--bind", ANY_PORT]
     async with running(*base, *options, **more) as run:
         started = await run.event("started")

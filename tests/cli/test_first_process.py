@@ -1,4 +1,4 @@
-"""The command as process 1, as it is in a container without an init."""
+"""The command as PID 1, as in a container without an init process."""
 
 from __future__ import annotations
 

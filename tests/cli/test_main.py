@@ -1,4 +1,4 @@
-"""The command as a process: what it needs, what it does not load, and how Ctrl-C ends it early."""
+"""The command's start-up: its dependencies, the imports it avoids, and an early Ctrl-C."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ sys.argv = ["trio-gossip", "--loud"]
 @pytest.mark.long
 @pytest.mark.parametrize("code", [INTERRUPTED_IMPORT, INTERRUPTED_RUN], ids=["import", "run"])
 def test_an_early_interrupt_is_one_line(code):
-    """In the first fifth of a second it once was a traceback through the imports."""
+    """A Ctrl-C during the imports, in about the first 0.2 s, prints no traceback."""
     done = run_python(code + MAIN, *AGENT)
     assert (done.returncode, done.stderr) == (130, "trio-gossip: interrupted\n")
 

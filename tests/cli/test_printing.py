@@ -1,4 +1,4 @@
-"""Events become records that survive JSON, and lines that a terminal can show."""
+"""Formatting of events as JSON-serializable records and as lines that are safe for a terminal."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ NAMES = {
 
 
 def record(event: object) -> dict[str, typing.Any]:
-    """Through JSON, as another program reads it."""
+    """Return an event's record after a JSON round trip, as another program would read it."""
     return json.loads(json.dumps(event_record(event)))  # type: ignore[arg-type]  # any event
 
 

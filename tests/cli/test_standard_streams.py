@@ -1,4 +1,4 @@
-"""Standard error that is read slowly or not at all: nothing waits, and what is lost is counted."""
+"""A slow or absent reader of standard error blocks nothing, and dropped output is counted."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ LINES = [b"%06d %s\n" % (number, b"x" * 91) for number in range(30_000)]
 
 @pytest.fixture
 def pipe(tmp_path):
-    """A small one with a name, so that a reader can come back."""
+    """Provide a small named pipe, which a reader can reopen."""
     path = tmp_path / "pipe"
     os.mkfifo(path)
     with open_reader(path) as reader:
@@ -42,7 +42,7 @@ def read_until(reader, last):
 
 
 def open_reader(path):
-    """At once, whether somebody writes or not."""
+    """Open the pipe for reading without waiting for a writer."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     os.set_blocking(descriptor, True)
     return open(descriptor, "rb")
@@ -53,7 +53,7 @@ def test_what_does_not_fit_is_counted_where_it_is_missing(pipe):
     output = NonblockingOutput(writer)
     for line in LINES:
         output.write(line)
-    found = read_until(reader, LINES[100])  # makes room
+    found = read_until(reader, LINES[100])  # frees space in the pipe
     output.write(b"after\n")
     found += read_until(reader, b"after\n")
     number = 0
@@ -66,7 +66,7 @@ def test_what_does_not_fit_is_counted_where_it_is_missing(pipe):
 
 
 def test_what_was_refused_comes_with_the_next_line(pipe):
-    """The disk was full, or the reader had gone."""
+    """A write fails when the disk is full or the reader has disconnected."""
     path, reader, writer = pipe
     output = NonblockingOutput(writer)
     reader.close()
@@ -98,7 +98,7 @@ def test_the_end_waits_for_a_reader_and_for_nobody_else(pipe, monkeypatch, reads
 
 
 def test_log_lines_do_not_wait_either(monkeypatch):
-    """The handler that is there, and ``sys.stderr``, are as before in the end."""
+    """The existing log handler and ``sys.stderr`` are restored afterwards."""
     errors = io.TextIOWrapper(io.BytesIO())
     monkeypatch.setattr(sys, "stderr", errors)
     handler = logging.StreamHandler(errors)

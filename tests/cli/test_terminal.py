@@ -1,4 +1,4 @@
-"""Lines in and out, whoever reads or writes them and however slowly; and what ends a process."""
+"""Line input and output with slow readers and writers, and the signals that stop a process."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from trio_gossip.cli.terminal import DEBOUNCE_SECONDS, LineOutput, LineSplitter, Stop
 
-# -- lines in ---------------------------------------------------------------------------
+# -- line input -------------------------------------------------------------------------
 
 
 @pytest.mark.long
@@ -52,7 +52,7 @@ def test_a_line_without_an_end_does_not_pile_up():
     assert splitter.feed(b"\n") == []
 
 
-# -- lines out --------------------------------------------------------------------------
+# -- line output ------------------------------------------------------------------------
 
 PIPE_BYTES = 4096
 
@@ -86,13 +86,13 @@ def never(error: Exception) -> None:
 
 @pytest.mark.parametrize("blocking", [True, False])
 async def test_a_line_that_was_interrupted_comes_out_whole_and_first(pipe, blocking):
-    """An interrupted demo once fell silent: the write that its signal cut off was the last."""
+    """Output continues after a signal has interrupted a write."""
     os.set_blocking(pipe.writer, blocking)
     output = LineOutput(pipe.writer, never)
     long = "x" * (3 * PIPE_BYTES)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(output.write_line, long)
-        await trio.lowlevel.wait_readable(pipe.reader)  # it is under way, and cannot end
+        await trio.lowlevel.wait_readable(pipe.reader)  # the write has started and cannot finish
         nursery.cancel_scope.cancel()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(output.write_line, "after")
@@ -117,14 +117,14 @@ async def test_a_full_pipe_does_not_hold_up_other_tasks(pipe):
     async with trio.open_nursery() as nursery:
         nursery.start_soon(write)
         for _ in range(100):
-            await trio.lowlevel.checkpoint()  # would never return if the write held this thread
+            await trio.lowlevel.checkpoint()  # would never return if the write blocked this thread
         assert not done.is_set()
         assert len(await trio.to_thread.run_sync(pipe.read_lines, 1)) == 1
     assert done.is_set()
 
 
 async def test_a_reader_that_comes_back_gets_whole_lines_again(tmp_path):
-    """As after a full disk: the first failure is told, and what was cut off is completed."""
+    """As after a full disk: the first failure is reported, and the partial line is completed."""
     os.mkfifo(tmp_path / "pipe")
     reader = os.open(tmp_path / "pipe", os.O_RDONLY | os.O_NONBLOCK)
     writer = os.open(tmp_path / "pipe", os.O_WRONLY | os.O_NONBLOCK)
@@ -134,7 +134,7 @@ async def test_a_reader_that_comes_back_gets_whole_lines_again(tmp_path):
     long = "x" * (2 * PIPE_BYTES)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(output.write_line, long)
-        await trio.lowlevel.wait_readable(reader)  # half of it is there, and gone with its reader
+        await trio.lowlevel.wait_readable(reader)  # half is written, and is lost with the reader
         os.close(reader)
     assert output.failure is None
     assert [await output.write_line("nobody hears it") for _ in range(3)] == [False] * 3
@@ -165,7 +165,7 @@ PAUSES = [(0.0, False), (DEBOUNCE_SECONDS / 2, False), (DEBOUNCE_SECONDS * 2, Tr
 
 @pytest.mark.parametrize(("pause", "forced"), PAUSES)
 async def test_a_signal_that_is_delivered_twice_at_once_is_one(mock_clock, pause, forced):
-    """``timeout -s INT`` signals its child and then the group, and an agent once exited with 1."""
+    """``timeout -s INT`` signals its child and then the group, which must not force exit code 1."""
     stop = Stop()
     async with stop.on_signals() as nursery:
         signal.raise_signal(signal.SIGTERM)
@@ -182,7 +182,7 @@ async def test_a_signal_long_after_another_reason_to_end_is_the_second(mock_cloc
     async with stop.on_signals() as nursery:
         stop.ask()
         mock_clock.jump(DEBOUNCE_SECONDS * 2)
-        stop.ask()  # to ask again does not begin anew
+        stop.ask()  # a second request does not reset the debounce timer
         signal.raise_signal(signal.SIGINT)
         await wait_all_tasks_blocked()
         assert (stop.forced, nursery.cancel_scope.cancel_called) == (True, True)

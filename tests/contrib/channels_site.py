@@ -48,12 +48,12 @@ app = ProtocolTypeRouter({"websocket": Room.as_asgi()})
 get_channel_layer()  # with --preload, before the fork
 
 
-def say(text):
+def send_to_room(text):
     async_to_sync(get_channel_layer().group_send)("room", {"type": "said", "text": text})
 
 
 if __name__ == "__main__":
-    say("parent")
-    child = multiprocessing.get_context("fork").Process(target=say, args=["child"])
+    send_to_room("parent")
+    child = multiprocessing.get_context("fork").Process(target=send_to_room, args=["child"])
     child.start()
     child.join()

@@ -1,4 +1,4 @@
-"""What both adapters share; it needs neither framework."""
+"""The code that both adapters share, which needs neither framework."""
 
 import os
 import sys

@@ -1,4 +1,4 @@
-"""Programs in Go as members on loopback, each with a log and a way to ask what it sees."""
+"""Helpers that run Go programs as members on loopback, read their logs and query their state."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from trio_gossip import Config, Versions
 from trio_gossip._model.addresses import Address
 
 PATIENCE = 60
-"""Seconds after which what a test waits for has failed; never part of a result."""
+"""Timeout in seconds for every wait. No test result depends on its value."""
 
 SERF = Versions(user_min=2, user_max=5, user=4)
 PORT = 17946
@@ -40,7 +40,7 @@ _hosts = itertools.count(1)
 
 
 def new_host() -> str:
-    """An address on loopback that no other test has, nor another run beside this one."""
+    """Return a loopback address that no other test or concurrent test run uses."""
     return f"127.{os.getpid() // 250 % 250 + 2}.{os.getpid() % 250 + 1}.{next(_hosts)}"
 
 
@@ -49,7 +49,7 @@ def config(name: str, **changes: Any) -> Config:
 
 
 async def until(told: Callable[[], object]) -> Any:
-    """Ask another process until it says something: it tells nobody by itself."""
+    """Poll ``told`` until its result is truthy, since other processes send no notifications."""
     with trio.fail_after(PATIENCE):
         while not (found := await trio.to_thread.run_sync(told)):
             await trio.sleep(0.1)
@@ -58,10 +58,10 @@ async def until(told: Callable[[], object]) -> Any:
 
 @attrs.define(eq=False)
 class Peer:
-    """One member that is another program.
+    """A cluster member that is an external program.
 
     Attributes:
-        log: what it has written so far.
+        log: The program's output so far.
     """
 
     name: str
@@ -78,8 +78,9 @@ class Peer:
         return self.log_file.read_text(errors="replace")
 
     def complaints(self, *allowed: str) -> list[str]:
-        """Warnings and errors that it wrote, without those that are part of the test, or of
-        ``agent.ipc``: there it speaks with the commands that ask it, and not with members.
+        """Return the logged warnings and errors, except for those that the test allows.
+
+        Lines from ``agent.ipc`` are also omitted: they concern command-line clients, not members.
         """
         lines = [line for line in self.log.splitlines() if _COMPLAINT.search(line)]
         return [
@@ -89,7 +90,7 @@ class Peer:
 
 class SerfAgent(Peer):
     def ask(self, command: str, *words: str) -> str:
-        """What a command says; nothing when it fails."""
+        """Run a ``serf`` command, and return its output, which is empty on failure."""
         done = subprocess.run(
             ["serf", command, f"-rpc-addr={self.host}:17373", *words],
             capture_output=True,
@@ -99,7 +100,9 @@ class SerfAgent(Peer):
         return "" if done.returncode else done.stdout
 
     def members(self) -> dict[str, Any]:
-        """What ``serf members`` says, by name; nothing while it does not answer."""
+        """Return the result of ``serf members`` by name, or an empty dict if there is no
+        response.
+        """
         told = self.ask("members", "-format=json")
         return {each["name"]: each for each in json.loads(told or '{"members": []}')["members"]}
 
@@ -112,7 +115,7 @@ class SerfAgent(Peer):
 
 class Alertmanager(Peer):
     def peers(self) -> set[str]:
-        """Names of the members that it shows in its status."""
+        """Return the names of the peers that the status API lists."""
         try:
             with urllib.request.urlopen(f"http://{self.host}:19093/api/v2/status") as answer:
                 return {peer["name"] for peer in json.load(answer)["cluster"]["peers"]}
@@ -144,7 +147,7 @@ async def _running(
 async def serf(
     name: str, folder: Path, *more: str, join: str = "", key: str = ""
 ) -> AsyncGenerator[SerfAgent, None]:
-    """An agent of Serf that answers, perhaps with ``more`` options."""
+    """Start a Serf agent with the extra options ``more``, and wait until it responds."""
     host = new_host()
     options = [f"-node={name}", f"-bind={host}:{PORT}", f"-rpc-addr={host}:17373", "-tag=in=go"]
     options += [f"-join={join}"] if join else []
@@ -159,7 +162,7 @@ async def serf(
 async def alertmanager(
     name: str, folder: Path, *more: str, join: str = ""
 ) -> AsyncGenerator[Alertmanager, None]:
-    """An Alertmanager that answers, perhaps with ``more`` options."""
+    """Start an Alertmanager with the extra options ``more``, and wait until it responds."""
     host = new_host()
     settings = folder / "alertmanager.yml"
     settings.write_text("route: {receiver: nobody}\nreceivers: [{name: nobody}]\n")

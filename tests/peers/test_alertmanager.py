@@ -1,4 +1,4 @@
-"""A member in Python in the cluster of Alertmanagers."""
+"""A Python member in an Alertmanager cluster."""
 
 from __future__ import annotations
 

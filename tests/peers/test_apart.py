@@ -1,4 +1,4 @@
-"""Go clusters stay apart, and labels decide who gets in: what counts is what the peers list."""
+"""Go clusters do not merge, and labels control admission, as the Go peers' member lists show."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ async def test_an_agent_that_dials_the_port_of_a_former_worker_is_refused(tmp_pa
         serf("production", tmp_path) as production,
         open_member("py", new_host(), join=[production.address], config=SERF) as member,
     ):
-        # Serf reconnects to a failed member with the same exchange.
+        # Serf uses the same push/pull to reconnect to a failed member.
         await trio.to_thread.run_sync(staging.ask, "join", str(member.local.address))
         await until(lambda: production.sees("py"))
         assert member.statistics().engine.counters["refused_cluster"] == 1

@@ -1,4 +1,4 @@
-"""Python members take their part in the gossip of Alertmanagers and in the queries of Serf."""
+"""Python members take part in Alertmanager's gossip and in Serf's queries."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ ROUNDS = 15
 
 
 def call(peer, path, body=None):
-    """Call an Alertmanager's API and return the decoded answer."""
+    """Call an Alertmanager's API and return the decoded response."""
     data = None if body is None else json.dumps(body).encode()
     url = f"http://{peer.host}:19093/api/v2/{path}"
     request = urllib.request.Request(url, data, {"Content-Type": "application/json"})
@@ -57,7 +57,7 @@ def has_silence(peer, number):
 
 @asynccontextmanager
 async def paging_alertmanager(folder, pager, name, *more):
-    """Run an Alertmanager that pages at once and repairs nothing by periodic exchanges."""
+    """Run an Alertmanager that pages immediately and does not rely on periodic push/pull."""
     host = new_host()
     settings = folder / f"{name}.yml"
     settings.write_text(
@@ -126,13 +126,13 @@ async def test_python_members_lose_no_silence_and_duplicate_no_page(tmp_path, co
             await until(partial(pages.count, name))
         # An oversized silence goes to every member by stream, and needs no relay.
         await until(partial(has_silence, two, await silence(one, "x" * 2000)))
-        # Each pages an alert that only it has after it has decided on all earlier ones.
+        # Give each peer an alert of its own, which it pages only after handling all earlier alerts.
         for peer in (one, two):
             await post(peer, "alerts", [{"labels": {"alertname": peer.name}}])
         await until(lambda: {"a1", "a2"} <= set(pages))
         assert sorted(pages) == sorted([*names, "a1", "a2"])
 
-        # Go members read the form that marks a datagram as direct. This one is no protobuf.
+        # Go members parse the framing that marks a datagram as direct. The payload is not protobuf.
         target = next(each for each in members[0].members() if each.address.host == one.host)
         members[0].send(target.name, b"\xff")
         await until(lambda: "decode broadcast" in one.log)

@@ -1,4 +1,4 @@
-"""Members in Python among agents of Serf: what counts is what these see and write into logs."""
+"""Python members among Serf agents, checked against the agents' member lists and logs."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.peers, needs_serf]
 
 
 def user_event(name):
-    """Serf's own message that something has happened."""
+    """Encode a Serf user event message."""
     told = {"LTime": 50, "Name": name, "Payload": b"", "CC": False}
     return b"\x03" + write(dict(sorted(told.items())))
 
@@ -65,7 +65,7 @@ async def test_who_is_killed_is_found_and_comes_back(tmp_path):
             async with trio.open_nursery() as nursery:
                 agent = await nursery.start(trio.run_process, command)
                 await until(lambda: two.sees("py"))
-                # Stopped for a moment it is suspected, and says that it lives.
+                # While briefly stopped, the agent is suspected; it then refutes the suspicion.
                 agent.send_signal(signal.SIGSTOP)
                 before = (await watch.wait_member("py", state="suspect")).incarnation
                 agent.send_signal(signal.SIGCONT)
@@ -85,7 +85,7 @@ async def test_who_is_killed_is_found_and_comes_back(tmp_path):
 
 @attrs.define(eq=False)
 class Deaf:
-    """Takes the datagrams of one host away, both ways."""
+    """A transport wrapper that drops all datagrams to and from one host."""
 
     transport: object
     host: str
@@ -108,7 +108,7 @@ class Deaf:
 
 
 async def test_helpers_ask_for_each_other(tmp_path):
-    """Between one agent and us no datagram passes; it would warn if its helper did not reach us."""
+    """Datagrams between us and one agent are dropped. It would warn if indirect probes failed."""
     async with (
         serf("s1", tmp_path) as one,
         serf("s2", tmp_path, join=one.address) as two,
@@ -122,7 +122,8 @@ async def test_helpers_ask_for_each_other(tmp_path):
             await until(lambda: counted().engine.counters.get("probe_acked_indirectly", 0) >= 3)
             assert two.sees("py")
             assert member.member("s2").state == "alive"
-            # Not later: if we leave in the middle of a probe, its helper asks us in vain.
+            # Check before leaving: if we leave during a probe, the intermediary's ping goes
+            # unanswered.
             assert two.complaints("Refuting") == []
 
 

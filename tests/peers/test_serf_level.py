@@ -1,4 +1,4 @@
-"""Members in Python on Serf's own level: what counts is what its agents say and write into logs."""
+"""Python members that speak Serf's own protocol, checked against the agents' output and logs."""
 
 from __future__ import annotations
 

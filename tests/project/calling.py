@@ -14,7 +14,7 @@ from trio_gossip_transports import open_socket_transport
 
 
 async def call_many(cluster, tag, count, request, response):
-    """Make calls at once, and count the members that respond and the errors."""
+    """Make concurrent calls, and count the responding members and the errors."""
     results = Counter()
     payload = response.encode().ljust(int(request))
 

@@ -1,4 +1,4 @@
-"""The files of the project, without those that people and their editors leave beside them."""
+"""Listing of the project's files, excluding untracked files such as editor backups."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 @cache
 def _tracked() -> tuple[Path, ...]:
-    """What git tracks. In a source archive there is no git to ask, and all files count."""
+    """Return the files that git tracks, or all files in a source archive, which has no git data."""
     command = ["git", "ls-files", "-z"]
     try:
         listed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
@@ -23,5 +23,5 @@ def _tracked() -> tuple[Path, ...]:
 
 
 def project_files(folder: Path = ROOT, ending: str = "") -> list[Path]:
-    """Those below a folder whose names end so, in order."""
+    """Return the project's files below ``folder`` whose names end with ``ending``, in order."""
     return [path for path in _tracked() if path.name.endswith(ending) and folder in path.parents]

@@ -15,14 +15,14 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-PROGRAM = Path(__file__).with_name("telling.py")
+PROGRAM = Path(__file__).with_name("reporting_member.py")
 HOST = "127.0.0.1"
 PATIENCE = 60.0
-"""Real seconds after which something that did not happen is taken as a failure."""
+"""Timeout in real seconds for every wait."""
 
 
 def unpack(commit, folder, paths=("trio_gossip", "transports")):
-    """Take the code of a commit out of the history of this project; skips where there is none."""
+    """Extract the code of a commit from the git history, or skip the test if it is unavailable."""
     command = ["git", "archive", "--format=zip", commit, *paths]
     try:
         done = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
@@ -37,7 +37,7 @@ def unpack(commit, folder, paths=("trio_gossip", "transports")):
 
 
 def lasting_port():
-    """A free port that no system gives to those who ask for any: a killed member finds it free."""
+    """Return a free port below the ephemeral range, so that a killed member can bind it again."""
     for port in random.sample(range(10_000, 32_768), 100):
         with (
             suppress(OSError),
@@ -51,14 +51,14 @@ def lasting_port():
 
 
 class Life:
-    """One process: a member from its start to its end, and what it has told.
+    """One process lifetime of a member, and the events that the process has reported.
 
     Args:
-        name: of the member. Its next process is another life of it.
-        number: which life of the member this is. With the name it makes the ``id``.
-        port: where it listens.
-        code: the folder with the version that it runs.
-        news: notified whenever it tells something, and when it ends.
+        name: The member's name, which stays the same across restarts.
+        number: The sequence number of this process. With the name, it forms the ``id``.
+        port: The port to listen on.
+        code: The directory that holds the version to run.
+        news: A condition that is notified on each report, and when the process exits.
     """
 
     def __init__(self, name, number, port, code, news):
@@ -72,7 +72,7 @@ class Life:
         packages = (code / "trio_gossip", code / "transports" / "trio_gossip_transports")
         self._runs = [("Runs", str(package / "__init__.py")) for package in packages]
         self._process = subprocess.Popen(
-            # -P: what lies beside the program is not to be imported.
+            # -P keeps the program's directory off the import path.
             [sys.executable, "-P", str(PROGRAM), name, self.id, str(port)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -87,7 +87,7 @@ class Life:
 
     @property
     def is_up(self):
-        """Whether it listens. Fails if it runs the installed code and not what it was given."""
+        """Return whether the member is listening. Fail if it runs code other than ``code``."""
         runs = [each for each in self.told if each[0] == "Runs"]
         if len(runs) < len(self._runs):
             return False
@@ -98,12 +98,12 @@ class Life:
         os.write(self._process.stdin.fileno(), f"{' '.join(words)}\n".encode())
 
     def kill(self):
-        """End it without a goodbye, if it has not ended yet."""
+        """Kill the process without a graceful leave, if it is still running."""
         self._process.kill()
         self.wait()
 
     def wait(self):
-        """Return when it has ended and everything is read that it has told."""
+        """Wait until the process has exited and all its output has been read."""
         self._process.wait(PATIENCE)
         self._reader.join()
         for pipe in (self._process.stdin, self._process.stdout):
@@ -123,15 +123,17 @@ class Life:
 
 
 class MixedCluster:
-    """Members by name, each with the version that its name begins with: ``"old-1"``, ``"new-1"``;
-    or with the one to which it was updated.
+    """A cluster whose members are addressed by name.
 
-    Whatever a call waits for, it fails at once if a member has ended by itself, or has called one
-    failed that was not killed. After that the next :meth:`complete` starts all of them anew.
+    Each member runs the version that its name starts with (``"old-1"``, ``"new-1"``), or the
+    version to which it was updated.
+
+    Every wait fails immediately if a member exits unexpectedly, or declares a member failed that
+    was not killed. The next :meth:`complete` then restarts all members.
 
     Args:
-        versions: the folder with the code of each version.
-        size: how many members each version has.
+        versions: The directory that holds the code of each version.
+        size: The number of members per version.
     """
 
     def __init__(self, versions, size):
@@ -145,60 +147,60 @@ class MixedCluster:
         self._is_spoilt = False
 
     def close(self):
-        """Kill every process that is left."""
+        """Kill all remaining processes."""
         for life in self._lives:
             life.kill()
         for each in (self._lives, self._living, self._killed):
             each.clear()
 
     def complete(self):
-        """Start every member that is not there, and wait until all count each other."""
+        """Start every member that is not running, and wait until all members list each other."""
         if self._is_spoilt:
             self.close()
         self._start([name for name in self.names if name not in self._living])
         self.all_count_each_other()
 
     def start(self, name):
-        """Start a member again, at the port that it had; returns which life that is."""
+        """Restart a member on its previous port, and return the ``id`` of the new process."""
         self._start([name])
         return self._living[name].id
 
     def kill(self, name):
-        """End a member without a goodbye; returns which life that was."""
+        """Kill a member without a graceful leave, and return the ``id`` of its process."""
         life = self._living.pop(name)
         self._killed.add(life.id)
         life.kill()
         return life.id
 
     def leave(self, name):
-        """Have a member say goodbye and end; returns which life that was."""
+        """Make a member leave and exit, and return the ``id`` of its process."""
         life = self._living.pop(name)
         life.do("leave")
         life.wait()
         return life.id
 
     def update(self, name, version):
-        """Have a member say goodbye, and come back with another version."""
+        """Make a member leave, and restart it with another version."""
         self.leave(name)
         self._updated[name] = version
         self.start(name)
 
     def do(self, name, *words):
-        """Have a member do something: see ``telling.py``."""
+        """Send a command to a member; see ``reporting_member.py``."""
         self._living[name].do(*words)
 
-    def all_tell(self, event, about, *, but=""):
-        """Wait until every member has told this, except for one."""
-        tellers = [life for name, life in self._living.items() if name != but]
-        self._wait(lambda: all((event, about) in life.told for life in tellers))
+    def wait_all_report(self, event, about, *, but=""):
+        """Wait until every member except ``but`` has reported this event."""
+        reporters = [life for name, life in self._living.items() if name != but]
+        self._wait(lambda: all((event, about) in life.told for life in reporters))
 
     def all_count_each_other(self):
-        """Wait until every member counts the lives that there are now, and no other one."""
+        """Wait until every member lists exactly the processes that are running."""
         present = sorted(life.id for life in self._living.values())
         self._wait(lambda: all(life.counted == present for life in self._living.values()))
 
     def _start(self, names):
-        """Start members at once. Each joins through members of another version only."""
+        """Start members concurrently. Each joins only through members of another version."""
         for name in names:
             before = [life for life in self._lives if life.name == name]
             port = before[0].port if before else lasting_port()

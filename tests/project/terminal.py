@@ -21,7 +21,7 @@ from urllib.request import ProxyHandler, Request, build_opener
 from tests.project.files import ROOT
 
 PATIENCE = 60.0
-"""Seconds after which a wait is given up."""
+"""Timeout in seconds for every wait."""
 
 
 def split_session(block):

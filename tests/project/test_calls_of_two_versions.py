@@ -55,7 +55,7 @@ def result(process):
 
 @pytest.mark.parametrize(
     ("ours", "theirs", "requests"),
-    [("new", "old", 100), ("old", "new", 15)],  # an old caller refuses more by itself
+    [("new", "old", 100), ("old", "new", 15)],  # an old caller rejects more calls locally
 )
 def test_large_payloads_pass_between_versions(start, ours, theirs, requests):
     caller = start("caller", ours)

@@ -114,7 +114,7 @@ def certificates(folder: Path, *names: str) -> None:
     tool("sh", FILES / "certificates.sh", *names, cwd=folder, env=variables)
 
 
-# -- what the agent takes -------------------------------------------------------------------------
+# -- options that the agent accepts --------------------------------------------------------------
 
 
 def check_agent(monkeypatch, variables: dict[str, str], folder: Path, *options: object) -> None:
@@ -184,7 +184,7 @@ def test_every_command_that_is_told_can_be_read():
             command.make_context(command.name, words)
 
 
-# -- what goes together ---------------------------------------------------------------------------
+# -- consistency between the files ---------------------------------------------------------------
 
 
 def test_ports_agree():
@@ -229,7 +229,7 @@ def test_grace_periods_cover_a_drain_and_a_goodbye(name, setting, profile):
     config, guide = profile(name="a"), text("../shutdown.rst")
     (seconds,) = re.findall(rf"{setting}(\d+)", text(name))
     (requests,) = re.findall(r"--timeout-graceful-shutdown (\d+)", guide)
-    clean_up = max(3 * PRINTING_SECONDS, int(requests))  # of an agent, and of uvicorn
+    clean_up = max(3 * PRINTING_SECONDS, int(requests))  # for an agent and for uvicorn
     assert int(seconds) > config.drain_timeout + config.leave_timeout + clean_up
     assert setting + seconds in guide
 
@@ -313,7 +313,7 @@ async def of_a_member_that_misses_another():
             async with open_cluster(Config.local(name="b"), other) as b:
                 await b.join([a.local.address])
                 await a.wait_member("b")
-                raise ZeroDivisionError  # no goodbye
+                raise ZeroDivisionError  # crash without leaving
         await other.aclose()
         await a.wait_member("b", state="failed")
         registry.register(ClusterCollector(a))
@@ -416,7 +416,7 @@ def test_the_tls_example_prints_the_documented_output(tmp_path):
     assert f"$ python {example.name}\n   {printed}" in (DOCS / "encryption.rst").read_text()
 
 
-# -- a program of one's own -----------------------------------------------------------------------
+# -- a user's own program ------------------------------------------------------------------------
 
 
 def command_of_the_image(folder: Path, recipe: str = "program") -> list[str]:
@@ -424,7 +424,7 @@ def command_of_the_image(folder: Path, recipe: str = "program") -> list[str]:
     steps = dict(re.findall(r"^([A-Z]+) (.+)$", text(f"{recipe}/Dockerfile"), re.MULTILINE))
     source, target = steps["COPY"].split()
     shutil.copy(FILES / recipe / source, folder / target)
-    program, *arguments = json.loads(steps["ENTRYPOINT"])  # no JSON would mean a shell
+    program, *arguments = json.loads(steps["ENTRYPOINT"])  # the non-JSON form would run a shell
     assert program == "python"
     return [sys.executable, *arguments]
 
@@ -496,7 +496,7 @@ async def test_each_uvicorn_worker_joins_and_leaves_when_the_server_is_stopped(s
                     await seed.wait_member(name, state="left")
 
 
-# -- their own tools ------------------------------------------------------------------------------
+# -- validation with each file's own tool --------------------------------------------------------
 
 
 @needs("systemd-analyze")
@@ -504,7 +504,7 @@ def test_systemd_takes_the_unit(tmp_path):
     unit = tmp_path / "trio-gossip.service"
     program = "/opt/trio-gossip/bin/trio-gossip"
     assert program in text(unit.name)
-    unit.write_text(text(unit.name).replace(program, "/bin/true"))  # it must be there
+    unit.write_text(text(unit.name).replace(program, "/bin/true"))  # the program must exist
     tool("systemd-analyze", "verify", unit)
 
 

@@ -1,4 +1,4 @@
-"""What the pages say is true of the code: commands, examples, names, bounds, counters, tables."""
+"""The manual matches the code: commands, examples, names, bounds, counters and tables."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ LIMITS = (DOCS / "limits.rst").read_text()
 
 
 def load(folder: str, name: str) -> ModuleType:
-    """A module of the documentation, which is no package."""
+    """Import a module from the documentation directory, which is not a package."""
     sys.path.insert(0, str(DOCS / folder))
     try:
         return import_module(name)
@@ -176,9 +176,10 @@ COMMAND = re.compile(r"(?m)^ *(?:[$#] )?(?:\S+/)?(?=trio-gossip )(.+)$|``(trio-g
 
 
 def test_the_commands_in_the_pages_have_names_and_options_that_exist(monkeypatch):
-    monkeypatch.chdir(DOCS / "deploy")  # some name a file that is there
+    monkeypatch.chdir(DOCS / "deploy")  # some examples refer to a file there
     tried = 0
-    pages = [each for each in PAGES if not each.name.startswith("wire")]  # labels of hashes
+    # These pages contain hash labels.
+    pages = [each for each in PAGES if not each.name.startswith("wire")]
     for path in (ROOT / "README.md", *pages):
         text = path.read_text().replace("trio-gossip is ", "")
         for line in (shown or inline for shown, inline in COMMAND.findall(text)):
@@ -195,7 +196,7 @@ async def test_the_example_in_memory_tells_how_a_member_died(autojump_clock):
     example = load("examples", "first_cluster")
     story = await example.main()
     assert [line.split()[4] for line in story] == ["joined:", "suspected:", "failed:"]
-    # Which member notices first is a matter of chance; the lines in the page are such lines.
+    # Either member may detect the failure first, so the page and the output match a pattern.
     why = "its host reports that the process is gone; suspected by [ab](, confirmed by [ab])?"
     shape = re.compile(rf" *\d+ s ago: c (joined: [a-z ]+|(suspected|failed): {why})")
     shown = re.findall(r"^   (.+ s ago: .+)$", (DOCS / "quickstart.rst").read_text(), re.MULTILINE)
@@ -263,7 +264,7 @@ def test_signatures_showed_where_attrs_keeps_default_values_and_not_the_values()
 
 
 def shown_limits(page: str) -> list[str]:
-    """The modules and names in the tables of limits of a page."""
+    """Return the modules and names that a page's limits tables list."""
     tables = re.findall(r"\.\. limits-table:: (.+(?:\n +.+)*)", (DOCS / page).read_text())
     return [name for table in tables for name in table.split()]
 
@@ -345,7 +346,7 @@ def test_every_counter_that_is_built_from_a_reason_has_a_meaning():
     expected |= {f"frame_{reason}" for reason in of_frames}
     for failure in trio_gossip.DialFailure:
         expected |= {f"dial_{failure.value}", f"lifeline_{failure.value}"}
-    ours = set(RefusalReason) - {RefusalReason.UNKNOWN}  # which only a peer can have
+    ours = set(RefusalReason) - {RefusalReason.UNKNOWN}  # only a peer can send UNKNOWN
     expected |= {f"exchange_refused_{reason.name.lower()}" for reason in ours}
     assert expected <= set(counters_with_a_meaning())
 

@@ -1,4 +1,4 @@
-"""``import trio_gossip`` is light, and gives what it promises."""
+"""``import trio_gossip`` loads few modules, and provides every exported name."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ HEAVY = (
     *("http", "urllib", "email", "xml", "multiprocessing", "concurrent", "sqlite3", "dns"),
     *("h11", "starlette"),
 )
-"""Nobody who opens a cluster needs these. ``asyncio`` is not among them: see below."""
+"""Modules that opening a cluster must not load. ``asyncio`` is handled separately below."""
 
 
 def _loaded(statement: str) -> set[str]:
-    """The top-level modules that a fresh process has loaded after ``statement``."""
+    """Return the top-level modules that a fresh process has loaded after ``statement``."""
     script = f"import sys\n{statement}\nprint(*sys.modules)"
     # Under coverage a subprocess would import the measured packages before the statement.
     environment = {name: value for name, value in os.environ.items() if "COVERAGE" not in name}
@@ -57,7 +57,7 @@ def test_opening_a_cluster_loads_no_asyncio_that_trio_does_not_load() -> None:
 
 
 def test_a_member_in_plain_loads_nothing_for_certificates_and_no_cryptography() -> None:
-    """What reads certificates loads ``email``."""
+    """Certificate parsing imports ``email``."""
     loaded = _loaded("from trio_gossip import open_member")
     assert loaded.isdisjoint({"email", "cryptography"})
 
@@ -89,7 +89,7 @@ def test_a_public_name_can_be_imported_and_says_what_it_is(name: str) -> None:
     if inspect.isclass(value) or inspect.isroutine(value):
         assert inspect.getdoc(value)
         assert value.__doc__
-    else:  # a union of types has no docstring of its own; its module explains it below the name
+    else:  # a type union has no docstring, so its module documents it below the definition
         home = importlib.import_module(f"trio_gossip.{trio_gossip._HOME[name]}")
         source = inspect.getsource(home)
         assert '"""' in source.partition(f"\n{name}: TypeAlias")[2].partition("\n\n")[0]
@@ -109,7 +109,7 @@ def test_a_name_is_the_one_of_the_module_that_the_table_says() -> None:
 
 
 def test_type_checkers_see_the_same_names() -> None:
-    # They read the imports below TYPE_CHECKING, which never run.
+    # Type checkers read the imports under TYPE_CHECKING, which never run.
     source = inspect.getsource(trio_gossip)
     block = source.partition("if TYPE_CHECKING:")[2].partition("__all__")[0]
     seen = block.replace("(", " ").replace(")", " ").replace(",", " ").split()

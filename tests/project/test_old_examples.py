@@ -1,4 +1,4 @@
-"""The examples of released versions, and their tests, pass unchanged against today's code."""
+"""The examples of released versions, and their tests, pass unchanged against the current code."""
 
 import os
 import subprocess

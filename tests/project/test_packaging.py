@@ -1,4 +1,4 @@
-"""What is shipped: built as an installer would build it, and looked into."""
+"""The contents of the distributions, built as an installer would build them."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from tests.project.files import ROOT, project_files
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 
-# The hooks of PEP 517, called as a build front end does, but with the hatchling that is installed:
-# an isolated build would have to download it.
+# Call the PEP 517 hooks as a build front end does, but with the installed hatchling, because an
+# isolated build would have to download it.
 BUILD = "import sys; from hatchling import build; print(getattr(build, sys.argv[1])(sys.argv[2]))"
 
 
@@ -46,7 +46,7 @@ class Built:
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> Built:
-    """A source archive of this tree, and a wheel that was built from nothing but that archive."""
+    """Build a source archive of this tree, and then a wheel from that archive alone."""
     folder = tmp_path_factory.mktemp("built")
     tree = folder / "tree"
     for path in project_files():

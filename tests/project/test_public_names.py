@@ -1,4 +1,4 @@
-"""Programs and scripts for an earlier version find each name, argument, option and path again."""
+"""Every public name, argument, option and web route of earlier versions still exists."""
 
 from __future__ import annotations
 
@@ -15,22 +15,24 @@ from trio_gossip.cli.commands import commands
 from trio_gossip.web._app import Site
 
 TEXT = Path(__file__).with_name("public_names.txt").read_text().replace("\n    ", " ")
-"""What the pages of earlier versions name: paths of the web address, options of each command, and
-each thing with the members of a class behind it. ``=0`` marks an argument that may be left out.
-Add to the file, and take nothing away."""
+"""The interface that earlier manuals document.
+
+The file lists web routes, the options of each command, and each public object, with a class's
+members after it. ``=0`` marks an optional argument. Add to the file, but never remove from it.
+"""
 
 OF_AGENTS, *LINES = TEXT.splitlines()
 OF_COMMANDS = [line for line in LINES if line.startswith("trio-gossip")]
 
 
 def is_there(owner: type, name: str) -> bool:
-    """A field without a default may be known by its annotation only."""
+    """Return whether a class has an attribute, counting fields that are only annotated."""
     notes = map(inspect.get_annotations, owner.__mro__)
     return hasattr(owner, name) or any(name in each for each in notes)
 
 
 def takes(thing: object, arguments: str) -> bool:
-    """Whether a call with all of these arguments, or with the needed ones, means what it did."""
+    """Return whether calls with all these arguments, or only the required ones, bind as before."""
     if inspect.isfunction(thing) and "." in thing.__qualname__:
         arguments = f"self, {arguments}"
     told = inspect.signature(eval(f"lambda {arguments}: 0")).parameters.values()
@@ -42,7 +44,8 @@ def takes(thing: object, arguments: str) -> bool:
         found: dict[str, object] = {}
         try:
             for name, value in inspect.signature(thing).bind(*places, **by_name).arguments.items():
-                found |= value if isinstance(value, dict) else {name: value}  # those of ``**``
+                # Unpack the ``**`` arguments.
+                found |= value if isinstance(value, dict) else {name: value}
         except TypeError:
             return False
         if found != names:

@@ -1,7 +1,7 @@
-"""Members of an older version and of the present one are one cluster: upgrades go host by host.
+"""Members of an older version and the current version form one cluster, for rolling upgrades.
 
-There are three of each, all real processes. Whatever a test waits for, it fails if meanwhile a
-member that was not killed is called failed: see ``mixed.py``.
+Three real processes run each version. Every wait fails if a member that was not killed is declared
+failed in the meantime; see ``mixed.py``.
 """
 
 from contextlib import closing
@@ -13,10 +13,10 @@ from tests.project.mixed import ROOT, MixedCluster, unpack
 pytestmark = pytest.mark.sockets
 
 OLD = "c75463dda993329b81f20aec072c4f31e0a7202c"
-"""The older version: a commit of this project. Take a later one when the wire has a new version."""
+"""The commit of the older version. Use a later commit when the wire protocol version changes."""
 
 BETWEEN = "ceea515"
-"""A later one, which also compares state in its own way."""
+"""A later commit, which also has its own way of comparing state."""
 
 of_each_version = pytest.mark.parametrize("version", ["old", "new"])
 
@@ -25,13 +25,13 @@ of_each_version = pytest.mark.parametrize("version", ["old", "new"])
 def members(tmp_path_factory):
     versions = {"old": unpack(OLD, tmp_path_factory.mktemp("old")), "new": ROOT}
     with closing(MixedCluster(versions, size=3)) as cluster:
-        cluster.complete()  # where that fails no test has to wait for it again
+        cluster.complete()  # if this fails, the tests do not each wait for it again
         yield cluster
 
 
 @pytest.fixture
 def cluster(members):
-    """Six members that count each other, whatever the test before has done."""
+    """Provide a converged cluster of six members, whatever the previous test did."""
     members.complete()
     return members
 
@@ -43,12 +43,14 @@ def test_members_that_join_through_the_other_version_find_everybody(cluster):
 
 @of_each_version
 def test_pings_are_answered_to_both_versions(cluster, version):
-    """Without answers members probe in other ways, and a false alarm may come after this test."""
+    """Missing acks trigger fallback probes, so a false failure might only appear after this
+    test.
+    """
     asked = f"{version}-1"
     for name in cluster.names:
         if name != asked:
             cluster.do(name, "ping", asked)
-    cluster.all_tell("Answered", asked, but=asked)
+    cluster.wait_all_report("Answered", asked, but=asked)
 
 
 @of_each_version
@@ -56,7 +58,7 @@ def test_pings_are_answered_to_both_versions(cluster, version):
 def test_a_broadcast_reaches_both_versions(cluster, version, size):
     text = f"from-{version}".ljust(size, ".")
     cluster.do(f"{version}-1", "broadcast", text)
-    cluster.all_tell("MessageReceived", text, but=f"{version}-1")
+    cluster.wait_all_report("MessageReceived", text, but=f"{version}-1")
 
 
 @of_each_version
@@ -64,32 +66,32 @@ def test_a_broadcast_reaches_both_versions(cluster, version, size):
 def test_a_shared_value_reaches_both_versions(cluster, version, size):
     value = f"of-{version}".ljust(size, ".")
     cluster.do(f"{version}-1", "write", "key", value)
-    cluster.all_tell("StateChange", f"key {value}")
+    cluster.wait_all_report("StateChange", f"key {value}")
 
 
 @pytest.mark.long
 @of_each_version
 def test_who_says_goodbye_has_left_for_everybody(cluster, version):
     gone = cluster.leave(f"{version}-2")
-    cluster.all_tell("MemberLeft", gone)
+    cluster.wait_all_report("MemberLeft", gone)
     again = cluster.start(f"{version}-2")
-    cluster.all_tell("MemberJoined", again, but=f"{version}-2")
+    cluster.wait_all_report("MemberJoined", again, but=f"{version}-2")
 
 
 @pytest.mark.long
 @of_each_version
 def test_who_is_killed_has_failed_for_everybody_until_it_is_back(cluster, version):
     dead = cluster.kill(f"{version}-2")
-    cluster.all_tell("MemberFailed", dead)
+    cluster.wait_all_report("MemberFailed", dead)
     again = cluster.start(f"{version}-2")
-    cluster.all_tell("MemberJoined", again, but=f"{version}-2")
+    cluster.wait_all_report("MemberJoined", again, but=f"{version}-2")
     cluster.all_count_each_other()
 
 
 @pytest.mark.long
 @of_each_version
 def test_who_is_restarted_at_once_is_counted_by_everybody(cluster, version):
-    """Some may call it failed before it is back. To others it is a member all the time."""
+    """Some members may declare it failed before it is back; others list it throughout."""
     cluster.kill(f"{version}-3")
     cluster.start(f"{version}-3")
     cluster.all_count_each_other()
@@ -102,13 +104,13 @@ def test_a_member_that_knows_no_questions_says_so(tmp_path_factory):
         cluster.complete()
         cluster.do("new-1", "ask", "between-1")
         text = "between-1 refused the RPC connection: between-1 has no service 3"
-        cluster.all_tell("QuestionRefusedError", text, but="between-1")
+        cluster.wait_all_report("QuestionRefusedError", text, but="between-1")
         cluster.all_count_each_other()
 
 
 @pytest.mark.long
 def test_all_state_is_the_same_when_a_rolling_update_is_over(tmp_path_factory):
-    """Each version writes, changes and deletes keys, also such as another one wrote."""
+    """Each version writes, changes and deletes keys, including keys that another version wrote."""
     versions = {"new": ROOT}
     for name, commit in (("old", OLD), ("between", BETWEEN)):
         versions[name] = unpack(commit, tmp_path_factory.mktemp(name))
@@ -124,7 +126,7 @@ def test_all_state_is_the_same_when_a_rolling_update_is_over(tmp_path_factory):
             expected = ",".join(sorted([*state.values(), *own]))
             for name in cluster.names:
                 cluster.do(name, "hold", expected)
-            cluster.all_tell("Holds", expected)
+            cluster.wait_all_report("Holds", expected)
 
         for name in cluster.names:
             for key in ("kept", "changed", "deleted"):
@@ -147,12 +149,12 @@ def test_all_state_is_the_same_when_a_rolling_update_is_over(tmp_path_factory):
 @pytest.mark.long
 @pytest.mark.parametrize("commit", [OLD[:7], BETWEEN, "c5995c5"])
 def test_a_write_that_gossip_loses_is_repaired_between_versions(commit, tmp_path, monkeypatch):
-    """Gossip never carries the key ``unheard``: see ``telling.py``."""
+    """Gossip never carries the key ``unheard``; see ``reporting_member.py``."""
     monkeypatch.setenv("MEMBER_SETTINGS", '{"push_pull_interval": 2.0}')
     versions = {"old": unpack(commit, tmp_path), "new": ROOT}
     with closing(MixedCluster(versions, size=1)) as cluster:
         cluster.complete()
-        # The later writes come after the exchange of state that belongs to the join.
+        # The later writes happen after the push/pull of the join.
         for number, writer in enumerate(["old-1", "new-1"] * 2):
             cluster.do(writer, "write", "unheard", str(number))
-            cluster.all_tell("StateChange", f"unheard {number}")
+            cluster.wait_all_report("StateChange", f"unheard {number}")

@@ -1,4 +1,4 @@
-"""Uses the chat example in a browser. Run it in a network namespace: it has fixed ports."""
+"""A browser session with the chat example. It uses fixed ports: run it in a network namespace."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""Programs for servers. Each of their processes is a member that is named after it."""
+"""Applications for real servers. Each worker process runs a member named after the process."""
 
 import asyncio
 import os
@@ -8,7 +8,7 @@ import time
 from trio_gossip import open_member, start_member
 
 SLOW_SECONDS = 1.5
-"""Longer than a server needs to stop when it does not drain."""
+"""A duration longer than a server takes to stop when it does not drain."""
 
 FIRST_REQUEST = threading.Lock()
 
@@ -18,7 +18,7 @@ def arguments():
 
 
 async def asgi(scope, receive, send):
-    """A member while it serves."""
+    """Run a member for the lifespan of the ASGI application."""
     assert scope["type"] == "lifespan"
     await receive()
     async with open_member(**arguments()) as cluster:
@@ -35,7 +35,7 @@ async def asgi(scope, receive, send):
 
 
 def wsgi(environ, respond):
-    """A member from its first request on."""
+    """Serve a request, starting the member on the first request."""
     cluster = start_member(**arguments())
 
     def slow(_):

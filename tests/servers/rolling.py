@@ -20,7 +20,7 @@ async def work(question):
 
 
 def try_lock(file):
-    """The kernel's lock detects a second runner, whatever the clocks say."""
+    """Try to take a file lock, which detects a second runner without relying on clocks."""
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -1,4 +1,4 @@
-"""Settings and pages of a site of Django."""
+"""Settings and views of a Django site."""
 
 import programs
 from django.http import HttpResponse
@@ -8,7 +8,7 @@ from trio_gossip import start_member
 
 
 def index(request):
-    """A member from its first request on."""
+    """Serve a request, starting the member on the first request."""
     start_member(**programs.arguments())
     return HttpResponse()
 

@@ -1,4 +1,4 @@
-"""Tasks of Celery; a folder is their broker."""
+"""Celery tasks that use a directory as their broker."""
 
 import programs
 from celery import Celery
@@ -17,5 +17,5 @@ app = Celery(
 
 @app.task
 def be_member():
-    """A member from its first task on."""
+    """Start the worker's member, unless an earlier task has started it."""
     start_member(**programs.arguments())

@@ -1,4 +1,4 @@
-"""The chat example: its size, and a browser at three real uvicorn workers."""
+"""The chat example: its size, and a browser session against three real uvicorn workers."""
 
 import subprocess
 import sys

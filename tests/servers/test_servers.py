@@ -1,4 +1,4 @@
-"""Members in real servers: when these end or load a program again, the others see *left*."""
+"""Members in real servers leave gracefully when the server stops or reloads the application."""
 
 import os
 import shutil
@@ -28,7 +28,7 @@ CELERY = ("celery", "--app=tasks", "worker", "--concurrency=1")
 
 
 class Server:
-    """A server in a folder of its own, with the programs; and another member, which watches it."""
+    """A server that runs the applications in its own directory, and a member that observes it."""
 
     def __init__(self, folder, watcher, events):
         self.folder = folder
@@ -44,7 +44,7 @@ class Server:
 
     @contextmanager
     def run(self, module, *options):
-        """Start the server, as a terminal does: with a group of processes of its own."""
+        """Start the server in its own process group, as a terminal does."""
         pytest.importorskip(module)
         process = subprocess.Popen(
             [sys.executable, "-m", module, *(each.format(self.port) for each in options)],
@@ -63,7 +63,9 @@ class Server:
         return {member.name for member in self.watcher.members()} - {"watcher"}
 
     def wait_members(self, number, *, ask):
-        """Wait until so many workers are members; some are only when they are asked for a page."""
+        """Wait until ``number`` workers have joined. Some servers need a request to start a
+        member.
+        """
         while len(self.names()) < number:
             if ask:
                 with suppress(URLError, ConnectionError):
@@ -73,7 +75,7 @@ class Server:
         return self.names()
 
     def load_again(self):
-        """Change a file until the only worker notices."""
+        """Modify a source file repeatedly until the only worker reloads."""
         (name,) = self.names()
         path = self.folder / "programs.py"
         with suppress(GossipError):

@@ -1,4 +1,4 @@
-"""Jobs at the web address of a member, in its metrics and on its page; and the liveness probe."""
+"""Jobs in a member's HTTP API, metrics and status page, and the liveness probe."""
 
 import asyncio
 import json

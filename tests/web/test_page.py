@@ -1,4 +1,4 @@
-"""The web address of an agent: what it tells, whom it tells, and the page in a real browser."""
+"""An agent's HTTP interface: responses, access control, and the status page in a real browser."""
 
 import json
 import socket
@@ -24,7 +24,7 @@ HERE = {"host": "localhost:7980"}
 
 
 async def ask(app, path, *, headers=HERE):
-    """Status, headers and body of an answer."""
+    """Send a request to the ASGI app, and return the response's status, headers and body."""
     path, _, query = path.partition("?")
     scope = {
         "type": "http",
@@ -96,7 +96,7 @@ async def test_pages_of_other_sites_read_nothing(gossip_network):
         app = Guard(Site(a, "").app, "", 7980)
         for host in ("127.0.0.1:1", "[::1]:7980", "localhost"):
             assert (await ask(app, "/members", headers={"host": host}))[0] == 200
-        # A name that somebody has pointed at 127.0.0.1.
+        # DNS rebinding: a foreign host name that resolves to 127.0.0.1.
         for host in ("evil.example:7980", "", "[::1"):
             assert (await ask(app, "/members", headers={"host": host}))[0] == 421
         foreign = HERE | {"origin": "http://evil.example"}
@@ -130,7 +130,9 @@ async def test_a_link_with_the_token_leads_to_the_page_and_leaves_no_token_behin
         there = {"host": "10.0.0.1:7980"}
 
         async def enter(port, token, path="/"):
-            """What a browser keeps after it was sent on; and where to."""
+            """Log in with a token; return the cookie that a browser would keep, and the redirect
+            target.
+            """
             app = Guard(Site(a, "").app, token, port)
             assert (await ask(app, path, headers=there | {"authorization": f"Bearer {token}"}))[
                 0
@@ -140,7 +142,7 @@ async def test_a_link_with_the_token_leads_to_the_page_and_leaves_no_token_behin
             cookie = headers["set-cookie"]
             assert (status, token in cookie, given in cookie) == (303, False, False)
             assert "HttpOnly" in cookie
-            assert "SameSite=lax" in cookie  # the link may stand on a page of another site
+            assert "SameSite=lax" in cookie  # the link may be on another site's page
             return app, cookie.partition(";")[0], headers["location"]
 
         app, cookie, _ = await enter(7980, TOKEN)
@@ -148,10 +150,10 @@ async def test_a_link_with_the_token_leads_to_the_page_and_leaves_no_token_behin
         jar = "; ".join([cookie, *(each for _, each, _ in others), "other=1"])
         for each, *_ in [(app,), *others]:
             assert (await ask(each, "/members", headers=there | {"cookie": jar}))[0] == 200
-        # One that was good for another port, under the name that it has here.
+        # A cookie value that is valid for another port, under this port's cookie name.
         forged = cookie.partition("=")[0] + "=" + others[0][1].partition("=")[2]
         assert (await ask(app, "/members", headers=there | {"cookie": forged}))[0] == 401
-        # Relative: a proxy may serve it below a path of its own.
+        # The redirect is relative, because a proxy may serve the page under a path prefix.
         assert (await enter(7980, TOKEN, "/explain"))[2] == "./explain?name=b+c"
 
 
@@ -176,7 +178,7 @@ async def test_the_stream_tells_events_and_changes_of_state(gossip_network):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(site.stream, receive, send)
             headers = dict((await heard.receive())["headers"])
-            assert headers[b"x-accel-buffering"] == b"no"  # or nginx keeps what comes
+            assert headers[b"x-accel-buffering"] == b"no"  # otherwise nginx buffers the stream
             b.shared.set("leader", b"b")
             await until(b'"state_changed", "plane": "shared"')
             b.update_tags({"role": "idle"})
@@ -223,7 +225,7 @@ def browser(tmp_path):
 
 
 def shows(browser, text, selector="main"):
-    """Wait until the page shows a text; returns the seconds that took."""
+    """Wait until the page shows ``text``, and return the elapsed seconds."""
     began = time.monotonic()
     script = (
         f"document.querySelector({json.dumps(selector)}).innerText.includes({json.dumps(text)})"
@@ -258,14 +260,16 @@ async def test_a_person_sees_who_comes_who_dies_and_whether_the_agent_answers(br
         a.process.kill()
         await shown("The member has not responded", "#gone")
         assert browser.value("document.body.className") == "stale"
-    # A proxy answers for it. A browser by itself would never ask again after that.
+    # A proxy responds instead of the agent. A browser does not reconnect by itself after that.
     port = int(page.strip("/").rpartition(":")[2])
     async with (await trio.open_tcp_listeners(port, host="127.0.0.1"))[0] as proxy:
         with trio.fail_after(PATIENCE):
             while True:
-                async with await proxy.accept() as asking:
-                    asked = await asking.receive_some()
-                    await asking.send_all(b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 0\r\n\r\n")
+                async with await proxy.accept() as connection:
+                    asked = await connection.receive_some()
+                    await connection.send_all(
+                        b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 0\r\n\r\n"
+                    )
                 if b"GET /stream" in asked:
                     break
     async with agent("a", "--no-control", "--http", f"127.0.0.1:{port}"):

@@ -1,4 +1,4 @@
-"""The server behind the web address: one request a connection, and no client in another's way."""
+"""The HTTP server: one request per connection, and no client can block another."""
 
 import math
 import socket
@@ -18,7 +18,7 @@ UPGRADE = b"here\r\nConnection: Upgrade\r\nUpgrade: %s"
 
 
 async def app(scope, receive, send):
-    """Says what it was asked; some paths are special."""
+    """Echo the request, except on a few paths with special behaviour."""
     assert await receive() == {"type": "http.request"}
     match scope["path"]:
         case "/broken":
@@ -38,7 +38,7 @@ async def app(scope, receive, send):
 
 @asynccontextmanager
 async def serving():
-    """A server for the length of a block; yields how to connect to it."""
+    """Run a server for the duration of the block, and yield a function that connects to it."""
     listening = socket.create_server(("127.0.0.1", 0), backlog=1024)
     port = listening.getsockname()[1]
     async with AsyncExitStack() as stack, trio.open_nursery() as nursery:
@@ -55,7 +55,7 @@ async def serving():
 
 
 async def rest(stream):
-    """What comes up to the end."""
+    """Read and return all data until the connection closes."""
     with trio.fail_after(60):
         return b"".join([bytes(data) async for data in stream])
 
@@ -82,7 +82,8 @@ async def rest(stream):
     ],
 )
 async def test_each_client_gets_an_answer(said, status, body, monkeypatch, caplog):
-    for seconds in ("LINGER_SECONDS", "CLIENT_TIMEOUT_SECONDS"):  # the answer ends by itself
+    # The response must end without a timeout.
+    for seconds in ("LINGER_SECONDS", "CLIENT_TIMEOUT_SECONDS"):
         monkeypatch.setattr(server, seconds, math.inf)
     async with serving() as connect:
         head, _, found = (await rest(await connect(said))).partition(b"\r\n\r\n")
@@ -126,7 +127,7 @@ async def test_a_crowd_of_idle_clients_is_in_nobodys_way(monkeypatch, caplog):
         crowd += [await connect(b"") for _ in range(2 * CONNECTIONS_MAX)]
         assert b"GET /a " in await rest(await connect(GET % b"a"))
         for stream in crowd[:-CONNECTIONS_MAX]:
-            assert await rest(stream) == b""  # they had to go
+            assert await rest(stream) == b""  # these clients were evicted
         assert caplog.text.count("disconnecting idle HTTP clients") == 1
         await watching.send_eof()
         assert b"hello" in await rest(watching)
@@ -138,7 +139,7 @@ async def test_clients_that_stop_writing_or_reading_are_disconnected(autojump_cl
         silent, deaf = await connect(GET[:20]), await connect(GET % b"endless")
         assert await rest(silent) == b""
         await trio.sleep(CLIENT_TIMEOUT_SECONDS)
-        assert len(await rest(deaf)) < 10**8  # what the system had kept for it
+        assert len(await rest(deaf)) < 10**8  # only the data in the kernel's buffers
 
 
 async def test_a_client_that_does_not_read_keeps_nobody_from_ending():

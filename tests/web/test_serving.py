@@ -1,4 +1,4 @@
-"""The page of a program of one's own: one call, and nobody else's port."""
+"""Serving the status page from a user's program with one call, also when the port is taken."""
 
 import asyncio
 import json
@@ -17,7 +17,7 @@ HERE = "127.0.0.1:0"
 
 
 async def read(page, path):
-    """What a browser finds there."""
+    """Fetch ``path`` from the page's server, as a browser would."""
     host, port = page.split("/")[2].split(":")
     async with await trio.open_tcp_stream(host, int(port)) as stream:
         await stream.send_all(f"GET /{path} HTTP/1.1\r\nHost: {host}\r\n\r\n".encode())
@@ -43,7 +43,7 @@ async def test_who_finds_the_address_taken_serves_the_page_once_it_is_free(gossi
 
 @pytest.fixture
 def page(caplog):
-    """Gives the address that the log has told last."""
+    """Provide a function that returns the most recently logged address of the page."""
     caplog.set_level("INFO")
     return lambda: caplog.text.rpartition("the live page is at ")[2].split()[0]
 

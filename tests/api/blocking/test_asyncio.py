@@ -1,4 +1,4 @@
-"""Members of programs that run on asyncio."""
+"""The cluster API in programs that run on asyncio."""
 
 import asyncio
 import inspect
@@ -31,7 +31,7 @@ def a():
 
 
 def under_asyncio(function):
-    """A test that runs on asyncio."""
+    """Decorate an async test so that it runs on asyncio."""
 
     def test(a, caplog):
         fixtures = {"a": a, "caplog": caplog}
@@ -51,7 +51,7 @@ async def test_the_cluster_is_the_same_and_what_waits_can_be_cancelled(a):
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(anext(events), 0.01)
             a.send_reliable("b", b"x")
-            event = await anext(events)  # what came for the one that was cancelled is not lost
+            event = await anext(events)  # the event meant for the cancelled read is not lost
             assert isinstance(event, MessageReceived)
         async with asyncio.TaskGroup() as group:
             waiting = group.create_task(b.wait_member("never"))
@@ -111,9 +111,9 @@ async def test_functions_answer_in_the_loop_of_the_program(a):
         assert b.owners("job", tag="role=worker") == [b.local]
         async with b.ask_all("", "here") as replies:
             assert [answer async for answer in replies] == []
-        asking = asyncio.create_task(b.ask("b", "slow"))
+        pending_call = asyncio.create_task(b.ask("b", "slow"))
         await begun.wait()
-        asking.cancel()
+        pending_call.cancel()
         await cancelled.wait()
 
 
@@ -162,7 +162,7 @@ def test_a_member_may_end_after_the_loop_of_its_program(caplog):
             b._thread.soon(closed.wait)
             cancel, soon = asyncio.current_task().cancel, asyncio.get_running_loop().call_soon
             soon(cancel)
-            soon(soon, soon, cancel)  # again, while it waits for the member's end
+            soon(soon, soon, cancel)  # cancel again, while the task waits for the member to stop
             await asyncio.sleep(SOON)
 
     with pytest.raises(asyncio.CancelledError):

@@ -1,4 +1,4 @@
-"""Calls and handlers that need no trio task keep every promise of those that have one."""
+"""Calls and handlers that bypass the trio task give the same guarantees as those that use it."""
 
 import asyncio
 import gc
@@ -23,7 +23,7 @@ TENANT = ContextVar("tenant", default=b"none")
 
 
 def run(main):
-    """Run a program, and check that asyncio has had no error to log."""
+    """Run a program, and check that asyncio logged no errors."""
     logged = []
 
     async def watched():

@@ -1,4 +1,4 @@
-"""How processes with members end, and what the others see."""
+"""The ways in which a member's process can exit, and the events that its peers see."""
 
 import os
 import signal
@@ -189,7 +189,7 @@ child.join()
 sys.exit(-child.exitcode)
 """,
         LEFT,
-        signal.SIGTERM if sys.version_info < (3, 13) else 255,  # it shows the interrupt, and ends
+        signal.SIGTERM if sys.version_info < (3, 13) else 255,  # it prints the interrupt and exits
     ),
 }
 

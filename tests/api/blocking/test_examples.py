@@ -1,4 +1,4 @@
-"""Examples for asyncio and threads that name a remote seed, beside a member on loopback."""
+"""The asyncio and thread examples that name a remote seed, run against a member on loopback."""
 
 import asyncio
 import runpy
@@ -24,7 +24,7 @@ def commit():
 
 @pytest.fixture
 def examples(commit, tmp_path):
-    """The folder of the examples, as they were released or as they are today."""
+    """Return the examples directory of a released commit or of the working tree."""
     if commit == "today":
         return ROOT / "docs" / "examples"
     return unpack(commit, tmp_path, ["docs/examples"]) / "docs" / "examples"
@@ -32,7 +32,7 @@ def examples(commit, tmp_path):
 
 @pytest.fixture
 def run(monkeypatch, examples):
-    """Runs an example. It names hosts that are not here: it joins ``a`` instead."""
+    """Provide a function that runs an example, which joins ``a`` instead of its remote seeds."""
     with start_member("a", HERE) as a:
         for opener in (open_member, start_member):
 

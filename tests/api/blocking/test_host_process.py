@@ -258,7 +258,7 @@ loop.run_forever()
         "",
     ),
 }
-"""By name: the code, its exit code and its output. A drain that is not cut short would time out."""
+"""The code, exit code and output of each case. A drain that is not cut short would time out."""
 
 
 @pytest.mark.long

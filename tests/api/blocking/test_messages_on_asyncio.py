@@ -1,4 +1,4 @@
-"""Messages of programs on asyncio."""
+"""Application messages in asyncio programs."""
 
 import asyncio
 import threading

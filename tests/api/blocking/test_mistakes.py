@@ -1,4 +1,4 @@
-"""What people do wrong on their first day without trio: one clear error each, never a hang."""
+"""Common beginner mistakes without trio: each raises one clear error, and none hangs."""
 
 import asyncio
 import select

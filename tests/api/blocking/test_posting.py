@@ -1,4 +1,4 @@
-"""Messages of programs with threads: they do not wait for the member's thread."""
+"""Application messages in threaded programs: sending does not wait for the member's thread."""
 
 import threading
 from contextlib import contextmanager

@@ -81,11 +81,11 @@ PROGRAMS = {
     "threads-error": (WITH.format("lambda: 1 / 0"), b"closed", 1),
     "threads-exit": ("serve_in_threads(start_member(**arguments), None)", b"closed", 0),
 }
-"""By name: the code, whether the handler still finds the block open, and the exit code."""
+"""For each case: the code, whether the block is still open in the handler, and the exit code."""
 
 
 def test_every_end_of_a_process_finishes_its_call_and_delivers_its_writes():
-    """Each member is called as soon as it is known, before it has registered its handler."""
+    """Each member is called as soon as it is discovered, before it has registered its handler."""
 
     def run(name):
         command = [sys.executable, "-c", HEAD + PROGRAMS[name][0], name, str(a.local.address)]

@@ -1,5 +1,7 @@
-"""What type checkers know of members of programs without trio. Only `make lint` reads this file:
-right calls have the asserted types, and each wrong one is an error that is expected here.
+"""Static typing checks for the asyncio and blocking APIs.
+
+Only `make lint` reads this file. Valid calls have the asserted types, and each invalid call is
+marked as an expected error.
 """
 
 # pyright: strict, reportUnnecessaryTypeIgnoreComment=true

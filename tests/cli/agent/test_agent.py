@@ -1,4 +1,4 @@
-"""Real agents on loopback: what they print, what they take from standard input, how they end."""
+"""Real agents on loopback: their output, their handling of standard input, and their shutdown."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.sockets
 
 @asynccontextmanager
 async def pair(*options, **more):
-    """Two agents that know each other; the options are those of the second."""
+    """Start two agents in one cluster, passing the options to the second."""
     async with (
         agent("ann") as (ann, address),
         agent("bob", "--join", address, *options, **more) as (bob, _),
@@ -96,7 +96,7 @@ async def test_the_end_of_standard_input_ends_the_agent_only_where_it_is_said(op
 
 
 LINES = [f"line {number}" for number in range(2000)]
-"""More than the queue of broadcasts holds."""
+"""More lines than the broadcast queue holds."""
 
 
 @pytest.fixture
@@ -108,7 +108,7 @@ def lines(tmp_path):
 
 @pytest.mark.long
 async def test_a_file_as_standard_input_is_broadcast_whole(lines):
-    """Read as fast as it can be, its first lines would be pushed out of the queue."""
+    """Without backpressure, the first lines would be evicted from the broadcast queue."""
     async with agent("ann") as (ann, address), agent("bob", "--join", address, stdin=lines):
         found = {(await ann.event("message_received"))["payload"] for _ in LINES}
     assert found == {*LINES}
@@ -116,7 +116,7 @@ async def test_a_file_as_standard_input_is_broadcast_whole(lines):
 
 @pytest.mark.long
 async def test_a_long_file_as_the_input_of_an_agent_alone_is_read_to_its_end(lines):
-    """It once waited for ever for somebody to take its first 256 lines, and never left."""
+    """An agent without peers must not wait for a recipient of its first 256 lines."""
     async with agent("ann", "--leave-at-eof", stdin=lines) as (ann, _):
         await ann.event("left")
         assert await ann.end() == 0
@@ -141,7 +141,7 @@ async def test_a_terminal_as_standard_input_works_like_a_pipe():
 @pytest.mark.long
 async def test_a_seed_that_refuses_is_a_warning_and_the_agent_goes_on():
     async with agent("ann") as (_, address):
-        pass  # nobody listens there any more
+        pass  # the listener is already closed
     async with agent("bob", "--join", address) as (bob, _):
         result = await bob.event("join_result")
         assert (result["seed"], result["joined"]) == (address, False)
@@ -153,7 +153,7 @@ async def test_a_seed_that_refuses_is_a_warning_and_the_agent_goes_on():
 
 @pytest.mark.long
 async def test_a_second_signal_stops_at_once():
-    """The seed has been killed, so that the goodbye waits for an answer until the second signal."""
+    """The seed is dead, so the leave waits for an acknowledgement until the second signal."""
     async with agent("ann") as (ann, address):
         options = ["agent", "--name", "bob", "--bind", "127.0.0.1:0", "--profile", "wan"]
         async with running(*options, "--json", "--join", address) as bob:
@@ -162,7 +162,7 @@ async def test_a_second_signal_stops_at_once():
             await ann.end()
             bob.process.send_signal(signal.SIGTERM)
             await bob.member_event("member_left", "bob")  # it is leaving
-            await trio.sleep(1.5 * DEBOUNCE_SECONDS)  # what is sent sooner counts as the first one
+            await trio.sleep(1.5 * DEBOUNCE_SECONDS)  # an earlier signal would count as a duplicate
             bob.process.send_signal(signal.SIGINT)
             assert await bob.end() == 1
             assert "left" not in {each["event"] for each in await bob.rest()}
@@ -229,7 +229,7 @@ async def test_standard_streams_that_are_closed_are_no_trouble(closed, tmp_path)
 
 @pytest.mark.long
 async def test_nothing_that_is_printed_stops_an_agent_whose_standard_error_nobody_reads():
-    """Log lines and a command that prints without end once filled the pipe, and it stood still."""
+    """Log lines and a command with endless output fill the pipe without blocking the agent."""
     reader, writer = os.pipe()
     fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, 4096)
     options = ["--log-level", "debug", "agent", "--json", "--name", "bob", "--profile", "local"]
@@ -238,7 +238,7 @@ async def test_nothing_that_is_printed_stops_an_agent_whose_standard_error_nobod
         options += ["--join", address]
         async with running(*options, stderr=writer) as bob:
             await bob.member_event("member_joined", "ann")
-            for number in range(300):  # each is a line in its log, and together more than a pipe
+            for number in range(300):  # one log line each, which together overflow a pipe
                 await ann.type(b"%d\n" % number)
             await bob.event("message_received", payload="299")
             bob.process.send_signal(signal.SIGTERM)
@@ -263,7 +263,7 @@ async def test_a_terminal_that_closes_is_a_goodbye_but_not_after_nohup(usual):
 
 @pytest.mark.long
 async def test_an_agent_whose_output_nobody_reads_still_leaves_gracefully():
-    """Written from the trio thread, a full pipe would freeze the protocol and the signals."""
+    """A write to a full pipe from the trio thread would block the protocol and signal handling."""
     async with pair() as (ann, bob):
         fcntl.fcntl(bob.process.stdout.fileno(), fcntl.F_SETPIPE_SZ, 4096)
         for number in range(64):

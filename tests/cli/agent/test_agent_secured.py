@@ -1,4 +1,4 @@
-"""Real agents with keys, certificates and control sockets, changed while they run."""
+"""Real agents with control sockets, whose keys and certificates are changed at run time."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.sockets
 
 
 async def done(*words, **more):
-    """Run a command that prints an object and succeeds; returns the object."""
+    """Run a command that must succeed, and return the JSON object that it prints."""
     result = await command(*words, "--json", **more)
     assert result.exit_code == 0, result.stderr
     assert result.stderr == ""
@@ -30,7 +30,7 @@ def fingerprints(path):
 
 @asynccontextmanager
 async def three(tmp_path):
-    """Agents a, b, c with one key, each with a certificate and a control socket."""
+    """Start agents a, b and c with a shared key, each with a certificate and a control socket."""
     first = await command("keygen", "--out", tmp_path / "first.keys")
     assert first.exit_code == 0, first.stderr
     async with AsyncExitStack() as stack:
@@ -67,7 +67,7 @@ async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(tmp_path)
             assert [fingerprints(tmp_path / f"{name}.keys") for name in "abc"] == [expected] * 3
 
         await check([old], await done("keys", "list", *sockets["a"]))
-        # The key comes through a pipe: an argument would be seen by every user.
+        # Pass the key through a pipe, because every user can see command-line arguments.
         report = await done("keys", "install", "-", *sockets["a"], given=made.stdout)
         (new,) = {each for member in report["members"] for each in member["keys"]} - {old}
         await check([old, new], report)
@@ -80,7 +80,7 @@ async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(tmp_path)
         await check([new, old], await done("keys", "use", new, *sockets["b"]))
         await check([new], await done("keys", "remove", old, *sockets["c"]))
 
-        # They still talk, under the new key, by packets and streams.
+        # Packets and streams still work under the new key.
         await a.type(b"still here\n")
         for other in (b, c):
             assert (await other.event("message_received"))["payload"] == "still here"
@@ -146,7 +146,7 @@ async def test_the_socket_goes_with_the_agent_and_a_dead_one_s_is_replaced(tmp_p
 
 
 @pytest.mark.long
-async def test_an_agent_with_another_key_stays_outside_and_says_why(tmp_path):
+async def test_an_agent_with_another_key_cannot_join_and_says_why(tmp_path):
     for name in "ab":
         assert run("keygen", "--out", tmp_path / name).exit_code == 0
     async with agent("a", "--keyring", str(tmp_path / "a")) as (a, address):

@@ -1,4 +1,4 @@
-"""No clumsy client ends, delays or silences an agent, whichever of its sockets it finds."""
+"""A misbehaving client cannot crash, delay or silence an agent through any of its sockets."""
 
 import json
 import random
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.sockets
 ROUNDS = 4
 LOG_LINES_MAX = 10
 DATAGRAM_BYTES = 9_000
-"""More is refused by some systems."""
+"""Size of the largest test datagram. Some systems reject larger datagrams."""
 
 GET = b"GET /%s HTTP/1.1\r\nHost: localhost\r\n%s\r\n"
 UPGRADE = b"Connection: Upgrade\r\nUpgrade: %s\r\n"
@@ -50,7 +50,7 @@ SAID = [
     pack("keys", ["list"], {}),
     encoded([StreamPing(1, "nobody", "stranger")]) * 100,
 ]
-"""What a client says, to whatever listens."""
+"""Payloads that the clients send to every socket, whatever its protocol."""
 
 
 async def hang_up(stream):
@@ -68,7 +68,7 @@ async def finish(stream):
 
 
 async def stand_still(_):
-    """Reads nothing, says nothing more, and stays."""
+    """Leave the connection open without reading or sending anything more."""
     await trio.lowlevel.checkpoint()
 
 
@@ -76,16 +76,16 @@ ENDINGS = [hang_up, reset, finish, stand_still]
 
 
 async def call(opener, said, ending, held):
-    """One client."""
+    """Connect as one client, send ``said``, and finish with ``ending``."""
     stream = await opener()
     held.push_async_callback(trio.aclose_forcefully, stream)
-    with suppress(trio.BrokenResourceError):  # it was turned away already
+    with suppress(trio.BrokenResourceError):  # the agent has already closed the connection
         await stream.send_all(said)
         await ending(stream)
 
 
 async def bother(openers, gossip, chance, held):
-    """Have all clients at once at every socket, and each again that stops somewhere in its text."""
+    """Run all clients concurrently against every socket, with whole and truncated payloads."""
     texts = [*SAID, *(said[: chance.randrange(len(said) + 1)] for said in SAID)]
     with trio.fail_after(PATIENCE), socket.socket(type=socket.SOCK_DGRAM) as sender:
         async with trio.open_nursery() as nursery:
@@ -124,4 +124,4 @@ async def test_clumsy_clients_are_nobodys_trouble(tmp_path):
             assert a.errors.count(b"\n") < LOG_LINES_MAX, a.errors
         assert not any('"member_failed"' in line for line in a.lines + b.lines)
         a.process.send_signal(signal.SIGTERM)
-        assert await a.end() == 0  # though many clients stand there still
+        assert await a.end() == 0  # although many clients are still connected

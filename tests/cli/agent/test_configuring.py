@@ -1,4 +1,4 @@
-"""Options of an agent from files, as people save them, and from the environment."""
+"""Agent options from configuration files, in various encodings, and from the environment."""
 
 import json
 import logging
@@ -26,7 +26,7 @@ leave-at-eof = true
 
 @pytest.fixture
 def given(tmp_path):
-    """Check options that stand in a file; returns what is said and the exit code."""
+    """Provide a function that checks a configuration file and returns the output and exit code."""
 
     def check(text, *options, encoding="utf-8"):
         file = tmp_path / "agent.toml"
@@ -143,7 +143,7 @@ async def test_systemd_hears_that_an_agent_is_ready_and_that_it_stops(tmp_path, 
 
 @pytest.fixture
 def started(tmp_path, monkeypatch):
-    """The settings with which an agent would run, and the level of its log."""
+    """Provide a function that returns the settings and log level that an agent would use."""
     found, root = [], logging.getLogger()
     before = root.level
 

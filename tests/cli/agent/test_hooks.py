@@ -1,4 +1,4 @@
-"""Commands that are run for events and questions: whatever one does, the next one is run."""
+"""Hook commands for events and requests: a misbehaving command never blocks the next."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ async def run(command, *records):
 
 
 async def answer(*command, payload=b"", sender="ann", bytes_max=1000):
-    """What a command answers."""
+    """Run a command as a request handler, and return its response."""
     with trio.fail_after(60):
         async with forward_to_stderr() as errors:
             return await answer_with_command(
@@ -50,12 +50,12 @@ async def test_a_command_gets_each_event_and_prints_to_standard_error(capsys):
 
 
 async def test_a_command_that_leaves_something_in_the_background_is_not_waited_for(capsys):
-    """It may go on printing."""
+    """The background process may keep writing output."""
     await run(["sh", "-c", "sleep 600 & echo $!"], {"event": "one"}, {"event": "two"})
     left = [int(line) for line in capsys.readouterr().err.splitlines()]
     assert len(left) == 2
     for each in left:
-        os.kill(each, signal.SIGKILL)  # fails if it did not live
+        os.kill(each, signal.SIGKILL)  # raises if the process has already exited
 
 
 async def test_a_command_that_hangs_is_killed(caplog, monkeypatch):
@@ -78,7 +78,7 @@ async def test_a_command_that_cannot_run_is_a_line_in_the_log(command, why, capl
 
 
 async def test_an_answer_is_all_that_a_command_prints(capsys):
-    """It knows who asks for what, and may leave something in the background."""
+    """The command receives the caller and the request, and may leave a background process."""
     told = "echo $TRIO_GOSSIP_ASKER $TRIO_GOSSIP_QUESTION; cat; echo noise >&2; sleep 600 & echo $!"
     found = await answer("sh", "-c", told, payload=b"\xff /\n", sender="änn")
     *lines, left = found.splitlines()
@@ -115,7 +115,7 @@ async def test_a_command_that_hangs_ends_with_all_that_it_has_started(monkeypatc
         with pytest.raises(ChildProcessError, match=r"^sh timed out after 0\.5 s and was killed$"):
             await answer("sh", "-c", f"sleep 600 > {pipe}; echo")
         with trio.fail_after(60):
-            assert await held.receive_some() == b""  # nobody has it open any more
+            assert await held.receive_some() == b""  # no process holds it open any more
 
 
 def test_an_agent_without_files_cannot_tell_systemd_and_goes_on(monkeypatch, caplog):

@@ -1,4 +1,4 @@
-"""Agents on hosts of their own, with addresses and firewalls: network namespaces on one switch."""
+"""Agents on separate hosts with addresses and firewalls, built from bridged network namespaces."""
 
 import json
 import shutil
@@ -15,11 +15,11 @@ FIREWALL = (
     "table inet filter { chain input { type filter hook input priority 0; policy drop;"
     ' iifname "lo" accept; ct state established,related accept; meta l4proto icmp accept; }; }'
 )
-"""As on most hosts: answers come in, and nobody can call."""
+"""A typical host firewall, which allows replies and blocks new inbound connections."""
 
 
 class Host:
-    """A network namespace, for as long as its keeper lives."""
+    """A network namespace that exists while its keeper process runs."""
 
     def __init__(self):
         keep = ["unshare", "--net", "sh", "-c", "ip link set lo up && echo here; exec sleep 600"]
@@ -31,7 +31,7 @@ class Host:
         subprocess.run([*self.prefix, "ip", *command.split()], check=True, timeout=30)
 
     def move(self, address):
-        """Have this address, and no other."""
+        """Replace all addresses of the host with ``address``."""
         self.ip("address flush dev eth0")
         self.ip(f"address add {address}/24 dev eth0")
 
@@ -50,7 +50,9 @@ class Host:
 
 @contextmanager
 def hosts(count, addresses=None):
-    """Hosts with one cable each, and no address yet, or one like ``"10.9.0.{}/24"``."""
+    """Create hosts with one link each, optionally addressed by a pattern like
+    ``"10.9.0.{}/24"``.
+    """
     if any(shutil.which(tool) is None for tool in TOOLS):
         pytest.skip(f"needs {', '.join(TOOLS)}")
     made = []
@@ -89,7 +91,7 @@ async def test_an_agent_is_where_its_host_is_also_after_that_has_moved():
             started = await a.event("started")
             assert started["member"]["address"] == "10.9.0.1:7946", "without any route further"
             join = ("--join", "10.9.0.1")
-            # The program is there before the network, as at boot.
+            # The program starts before the network is up, as at boot.
             async with agent_on(second, "b", *join) as b:
                 await b.event("started")
                 second.move("10.9.0.2")
@@ -104,7 +106,7 @@ async def test_an_agent_is_where_its_host_is_also_after_that_has_moved():
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_a_killed_member_is_missed_also_when_its_packets_come_from_another_address():
-    """Hosts have another temporary IPv6 address each day, and go on to answer at the former."""
+    """Hosts get a new temporary IPv6 address each day, and keep answering at the previous one."""
     with hosts(3, "fd00::{}/64 nodad") as found:
         async with AsyncExitStack() as stack:
             agents = []
@@ -119,7 +121,7 @@ async def test_a_killed_member_is_missed_also_when_its_packets_come_from_another
                 host.ip(f"address add fd00::{number}:1/64 dev eth0 nodad")
                 host.ip(f"address change fd00::{number}/64 dev eth0 preferred_lft 0")
             agents[2].process.kill()
-            with trio.fail_after(PATIENCE):  # each false recovery would be another line
+            with trio.fail_after(PATIENCE):  # each false recovery would print another line
                 for agent in agents[:2]:
                     failed = await agent.member_event("member_failed", "c")
                     assert failed["member"]["address"] == "[fd00::3]:7946"
@@ -128,7 +130,7 @@ async def test_a_killed_member_is_missed_also_when_its_packets_come_from_another
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_a_member_behind_a_firewall_is_told_what_to_open():
-    """What it sends keeps the way open for datagrams, so that all others see it alive."""
+    """Its outbound datagrams keep the firewall open for replies, so its peers see it alive."""
     with hosts(3, "10.9.0.{}/24") as found:
         found[2].raise_firewall()
         async with agent_on(found[0], "a") as a:
@@ -145,7 +147,7 @@ async def test_a_member_behind_a_firewall_is_told_what_to_open():
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_virtual_machines_that_all_have_one_address_tell_another():
-    """Each VM of Vagrant has 10.0.2.15, which leads out and to none of the others."""
+    """Every Vagrant VM has the NAT address 10.0.2.15, which reaches none of the other VMs."""
     with hosts(2, "10.9.0.{}/24") as (first, second):
         for host in (first, second):
             host.ip("link add nat0 type bridge")

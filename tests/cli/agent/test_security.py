@@ -1,4 +1,4 @@
-"""Keys and certificates: made, read, refused in one clear line, and put under a transport."""
+"""Keys and certificates: generation, loading, one-line errors, and use in a transport."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_a_full_disk_leaves_no_half_of_a_key(tmp_path, monkeypatch):
     assert list(tmp_path.iterdir()) == []
 
 
-# -- a key, read ------------------------------------------------------------------------
+# -- reading a key ----------------------------------------------------------------------
 
 
 @pytest.fixture
@@ -114,7 +114,7 @@ def test_a_key_is_read_from_a_file_or_standard_input(tmp_path, monkeypatch, key)
     assert read_key(str(path)) == key
     type_in(monkeypatch, f"  # new\n{key.text}".encode())
     assert read_key("-") == key
-    monkeypatch.setattr(module.sys, "stdin", None)  # it is closed
+    monkeypatch.setattr(module.sys, "stdin", None)  # standard input is closed
     with refused("standard input: no key found"):
         read_key("-")
 
@@ -287,7 +287,7 @@ def test_a_file_that_cannot_be_read_is_refused_at_once(tmp_path, files, kind, pa
 
 
 def test_a_private_key_that_everybody_can_read_is_one_warning(files, caplog):
-    Path(files.key).chmod(0o640)  # a group for certificates is usual
+    Path(files.key).chmod(0o640)  # group access to certificates is common
     load(files)
     assert caplog.messages == []
     Path(files.key).chmod(0o644)
@@ -297,7 +297,7 @@ def test_a_private_key_that_everybody_can_read_is_one_warning(files, caplog):
     ]
 
 
-# -- the transport made of it -----------------------------------------------------------
+# -- the resulting transport ------------------------------------------------------------
 
 
 async def test_tls_is_put_below_sealing(files, keyring):

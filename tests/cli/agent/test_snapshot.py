@@ -14,7 +14,7 @@ pytestmark = pytest.mark.usefixtures("in_this_thread")
 
 @pytest.fixture
 def in_this_thread(monkeypatch, request):
-    """Virtual time does not wait for threads."""
+    """Run thread work inline, because virtual time does not wait for threads."""
 
     async def run_sync(function, *arguments, **_):
         await trio.lowlevel.checkpoint()

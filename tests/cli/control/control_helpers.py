@@ -1,4 +1,4 @@
-"""Helpers of the tests around the control socket: a server with a made-up agent behind it."""
+"""Helpers for control socket tests: a real server backed by a fake agent."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from trio_gossip.cli.control.client import ask
 
 
 async def echo(command: str, arguments: list[Any]) -> list[tuple[Any, ...]]:
-    """An agent that answers with what it was asked."""
+    """Act as an agent that echoes each request."""
     await trio.lowlevel.checkpoint()
     return [(command, *arguments)]
 
 
 @asynccontextmanager
 async def serving(path, answer=echo):
-    """A server at a path for the length of a block; yields it."""
+    """Run a control server at ``path`` for the duration of the block, and yield it."""
     with open_locations(str(path), "") as places:
         server = ControlServer(places, answer)
         async with trio.open_nursery() as nursery:
@@ -33,7 +33,7 @@ async def serving(path, answer=echo):
 
 
 async def ask_it(path, *request):
-    """Ask as a command does, from a thread of its own."""
+    """Send a request from a worker thread, using the command line's blocking client."""
     with trio.fail_after(60):
         return await trio.to_thread.run_sync(ask, str(path), *request)
 
@@ -43,7 +43,7 @@ async def connect(path):
 
 
 async def read_all(stream) -> list[list[Any]]:
-    """Every array up to the end of the connection."""
+    """Read and return all frames until the connection closes."""
     frames = Frames()
     with trio.fail_after(60):
         async for data in stream:
@@ -59,7 +59,7 @@ async def wait_until(predicate):
 
 @contextmanager
 def impostor(path, reply: bytes):
-    """Something at a path that reads once, says these bytes to whoever comes, and hangs up."""
+    """Run a fake server at ``path`` that reads once, sends ``reply`` and disconnects."""
     listening = socket.socket(socket.AF_UNIX)
     listening.bind(str(path))
     listening.listen()

@@ -1,4 +1,4 @@
-"""An agent is found by the commands of its user, whatever happens to folders and variables."""
+"""Commands find their user's agents despite changes to directories and environment variables."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from trio_gossip._util.text import BadInputError
 pytestmark = pytest.mark.sockets
 
 LONG = "x" * 100
-"""The name of a folder in which no path is short enough for a socket."""
+"""A directory name that makes every path below it too long for a Unix socket."""
 
 
 class Machine:
-    """Folders as a machine has them, with one user who is not logged in."""
+    """The directory layout of a machine with one user, who is not logged in."""
 
     def __init__(self, root, monkeypatch):
         self.root = root
@@ -37,7 +37,7 @@ class Machine:
         self.environment()
 
     def environment(self, **variables):
-        """Of the agents and commands that are started next."""
+        """Set the environment for the agents and commands that are started next."""
         for name in ("XDG_RUNTIME_DIR", "TMPDIR", "HOME"):
             self._patch.delenv(name, raising=False)
         for name, folder in variables.items():
@@ -107,7 +107,7 @@ def test_an_agent_takes_the_place_of_one_that_was_killed(machine):
 
 
 def test_sockets_of_agents_that_were_killed_do_not_pile_up(machine):
-    """Jobs may have another name each time."""
+    """A job may use a different member name on each run."""
     with open_locations(None, "lives"):
         folder = Path(find()).parent
         for name, age in (("killed", 100), ("starting", 0), ("lives", 100)):
@@ -133,7 +133,7 @@ def test_a_folder_that_others_can_write_to_is_not_used(machine):
 
 
 def test_root_with_the_variables_of_another_user_is_not_in_their_way(machine, monkeypatch):
-    """After "sudo -E": that user's next agent could not use a folder of root."""
+    """After "sudo -E", a directory owned by root would be unusable for the user's next agent."""
     folder = machine.log_in()
     machine.environment(XDG_RUNTIME_DIR=folder)
     monkeypatch.setattr(module.os, "geteuid", lambda: folder.stat().st_uid + 1)

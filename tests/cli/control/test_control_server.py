@@ -1,4 +1,4 @@
-"""The agent's side of the control socket: what it answers, whom it turns away, what it counts."""
+"""The control socket server: responses, rejected clients and counters."""
 
 from __future__ import annotations
 
@@ -212,7 +212,7 @@ async def test_who_waits_for_the_agent_is_not_put_out_for_others(path):
 
 
 async def test_another_user_is_turned_away(path, monkeypatch):
-    uids = [None, 0, 4712, 4711]  # a system that does not tell, root, ourselves, another one
+    uids = [None, 0, 4712, 4711]  # unknown, root, our own user, another user
     monkeypatch.setattr(module, "peer_uid", lambda _: uids.pop())
     monkeypatch.setattr(module.os, "geteuid", lambda: 4712)
     async with serving(path) as server:

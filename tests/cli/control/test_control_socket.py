@@ -1,4 +1,4 @@
-"""The file of the control socket: whose it is, what it replaces, and that it goes."""
+"""The control socket's file: ownership, replacement of existing files, and removal."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def mode_of(path: Path) -> int:
 
 
 def connects(path: Path) -> int:
-    """What the system says of a connection: 0 is a success."""
+    """Try to connect, and return the error number, or 0 on success."""
     with socket.socket(socket.AF_UNIX) as client:
         return client.connect_ex(str(path))
 
@@ -65,7 +65,7 @@ def test_only_its_owner_may_open_it_whatever_the_umask(path, umask):
 
 
 def test_where_a_socket_has_no_mode_of_its_own_nobody_connects_too_early(path, monkeypatch, umask):
-    """Made with fchmod and chmod in the other order, it would be open to all for a moment."""
+    """With fchmod and chmod in the opposite order, the socket would briefly be open to all."""
     seen = []
     chmod = Path.chmod
 
@@ -110,7 +110,7 @@ def test_an_agent_that_is_too_busy_to_accept_is_alive(path):
     with socket.socket(socket.AF_UNIX) as busy, socket.socket(socket.AF_UNIX) as first:
         busy.bind(str(path))
         busy.listen(0)
-        first.connect(str(path))  # the queue is full
+        first.connect(str(path))  # the listen backlog is now full
         assert_refused(path, "already in use by another process")
         assert path.exists()
 

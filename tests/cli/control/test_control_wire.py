@@ -1,4 +1,4 @@
-"""The words of the control socket: whole, in pieces, too long, and thrown at it at random."""
+"""The control socket's wire format, with whole, fragmented, oversized and random input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command ``jobs``, at a real agent that has joined a program with jobs."""
+"""The ``jobs`` command, against a real agent in a cluster with a program that runs jobs."""
 
 import json
 from functools import partial

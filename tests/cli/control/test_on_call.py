@@ -1,4 +1,4 @@
-"""The commands of a person on call: ``members``, ``explain``, ``forget``, ``monitor``, ``join``."""
+"""Commands for operators: ``members``, ``explain``, ``forget``, ``monitor`` and ``join``."""
 
 import json
 import tempfile
@@ -21,7 +21,10 @@ WHY = "its host reports that the process is gone"
 
 @pytest.fixture(autouse=True)
 def folder(monkeypatch):
-    """No other test's agents are found, and no terminal is assumed. A socket's path is short."""
+    """Isolate the test from other agents and the terminal, in a directory with a short path.
+
+    The path of a Unix socket has a length limit.
+    """
     monkeypatch.delenv("COLUMNS", raising=False)
     with tempfile.TemporaryDirectory() as made:
         monkeypatch.setenv("XDG_RUNTIME_DIR", made)
@@ -40,7 +43,7 @@ async def told(*options, code=0):
     return done.output
 
 
-# -- as lines ---------------------------------------------------------------------------
+# -- text output ------------------------------------------------------------------------
 
 
 def test_names_of_pods_fit_a_terminal_and_can_be_told_apart():
@@ -154,7 +157,7 @@ async def test_monitor_prints_the_events_of_an_agent_until_it_ends():
     async with agent("a") as (a, at), running("monitor", "--json") as monitor:
         async with trio.open_nursery() as nursery:
 
-            async def change():  # nothing tells when the command has begun to follow
+            async def change():  # nothing signals when the command has subscribed
                 for number in range(10**6):
                     await told("tags", f"n={number}")
 
@@ -163,7 +166,7 @@ async def test_monitor_prints_the_events_of_an_agent_until_it_ends():
             nursery.cancel_scope.cancel()
         async with agent("b", "--no-control", "--join", at) as (b, _):
             assert (await monitor.member_event("member_joined", "b"))["why"]
-            await b.type("ü".encode() * 30_000 + b"\n")  # more than a row takes
+            await b.type("ü".encode() * 30_000 + b"\n")  # more than one response row holds
             assert (await monitor.event("message_received"))["payload"] == "ü" * 30_000
         a.process.terminate()
         await monitor.member_event("member_left", "a")

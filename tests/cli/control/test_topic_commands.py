@@ -1,4 +1,4 @@
-"""The commands ``publish`` and ``subscribe``, at agents and at programs."""
+"""The ``publish`` and ``subscribe`` commands, with agents and with programs."""
 
 import base64
 import json

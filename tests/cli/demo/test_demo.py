@@ -1,4 +1,4 @@
-"""The demo believes only what the agents print: canned lines, and virtual time."""
+"""The demo reports only what its agents print. These tests use canned lines and virtual time."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ VICTIM, LEAVER = "node-2", "node-3"
 
 
 class Printed:
-    """Stands for standard output."""
+    """A stand-in for standard output."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
@@ -30,7 +30,7 @@ class Printed:
 
 
 class Play:
-    """Agents that print what agents print, but for the lines that a test keeps back or adds."""
+    """Fake agents with realistic output, in which a test can suppress or add lines."""
 
     def __init__(self, keep_back: Callable[[Seen], bool] = lambda _: False) -> None:
         self.lines = InOrder()
@@ -38,7 +38,7 @@ class Play:
         self._lives = dict.fromkeys(NAMES, 0)
         self.calls: list[tuple[str, str]] = []
 
-    def say(self, observer: str, event: str, subject: str = "", **fields: Any) -> None:
+    def emit(self, observer: str, event: str, subject: str = "", **fields: Any) -> None:
         if subject:
             life = self._lives[subject]
             address = f"127.0.0.1:{7000 + life}"
@@ -50,35 +50,35 @@ class Play:
     async def start(self, name: str, seeds=()) -> None:
         self.calls.append(("start", name))
         self._lives[name] += 1
-        self.say(name, "started", name, address=f"127.0.0.1:{self._lives[name]}")
+        self.emit(name, "started", name, address=f"127.0.0.1:{self._lives[name]}")
         if name == NAMES[0]:
             return
         assert seeds == [f"127.0.0.1:{self._lives[NAMES[0]]}"]
         for other in NAMES:
             if other != name and self._lives[other]:
-                self.say(other, "member_joined", name)
-                self.say(name, "member_joined", other)
+                self.emit(other, "member_joined", name)
+                self.emit(name, "member_joined", other)
 
     async def kill(self, name: str) -> None:
         self.calls.append(("kill", name))
-        self.say(name, ENDED, code=-9)
+        self.emit(name, ENDED, code=-9)
         by = {"accusers": ["node-1"], "tried": ["direct", "stream"]}
-        self.say("node-1", "member_suspected", name, reason="probe_failed", **by)
-        self.say("node-3", "member_suspected", name, reason="accused", accusers=["node-1"])
+        self.emit("node-1", "member_suspected", name, reason="probe_failed", **by)
+        self.emit("node-3", "member_suspected", name, reason="accused", accusers=["node-1"])
         both = ["node-1", "node-3"]
-        self.say("node-1", "member_failed", name, reason="suspicion_expired", accusers=both)
-        self.say("node-3", "member_failed", name, reason="reported", accusers=both)
+        self.emit("node-1", "member_failed", name, reason="suspicion_expired", accusers=both)
+        self.emit("node-3", "member_failed", name, reason="reported", accusers=both)
 
     def terminate(self, name: str) -> None:
         self.calls.append(("terminate", name))
         for other in NAMES:
             if other != name:
-                self.say(other, "member_left", name, reason="goodbye")
-        self.say(name, ENDED, code=0)
+                self.emit(other, "member_left", name, reason="goodbye")
+        self.emit(name, ENDED, code=0)
 
 
 async def perform(play: Play, report_class: type[Report] = JsonReport) -> list[str]:
-    """Play it to its end; returns all that the demo printed."""
+    """Run the demo to completion, and return its output lines."""
     printed = Printed()
     report = report_class(printed, trio.current_time)
     passed = await Demo(play, play.lines, report, nodes=3, limits=LIMITS["lan"]).run()
@@ -87,7 +87,7 @@ async def perform(play: Play, report_class: type[Report] = JsonReport) -> list[s
 
 
 async def steps(play: Play) -> dict[str, list[Any]]:
-    """What the demo printed of each step, by its name: texts where it has one, and else objects."""
+    """Return the demo's output by step name: the text of each record if any, else the record."""
     found: dict[str, list[Any]] = defaultdict(list)
     for line in await perform(play):
         told = json.loads(line)
@@ -96,7 +96,7 @@ async def steps(play: Play) -> dict[str, list[Any]]:
 
 
 def line(observer: str, event: str, subject: str | None = None, life: int | None = None):
-    """Recognises one line of the play."""
+    """Return a predicate that matches one line of the fake agents' output."""
 
     def matches(seen: Seen) -> bool:
         return (
@@ -183,7 +183,7 @@ async def test_what_must_not_be_fails_the_demo(autojump_clock, call, said, field
     usual = getattr(play, call)
 
     def first_say(name: str) -> Any:
-        play.say(*said, **fields)
+        play.emit(*said, **fields)
         return usual(name)
 
     setattr(play, call, first_say)
@@ -195,8 +195,8 @@ async def test_what_must_not_be_fails_the_demo(autojump_clock, call, said, field
 async def test_an_agent_that_ends_by_itself_fails_the_demo_at_once(autojump_clock):
     class Broken(Play):
         async def start(self, name: str, seeds=()) -> None:
-            self.say(name, NOTE, text="cannot bind")
-            self.say(name, ENDED, code=2)
+            self.emit(name, NOTE, text="cannot bind")
+            self.emit(name, ENDED, code=2)
 
     found = await steps(Broken())
     assert found["problem"] == ["node-1 exited unexpectedly with code 2"]
@@ -231,12 +231,12 @@ async def test_without_a_terminal_there_is_no_colour_and_every_line_is_whole(
 
     class Chatty(Play):
         def terminate(self, name: str) -> None:
-            self.say("node-1", NOTE, text="x" * 200 + "\x1b[2J")
+            self.emit("node-1", NOTE, text="x" * 200 + "\x1b[2J")
             super().terminate(name)
 
     text = await perform(Chatty(line("node-1", "member_left")), TextReport)
     whole = "\n".join(text)
-    assert whole.isascii()  # the terminal said that it can show nothing else
+    assert whole.isascii()  # the terminal's encoding supports only ASCII
     assert "\x1b" not in whole
     assert "   1.30 s  node-1 logs: " + "x" * 200 in whole
     assert "node-1 suspects node-2: probe failed (tried: direct, stream)" in whole
@@ -245,18 +245,18 @@ async def test_without_a_terminal_there_is_no_colour_and_every_line_is_whole(
     assert text[-1] == "The demo did not succeed; see above."
 
 
-# -- who suspected, who confirmed, and who only heard of it ------------------------------
+# -- suspicions, confirmations, and suspicions learned by gossip -------------------------
 
 
 async def test_a_suspicion_that_nobody_shares_is_shown_as_it_is(autojump_clock):
-    """With three agents it may run out before the other one's probe fails."""
+    """With three agents, the suspicion may expire before the other survivor's probe fails."""
 
     class Alone(Play):
         async def kill(self, name: str) -> None:
             by = {"accusers": ["node-1"]}
-            self.say("node-1", "member_suspected", name, reason="probe_failed", **by)
-            self.say("node-1", "member_failed", name, reason="suspicion_expired", **by)
-            self.say("node-3", "member_failed", name, reason="reported", **by)
+            self.emit("node-1", "member_suspected", name, reason="probe_failed", **by)
+            self.emit("node-1", "member_failed", name, reason="suspicion_expired", **by)
+            self.emit("node-3", "member_failed", name, reason="reported", **by)
 
     found = await steps(Alone())
     assert found["summary"][0]["passed"]
@@ -267,7 +267,7 @@ async def test_a_suspicion_that_nobody_shares_is_shown_as_it_is(autojump_clock):
 
 
 async def test_what_was_only_heard_is_no_confirmation(autojump_clock):
-    """The demo once said "node-3 suspects node-2 too" of one that repeated node-1's word."""
+    """An agent that only repeats node-1's suspicion is not shown as suspecting node-2 too."""
     found = await steps(Play())
     assert found["suspected"] == [
         "node-1 suspects node-2: probe failed (tried: direct, stream)",
@@ -281,9 +281,9 @@ async def test_a_second_probe_that_fails_is_a_confirmation(autojump_clock):
     class Both(Play):
         async def kill(self, name: str) -> None:
             await trio.sleep(1)
-            self.say("node-1", "member_suspected", name, reason="probe_failed")
+            self.emit("node-1", "member_suspected", name, reason="probe_failed")
             await trio.sleep(1)
-            self.say("node-3", "member_suspected", name, reason="probe_failed")
+            self.emit("node-3", "member_suspected", name, reason="probe_failed")
             await super().kill(name)
 
     found = await steps(Both())
@@ -294,13 +294,13 @@ async def test_a_second_probe_that_fails_is_a_confirmation(autojump_clock):
 
 
 async def test_lines_are_shown_in_the_order_of_their_own_times(autojump_clock):
-    """One agent's pipe was once read first, and its hearsay shown before what it had heard."""
+    """The order of pipe reads must not show a gossiped suspicion before the original."""
 
     class Late(Play):
         async def kill(self, name: str) -> None:
             now = self.lines._began_at + self.lines.elapsed()
-            self.say("node-3", "member_suspected", name, reason="accused", time=now)
-            self.say("node-1", "member_suspected", name, reason="probe_failed", time=now - 0.01)
+            self.emit("node-3", "member_suspected", name, reason="accused", time=now)
+            self.emit("node-1", "member_suspected", name, reason="probe_failed", time=now - 0.01)
             await super().kill(name)
 
     objects = [json.loads(line) for line in await perform(Late())]
@@ -310,7 +310,7 @@ async def test_lines_are_shown_in_the_order_of_their_own_times(autojump_clock):
     assert times == sorted(times)
 
 
-# -- lines of several pipes --------------------------------------------------------------
+# -- merging lines from several pipes ----------------------------------------------------
 
 
 @pytest.fixture

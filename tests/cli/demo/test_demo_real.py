@@ -1,4 +1,4 @@
-"""The demo as a newcomer starts it, with real processes."""
+"""The demo with real processes, started as a new user would start it."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ def test_the_demo_really_works_and_leaves_nothing_running():
     summary = objects[-1]
     assert (summary["step"], summary["passed"], summary["nodes"]) == ("summary", True, 3)
     measured = summary["measured"]
-    # One survivor may suspect it when the other already knows that it has failed.
+    # One survivor may suspect the victim after the other has already declared it failed.
     assert measured["kill until first suspicion"] > 0
     first, last = "kill until first declared failed", "kill until failed for every survivor"
     assert 0 < measured[first] <= measured[last]
     pids = [each["seen"]["pid"] for each in objects if each["step"] == "started"]
-    assert len(set(pids)) == 4  # three, and one of them twice
+    assert len(set(pids)) == 4  # three agents, one of which is restarted
     assert all(is_gone(pid) for pid in pids)
 
 
@@ -92,15 +92,16 @@ async def test_an_interrupted_demo_ends_its_agents_and_exits_with_1(number):
 @pytest.mark.long
 @pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="waits for a process of somebody else")
 async def test_an_agent_does_not_outlive_a_demo_that_is_killed():
-    """Alone, it has nothing to print, so that no broken pipe tells it."""
+    """A lone agent prints nothing, so it cannot rely on a broken pipe to notice."""
     command = [sys.executable, "-c", STARTS_ONE_AND_DIES]
     async with trio.open_nursery() as nursery:
         options = {"capture_stdout": True, "check": False, "env": environment()}
         done = await trio.run_process(command, **options)
         assert done.returncode == -signal.SIGKILL
-        with suppress(ProcessLookupError):  # it may be gone already
+        with suppress(ProcessLookupError):  # the process may have exited already
             descriptor = os.pidfd_open(int(done.stdout))
-            nursery.start_soon(trio.lowlevel.wait_readable, descriptor)  # when it has ended
+            # Readable once the process has exited.
+            nursery.start_soon(trio.lowlevel.wait_readable, descriptor)
             nursery.cancel_scope.deadline = trio.current_time() + PATIENCE
     assert not nursery.cancel_scope.cancelled_caught
 
@@ -116,7 +117,7 @@ async def test_a_demo_whose_reader_goes_away_ends_quietly():
 
 @pytest.mark.long
 def test_agents_that_cannot_start_fail_the_demo_with_their_own_words(tmp_path):
-    """The agents find a broken package first: as after an interrupted installation."""
+    """The agents import a broken package, as after an interrupted installation."""
     broken = tmp_path / "sitecustomize.py"
     broken.write_text(
         "import sys\n"

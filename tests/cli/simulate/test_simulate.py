@@ -1,4 +1,4 @@
-"""``trio-gossip simulate``: the same run from the same options, and a report that is true of it."""
+"""``trio-gossip simulate``: the same options give the same run, and the report is accurate."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PLAN = Plan(nodes=12, kill=3, loss=0.1, seed=11, profile="lan", seconds=300.0)
 simulate = partial(run, "simulate")
 
 
-# -- the same run -----------------------------------------------------------------------
+# -- determinism ------------------------------------------------------------------------
 
 
 @pytest.mark.long
@@ -66,7 +66,7 @@ def test_another_seed_is_another_run_in_which_others_die():
 
 @pytest.mark.long
 def test_the_figures_are_those_of_the_events():
-    """Each against what the applications of the processes were told, and in plain words."""
+    """Each figure matches the events delivered to the applications, and is stated plainly."""
     scene = Scene(PLAN)
     outcome = scene.play()
     processes = [*scene.simulation.graves, *scene.simulation.processes.values()]
@@ -97,7 +97,7 @@ def test_the_figures_are_those_of_the_events():
         assert rumour.known_at == max(told.values()), "with those who were killed later"
         for name in survivors:
             assert scene.watch.spread.view(name, rumour.subject) is State.FAILED
-    # It ends after some calm seconds, and not before the last one knew.
+    # The run ends some quiet seconds after the last member has learned of the failures.
     assert outcome.seconds >= max(rumour.known_at for rumour in outcome.deaths) + 5.0
     joins = [time for time, _, event in events if isinstance(event, MemberJoined)]
     assert outcome.formed_at == max(joins)
@@ -163,7 +163,7 @@ def test_three_die_unless_it_is_said_or_all_but_one(options, killed, verdict):
     [
         (0.01, 0, ["never: no convergence within 0.0 s", "disagree on the membership"]),
         (2.101, 1, ["  never  ", "disagree on the membership"]),
-        # Nobody is missing yet, so that all agree.
+        # No member has crashed yet, so all members agree.
         (1, 1, ["only 0 of 1 members had crashed"]),
     ],
 )
@@ -235,7 +235,7 @@ def test_a_bar_is_drawn_on_a_terminal_only(monkeypatch, capsys):
 
 @pytest.mark.long
 def test_the_sample_in_the_pages_is_what_is_printed():
-    """Nothing in it depends on the machine: rules, members and digest are those of the version."""
+    """The sample is machine-independent: rules, members and digest depend only on the version."""
     page = (Path(__file__).parents[3] / "docs" / "cli.rst").read_text()
     shown = page.partition(f"$ trio-gossip {SAMPLE}\n")[2].partition("\n\n``--nodes")[0]
     printed = simulate(*SAMPLE.replace(" --html out.html", "").split()[1:]).stdout

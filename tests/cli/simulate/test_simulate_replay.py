@@ -1,4 +1,4 @@
-"""``trio-gossip simulate --replay``, and what checkers say of a run."""
+"""``trio-gossip simulate --replay``, and the reporting of checker results."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SMALL = ("--nodes", "4", "--kill", "1", "--seed", "7")
 
 
 class Complainer(Checker):
-    """Sees a violation wherever it looks."""
+    """A checker that always reports a violation."""
 
     name = "complainer"
 
@@ -33,7 +33,7 @@ class Complainer(Checker):
 
 
 class Idler(Checker):
-    """Never has anything to check."""
+    """A checker that never has anything to check."""
 
     name = "idler"
 
@@ -95,7 +95,7 @@ def test_a_scenario_with_faults_is_the_same_under_two_hash_seeds(tmp_path):
 
 
 def test_a_member_that_the_page_has_no_room_for_is_one_line(file, tmp_path, monkeypatch):
-    """A scenario may start more members than it begins with."""
+    """A scenario may start additional members during the run."""
     monkeypatch.setattr("trio_gossip.testing.page.document.NODES_MAX", 4)
     storm = Step(at=1.0, kind="join-storm", names=("n00",), amount=2.0, seconds=1.0)
     attrs.evolve(CALM, steps=(storm,)).save(file)

@@ -1,6 +1,7 @@
-"""A member that tells what it sees, a JSON object a line, and does what standard input says.
+"""A member that reports its events as JSON lines, and runs commands from standard input.
 
-``mixed.py`` runs this with several versions of the code: it may use only what all of them have.
+``mixed.py`` runs this program with several versions of the library, so it may use only the API that
+all of them have.
 """
 
 import json
@@ -23,13 +24,13 @@ from trio_gossip import (
 from trio_gossip_transports import open_socket_transport
 
 
-def tell(cluster, event, about):
-    """Print what happened, and which lives this member counts now: their metadata names them."""
+def report(cluster, event, about):
+    """Print an event and the current members, whose metadata identifies their processes."""
     counted = sorted(member.meta.decode() for member in cluster.members())
     print(json.dumps({"event": event, "about": about, "counted": counted}), flush=True)
 
 
-async def tell_events(cluster, *, task_status):
+async def report_events(cluster, *, task_status):
     with cluster.events() as events:
         task_status.started()
         async for event in events:
@@ -39,24 +40,24 @@ async def tell_events(cluster, *, task_status):
                 about = event.member.meta.decode()
             else:
                 about = repr(event)
-            tell(cluster, type(event).__name__, about)
+            report(cluster, type(event).__name__, about)
 
 
-async def tell_shared_values(cluster):
+async def report_shared_values(cluster):
     with cluster.shared.changes() as changes:
         async for change in changes:
             if change.value is not None:
-                tell(cluster, "StateChange", f"{change.key} {change.value.decode()}")
+                report(cluster, "StateChange", f"{change.key} {change.value.decode()}")
 
 
 async def do(cluster, command, *words):
-    """Commands run side by side: one that takes long keeps no other one waiting."""
+    """Run one command. Commands run concurrently, so a slow command delays no other."""
     match command:
         case "join":
             try:
                 await cluster.join(words)
-            except JoinError as error:  # seeds are retried for ever
-                tell(cluster, "JoinError", str(error))
+            except JoinError as error:  # seeds are retried indefinitely
+                report(cluster, "JoinError", str(error))
         case "broadcast":
             cluster.broadcast(words[0].encode())
         case "write":
@@ -75,11 +76,11 @@ async def do(cluster, command, *words):
             try:
                 await cluster.ask(words[0], "load")
             except GossipError as error:
-                tell(cluster, type(error).__name__, str(error))
+                report(cluster, type(error).__name__, str(error))
 
 
 async def hold(cluster, expected):
-    """Tell when all state is as expected: owner, key and value of each own and each shared key."""
+    """Report once the owner, key and value of every per-member and shared item are as expected."""
     with cluster.state.changes() as own, cluster.shared.changes() as shared:
         async with trio.open_nursery() as nursery:
 
@@ -94,15 +95,15 @@ async def hold(cluster, expected):
 
             nursery.start_soon(look, own)
             nursery.start_soon(look, shared)
-    tell(cluster, "Holds", expected)
+    report(cluster, "Holds", expected)
 
 
 async def ping(cluster, name):
-    """Ping a member until it answers: a busy machine may take longer than one ping has."""
+    """Ping a member until it responds, since a busy machine may exceed one ping's timeout."""
     while True:
         with suppress(PeerUnreachableError):
             await cluster.ping(name)
-            return tell(cluster, "Answered", name)
+            return report(cluster, "Answered", name)
 
 
 def spoil_gossip(transport):
@@ -123,15 +124,15 @@ async def main(name, life, port):
         trio.open_nursery() as nursery,
     ):
         spoil_gossip(transport)
-        await nursery.start(tell_events, cluster)
-        nursery.start_soon(tell_shared_values, cluster)
+        await nursery.start(report_events, cluster)
+        nursery.start_soon(report_shared_values, cluster)
         for package in (trio_gossip, trio_gossip_transports):
-            tell(cluster, "Runs", str(package.__file__))
+            report(cluster, "Runs", str(package.__file__))
         async for line in trio.wrap_file(sys.stdin):
             if line == "leave\n":
                 break
             nursery.start_soon(do, cluster, *line.split())
-        # Here as well when whoever started it is gone. The end of the block says goodbye.
+        # Also reached when the parent process is gone. Exiting the block leaves the cluster.
         nursery.cancel_scope.cancel()
 
 

@@ -1,4 +1,4 @@
-"""Questions from the command line: real members over a network in memory, and what is printed."""
+"""RPC from the command line and its output, with real members on an in-memory network."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ WORKERS = {"web-1": "web", "web-2": "web", "db": "db"}
 
 @pytest.fixture
 async def cluster():
-    """The last of three members that know each other."""
+    """Start a cluster of three members, and yield the last."""
     network = MemoryNetwork()
     async with AsyncExitStack() as stack:
         for name, tag in WORKERS.items():
@@ -41,7 +41,7 @@ async def cluster():
 
 @pytest.fixture
 async def asked(tmp_path, cluster):
-    """Runs the command, which asks through that member."""
+    """Provide a function that runs the command, making its calls through ``cluster``."""
     path = tmp_path / "a.sock"
 
     async def agent(_, arguments):
@@ -57,7 +57,7 @@ async def asked(tmp_path, cluster):
 
 
 def answer(cluster):
-    """Let a member answer in several ways."""
+    """Register handlers with various behaviours on a member."""
 
     @cluster.answers("echo")
     async def echo(question):
@@ -107,12 +107,12 @@ async def test_who_did_not_answer_is_told_at_last(asked):
 async def test_nobody_is_waited_for_longer_than_wanted(cluster, autojump_clock, whom):
     told = []
 
-    async def tell(row):
+    async def record_row(row):
         await trio.lowlevel.checkpoint()
         told.append(row)
 
     before = trio.current_time()
-    await ask_members(cluster, [*whom, "hang", b"", 7], tell)
+    await ask_members(cluster, [*whom, "hang", b"", 7], record_row)
     assert told == [("db", "db: no response within 7 s")]
     assert trio.current_time() == before + 7
 
@@ -151,7 +151,7 @@ def test_too_few_words_are_refused():
 async def test_a_client_that_hangs_up_withdraws_its_question(tmp_path):
     begun, ended = trio.Event(), trio.Event()
 
-    async def telling(_):
+    async def stream_rows(_):
         begun.set()
         try:
             await trio.sleep_forever()
@@ -160,7 +160,7 @@ async def test_a_client_that_hangs_up_withdraws_its_question(tmp_path):
 
     async def agent(_, __):
         await trio.lowlevel.checkpoint()
-        return telling
+        return stream_rows
 
     async with serving(tmp_path / "a.sock", agent) as server:
         with trio.fail_after(60):
