@@ -1,8 +1,10 @@
-"""One target under atheris, in a process of its own: started by ``tests.fuzz.run``.
+"""Child process that runs one fuzz target under atheris, started by ``tests.fuzz.run``.
+
+Usage::
 
     python -m tests.fuzz.atheris_child TARGET FOLDER [options of libFuzzer]
 
-Inputs that were slow go to ``FOLDER/slow``; they are timed again without instrumentation.
+Slow inputs are saved in ``FOLDER/slow`` and later timed again without instrumentation.
 """
 
 import hashlib
@@ -12,18 +14,18 @@ from pathlib import Path
 
 import atheris
 
-# What is imported inside is instrumented: all of the library, and the targets themselves, whose
-# branches are worth covering too. Its dependencies are not.
+# Modules imported in this block are instrumented: the whole library, and the targets, whose
+# branches are worth covering too. The library's dependencies are not instrumented.
 with atheris.instrument_imports(include=["trio_gossip", "trio_gossip_transports", "tests"]):
     from tests.fuzz.steps import timed
     from tests.fuzz.targets import INPUT_BYTES_MAX, TARGETS
 
 SLOW_MAX = 24
-"""Slow inputs that are kept: the slowest ones."""
+"""Maximum number of slow inputs to save. The slowest are kept."""
 
 
 class Stopwatch:
-    """Runs a target and keeps the inputs that took longest, as files."""
+    """A wrapper that times a target and saves the slowest inputs as files."""
 
     def __init__(self, name, folder):
         self._target = TARGETS[name]

@@ -1,9 +1,11 @@
-"""Takes into the corpus what a run of the fuzzer found: few, small inputs with much new in them.
+"""Corpus minimization: add a few small fuzzer inputs that contribute the most new coverage.
+
+Usage::
 
     python -m tests.fuzz.distil [--target NAME] [--keep 8]
 
-Looks at ``build/fuzz/TARGET/found``. Of inputs of less than 1 KB it takes, one by one, the one
-that runs most steps from line to line of the library that no input before it ran.
+Candidates are the inputs under 1 KB in ``build/fuzz/TARGET/found``. Selection is greedy: each round
+picks the input that covers the most line transitions in the library that no earlier input covered.
 """
 
 import argparse
@@ -16,11 +18,11 @@ from tests.fuzz.targets import CORPUS, TARGETS
 
 BYTES_MAX = 1024
 LOOKED_AT = 1500
-"""The smallest inputs of a run: tracing all of them takes long."""
+"""Number of inputs to consider, smallest first. Tracing all of them would be too slow."""
 
 
 class Tracer:
-    """Steps from line to line inside the library."""
+    """A trace function that records line transitions inside the library."""
 
     def __init__(self):
         self.steps = set()
@@ -41,9 +43,9 @@ class Tracer:
 
 
 def steps_of(target, data):
-    """What one input runs."""
+    """Return the line transitions that an input covers."""
     tracer = Tracer()
-    before = sys.gettrace()  # perhaps one that measures coverage
+    before = sys.gettrace()  # may be a coverage tracer
     sys.settrace(tracer)
     try:
         TARGETS[target](data)
@@ -53,7 +55,7 @@ def steps_of(target, data):
 
 
 def distil(target, keep):
-    """The inputs that are worth keeping, the best one first."""
+    """Return the inputs that are worth keeping, best first."""
     known = set()
     for data in seeds_of(target).values():
         known |= steps_of(target, data)

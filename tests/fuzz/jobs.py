@@ -1,4 +1,4 @@
-"""Messages about jobs, from members that may be faulty: the parser, the service and the board."""
+"""Fuzz target for job messages from faulty members: the parser, the service and the board."""
 
 import attrs
 
@@ -31,7 +31,7 @@ def _cluster():
 
 
 def _with_rows(world, source, chunk):
-    """Return a message that passes all checks, with three bytes per row: job, flags and token."""
+    """Return a valid message with three bytes of ``chunk`` per entry: job, flags and token."""
     message = parse_untrusted(world.message(source, "me"))
     names = list(world.boards[source].jobs)
     rows = [
@@ -46,9 +46,9 @@ def _with_rows(world, source, chunk):
 def job_messages(data):
     """Feed messages to a member that has jobs of all kinds.
 
-    The op says whether the chunk is raw or becomes rows of a valid message (1 bit), who sends it
-    (1 bit), how long after the one before (2 bits), whether by stream (1 bit), and whether the
-    member's functions then end (1 bit).
+    The op selects whether the chunk is raw or becomes the entries of a valid message (1 bit), the
+    sender (1 bit), the delay since the previous message (2 bits), whether it arrives on a stream (1
+    bit), and whether the member's job functions then return (1 bit).
     """
     world, hosts = _cluster(), Hosts()
     board = world.boards["me"]
@@ -79,7 +79,7 @@ def job_messages(data):
 
 
 def job_seeds():
-    """Yield the names and bytes of the first inputs."""
+    """Yield the name and bytes of each seed input."""
     world = _cluster()
     world.boards["a"].offer(JobSpec("new", tag="role=worker"), world.now)
     world.boards["a"].decide(world.now)

@@ -1,4 +1,4 @@
-"""Requests for changes of keys, and their answers: from members, which may be mad."""
+"""Fuzz target for key change requests and responses from faulty members."""
 
 from cbor2 import dumps
 
@@ -23,7 +23,7 @@ PAUSES = (0.0, 0.5, 5.0, 60.0)
 
 
 def request_of(chunk):
-    """A request of a good shape: operation, phase, key and whether it leaked, a byte each."""
+    """Return a well-formed request, with one byte each for operation, phase, key and leaked."""
     operation, phase, which, leaked = chunk[:4].ljust(4, b"\0")
     key = KEYS[which % len(KEYS)]
     secret = chunk[4:] or (key.secret if operation == KeyOperation.INSTALL and phase == 1 else b"")
@@ -43,11 +43,11 @@ def _decode(payload):
 
 
 def key_requests(data):
-    """What members say to the service behind ``cluster.keys``.
+    """Feed messages from other members to the service behind ``cluster.keys``.
 
-    The op says if the chunk is raw or becomes a good request (1 bit), who sends it (1 bit), how
-    long after the one before (2 bits), if it is the answer to a change of ours (1 bit), and which
-    change (the rest).
+    The op selects whether the chunk is raw or becomes a valid request (1 bit), the sender (1 bit),
+    the delay since the previous message (2 bits), whether it is the response to a local key change
+    (1 bit), and which change that is (the remaining bits).
     """
     ring = Keyring(KEYS[:2])
     life = Life(Keys(KeyringStore(ring, lambda: "")))
@@ -70,7 +70,7 @@ def key_requests(data):
 
 
 def _ask_others(life, what, token, answer):
-    """Begin a change of ours, and have all whom it asks answer the same."""
+    """Start a local key change and give the same response from every member it contacts."""
     operation = KeyOperation(what & 3)
     key = KEYS[what >> 2]
     sent = len(life.frames)
@@ -83,5 +83,5 @@ def _ask_others(life, what, token, answer):
         life.perform(life.engine.exchange_opened(exchange, now=life.now))
         frame = CODEC.encode_frame(ServiceAnswer(answer))
         life.perform(timed(life.engine.exchange_received, exchange, frame, now=life.now))
-    # A key that we install is told to others, and only then.
+    # Discard these frames: only a local install may send a key to other members.
     del life.frames[sent:]

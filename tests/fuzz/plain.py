@@ -1,5 +1,7 @@
-"""Parsers of what is not sealed: packets, frames, addresses, key files, the control socket;
-and a whole engine.
+"""Fuzz targets for unencrypted input.
+
+They cover a whole engine and the parsers for packets, frames, addresses, key files and the control
+socket.
 """
 
 import os
@@ -49,7 +51,7 @@ _KNOWN = CODEC.pack(
 
 
 def packet(data):
-    """One packet: messages that can be written again, or a ``DecodeError``."""
+    """Parse a packet, which must yield messages that can be re-encoded or a ``DecodeError``."""
     try:
         messages = timed(CODEC.unpack_untrusted, data)
     except DecodeError:
@@ -60,7 +62,7 @@ def packet(data):
 
 
 def frames(data):
-    """The bytes of a stream, in pieces: an even op wraps a chunk into a frame."""
+    """Decode a stream in chunks. An even op wraps its chunk in a frame."""
     decoder = CODEC.stream_decoder(accepted=True)
     is_dead = False
     for op, chunk in read_steps(data):
@@ -81,7 +83,7 @@ def frames(data):
 
 
 def go_members(data):
-    """What members in Go send: packets, and the bytes of a stream in pieces."""
+    """Decode memberlist's wire format, both as packets and as chunks of a stream."""
     decoder = GO_CODEC.stream_decoder(accepted=True)
     for op, chunk in read_steps(data):
         try:
@@ -98,7 +100,7 @@ def go_members(data):
 
 
 def address(data):
-    """An address as people write it, which reads back from what it is printed as."""
+    """Parse an address, and check that it survives formatting and parsing again."""
     text = data.decode("utf-8", "surrogateescape")
     try:
         found = timed(parse_address, text)
@@ -113,7 +115,7 @@ def address(data):
 
 
 def _make_key_file():
-    if hasattr(os, "memfd_create"):  # Linux: a file in memory that ends with the process
+    if hasattr(os, "memfd_create"):  # Linux: an in-memory file, freed on process exit
         descriptor = os.memfd_create("fuzz")
         os.fchmod(descriptor, 0o600)
         return descriptor, f"/proc/self/fd/{descriptor}"
@@ -124,7 +126,7 @@ _key_file = []
 
 
 def key_file(data):
-    """The content of a key file: a keyring, or an error of one line that tells nothing of it."""
+    """Parse a key file, which must yield a keyring or a one-line error that leaks no content."""
     if not _key_file:
         _key_file.append(_make_key_file())
     descriptor, path = _key_file[0]
@@ -145,7 +147,7 @@ def key_file(data):
 
 
 class Life:
-    """An engine called ``me`` that knows two members, and whoever performs its decisions."""
+    """An engine called ``me`` that knows two members, with a minimal driver for its outputs."""
 
     def __init__(self, *services):
         self.now = START
@@ -166,7 +168,7 @@ class Life:
         self.perform(self.engine.receive_packet(_KNOWN, A, now=self.now))
 
     def perform(self, outputs):
-        """Do what a driver does, as far as it comes back to the engine."""
+        """Handle outputs as a driver would, but only those that feed back into the engine."""
         engine = self.engine
         queue = list(outputs)
         for _ in range(TURNS_MAX):
@@ -194,7 +196,7 @@ class Life:
         raise AssertionError("one input makes an engine work for ever")
 
     def wait(self, seconds):
-        """Let time pass, with as many turns as a driver would take, within reason."""
+        """Advance time, running the turns that a driver would run, up to ``TURNS_MAX``."""
         end = self.now + seconds
         for _ in range(TURNS_MAX):
             due = self.engine.next_deadline
@@ -205,7 +207,7 @@ class Life:
         self.now = max(self.now, end)
 
     def check(self):
-        """What holds whatever has happened."""
+        """Assert the invariants that hold after any input."""
         statistics = self.engine.statistics()
         assert statistics.members <= MEMBERS_MAX
         assert statistics.user_queue <= 16
@@ -213,10 +215,10 @@ class Life:
 
 
 def engine_packets(data):
-    """Packets from members and strangers, with pauses between them.
+    """Feed the engine packets from members and unknown peers, with pauses between them.
 
-    The op says who sends (2 bits), how long ago the one before was (2 bits), and if the chunk is a
-    whole packet or a message in one (1 bit).
+    The op selects the sender (2 bits), the delay since the previous packet (2 bits), and whether
+    the chunk is a whole packet or one message in a packet (1 bit).
     """
     life = Life()
     for op, chunk in read_steps(data):
@@ -234,10 +236,10 @@ def engine_packets(data):
 
 
 def _converse(life, exchange, steps):
-    """Bytes, ends and pauses on one stream; late ones must do no harm either.
+    """Feed data, closes and pauses to one stream. Input after the close must be harmless too.
 
-    The op says if the chunk is a frame's body (1 bit), how long to wait first (2 bits), and if the
-    stream breaks after it (all of the rest set).
+    The op selects whether the chunk is a frame body (1 bit), the delay before it (2 bits), and
+    whether the stream then breaks (all remaining bits set).
     """
     for op, chunk in read_steps(steps):
         if op & 1 == 0:
@@ -251,7 +253,7 @@ def _converse(life, exchange, steps):
 
 
 def engine_accepted(data):
-    """A stream that a stranger opened; a first byte of odd value vouches for a name."""
+    """Fuzz an inbound stream. If the first byte is odd, the peer has an authenticated name."""
     life = Life()
     names = ("a",) if data[:1] and data[0] & 1 else ()
     exchange = life.engine.new_exchange()
@@ -260,7 +262,7 @@ def engine_accepted(data):
 
 
 def engine_dialled(data):
-    """A stream that we opened: to join (first byte even) or with a message (odd)."""
+    """Fuzz an outbound stream for a join (even first byte) or a reliable message (odd)."""
     life = Life()
     if data[:1] and data[0] & 1:
         life.perform(life.engine.send_reliable("a", bytes(100), token=1, now=life.now))
@@ -271,14 +273,14 @@ def engine_dialled(data):
     _converse(life, exchange, data[1:])
 
 
-# -- the control socket, at both ends: requests, answers, trees in rows ----------------------------
+# -- both ends of the control socket: requests, responses, trees sent as rows ----------
 
 
 def control(data):
-    """Bytes as they come, in pieces; an even op wraps a chunk into a frame.
+    """Decode control socket data in chunks. An even op wraps its chunk in a frame.
 
-    What is decoded is read as rows of an answer too. A tree that comes out of them says the same
-    when it is sent again.
+    Decoded frames are also read as the rows of a response. A tree built from those rows must be
+    unchanged when it is encoded and decoded again.
     """
     frames = Frames()
     rows = []
@@ -303,4 +305,4 @@ def control(data):
         except ControlWireError:
             continue
         again = tree_from(rows_of(tree))
-        assert repr(again) == repr(tree)  # as text: NaN is not equal to itself
+        assert repr(again) == repr(tree)  # compare as text, because NaN != NaN

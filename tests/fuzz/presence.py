@@ -1,4 +1,4 @@
-"""Messages about presence, from members that may be faulty: the parser and the service."""
+"""Fuzz target for presence messages from faulty members: the parser and the service."""
 
 from tests.fuzz.steps import read_steps, step, timed
 from tests.services.presence.peers import Peers
@@ -10,7 +10,7 @@ PAUSES = (0.0, 0.1, 5.0, 70.0)
 
 
 def _update(chunk):
-    """Return a well-formed update: a byte each for session, base, progress and every row."""
+    """Return a well-formed update: one byte each for session, base, progress and every entry."""
     session, base, progress = chunk.ljust(3, b"\0")[:3]
     upto = base + progress % 16
     rows = tuple(
@@ -23,9 +23,9 @@ def _update(chunk):
 def presence_messages(data):
     """Feed messages to a member that has entries of its own.
 
-    The op says whether the chunk is raw or becomes a valid update (1 bit), who sends it (1 bit),
-    how long after the one before (2 bits), whether by stream (1 bit), and whether the sender then
-    fails and returns (1 bit).
+    The op selects whether the chunk is raw or becomes a valid update (1 bit), the sender (1 bit),
+    the delay since the previous message (2 bits), whether it arrives on a stream (1 bit), and
+    whether the sender then fails and comes back (1 bit).
     """
     peers = Peers("me", "a", "b")
     peers.enter("me", "own")
@@ -55,7 +55,7 @@ def presence_messages(data):
 
 
 def presence_seeds():
-    """Yield the names and bytes of the first inputs."""
+    """Yield the name and bytes of each seed input."""
     update = encode(Update(1, 1, 0, 2, 2, (Row(1, "room", "ann", b"!"), Row(2, "x", "bob"))))
     yield "datagram", step(0, update) + step(0, encode(Update(1, 1, 2, 3, 3, (Row(1),))))
     yield "stream", step(16 | 32, update)

@@ -1,8 +1,10 @@
-"""Inputs again without instrumentation: how long each takes, and if memory grows.
+"""Replay of fuzzer inputs without instrumentation, to measure time and memory growth.
+
+Usage::
 
     python -m tests.fuzz.replay TARGET FOLDER...
 
-prints one JSON object. Started by ``tests.fuzz.run`` in a process of its own.
+The output is one JSON object. ``tests.fuzz.run`` starts this module in a separate process.
 """
 
 import gc
@@ -15,17 +17,19 @@ from tests.fuzz.steps import timed
 from tests.fuzz.targets import TARGETS
 
 INPUTS_MAX = 2000
-"""Inputs that are replayed: the slow ones first."""
+"""Maximum number of inputs to replay. Slow inputs come first."""
 
 REPEATS = 30
 ROUNDS = 12
 LIMIT_MS = 1.0
-"""No packet, and no bytes of a stream that come at once, are to keep a parser busy for longer."""
+"""Maximum time that a parser may spend on one packet or one chunk of a stream."""
 
 
 def fastest_ms(target, data):
-    """CPU milliseconds of an input's longest call. The best of many where it looks slow, since all
-    above that is this machine's doing.
+    """Return the CPU time, in milliseconds, of the longest call that an input causes.
+
+    An input that looks slow is repeated and the minimum is used, because anything above the minimum
+    is measurement noise.
     """
     best = _once_ms(target, data)
     for _ in range(REPEATS if best > LIMIT_MS / 2 else 1):
@@ -40,7 +44,7 @@ def _once_ms(target, data):
 
 
 def resident_kilobytes():
-    """RSS of this process; 0 where there is no Linux to ask."""
+    """Return the RSS of this process, or 0 on systems other than Linux."""
     path = Path("/proc/self/status")
     if not path.exists():
         return 0
@@ -49,19 +53,19 @@ def resident_kilobytes():
 
 
 def play(target, inputs, rounds):
-    """All inputs, over and over."""
+    """Run every input ``rounds`` times."""
     for _ in range(rounds):
         for data in inputs:
             target(data)
 
 
 def report(name, folders):
-    """Times in milliseconds, memory in kilobytes before and after the rounds."""
+    """Return times in milliseconds, and memory in kilobytes before and after the rounds."""
     target = TARGETS[name]
     paths = [path for folder in folders for path in sorted(folder.glob("*")) if path.is_file()]
     paths = paths[:INPUTS_MAX]
     inputs = [path.read_bytes() for path in paths]
-    play(target, inputs, ROUNDS)  # until caches, which have their bounds, are full
+    play(target, inputs, ROUNDS)  # warm up until the bounded caches are full
     times = sorted(
         ((fastest_ms(target, data), path.name) for data, path in zip(inputs, paths, strict=True)),
         reverse=True,

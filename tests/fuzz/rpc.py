@@ -26,7 +26,7 @@ def payload_of(number, size):
 
 
 class Server(Responder):
-    """Its handlers run until the fuzzer ends them."""
+    """A server whose handlers run until the fuzzer ends them."""
 
     def __init__(self, link):
         super().__init__(link.world.slots, "caller", 1)
@@ -147,7 +147,7 @@ class World:
             assert link.server.reassembling <= sum(c.size for c in link.server.calls.values())
 
     def settle(self):
-        """Let everything run to its end: only a call that waits for no handler may be left."""
+        """Run until idle, and check that the only calls left are those without a handler."""
         for link in list(self.links):
             if not link.is_honest:
                 link.close()
@@ -187,7 +187,7 @@ def forged_frame(kind, number, value, rest):
 
 
 def rpc_calls(data):
-    """Calls, cancellations, responses, draining and broken connections in any order.
+    """Run calls, cancellations, responses, draining and broken connections in any order.
 
     The op holds the action (3 bits), the connection (1 bit), the direction (1 bit) and a number of
     repetitions (3 bits). The first three bytes of the chunk are the action's arguments.

@@ -1,10 +1,13 @@
-"""``make fuzz``: every target under atheris for a while, one after another, and a table.
+"""``make fuzz``: run each target under atheris in turn, then print a summary table.
+
+Usage::
 
     python -m tests.fuzz.run [--target NAME] [--minutes M | --runs N]
 
-Working inputs are kept in ``build/fuzz``, so that the next run goes on from there. An input that
-breaks a target ends its run: it lies in ``build/fuzz/TARGET``, and belongs into the corpus once
-the cause is found. Exits with 1 if there was one, or if one took longer than 1 ms.
+The working corpus is kept in ``build/fuzz``, so the next run continues from it. An input that
+crashes a target ends that target's run and is saved in ``build/fuzz/TARGET``. Add it to the
+committed corpus once the cause is found. The exit status is 1 if an input crashed a target or took
+longer than 1 ms.
 """
 
 import argparse
@@ -23,16 +26,16 @@ from tests.fuzz.targets import CORPUS, TARGETS
 ROOT = Path(__file__).resolve().parents[2]
 WORK = ROOT / "build" / "fuzz"
 HANG_SECONDS = 10
-"""An input that takes longer ends the run as a finding at once."""
+"""Timeout for one input. Exceeding it ends the run immediately and counts as a finding."""
 
 MEMORY_MB = 1024
 GROWTH_KB = 2048
-"""Growth beyond this is reported: rounds of replay after the caches are full."""
+"""Memory growth above which a target is reported, measured in replay once caches are full."""
 
 
 @attrs.define
 class Outcome:
-    """What came of one target."""
+    """The result of fuzzing one target."""
 
     target: str
     runs: int = 0
@@ -54,7 +57,7 @@ class Outcome:
 
 
 def fuzz(target, options, seconds):
-    """Run one target; libFuzzer's own words go to a log beside its inputs."""
+    """Run one target, writing libFuzzer's output to a log file next to the inputs."""
     folder = WORK / target
     found = folder / "found"
     found.mkdir(parents=True, exist_ok=True)
@@ -70,7 +73,7 @@ def fuzz(target, options, seconds):
         subprocess.run(command, cwd=ROOT, stderr=file, stdout=file, check=False)
     outcome = read_log(target, log.read_text(errors="replace"))
     outcome.seconds = time.monotonic() - began
-    # Findings of former runs stay where they are until a person takes them away.
+    # Findings from earlier runs stay in the folder until they are removed by hand.
     new = [path for path in broken(folder) if path.stat().st_mtime_ns != before.get(path)]
     outcome.crash = ", ".join(path.name for path in new)
     if not outcome.runs and not outcome.crash:
@@ -81,12 +84,12 @@ def fuzz(target, options, seconds):
 
 
 def broken(folder):
-    """Inputs that ended a run: with an exception, by taking too long, or too much memory."""
+    """Return the inputs that ended a run with an exception, a timeout or excessive memory use."""
     return [path for kind in ("crash", "timeout", "oom") for path in folder.glob(f"{kind}-*")]
 
 
 def read_log(target, text):
-    """The figures in libFuzzer's words; those of its last line about coverage."""
+    """Parse the statistics in libFuzzer's log. Coverage comes from the last line that has it."""
     outcome = Outcome(target)
     if match := re.search(r"number_of_executed_units: (\d+)", text):
         outcome.runs = int(match[1])
@@ -98,15 +101,15 @@ def read_log(target, text):
 
 
 def replay(target):
-    """Time and memory of what was found, without instrumentation."""
+    """Measure the time and memory use of the inputs found, without instrumentation."""
     folders = [str(WORK / target / "slow"), str(CORPUS / target), str(WORK / target / "found")]
     command = [sys.executable, "-m", "tests.fuzz.replay", target, *folders]
     done = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
     return json.loads(done.stdout)
 
 
-def tell(outcomes):
-    """The table."""
+def print_table(outcomes):
+    """Print the summary table."""
     head = f"{'target':20} {'runs':>10} {'runs/s':>8} {'edges':>6} {'feat.':>6} {'inputs':>6}"
     print(f"{head} {'peak MB':>7} {'slowest ms':>10} {'grown kB':>8}  outcome")
     for each in outcomes:
@@ -137,7 +140,7 @@ def main():
         outcomes.append(fuzz(target, options, 60 * options.minutes / len(targets)))
         if not outcomes[-1].is_good:
             print(f"... {target}: {outcomes[-1].crash or outcomes[-1].replay}", file=sys.stderr)
-    tell(outcomes)
+    print_table(outcomes)
     if options.json:
         options.json.write_text(json.dumps([attrs.asdict(each) for each in outcomes], indent=1))
     print(f"{sum(each.runs for each in outcomes):,} inputs; {WORK} has the slow and broken ones")

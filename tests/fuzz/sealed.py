@@ -1,7 +1,7 @@
-"""Sealed datagrams and streams of both formats, by somebody who has the key: authentic, and mad.
+"""Fuzz targets for encrypted datagrams and streams in both formats, from a peer with the key.
 
-Fuzzing what is not authentic ends at the tag of AES-GCM. So most steps seal the fuzzer's bytes as a
-member would, with a known key and boot id, and only some bring raw bytes.
+Unauthenticated input never gets past the AES-GCM tag check. Most steps therefore encrypt the
+fuzzer's bytes as a member would, with a known key and boot id, and only some send raw bytes.
 """
 
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -44,7 +44,7 @@ _KINDS = (HELLO, WELCOME, RESET, DATA)
 
 
 class NativeWorld:
-    """A receiver under test, and a peer that has a session with it and whose boot is known."""
+    """A receiver under test, and a peer with an established session and a known boot id."""
 
     def __init__(self):
         self.now = 10.0
@@ -57,7 +57,7 @@ class NativeWorld:
         assert self.opened, "the session did not open"
 
     def arrive(self, data):
-        """A datagram from the peer's address; returns what was in it."""
+        """Deliver a datagram from the peer's address and return the decrypted packets."""
         self.datagrams.append(data)
         found = timed(self.us.open, data, PEER, self.now)
         self._check(data, found)
@@ -65,7 +65,7 @@ class NativeWorld:
         return found.packets
 
     def deliver(self, source, target, outgoing, address, depth):
-        """Carry datagrams and their answers; a conversation of two sane ends comes to an end."""
+        """Deliver datagrams and their replies, and check that the exchange terminates."""
         assert depth < 8, "two ends answer one another for ever"
         for data, _ in outgoing:
             found = timed(target.open, data, address, self.now)
@@ -83,7 +83,7 @@ class NativeWorld:
                 packet(each)
 
     def authentic(self, kind, token, number, body):
-        """Any message of the format with a true tag."""
+        """Return an arbitrary message in the native format with a valid authentication tag."""
         purpose = b"packet" if kind == DATA else b"handshake"
         boot = self.peer._boot if kind == DATA else token
         header = bytes((kind,)) + KEYS[0].id + token + number
@@ -92,46 +92,46 @@ class NativeWorld:
         return header + cipher.encrypt(bytes(6) + number, body, bound)
 
     def change_keys(self, how, which):
-        """Install, use or remove a key at our end."""
+        """Install, use or remove a key on the receiver under test."""
         change = (self.ring.install, self.ring.use, self.ring.remove)[how % 3]
         try:
             change(KEYS[which % 3])
         except KeyringError:
-            """Not allowed at this moment."""
+            """The keyring does not allow this change in its current state."""
 
 
 def native_packets(data):
-    """Datagrams of the native format; the lowest three bits of an op say what a step does."""
+    """Fuzz native datagrams. The lowest three bits of an op select the action."""
     world = NativeWorld()
     for op, chunk in read_steps(data):
         what, which = op & 7, op >> 3
-        if what == 0:  # raw bytes, of which no answer may be longer
+        if what == 0:  # raw bytes; no reply may be longer than the input
             found = timed(world.us.open, chunk, PEER, world.now)
             assert not found.packets
             assert sum(len(each) for each, _ in found.outgoing) <= len(chunk)
-        elif what == 1:  # a packet as a sane member sends it
+        elif what == 1:  # a packet from a correct member
             world.deliver(world.peer, world.us, world.peer.seal(chunk, US, world.now), PEER, 0)
-        elif what == 2:  # a handshake's message of any content, which is not always that long
+        elif what == 2:  # a handshake message with arbitrary content and length
             body = chunk[14:] if which & 4 else chunk[14:30].ljust(BODY_BYTES, b"\0")
             boot = chunk[:8].ljust(8, b"\0") if which & 8 else world.peer._boot
             number = chunk[8:14].ljust(6, b"\0")
             assert not world.arrive(world.authentic(_KINDS[which % 3], boot, number, body))
-        elif what == 3:  # a packet under any token and number
+        elif what == 3:  # a packet with an arbitrary token and counter
             tokens = [*world.us._senders.proven, chunk[:8].ljust(8, b"\0")]
             number = chunk[8:14].ljust(6, b"\0")
             token = tokens[which % len(tokens)]
             world.arrive(world.authentic(DATA, token, number, chunk[14:]))
-        elif what == 4:  # a recording
+        elif what == 4:  # a replayed datagram
             old = world.datagrams[which % len(world.datagrams)]
             was = old in world.opened
             assert not (world.arrive(old) and was)
-        elif what == 5:  # one byte of a good packet altered
+        elif what == 5:  # a valid packet with one byte altered
             for sealed, _ in world.peer.seal(b"altered", US, world.now):
                 at = int.from_bytes(chunk[:1], "big") % len(sealed)
                 bits = (chunk[1] if len(chunk) > 1 else 0) or 1
                 altered = sealed[:at] + bytes((sealed[at] ^ bits,)) + sealed[at + 1 :]
                 assert not world.arrive(altered)
-        elif what == 6:  # we write: to the peer, or to one that never answers
+        elif what == 6:  # send, either to the peer or to an address that never replies
             to = PEER if which & 1 else Address("10.0.0.9", 1 + which)
             outgoing = world.us.seal(chunk, to, world.now)
             if to is PEER:
@@ -144,7 +144,7 @@ def native_packets(data):
 
 
 def memberlist_packets(data):
-    """Datagrams of memberlist's format: versions, labels, padding, keys, raw bytes."""
+    """Fuzz memberlist datagrams: versions, labels, padding, keys and raw bytes."""
     sealer = MemberlistSealer(Keyring(KEYS[:2]), LABEL, entropy=Entropy(1))
     own = label_header(LABEL)
     for op, chunk in read_steps(data):
@@ -176,7 +176,7 @@ def memberlist_packets(data):
 
 
 class Reader:
-    """One end under test, and the frame decoder that an engine has behind it."""
+    """The stream end under test, followed by the frame decoder that an engine would use."""
 
     def __init__(self, sealer):
         self.sealer = sealer
@@ -184,20 +184,23 @@ class Reader:
         self._decoder = NativeCodec().stream_decoder(accepted=True)
 
     def feed(self, data):
-        """Bytes of the peer. Errors but the documented one escape; that one never goes away."""
+        """Feed bytes from the peer.
+
+        ``SealedStreamError`` is caught and must be permanent. Any other exception propagates.
+        """
         try:
             content = timed(self.sealer.feed_untrusted, data)
         except SealedStreamError as error:
-            self._take(error)
+            self._record_error(error)
             return b""
         assert self.error is None, "a broken stream was read on"
         try:
             self._decoder.feed_untrusted(content)
         except DecodeError:
-            """What a member with a key says need not make sense."""
+            """A member with a valid key can still send malformed frames."""
         return content
 
-    def _take(self, error):
+    def _record_error(self, error):
         assert "\n" not in str(error)
         assert self.error is None or str(self.error) == str(error), "the reason has changed"
         assert not isinstance(error, NewKeyringError) or error.keys
@@ -205,16 +208,17 @@ class Reader:
 
 
 def _retired_ring():
-    """A ring whose former key still authenticates who was away."""
+    """Return a keyring whose removed key still authenticates members that missed the rotation."""
     ring = Keyring([KEYS[1], KEYS[0]], clock=lambda: 0.0)
     ring.remove(KEYS[0])
     return ring
 
 
 class NativePair:
-    """A native stream whose peer is ours to seal with: the first byte of an input makes it.
+    """A native stream whose peer the fuzzer controls, configured by the input's first byte.
 
-    Bit 0: we accepted. Bit 1: the peer's key is a removed one. Bit 2: the peer has another label.
+    Bit 0: the end under test accepted the stream. Bit 1: the peer uses a removed key. Bit 2: the
+    peer has a different label.
     """
 
     def __init__(self, how):
@@ -229,7 +233,7 @@ class NativePair:
         self.peer = StreamSealer(theirs, label, accepted=not accepted, entropy=Entropy(2))
 
     def shake_hands(self):
-        """Carry what both ends want sent until neither wants anything."""
+        """Exchange handshake bytes until neither end has anything left to send."""
         for _ in range(6):
             ours, self.us.sealer.outgoing = self.us.sealer.outgoing, b""
             theirs, self.peer.outgoing = self.peer.outgoing, b""
@@ -239,14 +243,14 @@ class NativePair:
                 try:
                     self.peer.feed_untrusted(ours)
                 except SealedStreamError:
-                    """The peer gives up; what it said before still arrives."""
+                    """The peer aborts, but the bytes that it has already sent still arrive."""
             if theirs:
                 self.us.feed(theirs)
         raise AssertionError("two ends shake hands for ever")
 
 
 def native_streams(data):
-    """Records of a native stream; the lowest three bits of an op say what a step does."""
+    """Fuzz the records of a native stream. The lowest three bits of an op select the action."""
     pair = NativePair(data[0] if data else 0)
     us = pair.us
     for op, chunk in read_steps(data[1:]):
@@ -259,33 +263,33 @@ def native_streams(data):
         theirs = pair.peer._ours
         if theirs is None:
             us.feed(chunk)
-        elif what == 1:  # a record of any kind, also of none
+        elif what == 1:  # a record of any kind, including invalid kinds
             if chunk:
                 us.feed(theirs.seal(chunk[:1], chunk[1:]))
             else:
                 head = (16).to_bytes(4, "big")
                 nonce, bound = theirs._next(head)
                 us.feed(head + theirs._cipher.encrypt(nonce, b"", bound))
-        elif what == 2:  # content, in two pieces
+        elif what == 2:  # content, in two chunks
             sealed = theirs.seal(b"\0", chunk)
             at = len(sealed) * (op >> 3) // 32
             fine = us.error is None and not us.sealer.ended and not us.sealer._is_retired
             content = us.feed(sealed[:at]) + us.feed(sealed[at:])
             if fine and us.error is None:
                 assert content in (chunk, b""), "other content came out than went in"
-        elif what == 3:  # the end
-            is_between = not us.sealer._buffer  # not behind a record that is not complete
+        elif what == 3:  # end of stream
+            is_between = not us.sealer._buffer  # no partial record is buffered
             us.feed(theirs.seal(b"\1", b""))
             assert us.error or us.sealer.ended or not is_between
-        elif what == 4:  # a byte of a record altered
+        elif what == 4:  # a record with one byte altered
             sealed = bytearray(theirs.seal(b"\0", b"content"))
             sealed[(op >> 3) % len(sealed)] ^= chunk[0] if chunk and chunk[0] else 1
             us.feed(bytes(sealed))
-        elif what == 5:  # a record twice
+        elif what == 5:  # a duplicated record
             sealed = theirs.seal(b"\0", chunk)
             us.feed(sealed)
             assert not us.feed(sealed)
-        elif what == 6:  # we write
+        elif what == 6:  # the end under test writes
             if us.sealer.can_seal:
                 us.sealer.seal(chunk)
         else:
@@ -294,7 +298,10 @@ def native_streams(data):
 
 
 def memberlist_streams(data):
-    """Frames of memberlist's streams. First byte: bit 0 accepted, bit 1 takes plain."""
+    """Fuzz memberlist stream frames.
+
+    In the first byte, bit 0 makes the stream inbound and bit 1 allows plaintext.
+    """
     how = data[0] if data else 0
     accepted = bool(how & 1)
     sealer = MemberlistStreamSealer(
@@ -319,7 +326,7 @@ def memberlist_streams(data):
             sealed = sealed[len(sealed) // 2 :]
         us.feed(sealed)
         if isinstance(us.error, PlainStreamError):
-            return  # from here on the stream is read without this class
+            return  # the rest of the stream bypasses the sealer
         if sealer.can_seal and which & 1:
             sealer.seal(chunk)
     assert len(sealer._buffer) <= MEMBERLIST_BYTES_MAX + 64

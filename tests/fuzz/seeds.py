@@ -1,9 +1,11 @@
-"""The inputs that the corpus begins with: real messages, in the form of each target.
+"""Seed inputs for the corpus: real messages in the input format of each target.
+
+To write the seed files, which are deterministic, run::
 
     python -m tests.fuzz.seeds
 
-writes them; they are the same each time. What the fuzzer found later lies beside them under the
-names that :mod:`tests.fuzz.distil` gives.
+Inputs that the fuzzer found are stored next to them, under names that :mod:`tests.fuzz.distil`
+assigns.
 """
 
 import json
@@ -50,7 +52,7 @@ MESSAGES = [
 
 _ROW = wire.Record("c", Address("10.0.0.7", 7946), b"meta", VERSIONS_DEFAULT, 3, 1)
 
-TALKS = {
+STREAM_FRAMES = {
     "sync": [wire.SyncOpen("d", STRANGER, True), wire.SyncMembers([_ROW]), wire.SyncEnd(1, b"")],
     "ping": [wire.StreamPing(4, "me", "a")],
     "message": [wire.MessageOpen("a", "me", 5), wire.MessageChunk(b"hello")],
@@ -69,7 +71,7 @@ ODD_VALUES = {
     "big": 2**64 - 1,
     "text": "\u4e2d\u202e\x00",
 }
-"""Values that a field must not have."""
+"""Invalid field values."""
 
 
 def _packets():
@@ -112,14 +114,14 @@ def _serf_members():
         yield f"keys{result:d}", step(2, answer)
 
 
-def _bodies(talk):
-    return [CODEC.encode_frame(frame)[4:] for frame in talk]
+def _bodies(sequence):
+    return [CODEC.encode_frame(frame)[4:] for frame in sequence]
 
 
 def _frames():
-    for name, talk in TALKS.items():
-        yield name, b"".join(step(0, body) for body in _bodies(talk))
-        yield f"{name}_raw", step(1, b"".join(CODEC.encode_frame(frame) for frame in talk))
+    for name, sequence in STREAM_FRAMES.items():
+        yield name, b"".join(step(0, body) for body in _bodies(sequence))
+        yield f"{name}_raw", step(1, b"".join(CODEC.encode_frame(frame) for frame in sequence))
     yield "long", step(1, (512 * 1024).to_bytes(4, "big") + b"\x83")
     yield "too_long", step(1, b"\xff\xff\xff\xff")
     yield "one_item", step(0, dumps([1]))
@@ -129,18 +131,18 @@ def _frames():
 
 
 def _conversations():
-    for name, talk in TALKS.items():
+    for name, sequence in STREAM_FRAMES.items():
         for first in (0, 1):
-            steps = b"".join(step(0, body) for body in _bodies(talk))
+            steps = b"".join(step(0, body) for body in _bodies(sequence))
             yield f"{name}_{first}", bytes((first,)) + steps
-        yield f"{name}_late", b"\x01" + b"".join(step(6, body) for body in _bodies(talk))
-        yield f"{name}_broken", b"\0" + b"".join(step(248, body) for body in _bodies(talk))
+        yield f"{name}_late", b"\x01" + b"".join(step(6, body) for body in _bodies(sequence))
+        yield f"{name}_broken", b"\0" + b"".join(step(248, body) for body in _bodies(sequence))
 
 
 def _addresses():
     texts = ["host:80", "10.0.0.1", "[::1]:7946", "fe80::1%eth0", "::ffff:10.0.0.1", "[::1", "a:b"]
     texts += ["", ":80", "host:65536", "host:00080", "a b:1", "\u4e2d:1", "[fe80::1%25]:0"]
-    texts += ["::%]"]  # found: it was read, and what it was printed as was not
+    texts += ["::%]"]  # must not parse unless its formatted form parses too
     for number, text in enumerate(texts):
         yield f"text{number:02}", text.encode()
 
@@ -240,8 +242,8 @@ def _memberlist_packets():
 
 def _streams():
     for how in range(8):
-        talk = b"".join(step(2, CODEC.encode_frame(frame)) for frame in TALKS["sync"])
-        yield f"talk{how}", bytes((how,)) + talk + step(3)
+        sequence = b"".join(step(2, CODEC.encode_frame(frame)) for frame in STREAM_FRAMES["sync"])
+        yield f"talk{how}", bytes((how,)) + sequence + step(3)
     for kind in range(5):
         chunk = bytes((kind, 16)) + bytes(16)
         yield f"kind{kind}", b"\0" + step(1, chunk)
@@ -256,7 +258,7 @@ def _streams():
 
 
 def _memberlist_streams():
-    frame = bytes(12) + CODEC.encode_frame(TALKS["ping"][0])
+    frame = bytes(12) + CODEC.encode_frame(STREAM_FRAMES["ping"][0])
     for how in range(8):
         yield f"good{how}", bytes((how,)) + step(1 | 1 << 4, frame) + step(3 | 1 << 4, frame)
     for version in range(3):
@@ -302,16 +304,16 @@ SEEDS = {
     "address": _addresses,
     "key_file": _key_files,
 }
-"""Names and bytes for each target."""
+"""Generators of seed names and bytes, by target."""
 
 
 def seeds_of(target):
-    """The first inputs of a target, by the name of their file."""
+    """Return the seed inputs of a target, keyed by file name."""
     return dict(SEEDS[target]())
 
 
 def main():
-    """Write all of them."""
+    """Write the seed files of all targets."""
     for target in TARGETS:
         folder = CORPUS / target
         folder.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""Messages of Serf, its states at the end of tables, and answers about keys."""
+"""Fuzz target for Serf's messages, push/pull state and key query responses."""
 
 import math
 
@@ -17,8 +17,10 @@ ME, OTHER = "127.0.0.1", "127.0.0.2"
 
 
 def serf_members(data):
-    """What members of Serf say. The op says if the chunk is a message (0), a state (1), or what a
-    member answers when it is asked for its keys (2).
+    """Feed input from Serf members.
+
+    The op selects whether the chunk is a message (0), a state (1), or the response to a query for a
+    member's keys (2).
     """
     hosts = Hosts()
     serf = Serf()

@@ -1,7 +1,7 @@
-"""How the bytes of a fuzzer become steps: small enough a grammar that every mutation is one.
+"""A grammar that turns fuzzer bytes into steps, so simple that every mutation is valid.
 
-An input is ``step, step, ...`` and a step ``op 1 | length 2, big-endian | chunk``. A length beyond
-the end means all that is left, so that no input is ever malformed.
+An input is ``step, step, ...`` and a step is ``op 1 | length 2, big-endian | chunk``. A length that
+runs past the end selects all remaining bytes, so no input is malformed.
 """
 
 import time
@@ -11,11 +11,11 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 STEPS_MAX = 48
-"""Steps of one input that are taken; the rest is ignored, so that no input is long by design."""
+"""Maximum number of steps per input. The rest is ignored, which bounds an input's run time."""
 
 
 def read_steps(data):
-    """The steps of an input: a number from 0 to 255, and its bytes."""
+    """Yield the steps of an input, each an op from 0 to 255 and a chunk of bytes."""
     at = 0
     for _ in range(STEPS_MAX):
         if at >= len(data):
@@ -26,12 +26,12 @@ def read_steps(data):
 
 
 def step(op, chunk=b""):
-    """One step, for inputs that are written by hand."""
+    """Encode one step, for handwritten inputs."""
     return bytes((op,)) + len(chunk).to_bytes(2, "big") + chunk
 
 
 class Entropy:
-    """Bytes that look random and are the same in each run: an input must always do the same."""
+    """A deterministic source of pseudorandom bytes, which keeps inputs reproducible."""
 
     def __init__(self, mark):
         self._mark = mark
@@ -43,7 +43,7 @@ class Entropy:
 
 
 class Meter:
-    """The longest single call of a parser: an input is many packets, and each has its own limit."""
+    """A timer for the longest single parser call, since the limit is per packet, not per input."""
 
     def __init__(self):
         self.longest_ns = 0
@@ -56,10 +56,10 @@ class Meter:
             self.longest_ns = max(self.longest_ns, time.process_time_ns() - began)
 
     def read(self):
-        """Nanoseconds of CPU time since the last reading."""
+        """Return the longest call since the last reading, in nanoseconds of CPU time."""
         longest, self.longest_ns = self.longest_ns, 0
         return longest
 
 
 timed = Meter()
-"""All targets call what they test through this one."""
+"""The meter through which all targets call the code under test."""

@@ -1,7 +1,7 @@
-"""All targets by name: ``bytes -> None`` each, for hypothesis, for atheris and for plain replay.
+"""Registry of fuzz targets: ``bytes -> None`` functions for Hypothesis, atheris and replay.
 
-A target takes any bytes. What the parser may raise is caught in it; whatever else escapes is a
-finding. Each input does the same every time, so that a finding can be replayed.
+A target accepts any bytes and catches the exceptions that its parser is allowed to raise. Any other
+exception is a finding. Targets are deterministic, so a finding can be replayed.
 """
 
 from pathlib import Path
@@ -27,10 +27,10 @@ from tests.fuzz.topics import topic_streams
 from tests.project.files import project_files
 
 CORPUS = Path(__file__).resolve().parent / "corpus"
-"""Small inputs that are committed: a folder for each target."""
+"""The committed corpus of small inputs, with one folder per target."""
 
 INPUT_BYTES_MAX = 2048
-"""Longest input that the fuzzer makes. The longest packets have a benchmark, ``bench_hostile``."""
+"""Maximum size of a generated input. The ``bench_hostile`` benchmark covers the largest packets."""
 
 TARGETS = {
     target.__name__: target
@@ -54,5 +54,5 @@ TARGETS = {
 
 
 def corpus_of(target):
-    """The committed inputs of a target, in a fixed order."""
+    """Return the committed inputs of a target, in a fixed order."""
     return project_files(CORPUS / target)

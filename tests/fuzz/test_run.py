@@ -1,4 +1,4 @@
-"""What ``make fuzz`` makes of the fuzzer's words, without the fuzzer."""
+"""Tests of how ``make fuzz`` interprets libFuzzer's output, without running the fuzzer."""
 
 import pytest
 
@@ -40,7 +40,7 @@ def test_each_kind_of_finding_is_one(tmp_path):
 def test_a_run_is_good_without_crash_slow_call_and_growth(crash, again, is_good, capsys):
     outcome = run.Outcome("packet", runs=1, seconds=1.0, crash=crash, replay=again)
     assert outcome.is_good == is_good
-    run.tell([outcome])
+    run.print_table([outcome])
     assert (capsys.readouterr().out.rstrip().endswith("  ok")) == is_good
 
 

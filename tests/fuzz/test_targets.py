@@ -1,4 +1,4 @@
-"""The fuzzer's targets in each run of the tests: with all committed inputs, and over hypothesis."""
+"""Tests that run each fuzz target on its committed corpus and on inputs from Hypothesis."""
 
 import functools
 
@@ -29,7 +29,7 @@ def test_every_input_of_the_corpus_does_no_harm(target):
 
 @pytest.mark.parametrize("target", TARGETS)
 def test_the_corpus_has_what_the_messages_of_today_look_like(target):
-    """Run ``python -m tests.fuzz.seeds`` after a change of the wire."""
+    """Run ``python -m tests.fuzz.seeds`` after changing the wire format."""
     for name, data in seeds_of(target).items():
         assert (CORPUS / target / name).read_bytes() == data, name
 
@@ -46,7 +46,7 @@ def test_the_corpus_stays_small():
 
 @pytest.mark.parametrize("target", TARGETS)
 def test_an_input_does_the_same_each_time(target, monkeypatch):
-    """A finding that cannot be replayed is worth little: no target asks the system for chance."""
+    """Findings must be reproducible, so no target uses the system's randomness."""
 
     def refuse(_):
         raise AssertionError("random bytes of the operating system")
@@ -56,7 +56,7 @@ def test_an_input_does_the_same_each_time(target, monkeypatch):
         TARGETS[target](path.read_bytes())
 
 
-# -- any bytes, any steps, and good inputs gone wrong ----------------------------------------------
+# -- arbitrary bytes, arbitrary steps and mutated corpus inputs ------------------------
 
 
 SLOW = settings(
@@ -69,7 +69,7 @@ STEPS = st.builds(step, st.integers(0, 255), st.binary(max_size=60))
 
 @functools.cache
 def wounded(target):
-    """Inputs of the corpus with some bytes replaced, and something put in or cut out."""
+    """Return a strategy for corpus inputs with some bytes replaced, inserted or removed."""
     inputs = [path.read_bytes() for path in corpus_of(target)]
     wounds = st.lists(st.tuples(st.integers(0, 1023), st.integers(0, 6), st.binary(max_size=6)))
     return st.builds(_wound, st.sampled_from(inputs), wounds)

@@ -121,7 +121,7 @@ class World:
             self.settle()
             assert not self.is_honest or (self.reader.has_everything and self.feed.is_complete)
         if how == 3:
-            self.settle()  # a process that is never heard of cannot be missed
+            self.settle()  # a subscriber cannot report a gap for a process that it never saw
         else:
             self.subscriber.unfollow(self.feed, has_failed=how != 0)
             self.feed = self.subscriber.follow("pub")
@@ -162,7 +162,7 @@ class World:
 
 
 def topic_streams(data):
-    """Play steps against both ends of a connection for topics."""
+    """Run steps against both ends of a pub/sub connection."""
     world = World()
     for op, chunk in read_steps(data):
         world.play(op, chunk)
@@ -170,7 +170,7 @@ def topic_streams(data):
 
 
 def topic_seeds():
-    """Yield the names and bytes of the first inputs."""
+    """Yield the name and bytes of each seed input."""
     exchange = (step(DELIVER | 1 << 3 | 7 << 5) + step(DELIVER | 7 << 5)) * 2
     start = step(TOGGLE) + exchange + step(PUBLISH, b"\0\0\1\0")
     yield "broken", start + step(BREAK) + exchange + step(READ)
