@@ -1,4 +1,4 @@
-"""The example of the pages about testing: its tests pass, and all output in the pages is real."""
+"""Tests that the example in the testing guide passes and that the output shown is current."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SEED_SHOWN = 3
 
 
 def load() -> ModuleType:
-    """The module that writes what the pages show; it is in no package."""
+    """Import the module that generates the documented output, which is not in a package."""
     folder = str(ROOT / "docs" / "_ext")
     sys.path.insert(0, folder)
     try:

@@ -1,4 +1,4 @@
-"""The fixture in projects whose tests are run by pytest-asyncio or anyio."""
+"""Tests of the fixture in projects that use pytest-asyncio or anyio."""
 
 import pytest
 

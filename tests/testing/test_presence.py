@@ -1,4 +1,4 @@
-"""Presence among real clusters in virtual time."""
+"""Tests of presence with real clusters in virtual time."""
 
 import random
 from contextlib import ExitStack

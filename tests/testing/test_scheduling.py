@@ -1,4 +1,4 @@
-"""trio's order of ready tasks: repeated by a seed, restored after, and told when it cannot be."""
+"""Tests that trio's task order is seeded and restored, and that failure to seed it is reported."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from trio_gossip.testing import (
 
 
 def order() -> list[int]:
-    """The order in which tasks that are all ready take their turns."""
+    """Return the order in which simultaneously ready tasks run."""
     seen: list[int] = []
 
     async def turn(number: int) -> None:

@@ -1,4 +1,4 @@
-"""Hypothesis over the simulator: what a machine does, finds and tells."""
+"""Tests of the Hypothesis state machine for the simulator: its actions, findings and reports."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_a_sound_library_survives_whatever_hypothesis_does() -> None:
 
 
 class Narrow(ClusterMachine):
-    """Looks for one thing only, so that shrinking takes seconds."""
+    """A machine that checks only one property, so that shrinking takes seconds."""
 
     nodes = 3
     kinds = ("broadcast", "meta", "pause")
@@ -68,7 +68,7 @@ def test_a_planted_bug_is_found_shrunk_and_told_as_a_scenario(
 
 
 class Followed(ClusterMachine):
-    """Follows the events of its members, as a user's code would."""
+    """A machine that consumes its members' events, as user code would."""
 
     nodes = 5
     kinds = ("crash", "restart", "meta")
@@ -127,7 +127,7 @@ def test_what_may_happen_can_be_restricted_to_mild_things() -> None:
 
 
 class Failing(ClusterMachine):
-    """Fails in what the user adds; in what depends on the class."""
+    """A machine that fails in user-supplied code, at a point that depends on the class."""
 
     nodes = 2
     kinds = ("crash",)

@@ -1,4 +1,4 @@
-"""The checkers as a whole: what they are, and that a correct cluster never troubles them."""
+"""Tests of the invariant checkers as a set, including that a correct cluster passes them all."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ EXCUSED_SECONDS = 60.0
 CALM_SECONDS = 115.0
 
 ELSEWHERE = {"broadcasts-in-order"}
-"""Has something to check in a story of its own: here nobody has asked for order."""
+"""Checkers that need a separate scenario, because no member here enables ordered broadcasts."""
 
 
 class Story:
-    """The same run for every checker: a cluster of ten with a bit of everything.
+    """The scenario shared by all checker tests: ten members with varied traffic and faults.
 
-    ``attached`` are the checkers that look on; ``simulation`` goes on where a test wants it to.
+    ``attached`` holds the observing checkers. A test can continue the run through ``simulation``.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class Story:
         simulation.run(2.0)
 
     def early(self):
-        """A member is started a moment before the seed that it joins."""
+        """Start a member just before the seed that it joins."""
         simulation = self.simulation
         self.start("b")
         simulation.join("b", Address("h-a", 7946))
@@ -65,7 +65,7 @@ class Story:
         simulation.run(5.0)
 
     def work(self):
-        """Messages, a change of metadata, a pause that is forgiven."""
+        """Send messages, change metadata, and pause a member too briefly for it to fail."""
         simulation = self.simulation
         simulation.links.change(loss=0.05, duplicate=0.1, reorder=0.1)
         simulation.run(9.0)
@@ -85,7 +85,7 @@ class Story:
         simulation.run(10.0)
 
     def flood(self):
-        """More news of both kinds than a packet holds, for some rounds of gossip."""
+        """Queue more updates and broadcasts than fit in a packet, for several gossip rounds."""
         for name in self.names:
             self.simulation.do(name, "update_meta", b"m" * 500)
         for number in range(60):
@@ -93,20 +93,20 @@ class Story:
         self.simulation.run(10.0)
 
     def notes(self):
-        """State is written while all members and the application have much to tell."""
+        """Write state while the membership and application queues are busy."""
         for number in range(8):
             for name in self.names:
                 self.simulation.write(name, f"{number}", b"v" * 300)
         self.flood()
 
     def letters(self):
-        """Broadcasts that fit no packet."""
+        """Send broadcasts that are too large for a packet."""
         for name in "abc":
             self.simulation.do(name, "broadcast", sealed(b"letter", 5000))
         self.simulation.run(1.0)
 
     def ends(self):
-        """A crash, a leave, and a return at another address before the crash was noticed."""
+        """Run a crash, a leave, and a restart at a new address before the crash is detected."""
         simulation = self.simulation
         simulation.crash("e")
         simulation.leave("f")
@@ -118,18 +118,18 @@ class Story:
         simulation.run(25.0)
 
     def isolate(self, name="h", seconds=30.0):
-        """Cut one member off until the others have given it up."""
+        """Isolate one member until the others have declared it failed."""
         self._cut(name, self.names, seconds)
 
     def deafen(self, name="h", seconds=40.0):
-        """One member hears nothing and is heard, longer than the others want to hear of it."""
+        """Drop only a member's inbound traffic, for longer than the others gossip about it."""
         others = [other for other in self.names if other != name]
         self.simulation.links.cut([(other, name) for other in others])
         self.simulation.run(seconds)
         self.simulation.links.heal()
 
     def split(self, seconds=60.0):
-        """Cut the cluster into halves until each has given the other up."""
+        """Partition the cluster into halves until each has declared the other failed."""
         self._cut(self.names[::2], self.names[1::2], seconds)
 
     def _cut(self, ours, theirs, seconds):
@@ -141,7 +141,7 @@ class Story:
         simulation.links.mend(pairs)
 
     def lone(self, name="k"):
-        """A member that could join nobody, and is lost until it tries again."""
+        """Start a member whose join fails, so that it stays isolated until it retries."""
         simulation = self.simulation
         simulation.links.change(dial_refuse=1.0)
         self.start(name)
@@ -169,14 +169,14 @@ class Story:
 
 
 def ask_as_a_stranger(simulation, name):
-    """A ping out of nowhere: it is answered, with no more bytes than it had."""
+    """Inject a ping from an unknown peer. The ack must be no larger than the ping."""
     codec = NativeCodec()
     packet = codec.pack([codec.encode(Ping(1, name, "nobody"))])
     simulation.inject(name, packet, STRANGER)
 
 
 def ask_misled(simulation, asker, helper, target):
-    """A member asks for help with another one, which it holds at a wrong address."""
+    """Inject a ping-req that has the wrong address for its target."""
     codec = NativeCodec()
     request = IndirectPing(1, target, MOVED, asker, 500)
     source = simulation.processes[asker].address

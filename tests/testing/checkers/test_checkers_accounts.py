@@ -1,4 +1,4 @@
-"""Checkers of what is told and kept notice a broken engine: events, bounds, numbers."""
+"""Tests that the checkers for events, bounds and statistics detect a broken engine."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.long
 breaks, CASES = breaking()
 
 
-# -- what the application is told -------------------------------------------------------
+# -- events delivered to the application -----------------------------------------------
 
 
 @breaks("versions-without-gap")
@@ -127,7 +127,7 @@ def a_leave_is_forgotten(monkeypatch):
     return "form ends"
 
 
-# -- numbers ----------------------------------------------------------------------------
+# -- statistics ------------------------------------------------------------------------
 
 
 @breaks("progress")

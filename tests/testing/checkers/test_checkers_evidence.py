@@ -1,4 +1,4 @@
-"""Checkers of the detector that weighs evidence notice a broken one: by the seeded bugs of it."""
+"""Tests that the checkers for the evidence-based detector catch its seeded bugs."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ STALL = (Step(at=1.0, kind="stall", names=("n02",), seconds=8.5),)
 CUT_OFF = (Step(at=1.0, kind="isolated", names=("n02",), seconds=30.0),)
 IDLE_CUT = (Step(at=9.0, kind="firewall"),)
 RESTARTED = (Step(at=9.0, kind="restart", names=("n03",), seconds=0.01),)
-"""What happens to a cluster of nine, each by a name that the tables below use."""
+"""Fault steps for a cluster of nine, named for use in the tables below."""
 
 ALONE = {"lifelines": 0}
-"""Nobody holds on to anybody."""
+"""Settings that disable lifelines."""
 
 SHOWN = (
     ("a-long-attempt-ends-its-loop", "timers-kept", CUT_OFF, {}),
@@ -51,7 +51,7 @@ def test_a_seeded_bug_of_the_detector_is_noticed(bug, checker, steps, config):
 
 
 def buried(monkeypatch, *, refutes):
-    """What the checker says of a member that was paused for too long."""
+    """Return the checker's violation count for a member that was paused for too long."""
     if not refutes:
         monkeypatch.setattr(Refutation, "accused", nothing)
     story = Story(BY_NAME["buried-comes-back"])

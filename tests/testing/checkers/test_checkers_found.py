@@ -1,4 +1,4 @@
-"""Faults of the engine that checkers have found, each by itself."""
+"""Focused regression tests for engine invariants that the checkers also cover."""
 
 from __future__ import annotations
 
@@ -23,8 +23,10 @@ def pack(*messages):
 
 
 def test_a_late_confirmation_is_no_stall_of_this_process():
-    """Its shorter deadline has passed already: that is nobody's lateness. It was taken for a stall,
-    which moved all deadlines by seconds and lowered the health score by two.
+    """A confirmation can shorten a suspicion's deadline to a time that has already passed.
+
+    That must not count as a local stall, which would postpone all deadlines by seconds and worsen
+    the health score by two.
     """
     engine = Engine(
         Config.lan(name="a", detector="memberlist"), HOME, rng=random.Random(1), packet_limit=1400
@@ -55,8 +57,9 @@ def test_a_late_confirmation_is_no_stall_of_this_process():
 
 
 def test_engine_time_never_runs_backwards():
-    """A packet that is read just after a deadline, then a stall: time stood still at the deadline,
-    before the packet. A ping that was sent with that packet's turn had a negative round trip.
+    """A stall must not freeze engine time at a deadline earlier than the last packet read.
+
+    Otherwise a ping sent in that packet's turn would have a negative round-trip time.
     """
     clock = StallClock(0.1)
     assert clock.advance(10.0, 20.0) == (10.0, 0.0)
@@ -68,8 +71,10 @@ def test_engine_time_never_runs_backwards():
 
 
 def test_a_restart_with_a_lost_incarnation_does_not_silence_the_broadcasts_of_a_member():
-    """Broadcasts carry the incarnation with which their origin began. A member that remembered a
-    former life with a higher one dropped all of the new life as repeated.
+    """Broadcasts carry the incarnation that their origin started with.
+
+    A member that remembers a higher incarnation from before the restart must not drop the new
+    process's broadcasts as duplicates.
     """
     simulation = Simulation(1)
     for name in "abcd":

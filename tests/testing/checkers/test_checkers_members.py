@@ -1,4 +1,4 @@
-"""Checkers of membership notice a broken engine: incarnations, goodbyes, the detector."""
+"""Tests that the checkers for incarnations, leaves and failure detection catch a broken engine."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ breaks, CASES = breaking()
 
 
 def ignored(monkeypatch, kind):
-    """Have no claim of a kind change anything."""
+    """Make the engine ignore all claims of one kind."""
     for verdicts in VERDICTS.values():
         monkeypatch.setitem(verdicts, kind, (Verdict.WITNESSED, Verdict.WITNESSED))
 
 
 def ended_as(monkeypatch, state, other):
-    """Have members that end in one way written down as if it were the other."""
+    """Make the engine record ``other`` for members whose final state is ``state``."""
 
     def make(original):
         def write(self, member, *arguments):
@@ -55,8 +55,10 @@ def evidence_falls(monkeypatch):
 
 
 ECHO_SECONDS = 0.2
-"""Between two claims of a name that say nothing new and are told on: at once they would be a storm
-in which a test takes minutes."""
+"""Delay before a redundant claim about a member is gossiped again.
+
+Without the delay, the resulting message storm would make a test take minutes.
+"""
 
 
 def equal_alive_is_news(original):
@@ -140,7 +142,7 @@ def nobody_refutes(monkeypatch):
     return "form isolate settle"
 
 
-# -- goodbyes ---------------------------------------------------------------------------
+# -- leaves ----------------------------------------------------------------------------
 
 
 @breaks("own-goodbye")

@@ -1,4 +1,4 @@
-"""What checkers are made of: formulas, packets at a glance, pace, and what members said."""
+"""Tests of the checkers' building blocks: formulas, packet inspection, rates and the ledger."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_the_first_code_is_seen_without_decoding():
     news = [Broadcast("a", 1, number, b"x") for number in range(40)]
     assert first_code(pack(ping)) == Ping.code
     assert first_code(pack(Ack(7))) == Ack.code
-    assert first_code(pack(ping, *news)) == Ping.code  # the head of the array takes two bytes
+    assert first_code(pack(ping, *news)) == Ping.code  # the array header is two bytes long
     assert first_code(pack(IndirectPing(1, "a", HOST, "b", 500))) == IndirectPing.code
     assert first_code(b"") == first_code(b"\x82\x01") == -1
 
@@ -99,7 +99,7 @@ def test_what_cannot_be_read_has_no_messages():
     assert messages_of(packet[:-1]) == ()
 
 
-# -- pace and ledger --------------------------------------------------------------------
+# -- rates and ledger ------------------------------------------------------------------
 
 
 def test_a_paused_process_has_no_probe_intervals():
@@ -132,7 +132,7 @@ def test_the_ledger_knows_what_each_life_said_at_each_incarnation():
     mine = first.engine.local
     ledger.record(first, "a", mine)
     ledger.record(second, "a", second.engine.local)
-    ledger.record(second, "b", Member("b", HOST, MemberState.ALIVE, 9))  # not its own row
+    ledger.record(second, "b", Member("b", HOST, MemberState.ALIVE, 9))  # another member's entry
     assert ledger.top("a") == mine.incarnation
     assert ledger.top("b") == 0
     assert ledger.processes_at("a", mine.incarnation) == [first, second]
@@ -164,7 +164,7 @@ def test_parts_are_those_of_which_nobody_counts_anybody_of_another():
 
 
 def failures_seen(*, excused):
-    """A member cut off without and with an excuse."""
+    """Isolate a member, with or without an excuse, and return the false failure count."""
     story = Story(NoFalseFailure, detector="memberlist")
     story.form()
     pairs = [pair for other in story.names for pair in (("b", other), (other, "b"))]

@@ -1,4 +1,4 @@
-"""Kinds of steps that reach what chance hardly ever does, each with a planted bug that it shows."""
+"""Tests of step kinds that reach states that random faults rarely do, each with a seeded bug."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How checkers are proved: the engine is broken in the way for which each is there."""
+"""Mutation testing for checkers: break the engine in the way that each checker should detect."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from trio_gossip.testing.checkers.catalogue import ALL
 BY_NAME = {checker.name: checker for checker in ALL}
 
 NOT_OURS = (EndlessTurnsError, AssertionError, KeyError, RuntimeError)
-"""A broken engine may break off the story, once it has been noticed."""
+"""Exceptions with which a broken engine may abort the scenario after it has been detected."""
 
 
 def breaking():
-    """A decorator for functions that break the engine, and the list of cases that it fills.
+    """Return a decorator for functions that break the engine, and the list of cases it fills.
 
-    ``@breaks("some-rule")`` says which checker has to notice. The function is given pytest's
-    ``monkeypatch``, and returns the chapters of the story that it takes.
+    ``@breaks("some-rule")`` names the checker that must detect the fault. The decorated function
+    receives pytest's ``monkeypatch`` and returns the parts of the scenario to run.
     """
     cases = []
 
@@ -37,7 +37,7 @@ def breaking():
 
 
 def nothing(*arguments, **keywords):
-    """A method that was forgotten."""
+    """Do nothing, as a replacement for a method."""
 
 
 def patch(monkeypatch, owner, name, make):
@@ -45,7 +45,7 @@ def patch(monkeypatch, owner, name, make):
 
 
 def after(extra):
-    """The original method, and then something that should not be there."""
+    """Return a patch that calls the original method and then ``extra``."""
 
     def make(original):
         def method(self, *arguments, **keywords):
@@ -59,7 +59,7 @@ def after(extra):
 
 
 def notices(name, break_it, monkeypatch, detector="memberlist", profile="lan"):
-    """Play the story on a broken engine under the eyes of one checker; how often it objected."""
+    """Run the scenario on a broken engine with one checker and return the violation count."""
     chapters = break_it(monkeypatch)
     story = Story(BY_NAME[name], detector=detector, profile=profile)
     parts = {

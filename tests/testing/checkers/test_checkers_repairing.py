@@ -1,4 +1,4 @@
-"""Checkers of repair and of broadcasts in order notice a broken engine."""
+"""Tests that the checkers for anti-entropy and ordered broadcasts detect a broken engine."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from tests.mutants import CATALOGUE
 from tests.testing.checkers.test_checkers_proofs import breaking, notices, patch
-from tests.testing.simulation.test_broadcast_order import clustered, talk
+from tests.testing.simulation.test_broadcast_order import clustered, send_broadcasts
 from trio_gossip.engine._anti_entropy.summaries import AntiEntropy
 from trio_gossip.engine._claims.rules import Claims
 from trio_gossip.testing.checkers.base import Findings
@@ -36,19 +36,19 @@ def test_a_broken_engine_is_noticed(name, break_it, monkeypatch):
     assert notices(name, break_it, monkeypatch)
 
 
-# -- broadcasts in order -----------------------------------------------------------------
+# -- ordered broadcasts ----------------------------------------------------------------
 
 PROVED = ("broadcasts-in-order",)
-"""Objects in a test here: it needs members that want an order."""
+"""Checkers that are tested here because they need members with ordered broadcasts."""
 BUGS = {bug.name: bug for bug in CATALOGUE}
 
 
 def ordered():
-    """Two members say much, over links on which packets overtake each other and get lost."""
+    """Send many broadcasts from two members over links that reorder and lose packets."""
     simulation = clustered(1, loss=0.2)
     findings = Findings()
     attach(simulation, findings, (BroadcastsInOrder,))
-    talk(simulation, 50, 50.0)
+    send_broadcasts(simulation, 50, 50.0)
     simulation.run(6.0)
     return findings
 

@@ -1,4 +1,4 @@
-"""Those who are said to be back are asked whether they are: that is no probe, and it ends."""
+"""Tests that pings to members reported as revived are bounded and do not count as probes."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from trio_gossip.testing import Findings, Observer, Process, Simulation, attach
 from trio_gossip.testing.checkers.detection import RETURN_PINGS, ProbeRate
 
 GHOSTS = 4
-"""Names that nobody has: with four pings each more than all probes of a window."""
+"""Number of nonexistent members. At four pings each, they exceed the probes of one window."""
 
 
-class Postman(Observer):
-    """Notes where packets go."""
+class DestinationRecorder(Observer):
+    """An observer that records the destination of each packet."""
 
     def __init__(self) -> None:
         self.addresses: list[Address] = []
@@ -28,8 +28,9 @@ class Postman(Observer):
 
 
 def pings_of_one_that_asks_ghosts() -> tuple[Findings, int]:
-    """One of two members was told in an exchange of ghosts. How many pings they get, and what is
-    found.
+    """Report nonexistent members to one of two members in a push/pull.
+
+    Return the findings and the number of pings sent to the nonexistent members.
     """
     simulation = Simulation(1)
     findings = Findings()
@@ -40,24 +41,24 @@ def pings_of_one_that_asks_ghosts() -> tuple[Findings, int]:
     simulation.run(11.0)
     process = simulation.processes["a"]
     ghosts = [Address(f"h-ghost{number}", 7946) for number in range(GHOSTS)]
-    postman = Postman()
-    simulation.observe(postman)
+    recorder = DestinationRecorder()
+    simulation.observe(recorder)
     for number, address in enumerate(ghosts):
         claim = Alive(1, f"ghost{number}", address, b"", VERSIONS_DEFAULT)
         process.engine._components.revival.verify(claim, None, Origin(Reason.SYNCED, peer="b"))
     simulation.run(20.0)
     assert len(process.engine.members()) == 2, "a ghost does not answer"
-    return findings, sum(address in ghosts for address in postman.addresses)
+    return findings, sum(address in ghosts for address in recorder.addresses)
 
 
-def test_asking_those_who_are_not_there_is_no_haste_of_probes() -> None:
+def test_revival_pings_to_absent_members_do_not_count_toward_the_probe_rate() -> None:
     findings, pings = pings_of_one_that_asks_ghosts()
     assert pings == GHOSTS * RETURN_PINGS
     assert not findings.violations
     assert findings.checked["probe-rate"] > 0
 
 
-def test_asking_them_on_and_on_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unbounded_revival_pings_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(revival, "TRIES", 1000)
     findings, pings = pings_of_one_that_asks_ghosts()
     assert pings > GHOSTS * RETURN_PINGS

@@ -1,4 +1,4 @@
-"""Planted faults of sealing and of the change of keys: each is seen by its checker."""
+"""Tests that the checkers detect seeded bugs in encryption and key rotation."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ SCENARIO = Scenario(
 
 
 def broken() -> set[str]:
-    """The checkers that see something wrong."""
+    """Return the names of the checkers that report a violation."""
     report = play(SCENARIO, checkers=CHECKERS)
     return set(report.broken) - {"forming", "agreement"}
 
@@ -112,7 +112,7 @@ def every_number_is_new(monkeypatch) -> None:
 
 
 def lazy(operation: str) -> Callable[[pytest.MonkeyPatch], None]:
-    """One member of five only says that it did what it was asked for."""
+    """Return a patch with which one member in five acknowledges an operation but skips it."""
 
     def plant(monkeypatch) -> None:
         calls = count()
@@ -128,7 +128,7 @@ def lazy(operation: str) -> Callable[[pytest.MonkeyPatch], None]:
 
 
 def the_ring_changes_by_itself(monkeypatch) -> None:
-    """At the very end one member seals with a key that the others have not."""
+    """Make one member switch, at the end of the run, to a key that the others lack."""
     original = KeysShared.finish
 
     def finish(self: KeysShared) -> None:
@@ -192,8 +192,10 @@ def refused_late(
     *,
     before: Callable[[Simulation], None] = lambda _: None,
 ) -> tuple[Findings, Simulation]:
-    """An operator's change is refused as a stream to one member hangs. The report waits for another
-    one that gave its lease and was cut off then; all others are free before that, and go on.
+    """Run a key change that is refused because the stream to one member hangs.
+
+    The report waits for a second member, which granted its lease and was then isolated. All other
+    members are released before that and continue.
     """
     findings = Findings()
     simulation = sealed_cluster(1, tuple("abcdef"))

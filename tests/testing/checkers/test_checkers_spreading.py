@@ -1,4 +1,4 @@
-"""Checkers of how news spreads, of exchanges and of single inputs notice a broken engine."""
+"""Tests that the checkers for dissemination, push/pull and single inputs catch a broken engine."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.long
 breaks, CASES = breaking()
 
 
-# -- long broadcasts --------------------------------------------------------------------
+# -- large broadcasts ------------------------------------------------------------------
 
 
 @breaks("announced-to-all")
@@ -39,7 +39,7 @@ def what_is_held_stays(monkeypatch):
     return "form letters rest time time"
 
 
-# -- exchanges --------------------------------------------------------------------------
+# -- push/pull -------------------------------------------------------------------------
 
 
 @breaks("join-outcome")
@@ -88,7 +88,7 @@ def test_a_broken_engine_is_noticed(name, break_it, monkeypatch):
     assert notices(name, break_it, monkeypatch)
 
 
-# -- what they are made of --------------------------------------------------------------
+# -- building blocks -------------------------------------------------------------------
 
 
 def test_a_sealed_payload_tells_if_it_is_whole():

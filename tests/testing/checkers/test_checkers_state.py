@@ -1,4 +1,4 @@
-"""Checkers of versioned state notice what goes back, comes back, is too much or does not agree."""
+"""Tests that the state checkers detect rollback, resurrection, exceeded limits and divergence."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ PROVED = (
     "shared-keys-stay",
     "no-key-is-lost",
 )
-"""Each has a test here in which it objects, as the stories of the other files write no state."""
+"""Checkers that are tested here because the scenarios in the other files write no state."""
 
 
 def formed(
@@ -44,7 +44,7 @@ def formed(
     push_pull_interval: float = 1e6,
     **changes: object,
 ) -> tuple[Simulation, Findings, Checkers]:
-    """Members that know each other, before anything is written."""
+    """Form a cluster in which no state has been written yet."""
     simulation = Simulation(1)
     findings = Findings()
     attached = attach(simulation, findings, checkers)
@@ -57,7 +57,7 @@ def formed(
 
 
 def play(checkers: list[type] = STATE, **changes: object) -> Findings:
-    """All write, replace and delete; then all is calm."""
+    """Make every member write, replace and delete keys, then let the cluster settle."""
     simulation, findings, attached = formed(checkers, **changes)
     for number in range(3):
         for name in simulation.processes:
@@ -210,7 +210,7 @@ def test_news_of_state_in_a_cluster_at_rest_are_noticed(monkeypatch: pytest.Monk
 
 
 def late_tombstone(scope: Scope, value: bytes | None) -> Findings:
-    """A process holds a record that is older than the tombstone that it held there."""
+    """Make a process hold a record that is older than its earlier tombstone for that key."""
     simulation, findings, attached = formed()
     shared = scope is Scope.SHARED
     simulation.write("a", "k", b"1", shared=shared)
@@ -237,7 +237,7 @@ def rules(findings: Findings) -> set[str]:
 
 
 def mourned(checkers: list[type]) -> Findings:
-    """One of four members writes, crashes, and is reaped."""
+    """Run four members, one of which writes, crashes and is reaped."""
     simulation, findings, attached = formed(checkers, gossip_to_dead_time=6.0, reap_time=12.0)
     for shared in (False, True):
         simulation.write("d", "k", b"v", shared=shared)

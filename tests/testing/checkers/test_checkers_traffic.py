@@ -1,4 +1,4 @@
-"""Checkers of what travels notice a broken engine: probes, gossip, messages, packets."""
+"""Tests that the checkers for probes, gossip, messages and packets detect a broken engine."""
 
 from __future__ import annotations
 

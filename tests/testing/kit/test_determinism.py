@@ -1,4 +1,4 @@
-"""A run is a function of its seed: in one process, in two, and under two hash seeds."""
+"""Tests that a run depends only on its seed, across processes and hash seeds."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from trio_gossip.testing import GossipNetwork
 
 
 def story(seed: int, *, loss: float = 0.1) -> GossipNetwork:
-    """A run with something of everything in it."""
+    """Run a scenario with varied traffic and faults."""
     network = GossipNetwork(seed, latency=(0.001, 0.02))
 
     async def main() -> None:
@@ -48,7 +48,7 @@ def test_the_same_seed_gives_the_same_run_and_another_one_another() -> None:
 
 @pytest.mark.long
 def test_a_program_that_opens_its_clusters_repeats_itself_when_its_configs_have_seeds() -> None:
-    """As the documentation of the kit says; without them no two runs were alike."""
+    """The test kit documents this guarantee. Without seeds in the configs, runs differ."""
 
     async def server(config: Config, transport: Transport, seen: list[object]) -> None:
         async with open_cluster(config, transport) as cluster:
@@ -111,8 +111,8 @@ async def two(gossip_network, nursery):
 async def test_what_fixtures_do_before_the_test_has_no_influence(
     gossip_network, one, two, nursery, attempt
 ):
-    # pytest-trio starts fixtures in an order that follows addresses in memory. Here there are
-    # besides more tasks with each attempt.
+    # pytest-trio starts fixtures in an order that depends on memory addresses. This test also
+    # starts more tasks on each attempt.
     async with trio.open_nursery() as before:
         for _ in range(7 * attempt):
             before.start_soon(trio.sleep, 0)

@@ -1,4 +1,4 @@
-"""Faults of links: each call, as a call and as a block, nested, per direction, by any name."""
+"""Tests of link faults: as calls and context managers, nested, per direction and by any name."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from trio_gossip_transports._memory.links import Faults
 
 @pytest.fixture
 def network(gossip_network: GossipNetwork) -> GossipNetwork:
-    """Three hosts without a member: what arrives is all that matters here."""
+    """Return three hosts without members, since these tests only check delivery."""
     gossip_network.ends = {name: gossip_network.transport(name) for name in "abc"}
     return gossip_network
 
 
 async def arrivals(network: GossipNetwork, count: int = 1, *, seconds: float = 1) -> dict[str, int]:
-    """How many of ``count`` packets arrive in each direction."""
+    """Send ``count`` packets in each direction and return how many arrive."""
     for one, other in itertools.permutations(network.ends.values(), 2):
         for _ in range(count):
             one.send_packet(one.local_address.host.encode(), other.local_address)
@@ -36,7 +36,7 @@ async def arrivals(network: GossipNetwork, count: int = 1, *, seconds: float = 1
 
 
 async def missing(network: GossipNetwork, count: int = 1) -> str:
-    """The directions in which nothing arrives."""
+    """Return the directions in which no packet arrives."""
     arrived = await arrivals(network, count)
     return " ".join(direction for direction, number in sorted(arrived.items()) if not number)
 
@@ -111,7 +111,7 @@ async def test_a_block_ends_with_an_exception(network):
 
 
 async def deaf(network: GossipNetwork) -> str:
-    """The directions in which no stream can be opened."""
+    """Return the directions in which no stream can be opened."""
     hanging = []
     for one, other in itertools.permutations(network.ends, 2):
         with trio.move_on_after(1) as waiting:
@@ -148,7 +148,7 @@ async def test_streams_outlive_a_firewall_and_hanging_dials_end_with_it(network)
 
 
 async def heard_from(network: GossipNetwork, source: str, target: str) -> list[str]:
-    """The hosts from which a packet and a stream of one member seem to come."""
+    """Return the apparent source hosts of a packet and a stream from ``source``."""
     network.ends[source].send_packet(b"", network.ends[target].local_address)
     [packet] = await network.ends[target].receive_packets()
     await network.ends[source].open_stream(network.ends[target].local_address)

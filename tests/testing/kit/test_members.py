@@ -1,4 +1,4 @@
-"""What befalls members: crash, restart, pause."""
+"""Tests of process faults: crash, restart and pause."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The kit for programs on asyncio."""
+"""Tests of the test kit for asyncio programs."""
 
 import asyncio
 import signal
@@ -15,7 +15,7 @@ from trio_gossip.testing import AsyncioNetwork
 
 
 def on_asyncio(function):
-    """Run an async test on asyncio, although this project gives all of them to trio."""
+    """Run an async test on asyncio instead of trio, which is this project's default."""
 
     def test(gossip_seed):
         network = AsyncioNetwork(gossip_seed)
@@ -56,7 +56,7 @@ async def test_asyncio_primitives_use_virtual_time(network):
 
 
 async def count(name, beats):
-    """A program that knows nothing of tests."""
+    """Run a sample application that has no test-specific code."""
 
     async def beat():
         while True:
@@ -87,13 +87,13 @@ async def test_the_tasks_of_a_program_are_paused_killed_and_restarted(network):
             assert set(beats) == {"a", "c"}
         await asyncio.sleep(0.001)
         assert "b" in beats
-        asking = asyncio.create_task(a.ask("c", "slow"))
+        call = asyncio.create_task(a.ask("c", "slow"))
         await asyncio.sleep(1)
         network.pause("c")
         await network.crash("c")
         beats.clear()
         with pytest.raises(PeerUnreachableError):
-            await asking
+            await call
         await a.wait_member("c", state="failed")
         await asyncio.sleep(5)
         assert set(beats) == {"a", "b"}
@@ -112,12 +112,12 @@ async def test_handlers_and_given_tasks_belong_to_a_member_without_a_program(net
             await asyncio.sleep(1)
             return b"%d" % network.now
 
-        asking = asyncio.create_task(a.ask("b", "when"))
+        call = asyncio.create_task(a.ask("b", "when"))
         sleeping = network.create_task(b, asyncio.sleep(100))
         await asyncio.sleep(0.5)
         with network.pause(b):
             await asyncio.sleep(3)
-        assert await asking == b"3"
+        assert await call == b"3"
         await network.crash(b)
         assert sleeping.cancelled()
         assert not b.is_running

@@ -1,4 +1,4 @@
-"""Slips of the pen of whoever writes a test: each gives one line that says what is wanted."""
+"""Tests that common mistakes in using the kit raise a one-line error that explains the fix."""
 
 from __future__ import annotations
 

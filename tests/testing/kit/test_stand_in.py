@@ -1,4 +1,4 @@
-"""The hook through which open_member reaches a simulated network."""
+"""Tests of the hook through which ``open_member`` reaches a simulated network."""
 
 from trio_gossip import open_member
 from trio_gossip._runtime.stand_in import TEST_NETWORK

@@ -1,4 +1,4 @@
-"""When patience ends: the message says where the test was waiting."""
+"""Tests that a timeout message shows where the test was waiting."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ FILE = Path(__file__)
 
 
 def line_of(text: str) -> int:
-    """The line of this file that ends so."""
+    """Return the number of the line in this file that ends with ``text``."""
     lines = FILE.read_text().splitlines()
     return next(number for number, line in enumerate(lines, 1) if line.endswith(text))
 

@@ -1,4 +1,4 @@
-"""WebSockets to the applications of the asyncio kit."""
+"""Tests of WebSocket connections to applications in the asyncio test kit."""
 
 from contextlib import asynccontextmanager, suppress
 

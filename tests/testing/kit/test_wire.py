@@ -1,4 +1,4 @@
-"""The wire of one member: what it writes down, and what pause and death do to each call."""
+"""Tests of a member's ``Wire``: what it traces, and how pauses and crashes affect each call."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ HERE, THERE = Address("a", 7946), Address("b", 7946)
 
 @pytest.fixture
 def pair():
-    """Two wires that write into one trace."""
+    """Provide two wires that share a trace."""
     network, trace = MemoryNetwork(), Trace()
     wires = [Wire(name, network.transport(name), trace) for name in "ab"]
     return *wires, network, trace

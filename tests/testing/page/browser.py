@@ -1,4 +1,4 @@
-"""A headless Chromium for tests, driven through a pipe by its DevTools protocol. No dependency."""
+"""A dependency-free driver for headless Chromium, using the DevTools protocol over a pipe."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ from typing import Any
 
 NAMES = ("chromium", "chromium-browser", "google-chrome", "google-chrome-stable")
 PATIENCE = 60
-"""Seconds of silence after which a test fails; never part of a result."""
+"""Seconds to wait for the browser before a test fails. No result depends on this value."""
 
-# The browser reads commands from descriptor 3 and writes answers to 4. Python's own descriptors
-# may have these numbers, so a small process puts the pipe there and becomes the browser.
+# The browser reads commands from descriptor 3 and writes responses to 4. Python may be using these
+# numbers, so a small process moves the pipe there and then execs the browser.
 TRAMPOLINE = (
     "import os, sys; read, write = int(sys.argv[1]), int(sys.argv[2]);"
     "os.dup2(read, 3); os.dup2(write, 4); os.execv(sys.argv[3], sys.argv[3:])"
 )
 OPTIONS = (
     *("--headless=new", "--remote-debugging-pipe", "--no-first-run", "--disable-gpu"),
-    # Everything stays on this machine, and as root there is no sandbox to be had.
+    # Keep all traffic local. The sandbox is not available when running as root.
     *("--no-sandbox", "--disable-dev-shm-usage", "--disable-background-networking"),
     *("--disable-extensions", "--disable-sync", "--mute-audio", "--window-size=1280,800"),
 )
 
 
 def find_browser() -> str | None:
-    """The path of a browser, or None."""
+    """Return the path of a browser, or ``None`` if none is installed."""
     return next((path for path in map(shutil.which, NAMES) if path), None)
 
 
@@ -60,7 +60,7 @@ class Browser:
         self._last_id = 0
         self._session: str | None = None
         self.problems: list[str] = []
-        """What pages wrote to the console as an error, and scripts that failed."""
+        """Console errors and uncaught script exceptions from the pages."""
         targets = self.call("Target.getTargets")["targetInfos"]
         target = next(each["targetId"] for each in targets if each["type"] == "page")
         attached = self.call("Target.attachToTarget", targetId=target, flatten=True)
@@ -71,7 +71,7 @@ class Browser:
 
     @staticmethod
     def _pipe() -> tuple[int, int]:
-        """Two descriptors above those that the trampoline replaces."""
+        """Return a pipe whose descriptors are above those that the trampoline replaces."""
         ends = os.pipe()
         moved = tuple(fcntl.fcntl(end, fcntl.F_DUPFD_CLOEXEC, 10) for end in ends)
         for end in ends:
@@ -87,7 +87,7 @@ class Browser:
     # -- the protocol -------------------------------------------------------------------
 
     def call(self, method: str, **parameters: Any) -> dict[str, Any]:
-        """Send a command and wait for its answer."""
+        """Send a command and wait for its response."""
         self._last_id += 1
         message = {"id": self._last_id, "method": method, "params": parameters}
         if self._session is not None:
@@ -102,7 +102,7 @@ class Browser:
                 return answer["result"]
 
     def wait_for(self, method: str) -> None:
-        """Wait until the browser tells of something."""
+        """Wait for the browser event named ``method``."""
         while self._next().get("method") != method:
             pass
 
@@ -115,10 +115,10 @@ class Browser:
             self._rest += data
         raw, self._rest = self._rest.split(b"\0", 1)
         message = json.loads(raw)
-        self._note(message.get("method"), message.get("params", {}))
+        self._record_event(message.get("method"), message.get("params", {}))
         return message
 
-    def _note(self, method: str | None, told: dict[str, Any]) -> None:
+    def _record_event(self, method: str | None, told: dict[str, Any]) -> None:
         if method == "Runtime.exceptionThrown":
             self.problems.append(json.dumps(told["exceptionDetails"]))
         elif method == "Log.entryAdded" and told["entry"]["level"] == "error":
@@ -126,21 +126,23 @@ class Browser:
         elif method == "Network.requestWillBeSent":
             self.requests.append(told["request"]["url"])
 
-    # -- what a person does -------------------------------------------------------------
+    # -- user actions ----------------------------------------------------------------------
 
     def open(self, path: Path, fragment: str = "") -> None:
-        """Show a file, from a blank page on: another fragment alone would load nothing."""
+        """Open a file via a blank page, because changing only the fragment would not reload it."""
         self.visit("about:blank")
         self.requests: list[str] = []
         self.visit(f"{path.as_uri()}#{fragment}")
 
     def visit(self, address: str) -> None:
-        """Show what is there, and wait until it has loaded."""
+        """Navigate to ``address`` and wait until the page has loaded."""
         self.call("Page.navigate", url=address)
         self.wait_for("Page.loadEventFired")
 
     def value(self, script: str) -> Any:
-        """The value of an expression in the page; of a promise, what it comes to."""
+        """Evaluate an expression in the page and return its value, awaiting it if it is a
+        promise.
+        """
         answer = self.call(
             "Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True
         )
@@ -167,7 +169,7 @@ class Browser:
         return box["x"] + box["width"] / 2, box["y"] + box["height"] / 2
 
     def box(self, selector: str) -> dict[str, float]:
-        """Where an element is on the screen."""
+        """Return the bounding box of an element."""
         element = f"document.querySelector({json.dumps(selector)})"
         return self.value(f"{element}.getBoundingClientRect().toJSON()")
 

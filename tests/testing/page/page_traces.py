@@ -1,4 +1,4 @@
-"""Small runs for tests of the page: one made by hand, one simulated."""
+"""Small traces for tests of the HTML page: one handwritten and one simulated."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from trio_gossip.codec.messages import Ack, Ping
 from trio_gossip.testing import Simulation, Trace
 
 HOSTILE = "</script><img src=x onerror=document.title='owned'> & 'b' incarnation=3 alive"
-"""A name that a member may really have: printable text."""
+"""A valid member name, since any printable text is allowed, that needs escaping in HTML."""
 
 
 def packed(message: object) -> bytes:
@@ -22,8 +22,10 @@ def event(kind: str, name: str, reason: str = "announced", accusers: str = "") -
 
 
 def by_hand(*, names: tuple[str, str, str] = ("a", "b", "c")) -> Trace:
-    """Three members that know each other at 1 s. The third crashes at 2 s, is suspected by the
-    first at 3 s and by the second at 3.5 s, and is failed for them at 5 s and at 6 s.
+    """Return a trace of three members that have converged at 1 s.
+
+    The third crashes at 2 s. The first suspects it at 3 s and declares it failed at 5 s; the second
+    does so at 3.5 s and 6 s.
     """
     a, b, c = names
     trace = Trace()
@@ -51,7 +53,7 @@ def by_hand(*, names: tuple[str, str, str] = ("a", "b", "c")) -> Trace:
 def simulated(
     nodes: int = 8, *, act: Callable[[Simulation], None] = lambda _: None, seconds: float = 25.0
 ) -> tuple[Simulation, Trace]:
-    """A cluster that has formed, and then what ``act`` does to it."""
+    """Simulate a cluster that forms and is then passed to ``act``."""
     trace = Trace()
     simulation = Simulation(3, trace=trace, loss=0.05)
     for number in range(nodes):

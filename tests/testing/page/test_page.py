@@ -1,4 +1,4 @@
-"""The page without a browser: what is read out of a trace, and what is in the file."""
+"""Tests of the HTML page without a browser: trace parsing and the generated file."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def data_of(page: str) -> dict:
     return json.loads(re.search(r'id="data">(.*?)</script>', page, re.DOTALL)[1])
 
 
-# -- beliefs ----------------------------------------------------------------------------
+# -- membership views ------------------------------------------------------------------
 
 
 def test_an_event_is_read_back():
@@ -68,7 +68,7 @@ def test_what_changes_no_belief_is_none(text):
     assert read_belief(text, {"b"}) is None
 
 
-# -- the story --------------------------------------------------------------------------
+# -- the timeline ----------------------------------------------------------------------
 
 
 def test_the_story_of_a_death_has_all_its_moments():
@@ -153,7 +153,7 @@ def test_a_step_reads_as_in_its_scenario(names, text, wanted):
 
 
 def test_the_notes_of_a_real_step_are_read():
-    """In the words that the player really uses."""
+    """The notes come from the scenario player itself, so their wording is the real one."""
     steps = (
         Step(at=1.0, kind="crash", names=("n02",)),
         Step(at=2.0, kind="loss", amount=0.1, seconds=2.0),

@@ -1,4 +1,4 @@
-"""The page in a real browser: what a person does, and what is then to be seen."""
+"""Tests of the HTML page in a real browser: user actions and their visible results."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def started(tmp_path_factory):
 
 @pytest.fixture
 def browser(started):
-    """One browser for all tests; each has to leave no error behind."""
+    """Provide the shared browser, and check that the test causes no errors in it."""
     started.problems.clear()
     yield started
     assert started.problems == []
@@ -54,7 +54,7 @@ def clock(browser: Browser) -> float:
 
 
 def move_slider(browser: Browser, time: float) -> None:
-    """As a browser does it: the value changes, then the page is told."""
+    """Set the slider's value and then dispatch the event, as a browser does."""
     browser.value(
         f"(() => {{ const slider = document.getElementById('slider'); slider.value = {time};"
         " slider.dispatchEvent(new Event('input')); })()"
@@ -239,7 +239,7 @@ def test_who_was_cleared_or_came_back_is_said_to_be(browser, tmp_path):
 
 
 def count_drawn(browser: Browser) -> int:
-    """Pixels of the canvas of packets that are not empty."""
+    """Return the number of non-empty pixels on the packet canvas."""
     return browser.value(
         "(() => { const canvas = document.getElementById('flights');"
         " const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height);"
@@ -258,7 +258,7 @@ def test_packets_are_drawn_while_they_fly_and_can_be_hidden(browser, page):
 
 
 def test_a_lost_packet_ends_in_a_red_cross(browser, page):
-    """Also that to the address of a member that has ended: it flies to where that stood."""
+    """A packet to a stopped member also does, after moving to that member's last position."""
     browser.open(page, "t=2.6")
     before = count_drawn(browser)
     move_slider(browser, 2.8)
@@ -297,4 +297,4 @@ def test_the_page_needs_no_network_and_runs_nothing_but_its_own(browser, page):
         "; })"
     )
     assert browser.value(forbidden) == "script-src-elem"
-    browser.problems.clear()  # the browser complains, as it should
+    browser.problems.clear()  # the browser's error is expected

@@ -1,4 +1,4 @@
-"""Packets of a trace as journeys: their kinds, and what was sent meets what arrived."""
+"""Tests of packet journeys in a trace: their kinds, and matching sends with arrivals."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_every_packet_of_a_simulation_has_arrived_or_was_lost():
     simulation, trace = simulated(act=lambda simulation: simulation.crash("n3"))
     journeys = [each for each in Story().read(trace).journeys if each.kind is not Kind.STREAM]
     assert len(journeys) == sum(kind == "send" for _, kind, *_ in trace)
-    # What was under way at the end, or to a process that crashed meanwhile, has not arrived.
+    # Packets in flight at the end, or sent to a process that then crashed, count as lost.
     lost = [each for each in journeys if each.took == LOST]
     told = sum(kind == "lose" for _, kind, *_ in trace)
     assert simulation.injected["loss"] > 10

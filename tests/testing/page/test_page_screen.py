@@ -1,4 +1,4 @@
-"""The page on screens of several sizes, in light and in dark."""
+"""Tests of the HTML page at several screen sizes, in light and dark mode."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def browser(tmp_path_factory):
-    """One browser for all tests; in the end there must be no error."""
+    """Provide one browser for all tests, and check at the end that it logged no errors."""
     started = Browser(PROGRAM, tmp_path_factory.mktemp("profile"))
     yield started
     started.close()
@@ -40,7 +40,7 @@ def page(tmp_path_factory):
 
 
 def colours_of(png: bytes) -> int:
-    """How many different bytes a picture has: a blank one has next to none."""
+    """Return the number of distinct byte values in an image. A blank image has very few."""
     data = b""
     at = 8
     while at < len(png):

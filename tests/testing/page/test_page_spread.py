@@ -1,4 +1,4 @@
-"""The counts that follow beliefs step by step are those of a look at everything."""
+"""Tests that incrementally maintained counts of membership views match a full recount."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ STEPS = st.lists(
 
 
 class Model:
-    """Everything as plain dictionaries, counted anew each time."""
+    """A reference model that uses plain dictionaries and recounts on every query."""
 
     def __init__(self) -> None:
         self.runs: dict[str, bool] = {}
         self.views: dict[tuple[str, str], State] = {}
 
-    def take(self, step: tuple) -> None:
+    def apply(self, step: tuple) -> None:
         match step:
             case ("up", name):
                 if not self.runs.get(name):
@@ -64,7 +64,7 @@ class Model:
         return count
 
     def gone(self, subject: str) -> list[int]:
-        """Others that suspect it, that hold it for gone, and all others."""
+        """Count the other members: those that suspect ``subject``, consider it gone, and all."""
         states = [
             self.views.get(pair, State.UNKNOWN) for pair in self.pairs() if pair[1] == subject
         ]
@@ -79,7 +79,7 @@ def test_counts_are_those_of_a_look_at_everything(steps):
     spread, model = Spread(), Model()
     for time, step in enumerate(steps):
         getattr(spread, step[0])(float(time), *step[1:])
-        model.take(step)
+        model.apply(step)
         assert spread.right == model.right(), step
         assert spread.possible == len(model.pairs())
         assert spread.is_settled == (spread.right == len(model.pairs()))

@@ -1,4 +1,4 @@
-"""Random scenarios: from the seed alone, half of them gentle, every kind often."""
+"""Tests that random scenarios depend only on the seed, are half gentle, and use every kind."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from trio_gossip.testing.scenarios.step import loss_of
 
 SEEDS = 1000
 OFTEN = 40
-"""Times that each kind must come in a thousand seeds."""
+"""Minimum number of times that each step kind must occur in a thousand seeds."""
 
 
 def test_a_scenario_follows_from_its_seed() -> None:

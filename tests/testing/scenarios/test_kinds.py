@@ -1,4 +1,4 @@
-"""Every kind of step: it does something, it is undone, and kinds can overlap."""
+"""Tests that every step kind has an effect, can be undone, and can overlap with others."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ WITH_KEYS = frozenset(kind.name for kind in keys.ROTATIONS.kinds)
 
 
 def stage(seed: int = 1, *, sealed: bool = False) -> Stage:
-    """A cluster of seven that has formed, ready for steps."""
+    """Return a converged cluster of seven, ready for steps."""
     scenario = Scenario(seed=seed, nodes=NODES)
     sealing = NativeSealing([key_of(seed)]) if sealed else None
     simulation = Simulation(seed, sealing=sealing, **attrs.asdict(BASE, recurse=False))
@@ -38,7 +38,7 @@ def stage(seed: int = 1, *, sealed: bool = False) -> Stage:
 
 
 def state(made: Stage) -> object:
-    """Everything that a step may leave behind in links and processes."""
+    """Return all link and process state that a step could leave changed."""
     links = made.simulation.links
     own = {pair: links.between(*pair) for pair in links._own}
     return (
@@ -111,7 +111,7 @@ def test_faults_of_two_layers_are_independent_of_each_other() -> None:
     assert (faults.mtu, faults.hold) == (800, 1.0)
     assert faults.latency == pytest.approx((0.1002, 0.201))
     first()
-    first()  # a second time does nothing
+    first()  # undoing twice has no effect
     assert simulation.links.faults.loss == pytest.approx(0.55)
     second()
     assert simulation.links.faults == LinkFaults(loss=0.1)
@@ -208,7 +208,7 @@ def test_a_step_for_a_member_that_is_down_is_skipped_and_changes_nothing() -> No
             continue
         step = attrs.evolve(drawn(name, made), names=names)
         if name in ("isolated", "nic-stall", "deaf", "mute", "clog"):
-            continue  # links are there without processes
+            continue  # links exist independently of processes
         with pytest.raises(SkipStep):
             kind.begin(made, step)
         skipped += 1
@@ -233,7 +233,7 @@ def test_a_link_is_cut_only_where_two_others_can_pass_things_on() -> None:
     made = stage()
     for name in made.names[4:]:
         made.simulation.crash(name)
-    made.names = made.names[:4]  # as if these four were all
+    made.names = made.names[:4]  # pretend that the cluster has only these four
     cut = Step(at=1.0, kind="one-way-cut", names=("n00", "n01"), seconds=30.0)
     end = KINDS["one-way-cut"].begin(made, cut)
     with pytest.raises(SkipStep):
@@ -279,7 +279,7 @@ def test_the_loss_of_bursts_is_counted_in_the_long_run() -> None:
 
 def only(kind: str, *names: str, seed: int = 3, **changes: float) -> Report:
     step = Step(at=2.0, kind=kind, names=names, **changes)
-    # Without sums there is an exchange now and then also where nobody has missed anything.
+    # Without digests, push/pull runs periodically even if no member has missed an update.
     config = {"summaries": False}
     scenario = Scenario(seed=seed, nodes=6, seconds=30.0, calm=60.0, config=config, steps=(step,))
     return play(scenario, checkers=())

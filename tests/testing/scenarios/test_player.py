@@ -1,4 +1,4 @@
-"""Playing: the same run each time, all steps accounted for, and whatever goes wrong is seen."""
+"""Tests that the scenario player is deterministic, accounts for all steps and reports failures."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from trio_gossip.testing.scenarios.scenario import Scenario
 from trio_gossip.testing.scenarios.step import Step
 
 ROUGH = 191
-"""A seed whose scenario with few members has cuts, restarts, storms and hostile packets."""
+"""A seed whose small-cluster scenario has cut links, restarts, storms and hostile packets."""
 
 FEW = (5, 7)
 
@@ -35,7 +35,7 @@ def test_a_scenario_plays_the_same_twice() -> None:
 
 @pytest.mark.long
 def test_looking_changes_nothing() -> None:
-    """Checkers and a trace that is kept see the run that would be without them."""
+    """Attaching checkers or recording a trace does not change the run."""
     scenario = random_scenario(ROUGH, nodes=FEW, gentle=False)
     trace = Trace()
     assert play(scenario, checkers=()).digest == play(scenario, trace=trace).digest
@@ -136,12 +136,12 @@ def test_a_cluster_that_never_forms_is_a_violation(monkeypatch) -> None:
 
 
 def test_a_cluster_that_does_not_agree_is_watched_for_longer(monkeypatch) -> None:
-    """Members that lost each other meet by chance: the calm is stretched, within a bound."""
+    """Separated members reconnect at random, so the quiet period is extended, up to a limit."""
     step = Step(at=0.0, kind="isolated", names=("n01",), seconds=100.0)
     scenario = Scenario(seed=1, nodes=2, seconds=100.0, calm=1.0, steps=(step,))
     report = play(scenario, checkers=())
     assert not report.violations
-    assert report.node_seconds > 2 * 101.0  # without it: so much and not more
+    assert report.node_seconds > 2 * 101.0  # the total without the extension
     monkeypatch.setattr("trio_gossip.engine._anti_entropy.rejoin.Rejoin.tick", lambda self: None)
     report = play(scenario, checkers=())
     assert report.broken == ("agreement",)

@@ -1,4 +1,4 @@
-"""Scenarios as data: what is refused, and what a file brings back."""
+"""Tests of scenarios as data: validation, saving and loading."""
 
 from __future__ import annotations
 
@@ -256,7 +256,7 @@ def test_a_file_that_is_not_there_or_too_large_gives_one_line(tmp_path) -> None:
 
 @pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="needs POSIX")
 def test_what_is_no_regular_file_is_refused_without_opening_it(tmp_path, monkeypatch) -> None:
-    """Reading a pipe that nobody writes would wait forever."""
+    """Reading a pipe that has no writer would block forever."""
     os.mkfifo(tmp_path / "pipe")
     monkeypatch.setattr(
         "pathlib.Path.open", lambda *arguments: pytest.fail("opened what may never end")

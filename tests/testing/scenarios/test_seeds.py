@@ -1,6 +1,6 @@
-"""Random scenarios from fixed seeds, and every scenario that ever failed.
+"""Tests that run random scenarios from fixed seeds, and the saved regression scenarios.
 
-These are small clusters; ``make seeds`` plays a thousand larger ones.
+These clusters are small. ``make seeds`` runs a thousand larger scenarios.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ SEEDS = 60
 CHUNK = 15
 NODES = (5, 9)
 RARE = {"gone-is-known", "healing", "announced-to-all", "buried-comes-back"}
-"""Rules about what happens in one run of ten or fewer. ``test_checkers.py`` breaks each of them."""
+"""Rules that apply in at most one run in ten. ``test_checkers.py`` violates each of them."""
 REGRESSIONS = sorted((Path(__file__).parent / "regressions").glob("*.json"))
 
 
@@ -39,7 +39,7 @@ def test_no_rule_is_broken_whatever_happens(first: int) -> None:
         applied.update(report.applied)
         checked.update(report.findings.checked)
     assert len(applied) > len(KINDS) // 2, "runs in which little happens prove little"
-    # Of sealed clusters there need not be any among so few seeds.
+    # So few seeds may not include an encrypted cluster.
     idle = {name for name, count in checked.items() if not count}
     assert idle <= OF_SEALED | RARE
 

@@ -1,4 +1,4 @@
-"""Shrinking: on made-up failures the smallest scenario is known."""
+"""Tests of shrinking, using artificial failures whose minimal scenario is known."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def kinds(scenario: Scenario) -> set[str]:
 
 
 def large(*extra: Step, seed: int = 1) -> Scenario:
-    """A rough scenario of many steps, with some more among them."""
+    """Return a harsh scenario with many steps, including those in ``extra``."""
     drawn = random_scenario(seed, nodes=(18, 20), gentle=False)
     steps = (*(step for step in drawn.steps if step.kind not in {e.kind for e in extra}), *extra)
     return attrs.evolve(drawn, steps=tuple(sorted(steps, key=lambda step: step.at)))
@@ -131,7 +131,7 @@ def test_it_is_a_function_of_its_arguments() -> None:
 
 
 def test_another_seed_may_do_when_a_step_less_shifts_all_chance() -> None:
-    """A failure that needs luck: with fewer steps it comes only with another seed."""
+    """The failure depends on randomness, so with fewer steps it needs a different seed."""
     scenario = large(CRASH, seed=2)
 
     def fails(s: Scenario) -> bool:

@@ -1,4 +1,4 @@
-"""The soak: many seeds, totals, and what happens to a failing one."""
+"""Tests of the soak runner: many seeds, totals, and the handling of a failing seed."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def test_what_never_came_is_named() -> None:
 
 
 def failing_play(scenario: Scenario) -> Report:
-    """As if every crash broke a rule."""
+    """Return a report in which any crash step counts as a violation."""
     report = Report(scenario.seed, scenario.nodes, digest="d")
     if any(step.kind == "crash" for step in scenario.steps):
         report.add(1.0, "rule", f"with {scenario.nodes} members")
@@ -146,16 +146,16 @@ def test_failing_seeds_make_the_command_fail(monkeypatch, capsys, tmp_path) -> N
 
 @pytest.mark.long
 def test_an_interrupt_ends_the_runs_and_prints_the_totals(monkeypatch, capsys, tmp_path) -> None:
-    """As if Ctrl-C came after the first run."""
+    """The test simulates Ctrl-C after the first run."""
     told: list[str] = []
 
-    def say(line: str) -> None:
+    def print_line(line: str) -> None:
         told.append(line)
         if len(told) == 2:
             raise KeyboardInterrupt
 
     monkeypatch.setattr(soak, "_PROGRESS_SECONDS", 0.0)
-    monkeypatch.setattr(soak, "print_line", say)
+    monkeypatch.setattr(soak, "print_line", print_line)
     arguments = ["--seeds", "50", "--first", "7", "--jobs", "1", "--save", str(tmp_path)]
     assert soak.main(arguments) == soak.EXIT_INTERRUPTED == 130
     assert told[2].startswith("1 runs, ")
@@ -177,7 +177,7 @@ def test_an_interrupt_of_the_shrinking_prints_the_totals_too(monkeypatch, capsys
     assert capsys.readouterr().out.endswith("failing seeds: 3\ninterrupted\n")
 
 
-TALKATIVE = """
+VERBOSE_SOAK = """
 import sys
 from tests import soak
 
@@ -192,7 +192,7 @@ sys.exit(soak.main(["--jobs", "2"]))
 @pytest.mark.parametrize("lines", [1, 2], ids=["while it begins", "in the middle of runs"])
 def test_an_interrupt_from_a_terminal_hits_all_processes_and_none_complains(lines: int) -> None:
     with subprocess.Popen(
-        [sys.executable, "-c", TALKATIVE],
+        [sys.executable, "-c", VERBOSE_SOAK],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         start_new_session=True,

@@ -1,4 +1,4 @@
-"""Simulated clusters that have formed."""
+"""Helpers that create converged simulated clusters."""
 
 from __future__ import annotations
 
@@ -6,24 +6,24 @@ from trio_gossip.testing import ALL_CHECKERS, Simulation
 from trio_gossip.testing.checkers import secrecy
 
 OF_SEALED = {checker.name for checker in ALL_CHECKERS if checker.__module__ == secrecy.__name__}
-"""Checkers that have nothing to check in a plain cluster."""
+"""Checkers that do not apply to an unencrypted cluster."""
 
 
 OF_MEMBERLIST = {"probe-rate"}
-"""Checkers of rules that only memberlist's detector has."""
+"""Checkers that apply only to memberlist's detector."""
 
 OF_EVIDENCE = {
     "gone-is-known",
     "ended-is-gone",
     "buried-comes-back",
 }
-"""Checkers of rules that only the detector that weighs evidence has."""
+"""Checkers that apply only to the evidence-based detector."""
 
 
 def cluster(
     *names: str, seed: int = 1, detector: str = "evidence", **options: object
 ) -> Simulation:
-    """A cluster whose members all know each other."""
+    """Return a cluster whose members all know each other."""
     simulation = Simulation(seed, **options)
     for name in names:
         simulation.start(name, detector=detector)

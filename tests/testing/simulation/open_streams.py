@@ -1,7 +1,7 @@
-"""A look into the simulator's pipes, to find streams that were never closed."""
+"""Inspection of the simulator's pipes, to find leaked streams."""
 
 
 def open_streams(simulation, process) -> int:
-    """Count the streams that a process has open, without idle ones that hosts look after."""
+    """Count the open streams of a process, excluding idle streams that the host watches."""
     ends = simulation._runtime.pipes._ends.get(process, {})
     return sum(not end.watched for end in ends.values())

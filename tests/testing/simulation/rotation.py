@@ -1,4 +1,4 @@
-"""A cluster under load whose keys are rotated, and what became of every message."""
+"""A simulation of key rotation under load that tracks the delivery of every message."""
 
 from __future__ import annotations
 
@@ -17,23 +17,26 @@ LOAD_SECONDS = 30.0
 BROADCASTS = 150
 RELIABLES = 100
 RELIABLE_BYTES = 60_000
-"""Longest reliable message; a few records and frames."""
+"""Size of the largest reliable message, which spans several records and frames."""
 ROTATIONS = 2
 RETRANSMIT_MULT = 8
-"""Twice the usual. Gossip is a matter of chance: with the usual 4 about one delivery of a broadcast
-in 10,000 does not happen, with a rotation or without one."""
+"""Twice the default retransmit multiplier.
+
+Gossip is probabilistic: with the default of 4, about one broadcast delivery in 10,000 is missed,
+with or without a rotation.
+"""
 DROPS = (
     *("unsealed", "unknown_key", "unknown_token", "forged", "replayed", "handshake_forged"),
     *("unasked", "waiting_dropped", "handshake_over_rate", "reset_over_rate"),
 )
-"""Why a datagram that arrived is not opened, or one that waited for a handshake is not sent."""
+"""Reasons for dropping a received datagram, or an outgoing one that awaited a handshake."""
 QUIET_SECONDS = 20.0
-"""After the load: a reliable message or a rumour is through by then."""
+"""Time after the load ends within which all reliable messages and broadcasts are delivered."""
 
 
 @attrs.define
 class Outcome:
-    """What one run came to."""
+    """The result of one run."""
 
     seed: int
     broadcasts: dict[bytes, str] = attrs.Factory(dict)
@@ -51,7 +54,7 @@ class Outcome:
 
     @property
     def missing_broadcasts(self) -> list[tuple[str, bytes]]:
-        """Members that did not hear a broadcast exactly once."""
+        """Return each member and broadcast for which delivery did not happen exactly once."""
         return [
             (name, payload)
             for payload, origin in self.broadcasts.items()
@@ -61,12 +64,12 @@ class Outcome:
 
     @property
     def lost_reliables(self) -> list[tuple[str, str, bytes]]:
-        """Reliable messages that did not arrive exactly once."""
+        """Return the reliable messages that did not arrive exactly once."""
         return [sent for sent in self.reliables.values() if self.received[sent] != 1]
 
 
 class Listener(Observer):
-    """Notes what every application is told."""
+    """An observer that records the events delivered to each application."""
 
     def __init__(self, outcome: Outcome) -> None:
         self.outcome = outcome
@@ -91,7 +94,7 @@ def sealed_cluster(
     loss: float = 0.0,
     **changes: object,
 ) -> Simulation:
-    """A sealed cluster whose members all know each other."""
+    """Return an encrypted cluster whose members all know each other."""
     sealing = sealing or NativeSealing([key_of(seed)])
     simulation = Simulation(seed, sealing=sealing, loss=loss)
     for name in names:
@@ -109,7 +112,7 @@ def rotate_under_load(
     rotations: int = ROTATIONS,
     retransmit_mult: int = RETRANSMIT_MULT,
 ) -> Outcome:
-    """Ten members talk for half a minute, while one of them changes the key of all, twice."""
+    """Run traffic among ten members for 30 seconds while one rotates the cluster's key twice."""
     outcome = Outcome(seed)
     simulation = sealed_cluster(seed, loss=loss, retransmit_mult=retransmit_mult)
     simulation.observe(Listener(outcome))
@@ -153,7 +156,7 @@ def rotate_under_load(
 def rotate(
     simulation: Simulation, name: str, number: int, outcome: Outcome, rng: random.Random
 ) -> None:
-    """Install, use and remove, as an operator does: the next one when all have answered."""
+    """Install, use and remove keys as an operator would, waiting for all responses each time."""
     new, old = key_of(simulation.seed, number), key_of(simulation.seed, number - 1)
     for operation, key in (("install", new), ("use", new), ("remove", old)):
         token = simulation.keys(name, operation, key.secret)

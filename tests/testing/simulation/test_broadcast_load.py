@@ -1,4 +1,4 @@
-"""Many messages at once, and members that cannot keep up with them."""
+"""Tests of high broadcast rates, and of members that cannot keep up."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ NAMES = tuple("abcdefghij")
 
 
 class Rumours(Observer):
-    """When a member sent packets that neither ask nor answer anything."""
+    """An observer that records when a member sends packets that are not pings or acks."""
 
     def __init__(self, simulation: Simulation, name: str) -> None:
         self.simulation = simulation
@@ -43,7 +43,7 @@ def received(process: Process) -> list[bytes]:
 
 
 class Watch(Observer):
-    """The longest queues that there were after any turn, and who was ever suspected."""
+    """An observer that records peak queue lengths after each turn, and all suspected members."""
 
     def __init__(self) -> None:
         self.user = 0
@@ -67,14 +67,14 @@ def counted(simulation: Simulation, name: str) -> int:
     )
 
 
-# -- more than there is room for --------------------------------------------------------
+# -- overload --------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(("size", "loss"), [(100, 0.0), (400, 0.0), (100, 0.05)])
 def test_of_a_thousand_messages_a_second_from_one_member_none_that_was_taken_is_lost(
     size: int, loss: float
 ) -> None:
-    """Gossip alone misses a member now and then when packets are full; who is missed asks."""
+    """With full packets, gossip occasionally misses a member, which then requests the message."""
     simulation = Simulation(3, latency=(0.0005, 0.0015), loss=loss)
     names = [f"n{number:02}" for number in range(30)]
     watch = Watch()
@@ -83,14 +83,14 @@ def test_of_a_thousand_messages_a_second_from_one_member_none_that_was_taken_is_
     simulation.run(1.0)
     taken: list[bytes] = []
 
-    def say(number: int) -> None:
+    def broadcast(number: int) -> None:
         payload = (b"%d" % number).ljust(size, b".")
         with suppress(BroadcastRateError):
             simulation.do("n07", "broadcast", payload)
             taken.append(payload)
 
     for number in range(5000):
-        simulation.at(number / 1000, partial(say, number))
+        simulation.at(number / 1000, partial(broadcast, number))
     simulation.run(20.0)
     assert len(taken) == pytest.approx((400 + 5 * 200) * 100 / size, rel=0.02)
     assert counted(simulation, "broadcast_refused") == 5000 - len(taken)
@@ -130,7 +130,7 @@ def test_a_join_storm_within_a_second_is_over_soon_and_accuses_nobody(newcomers:
 
 @pytest.mark.parametrize("newcomers", [40, pytest.param(300, marks=pytest.mark.slow)])
 def test_a_thousand_messages_a_second_get_through_a_join_storm(newcomers: int) -> None:
-    """Of what was taken nothing is lost for who was there, and nobody is accused."""
+    """Existing members receive every accepted broadcast, and no member is suspected."""
     simulation = Simulation(5, codec=ByReferenceCodec(), latency=(0.0005, 0.0015))
     names = [f"m{number:02}" for number in range(20)]
     watch = Watch()
@@ -139,13 +139,13 @@ def test_a_thousand_messages_a_second_get_through_a_join_storm(newcomers: int) -
     simulation.run(1.0)
     taken: list[bytes] = []
 
-    def say(number: int) -> None:
+    def broadcast(number: int) -> None:
         with suppress(BroadcastRateError):
             simulation.do("m07", "broadcast", b"%d" % number)
             taken.append(b"%d" % number)
 
     for number in range(1000):
-        simulation.at(number / 1000, partial(say, number))
+        simulation.at(number / 1000, partial(broadcast, number))
     for number in range(newcomers):
         simulation.at(number / newcomers, partial(_start, simulation, f"n{number:03}", "m00"))
     simulation.run(10.0)
@@ -169,7 +169,7 @@ def _start(simulation: Simulation, name: str, seed: str = "seed") -> None:
 
 
 def test_a_member_with_a_backlog_forwards_in_rounds_alone_until_it_is_gone_for_a_second() -> None:
-    """Twenty milliseconds a turn: packets and timers wait for seconds."""
+    """At 20 ms per turn, packets and timers are delayed by seconds."""
     simulation = cluster(*NAMES)
     simulation.run(20.0)
     seen = Rumours(simulation, "a")

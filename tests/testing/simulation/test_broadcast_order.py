@@ -1,4 +1,4 @@
-"""Broadcasts of each sender in order, over links that lose packets and let them overtake."""
+"""Tests of per-sender broadcast order over links that lose and reorder packets."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ NAMES = [f"n{number}" for number in range(10)]
 SENDERS = ("n2", "n5")
 
 
-def talk(simulation: Simulation, count: int, rate: float) -> None:
-    """Both senders count, some of it in long broadcasts."""
+def send_broadcasts(simulation: Simulation, count: int, rate: float) -> None:
+    """Broadcast sequence numbers from both senders, some of them in large broadcasts."""
     for number in range(count):
         size = 3000 if number % 25 == 7 else 20
         payload = (b"%d" % number).ljust(size)
@@ -40,7 +40,7 @@ def clustered(seed: int, *, loss: float) -> Simulation:
 @pytest.mark.parametrize("seed", range(5))
 def test_each_member_gets_all_broadcasts_of_each_sender_in_order(seed: int) -> None:
     simulation = clustered(seed, loss=0.2)
-    talk(simulation, 200, 50.0)
+    send_broadcasts(simulation, 200, 50.0)
     simulation.run(HOLD_BACK_SECONDS)
     for sender in SENDERS:
         for name in {*NAMES} - {sender}:
@@ -49,16 +49,16 @@ def test_each_member_gets_all_broadcasts_of_each_sender_in_order(seed: int) -> N
 
 @pytest.mark.long
 def test_who_was_cut_off_goes_on_in_order_with_what_it_can_still_get() -> None:
-    """What was sent meanwhile is asked for; of what nobody gives, it waits for none for long."""
+    """The member requests missed broadcasts, and waits only briefly for unavailable ones."""
     simulation = clustered(1, loss=0.0)
-    talk(simulation, 100, 50.0)
+    send_broadcasts(simulation, 100, 50.0)
     others = [name for name in NAMES if name != "n0"]
     for other in others:
         simulation.links.cut([("n0", other), (other, "n0")])
-    talk(simulation, 100, 50.0)
+    send_broadcasts(simulation, 100, 50.0)
     for other in others:
         simulation.links.mend([("n0", other), (other, "n0")])
-    talk(simulation, 100, 50.0)
+    send_broadcasts(simulation, 100, 50.0)
     simulation.run(HOLD_BACK_SECONDS)
     for sender in SENDERS:
         assert heard(simulation, "n0", sender) == list(range(100)) * 3

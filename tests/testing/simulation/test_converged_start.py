@@ -1,4 +1,4 @@
-"""Engines that begin as a cluster at rest, on one shared base."""
+"""Tests of engines that start as a converged cluster and share one base table."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ NAMES = [f"n{number}" for number in range(20)]
 
 
 def converged(seed: int = 1) -> tuple[Simulation, TableBase]:
-    """A simulation of members that all know each other, and what they share."""
+    """Return a converged simulation and the base table that its members share."""
     simulation = Simulation(seed)
     processes = simulation.start_converged(NAMES)
     return simulation, processes[0].engine._context.table._base
@@ -37,7 +37,7 @@ def private_rows(process: Process) -> list[str]:
 
 
 class Kinds(Observer):
-    """The kinds of messages that were sent."""
+    """An observer that records the kinds of messages sent."""
 
     def __init__(self) -> None:
         self.kinds: set[type] = set()
@@ -49,7 +49,7 @@ class Kinds(Observer):
 @pytest.mark.long
 def test_a_cluster_at_rest_stays_at_rest_and_copies_nothing() -> None:
     world, _ = converged()
-    world.run(10.0)  # each finds out how it is reached
+    world.run(10.0)  # each member discovers how it is reachable
     watched = Kinds()
     world.observe(watched)
     world.run(90.0)
@@ -58,7 +58,7 @@ def test_a_cluster_at_rest_stays_at_rest_and_copies_nothing() -> None:
     for process in world.processes.values():
         statistics = process.engine.statistics()
         assert statistics.membership_queue == 0
-        assert statistics.counters["sync_skipped"] > 0  # no sum differs: no tables are exchanged
+        assert statistics.counters["sync_skipped"] > 0  # digests match, so no tables are sent
         assert [event.member.name for _, event in process.events] == [process.name]
         assert process.engine.version == 1
         assert private_rows(process) == [process.name]
@@ -113,7 +113,7 @@ def test_members_come_back_and_new_ones_come() -> None:
     world.run(10.0)
     assert "n4" not in world.processes, "it has left"
     assert states(world, "n3") == states(world, "newcomer") == {"alive"}
-    assert states(world, "n4") == {"left", "unknown"}  # those that came last never knew it
+    assert states(world, "n4") == {"left", "unknown"}  # the last to join never saw it
     for name in NAMES[5:]:
         process = world.processes[name]
         table = process.engine._context.table

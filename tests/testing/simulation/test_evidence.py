@@ -1,4 +1,4 @@
-"""What hosts say of processes: answered, refused, stalled or silent, in plain and sealed runs."""
+"""Tests of host evidence (answered, refused, stalled, silent), with and without encryption."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from trio_gossip.testing.sealed import NativeSealing, key_of
 from trio_gossip.testing.simulation.links import BACKLOG_MAX
 
 
-class Asking(Session):
-    """A stream ping that keeps how it ended."""
+class StreamProbe(Session):
+    """A stream ping session that records its outcome."""
 
     aborts = True
 
@@ -41,29 +41,29 @@ class Asking(Session):
             self.outcome = "stalled" if exchange.connected else f"silent, {failure.value}"
 
 
-def ask(simulation: Simulation, asker: str, target: str, count: int = 1) -> list[Asking]:
-    """Ping a member by stream, so many times at once, with half a second of patience."""
+def ask(simulation: Simulation, asker: str, target: str, count: int = 1) -> list[StreamProbe]:
+    """Start ``count`` concurrent stream pings to a member, each with a 0.5 s timeout."""
     process = simulation.processes[asker]
     engine = process.engine
     streams = engine._components.streams
     address = engine.member(target).address
-    asked: list[Asking] = []
+    asked: list[StreamProbe] = []
 
-    def begin(*, now: float) -> list[Any]:
+    def start(*, now: float) -> list[Any]:
         engine._start_turn(now)
         for _ in range(count):
-            asked.append(Asking(streams, target))
+            asked.append(StreamProbe(streams, target))
             streams.dial(asked[-1], address, target, 0.5)
         return engine._context.outbox.drain()
 
-    simulation._runtime.give(process, begin)
+    simulation._runtime.give(process, start)
     return asked
 
 
 def outcome(simulation: Simulation) -> str:
-    [asking] = ask(simulation, "a", "b")
+    [probe] = ask(simulation, "a", "b")
     simulation.run(1.0)
-    return asking.outcome
+    return probe.outcome
 
 
 @pytest.fixture(params=["plain", "sealed"])
@@ -117,11 +117,11 @@ def test_nothing_comes_back_through_a_cut(two: Simulation, direction: tuple[str,
 
 def test_a_process_that_dies_while_it_is_dialled_is_refused_for(two: Simulation) -> None:
     two.links.change(latency=0.1)
-    [asking] = ask(two, "a", "b")
+    [probe] = ask(two, "a", "b")
     two.run(0.05)
     two.crash("b")
     two.run(1.0)
-    assert asking.outcome == "refused"
+    assert probe.outcome == "refused"
 
 
 def test_a_stopped_process_takes_a_bounded_number_of_streams(two: Simulation) -> None:
@@ -134,11 +134,11 @@ def test_a_stopped_process_takes_a_bounded_number_of_streams(two: Simulation) ->
     assert two.injected["backlog_full"] >= 40
     two.resume("b")
     two.run(5.0)
-    assert outcome(two) == "answered"  # there is room again
+    assert outcome(two) == "answered"  # the host has capacity again
 
 
 class Refusals(Observer):
-    """Notes when hosts send the word that nobody listens, and when it comes."""
+    """An observer that records when port-unreachable notices are sent and received."""
 
     def __init__(self, simulation: Simulation) -> None:
         self.simulation = simulation
@@ -159,7 +159,7 @@ def send(simulation: Simulation, count: int) -> None:
 
 
 def test_packets_to_a_killed_process_are_refused_six_times_and_then_once_a_second() -> None:
-    simulation = cluster("a", "b", "c", detector="memberlist")  # which takes longer to declare it
+    simulation = cluster("a", "b", "c", detector="memberlist")  # slower to declare a failure
     simulation.run(5.0)
     watch = Refusals(simulation)
     simulation.observe(watch)

@@ -1,5 +1,6 @@
-"""What members in Go must never get from us, as it breaks them or ends them. All that our members
-send in a run is read here as it is on the wire, without our codec.
+"""Tests that we never send anything that breaks or terminates a memberlist (Go) member.
+
+All traffic from our members is parsed directly from the wire format, without our codec.
 """
 
 from __future__ import annotations
@@ -24,15 +25,15 @@ CODEC = MemberlistCodec("x", 300)
 VERSIONS = bytes((1, 5, 2, 0, 0, 0))
 NAMES = [f"n{number}" for number in range(6)]
 SUSPICION = 4.0
-"""Seconds that memberlist gives a suspect at least, in small clusters."""
+"""Minimum suspicion timeout of memberlist in small clusters, in seconds."""
 
 
 class GoMember(Observer):
-    """Reads all that leaves, and knows what a member in Go would make of it.
+    """An observer that checks all outgoing traffic as a Go member would interpret it.
 
     Attributes:
-        addresses: those that were told of each name, as bytes with the port.
-        said: of which kinds of messages there were how many.
+        addresses: The addresses announced for each name, as bytes with the port.
+        said: The number of messages of each kind.
     """
 
     def __init__(self, simulation):
@@ -115,7 +116,7 @@ def formed(seed=1, **faults):
 
 
 def told(claim):
-    """An alive as a member in Go tells it of itself, with an address of 16 bytes."""
+    """Encode an alive message as a Go member announces itself, with a 16-byte address."""
     data = CODEC.encode(claim)
     short = b"\xa4" + bytes(map(int, claim.address.host.split(".")))
     return data.replace(short, b"\xb0" + bytes(10) + b"\xff\xff" + short[1:])
@@ -141,7 +142,7 @@ def test_all_that_is_sent_in_a_rough_time_can_be_read(seed):
 
 
 def test_an_address_keeps_its_form_also_in_tables():
-    """Agents of Serf that hear of themselves in the other form ask for a vote, and end."""
+    """A Serf agent that sees its own address in the other form starts a vote and exits."""
     simulation, go = formed()
     there = Address("10.9.9.9", 7946)
     simulation.inject(NAMES[0], told(Alive(7, "go", there, b"", VERSIONS)), there)

@@ -1,5 +1,7 @@
-"""What agents of Serf must never get from us, read on the wire without our codec: what has them
-forget or bury a live member, take all later news for old, or answer to strangers.
+"""Tests that we never send anything that harms a Serf agent.
+
+Nothing may make an agent forget a live member or declare it dead, treat all later updates as stale,
+or respond to unknown peers. Traffic is parsed without our codec.
 """
 
 import msgpack
@@ -15,15 +17,18 @@ from trio_gossip.testing import Simulation
 LEAVE, JOIN, EVENT, QUERY, RESPONSE, RELAY = 0, 1, 3, 4, 5, 9
 CLOCKS = {LEAVE: "members", JOIN: "members", EVENT: "events", QUERY: "queries"}
 LEAD = 0.4
-"""An agent that hears of the goodbye first shows a failed member."""
+"""Minimum time between Serf's leave intent and memberlist's leave message.
+
+An agent that receives the leave message first shows the member as failed.
+"""
 
 
 class Agent(GoMember):
-    """Also reads what is in user messages.
+    """A ``GoMember`` that also parses the content of user messages.
 
     Attributes:
-        told: by clock the different messages that there are.
-        leaves: when each member said first that it leaves.
+        told: The distinct messages seen, by clock.
+        leaves: The time at which each member first announced that it is leaving.
     """
 
     def __init__(self, simulation):

@@ -1,6 +1,6 @@
-"""Keys are rotated while the cluster works: nothing is lost and nobody is suspected.
+"""Tests that key rotation in a busy cluster loses no message and causes no suspicion.
 
-Two hundred seeds: ``pytest -m slow tests/testing/simulation/test_rotation.py``.
+To run two hundred seeds: ``pytest -m slow tests/testing/simulation/test_rotation.py``.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ LOSS = 0.05
 
 
 def check(outcome: Outcome) -> None:
-    """What holds with lost packets, too: streams repeat what is lost, gossip repeats news."""
+    """Assert the rules that hold even with packet loss, since streams and gossip retransmit."""
     assert outcome.changes == [each for each in outcome.changes if each.endswith(": None")]
     assert len(outcome.changes) == 3 * ROTATIONS
     assert outcome.rings == {(key_of(outcome.seed, ROTATIONS).fingerprint,)}
@@ -79,11 +79,11 @@ def test_a_rotation_is_a_function_of_its_seed() -> None:
     assert rotate_under_load(7).digest != rotate_under_load(8).digest
 
 
-# -- who was away -----------------------------------------------------------------------
+# -- members that missed a rotation ----------------------------------------------------
 
 
 def rotated_without(simulation: Simulation, *away: str) -> Outcome:
-    """All others have failed ``away``, and have changed their key for another one."""
+    """Let the other members declare those in ``away`` failed, then rotate their key."""
     outcome = Outcome(simulation.seed)
     others = set(NAMES) - set(away)
 
@@ -101,7 +101,7 @@ def back_with_the_new_key(simulation: Simulation, limit: float = 90.0) -> None:
     new = (key_of(simulation.seed, 1).fingerprint,)
 
     def is_back() -> bool:
-        """The key comes a moment after the first exchange."""
+        """Return whether views and keys agree. The key arrives just after the first push/pull."""
         keys = {process.seal.key_ids for process in simulation.processes.values()}
         return simulation.agree() and keys == {new}
 
@@ -141,12 +141,12 @@ def test_a_member_that_stood_still_during_a_rotation_is_brought_up(seed: int) ->
 def test_members_that_were_away_together_do_not_lose_each_other_when_one_comes_home(
     seed: int,
 ) -> None:
-    """The first one to get the new key must hear those that still have its former one."""
+    """The first member to get the new key must still accept traffic under its previous key."""
     simulation = sealed_cluster(seed)
     away = {"n4", "n5", "n6"}
     simulation.links.cut([(a, b) for a in NAMES for b in NAMES if (a in away) != (b in away)])
     rotated_without(simulation, *sorted(away))
-    simulation.run(90.0)  # now both sides are at rest
+    simulation.run(90.0)  # both sides have settled
     listened = Outcome(seed)
     simulation.observe(Listener(listened))
     simulation.links.heal()
@@ -155,7 +155,7 @@ def test_members_that_were_away_together_do_not_lose_each_other_when_one_comes_h
 
 
 def test_a_member_that_comes_back_before_the_old_key_is_removed_gets_the_new_one() -> None:
-    """Its old key still opens everything: nothing but its deafness shows what it lacks."""
+    """Peers still accept its old key, so only its failure to decrypt reveals the missing key."""
     simulation = sealed_cluster(2)
     simulation.links.cut([("n4", name) for name in NAMES if name != "n4"])
     simulation.links.cut([(name, "n4") for name in NAMES if name != "n4"])

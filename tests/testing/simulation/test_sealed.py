@@ -1,4 +1,4 @@
-"""Simulated clusters whose packets and streams are sealed by the real code."""
+"""Tests of simulated clusters whose packets and streams use the real encryption code."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ HELLO = 0xE1
 
 
 class Looking(Observer):
-    """See the names of its lists."""
+    """An observer that records plaintext sent and received, and bytes on links and streams."""
 
     def __init__(self) -> None:
         self.clear: list[bytes] = []
@@ -41,7 +41,7 @@ class Looking(Observer):
 
 
 def two(**sealing: object) -> tuple[Simulation, Looking]:
-    """Two members that have not spoken yet; ``b`` may find other keys than ``a``."""
+    """Return two members that have not communicated yet and may have different keys."""
     keys = NativeSealing([key_of(1)])
     for name, number in sealing.items():
         keys.give(name, [key_of(1, number).secret])
@@ -187,7 +187,7 @@ def test_a_stream_that_is_cut_in_its_handshake_fails_at_both_ends() -> None:
 
 
 def test_a_refusal_that_comes_before_the_key_waits_for_it() -> None:
-    """An engine that takes no more streams says so at once, before the prefaces have crossed."""
+    """An engine at its stream limit refuses immediately, before the prefaces are exchanged."""
     simulation, _ = two()
     process = simulation.processes["a"]
     engine = process.engine

@@ -1,4 +1,4 @@
-"""The probe order and the random picks of the shared table, which stores neither."""
+"""Tests of the shared table's probe order and random picks, neither of which it stores."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def test_each_round_of_the_walk_meets_every_member_once(size: int, more: int, se
     assert sorted(walk(table, rng, size)) == sorted(table._base.rows)
     for member in members(size + more)[size:]:
         table.insert(member, now=0.0, rng=rng)
-    walk(table, rng, more)  # the round that is under way grew at its end
+    walk(table, rng, more)  # new members were appended to the current round
     for _ in range(3):
         names = walk(table, rng, size + more)
         assert sorted(names) == sorted(row.member.name for row in table)
@@ -59,7 +59,7 @@ def test_a_newcomer_has_any_place_in_the_round() -> None:
         waits.append(walk(table, rng, 110).index("n60"))
     assert sum(wait < 20 for wait in waits) > 50
     assert sum(20 <= wait < 41 for wait in waits) > 50
-    assert sum(wait >= 41 for wait in waits) > 50  # its place was passed: the next round
+    assert sum(wait >= 41 for wait in waits) > 50  # its slot had passed, so it waits a round
 
 
 @pytest.mark.long

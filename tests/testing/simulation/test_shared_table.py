@@ -1,4 +1,4 @@
-"""The shared table: it behaves as a table of one's own, and the base stays as it is."""
+"""Tests that the shared table behaves like a private table and never modifies its base."""
 
 from __future__ import annotations
 
@@ -51,11 +51,11 @@ def walk(table: Membership, rng: random.Random, steps: int) -> list[str]:
     return found
 
 
-# -- the same as a table of one's own ---------------------------------------------------
+# -- equivalence with a private table --------------------------------------------------
 
 
 class Pair:
-    """A shared table beside a plain one that is told the same."""
+    """A shared table and a plain table that receive the same operations."""
 
     def __init__(self, base: TableBase, me: str, seed: int) -> None:
         self.rng = random.Random(seed)

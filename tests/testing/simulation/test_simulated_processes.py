@@ -1,4 +1,4 @@
-"""The simulator: processes that cannot run, and streams between them."""
+"""Tests of simulated processes that cannot run, and of streams between processes."""
 
 from __future__ import annotations
 
@@ -149,7 +149,7 @@ def test_streams_that_fail_are_told_of_and_leave_nothing_open(fault: str) -> Non
     assert simulation.processes["a"].results[token].error is not None
     assert simulation.injected[fault] >= 1
     simulation.links.change(**{fault: 0.0})
-    simulation.run(12.0)  # whatever the engines began meanwhile
+    simulation.run(12.0)  # let any streams that the engines opened meanwhile finish
     for process in simulation.processes.values():
         assert open_streams(simulation, process) == 0
 

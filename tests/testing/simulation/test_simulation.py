@@ -1,4 +1,4 @@
-"""The simulator: time, repeatable runs, links, a start at rest."""
+"""Tests of the simulator: time, reproducible runs, links and a converged start."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def test_run_until_stops_at_the_step_that_made_it_true() -> None:
     assert (schedule.now, ran) == (10.0, [0, 1, 2, 3, 4])
 
 
-# -- runs that repeat themselves --------------------------------------------------------
+# -- reproducible runs -----------------------------------------------------------------
 
 
 def test_one_seed_one_digest() -> None:
@@ -248,7 +248,7 @@ def test_settings_that_do_not_go_together_are_refused() -> None:
 
 
 def test_one_config_starts_many_members_and_changes_of_it_count() -> None:
-    """The member had the name in the config, and changes beside a config were ignored."""
+    """Each member gets its own name, not the config's, and overrides apply on top of the config."""
     simulation = Simulation(1)
     template = Config.wan(name="template")
     for name in ("a", "b"):
@@ -266,7 +266,7 @@ def test_a_forged_alive_of_a_stranger_is_an_event_like_any_other() -> None:
     assert simulation.injected["hostile"] == 1
 
 
-# -- what is handed to it ---------------------------------------------------------------
+# -- arguments -------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The simulator: who looks at it, and what is recorded."""
+"""Tests of the simulator's observers and traces."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ CODEC = NativeCodec()
 
 
 class Everything(Observer):
-    """Counts the calls of every hook."""
+    """An observer that counts the calls to every hook."""
 
     def __init__(self) -> None:
         self.calls: dict[str, int] = {}
@@ -128,7 +128,7 @@ def test_a_trace_keeps_what_it_may_and_digests_all() -> None:
 
 
 def notes(count: int, keep: int = 1000, *, other: int = -1, shift: float = 0.0) -> Trace:
-    """A trace of numbered notes, one of which may be different."""
+    """Return a trace of numbered notes, in which note number ``other`` differs."""
     trace = Trace(keep=keep)
     for number in range(count):
         text = "different" if number == other else str(number)
