@@ -1,4 +1,4 @@
-"""No test of this folder hangs without limit, and none asks a name server."""
+"""Timeouts for every test in this folder, and a resolver that prevents DNS queries."""
 
 import signal
 import socket
@@ -14,17 +14,17 @@ pytest.register_assert_rewrite("tests.transports.contract", "tests.transports.ru
 HERE = Path(__file__).parent
 
 REAL_SECONDS_MAX = 30.0
-"""For one test on real sockets. The longest takes about two."""
+"""Timeout for a test on real sockets. The slowest test takes about two seconds."""
 
 VIRTUAL_SECONDS_MAX = 100_000.0
-"""For one test on a clock that jumps: more than any waits on purpose, and it costs no time."""
+"""Timeout for a test on an autojump clock. It exceeds every deliberate wait and costs no time."""
 
 ALARM_SECONDS = 60
-"""For what no clock of trio ends: a task that spins, a clock that stands still."""
+"""Timeout for hangs that trio cannot interrupt, such as a busy loop or a stopped clock."""
 
 
 class LocalNames(trio.abc.HostnameResolver):
-    """Knows this host only. Literals never get here."""
+    """A resolver for the local host only. IP literals never reach it."""
 
     async def getaddrinfo(self, host, port, *kind, **options):
         await trio.lowlevel.checkpoint()
@@ -37,7 +37,7 @@ class LocalNames(trio.abc.HostnameResolver):
 
 
 def run_bounded(function, *, clock, instruments, jumps):
-    """Run a test, with its fixtures, as pytest-trio does, and end it when it takes too long."""
+    """Run a test and its fixtures as pytest-trio does, but with a timeout."""
     clock = clock or (MockClock(autojump_threshold=0) if jumps else None)
     limit = VIRTUAL_SECONDS_MAX if isinstance(clock, MockClock) else REAL_SECONDS_MAX
 
@@ -51,9 +51,11 @@ def run_bounded(function, *, clock, instruments, jumps):
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items):
-    """Replace the runner of this folder's tests: pytest-trio's own mark names one already, so
-    that this one has to stand before it. pytest-trio sees a clock among the arguments of a test
-    alone; here ``usefixtures("autojump_clock")`` is enough, for a whole file too.
+    """Replace the runner for the tests in this folder.
+
+    pytest-trio's own mark already names a runner, so this mark must come first. pytest-trio only
+    finds a clock among a test's arguments; this runner also honours
+    ``usefixtures("autojump_clock")``, including for a whole file.
     """
     for item in items:
         if HERE in item.path.parents and item.get_closest_marker("trio") is not None:
@@ -63,7 +65,7 @@ def pytest_collection_modifyitems(items):
 
 @pytest.fixture(autouse=True)
 def alarm():
-    """End a test from outside of trio, where the system can."""
+    """Interrupt a hung test with ``SIGALRM``, on systems that have it."""
     if not hasattr(signal, "SIGALRM"):
         yield
         return

@@ -1,4 +1,4 @@
-"""Helpers of the tests on sealing: sealers that talk to each other, transports, and keyrings."""
+"""Helpers for the encryption tests: connected sealers, transports and keyrings."""
 
 from contextlib import asynccontextmanager
 
@@ -14,14 +14,14 @@ A, B, C = (Address(name, 1) for name in "abc")
 
 
 def rotated(ring, *, leaked=False):
-    """From the first key to the second one, to the end."""
+    """Run a complete rotation from the first key to the second."""
     ring.install(K2)
     ring.use(K2)
     ring.remove(K1, grace=0.0 if leaked else None)
     return ring
 
 
-# -- sealers of packets -----------------------------------------------------------------
+# -- packet sealers --------------------------------------------------------------------
 
 
 def sealer(*keys, label=b""):
@@ -29,7 +29,7 @@ def sealer(*keys, label=b""):
 
 
 class Wire:
-    """Carries datagrams between sealers at addresses, at once, and keeps a copy of each."""
+    """A fake network that delivers datagrams between sealers instantly and records each."""
 
     def __init__(self, **sealers):
         self.at = {Address(host, 1): each for host, each in sealers.items()}
@@ -56,12 +56,12 @@ class Wire:
         self.carry(target, opened.outgoing)
 
     def kinds(self):
-        """The first byte of each datagram."""
+        """Return the first byte of each recorded datagram."""
         return [data[0] for data, _, _ in self.recorded]
 
 
 def session(*, label=b""):
-    """``a`` and ``b``, of which ``a`` has a session to send to ``b``."""
+    """Create sealers ``a`` and ``b``, with a session established from ``a`` to ``b``."""
     a, b = sealer(label=label), sealer(label=label)
     wire = Wire(a=a, b=b)
     wire.send("a", "b", b"first")
@@ -71,7 +71,7 @@ def session(*, label=b""):
 
 
 def sealed(source, target, data):
-    """One packet of an open session."""
+    """Encrypt one packet in an established session."""
     [(datagram, _)] = source.seal(data, Address(target, 1), 0.0)
     return datagram
 
@@ -80,13 +80,13 @@ def sealed(source, target, data):
 
 
 def sealing(network, name, *keys, ring=None, label=b"", **options):
-    """A sealed transport on an in-memory network."""
+    """Return an encrypted transport on an in-memory network."""
     ring = ring or Keyring(keys or [K1])
     return EncryptedTransport(network.transport(name), ring, label, **options)
 
 
 class Served(EncryptedTransport):
-    """Reads each stream that it accepts, as a cluster does: a dial waits for the peer's answer."""
+    """A transport that reads each accepted stream, as a cluster does, so that dials complete."""
 
     async def accept_stream(self):
         stream, source = await super().accept_stream()
@@ -97,11 +97,11 @@ class Served(EncryptedTransport):
         try:
             await stream.do_handshake()
         except (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
-            """The test sees that on the stream."""
+            """The test sees the error when it uses the stream."""
 
 
 async def acquaint(*transports):
-    """Open the sessions between all, as their first packets would."""
+    """Establish sessions between all transports, as their first packets would."""
     with trio.fail_after(10):
         for one in transports:
             for other in transports:
@@ -115,7 +115,7 @@ async def acquaint(*transports):
 
 @asynccontextmanager
 async def served(*inner):
-    """Sealed transports over these, acquainted."""
+    """Wrap ``inner`` in encrypted transports with established sessions."""
     async with trio.open_nursery() as nursery:
         transports = [Served(each, Keyring([K1]), b"label") for each in inner]
         for each in transports:

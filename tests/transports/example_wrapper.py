@@ -1,4 +1,4 @@
-"""The smallest useful wrapper of a transport: it refuses to talk to some hosts."""
+"""A minimal transport wrapper that blocks traffic to and from some hosts."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class BlocklistTransport(Transport):
-    """Hears nothing from the hosts in ``blocked`` and says nothing to them."""
+    """A transport that drops all traffic to and from the hosts in ``blocked``."""
 
     def __init__(self, inner: Transport, blocked: Collection[str]) -> None:
         self.inner = inner
@@ -57,7 +57,7 @@ class BlocklistTransport(Transport):
         while True:
             packets = await self.inner.receive_packets()
             wanted = self._wanted(packets)
-            if wanted or not packets:  # an empty batch says that there are refusals
+            if wanted or not packets:  # an empty batch signals pending refusals
                 return wanted
 
     def receive_packets_nowait(self) -> list[Packet]:
@@ -85,7 +85,7 @@ class BlocklistTransport(Transport):
             await stream.aclose()
 
     async def resolve(self, address: Address) -> list[Address]:
-        return await self.inner.resolve(address)  # the network knows its names, a wrapper does not
+        return await self.inner.resolve(address)  # only the inner transport can resolve names
 
     def statistics(self) -> object:
         return {"dropped": self.dropped, "inner": self.inner.statistics()}

@@ -1,4 +1,4 @@
-"""Whole clusters over each wrapper: they live, notice who dies, and let no stranger in."""
+"""Tests of whole clusters over each wrapper: operation, failure detection and authentication."""
 
 from contextlib import suppress
 
@@ -54,8 +54,8 @@ def packets_over_tls_over_sealed(inner, name):
 PACKETS_OVER_TLS = [over, sealed_over_packets_over_tls, packets_over_tls_over_sealed]
 
 
-async def talk(made):
-    """A message of each kind reaches c, the longest last."""
+async def send_each_kind(made):
+    """Send c one message of each kind, the largest last, and wait until all have arrived."""
     a, b = made.clusters["a"], made.clusters["b"]
     payloads = b"one", b"two", b"x" * 200_000
     a.send("c", payloads[0])
@@ -82,8 +82,8 @@ async def test_a_cluster_lives_and_notices_who_dies_and_who_is_back(
         for name in "abc":
             await start(name)
         await made.agreed()
-        await talk(made)
-        await trio.sleep(60)  # connections grow old meanwhile
+        await send_each_kind(made)
+        await trio.sleep(60)  # lets the connections age
         assert made.alarms == []
         if wrap in PACKETS_OVER_TLS:
             assert [each.statistics().sent for each in inner.values()] == [0, 0, 0]
@@ -109,7 +109,7 @@ async def test_a_cluster_lives_on_sockets_and_notices_who_dies(wrap):
         for name, each in zip("abc", inner, strict=True):
             await made.start(name, wrap(each, name), config=Config.local(name=name))
         await made.agreed()
-        await talk(made)
+        await send_each_kind(made)
         await made.kill("c")
         for cluster in made.clusters.values():
             await soon(cluster.wait_member, "c", state=MemberState.FAILED)
@@ -118,11 +118,11 @@ async def test_a_cluster_lives_on_sockets_and_notices_who_dies(wrap):
             assert sent == [each.statistics().packets_received for each in inner] == [0, 0, 0]
 
 
-# -- strangers --------------------------------------------------------------------------
+# -- unauthenticated peers -------------------------------------------------------------
 
 
 async def reaches(left, right):
-    """Whether bytes come through within 20 seconds."""
+    """Return whether data gets through within 20 seconds."""
     received = []
 
     async def serve():
@@ -187,7 +187,7 @@ async def test_who_uses_the_name_of_another_neither_joins_nor_is_joined(wrap, au
         wrap(network.transport("host-2"), "z") as bad,
         wrap(network.transport("host-3"), "c") as other,
         open_cluster(Config.local(name="a", admit=admit), good) as a,
-        open_cluster(Config.local(name="b"), bad) as b,  # its certificate says z
+        open_cluster(Config.local(name="b"), bad) as b,  # its certificate is for z
         open_cluster(Config.local(name="c"), other) as c,
     ):
         for one, seed in ((b, a), (a, b)):
@@ -200,7 +200,7 @@ async def test_who_uses_the_name_of_another_neither_joins_nor_is_joined(wrap, au
         assert vouched[0] == ("c", ("c",))
 
 
-# -- keys that come and go ----------------------------------------------------------------
+# -- adding and removing keys ----------------------------------------------------------
 
 
 @pytest.mark.long

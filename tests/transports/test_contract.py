@@ -1,4 +1,4 @@
-"""Every transport and every wrapper keeps the contract, in memory and on sockets."""
+"""Tests that every transport and wrapper satisfies the contract, in memory and on sockets."""
 
 from contextlib import AsyncExitStack, asynccontextmanager
 
@@ -20,7 +20,7 @@ from trio_gossip_transports import (
 
 
 class OnSockets(TransportContract):
-    """Two transports of the system, wrapped or not."""
+    """The contract on two socket transports, optionally wrapped."""
 
     host = LOOPBACK
 
@@ -41,7 +41,7 @@ class OnSockets(TransportContract):
 
 
 class InMemory(OnSockets):
-    """The same on a network of its own for each test."""
+    """The contract on a separate in-memory network for each test."""
 
     every_name_is_an_address = True
     latency = 0.0005
@@ -82,12 +82,14 @@ class TestWrapperOfThePages(InMemory):
         return BlocklistTransport(inner, {"x"})
 
 
-# -- sealed -----------------------------------------------------------------------------
+# -- encrypted -------------------------------------------------------------------------
 
 
 class Sealed(OnSockets):
-    """A dial ends when the peer has answered: somebody has to read what is accepted there. In one
-    test of the contract nobody does, and there the dials are given up.
+    """The contract for encrypted transports.
+
+    A dial completes only when the peer responds, so accepted streams must be read. One contract
+    test does not read them, and its dials are abandoned.
     """
 
     @asynccontextmanager
@@ -146,8 +148,9 @@ class TestTLSInMemory(InMemory):
 
 
 class PacketsOverTLS(OnSockets):
-    """Once with connections that are there already: one rule counts turns of the scheduler while
-    the clock stands still, and a handshake takes time.
+    """The contract for packets over TLS, including a variant with established connections.
+
+    One rule counts scheduler iterations while the clock is stopped, and a handshake takes time.
     """
 
     is_warm = False

@@ -1,4 +1,4 @@
-"""Why a dial failed, out of what the operating system or a transport raised."""
+"""Tests of classifying a dial failure from the exception of the system or the transport."""
 
 import errno
 import socket

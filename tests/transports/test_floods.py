@@ -1,7 +1,7 @@
-"""Floods of strangers against a sealed cluster: junk, streams that hold places, joins.
+"""Tests of unauthenticated floods against an encrypted cluster: junk, idle streams and joins.
 
-What one sealer does with each of these is in ``tests/transports/encrypted``;
-here three members run.
+These tests run three members. ``tests/transports/encrypted`` covers the same input for a single
+sealer.
 """
 
 import random
@@ -25,7 +25,7 @@ A = address_of("a")
 
 
 class Recorded(WrappedTransport):
-    """Keeps a copy of what is sent to ``a``."""
+    """A wrapper that records the packets sent to ``a``."""
 
     sent = []
 
@@ -37,7 +37,7 @@ class Recorded(WrappedTransport):
 
 @asynccontextmanager
 async def sealed_town():
-    """Three members that seal what they say, and a stranger."""
+    """Provide three members with encryption, and an unauthenticated peer."""
     Recorded.sent.clear()
     async with town() as made:
         for name in "abc":
@@ -60,7 +60,7 @@ async def test_junk_of_every_kind_is_counted_and_accuses_nobody(autojump_clock):
             return Counter(made.clusters["a"].statistics().transport.packets)
 
         async def flood(datagrams):
-            """What is counted of these; they come in bursts that an inbox of the network holds."""
+            """Send datagrams in bursts that fit the inbox, and return the counter changes."""
             before = counts()
             for count, data in enumerate(datagrams, 1):
                 stranger.send_packet(data, A)
@@ -110,11 +110,11 @@ async def test_streams_that_never_shake_hands_hold_their_places_for_the_timeout_
                     await trio.sleep(1)
                 await trio.sleep(30)
 
-        await trio.sleep(2)  # who joined has then asked for all it wants
+        await trio.sleep(2)  # lets the new members finish their requests
         for _ in range(300):
             nursery.start_soon(hold)
         await trio.sleep(1)
-        share = INBOUND_PER_HOST_MAX - 1  # the lifelines of b and c have two places
+        share = INBOUND_PER_HOST_MAX - 1  # the lifelines of b and c use two slots
         assert a.statistics().streams == share
         assert a.statistics().streams_rejected == 300 - share
         await made.clusters["b"].send_reliable("a", b"all the same")

@@ -1,4 +1,4 @@
-"""What systems, libraries and cluster managers do, and not only ours."""
+"""Tests of compatibility with operating systems, libraries and cluster managers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from trio_gossip_transports._tls.stream import names_of
 
 
 def shake_hands(server, client):
-    """Both sides of a handshake, in memory."""
+    """Run both sides of a TLS handshake in memory."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     sides = [
         server.wrap_bio(to_server, to_client, server_side=True),
@@ -58,7 +58,7 @@ def test_a_common_name_beside_dns_names_gives_no_name():
 
 
 async def test_a_connection_whose_peer_was_gone_before_its_turn_ends_nothing(monkeypatch):
-    """macOS gives an empty address for it, of which Python makes None."""
+    """macOS returns an empty address for such a connection, which Python turns into ``None``."""
     async with (
         await open_socket_transport("127.0.0.1", 0) as server,
         await open_socket_transport("127.0.0.1", 0) as client,
@@ -93,7 +93,7 @@ async def test_a_receive_buffer_that_no_system_knows_is_refused_with_its_range()
         await open_socket_transport("127.0.0.1", 0, receive_buffer=2**31)
 
 
-# -- files of keys ----------------------------------------------------------------------
+# -- key files -------------------------------------------------------------------------
 
 
 def test_comments_survive_a_rotation(tmp_path):

@@ -1,4 +1,4 @@
-"""What docs/security.rst says is *not* protected, shown by doing it; its figures, and the rest."""
+"""Tests that demonstrate the limitations and check the figures in docs/security.rst."""
 
 from contextlib import asynccontextmanager, suppress
 
@@ -51,7 +51,7 @@ def test_packets_that_are_held_back_open_at_any_time_and_in_any_order():
     _, a, b = session()
     late = 86_400.0 * 365
     held = [sealed(a, "b", b"%d" % number) for number in range(WINDOW + 1)]
-    for number in (WINDOW - 1, 0, WINDOW, 1):  # the last is one less than 4,096 below the highest
+    for number in (WINDOW - 1, 0, WINDOW, 1):  # the last is 4,095 below the highest
         assert b.open(held[number], A, late).packets == [b"%d" % number]
     # The window ends with the packet after it.
     later = sealed(a, "b", b"later")
@@ -96,12 +96,12 @@ def test_the_figures_of_limits_in_messages():
     assert 24.5 < 2**32 / 2_000 / 86_400 < 25.0
 
 
-# -- keys: who has a removed one is given the new one, see test_transport_streams.py --------------
+# -- keys: a removed key obtains the new key (see test_transport_streams.py) -----------
 
 
 @asynccontextmanager
 async def dialled(ours, theirs, **options):
-    """A stream to a member that reads it, as a cluster does, and what came there."""
+    """Open a stream to a member that reads it, as a cluster does, and record what it receives."""
     network, heard = MemoryNetwork(), []
 
     async def read():

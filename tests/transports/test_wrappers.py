@@ -1,4 +1,4 @@
-"""What every wrapper passes on: refusals wake who waits for packets. And the one of the pages."""
+"""Tests that every wrapper forwards refusals to receivers, and of the example wrapper."""
 
 import errno
 

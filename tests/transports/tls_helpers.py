@@ -1,4 +1,4 @@
-"""Helpers of the tests under TLS: certificates of every kind, and members on one network."""
+"""Helpers for the TLS tests: certificates of every kind, and members on one network."""
 
 import ssl
 from datetime import UTC, datetime, timedelta
@@ -19,7 +19,7 @@ OTHER_CA = trustme.CA()
 
 
 def contexts(*names, ca=CA, trusts=CA, leaf=None, shows=True, **issued):
-    """The two contexts of a member with a certificate of its own: the given one or a new one."""
+    """Return a member's server and client contexts, using ``leaf`` or a new certificate."""
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname = False
@@ -52,7 +52,7 @@ def not_yet_valid(name):
 
 
 def signed_anew(leaf, *extensions, ca=CA):
-    """The same certificate with these extensions only; trustme writes no others than its own."""
+    """Re-sign a certificate with only these extensions, since trustme cannot add custom ones."""
     known = x509.load_pem_x509_certificate(leaf.cert_chain_pems[0].bytes())
     odd = x509.CertificateBuilder(
         known.issuer,
@@ -69,7 +69,7 @@ def signed_anew(leaf, *extensions, ca=CA):
 
 
 def latin(ca=CA):
-    """A certificate for ``b`` and for ``jörg`` in Latin-1, which OpenSSL signs and takes."""
+    """Return a certificate for ``b`` and for ``jörg`` in Latin-1, which OpenSSL accepts."""
     names = x509.UnrecognizedExtension(
         x509.SubjectAlternativeName.oid, b"\x30\x09\x82\x01b\x82\x04j\xf6rg"
     )
@@ -77,7 +77,7 @@ def latin(ca=CA):
 
 
 class Pair:
-    """Two members under TLS on one in-memory network, the second of which accepts."""
+    """Two TLS members on one in-memory network, of which the second accepts."""
 
     def __init__(self, ours, theirs, **options):
         network = MemoryNetwork()
@@ -103,22 +103,22 @@ class Pair:
         return ours, theirs
 
 
-# -- packets in streams -------------------------------------------------------------------
+# -- packets over streams --------------------------------------------------------------
 
 
 @cache
 def issued(*names):
-    """Not those of ``named``: their ALPN protocols are set."""
+    """Return new contexts. Those from ``named`` already have their ALPN protocols set."""
     return contexts(*names)
 
 
 def over(inner, *names, **options):
-    """A member whose packets travel in streams."""
+    """Return a TLS transport that sends its packets over streams."""
     return TLSTransport(inner, *issued(*names), packets="streams", **options)
 
 
 class Street:
-    """Members whose hosts have their names; all are closed at the end."""
+    """A group of members whose host names equal their member names, all closed on exit."""
 
     def __init__(self):
         self.network = MemoryNetwork()
@@ -142,12 +142,12 @@ def at(name, port=7946):
 
 
 def hello(port=7946):
-    """The first frame of who opens a connection."""
+    """Return the first frame that the opener of a connection sends."""
     return frame(b"\x01" + port.to_bytes(2, "big"))
 
 
 async def received(transport, count=1):
-    """The next packets; fails when they do not come."""
+    """Return the next ``count`` packets, failing if they do not arrive in time."""
     packets = []
     with trio.fail_after(60):
         while len(packets) < count:
@@ -156,12 +156,12 @@ async def received(transport, count=1):
 
 
 async def heard(transport, count=1):
-    """What the next packets say."""
+    """Return the payloads of the next ``count`` packets."""
     return [packet.data for packet in await received(transport, count)]
 
 
 async def connection(street, to, *names):
-    """A connection for packets to a member, of which the test sends every byte."""
+    """Open a packet connection to a member, on which the test sends every byte itself."""
     inner = street.network.transport(names[0])
     ours = over(inner, *names)
     street._open.append(ours)
@@ -169,5 +169,5 @@ async def connection(street, to, *names):
 
 
 def pool(transport):
-    """What the transport counts of packets."""
+    """Return the transport's packet statistics."""
     return transport.statistics().packets

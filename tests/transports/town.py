@@ -1,4 +1,4 @@
-"""Members over transports of the test's choice, and whatever one of them hears or suspects."""
+"""A test cluster over configurable transports that records messages and suspicions."""
 
 from collections import Counter
 from contextlib import asynccontextmanager
@@ -10,7 +10,7 @@ from trio_gossip import MemberFailed, MemberSuspected, MessageReceived
 
 
 class Town(World):
-    """Everybody joins the first. Keeps every suspicion and failure, and counts messages."""
+    """A cluster joined through its first member that records suspicions, failures and messages."""
 
     def __init__(self, nursery):
         super().__init__(nursery)
@@ -38,11 +38,11 @@ class Town(World):
         return {name: life.cluster for name, life in self.lives.items()}
 
     async def agreed(self):
-        """Wait until all see all."""
+        """Wait until every member sees all the others."""
         await self.wait_agreed(list(self.clusters.values()))
 
     async def leave(self, name):
-        """A goodbye, and the end of the process."""
+        """Leave gracefully, then stop the process."""
         await self.clusters[name].leave()
         await self.kill(name)
         await trio.sleep(0.1)

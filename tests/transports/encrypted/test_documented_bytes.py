@@ -1,7 +1,7 @@
-"""The bytes that the documentation of the native format names, made and read by hand.
+"""Tests that build and parse the native format by hand, following its documentation.
 
-Nothing of the implementation is used here but the two ends: what this file cannot open, another
-implementation after the same page could not open either.
+They use nothing from the implementation except the two endpoints. If this file cannot decrypt
+something, an independent implementation of the documented format could not either.
 """
 
 import hashlib
@@ -70,7 +70,7 @@ def test_a_receiver_made_by_hand_understands(key):
 
 
 class Side:
-    """Records of one direction, by hand."""
+    """A handwritten implementation of the records in one direction."""
 
     def __init__(self, key, letter, randoms):
         info = b"stream" + letter + randoms + hashlib.sha256(LABEL).digest()[:16]

@@ -1,4 +1,4 @@
-"""Nobody takes a member back to a key that it has left behind: who offers it was away itself."""
+"""Tests that a member that missed a key change cannot roll other members back to an old key."""
 
 from contextlib import suppress
 
@@ -19,11 +19,11 @@ ID1, ID2, ID3 = (Key(each).id for each in (K1, K2, K3))
 
 
 def dial(ours, theirs):
-    """Shake hands as a transport does. True if the stream came to be with the keys that we have."""
+    """Run a handshake as a transport does, and return whether it succeeds with our current keys."""
     opener, acceptor = StreamSealer(ours, accepted=False), StreamSealer(theirs, accepted=True)
     for _ in range(3):
         data, opener.outgoing = opener.outgoing, b""
-        with suppress(SealedStreamError):  # when it gives its keys
+        with suppress(SealedStreamError):  # raised when it hands over its keys
             acceptor.feed_untrusted(data)
         data, acceptor.outgoing = acceptor.outgoing, b""
         try:
@@ -36,8 +36,9 @@ def dial(ours, theirs):
 
 @pytest.mark.parametrize("leaked", [True, False])
 def test_a_member_that_missed_the_use_of_the_new_key_took_the_others_back_to_the_old_one(leaked):
-    """It had both keys, sealed with the old one, and called that the newer one. With a leaked key
-    each that was taken back took others with it, and the thief was in again.
+    """A member that has both keys but encrypts with the old key must not spread it as newer.
+
+    The rollback would propagate, and a leaked old key would let the attacker back in.
     """
     behind = Keyring([K1, K2])
     one, other = (rotated(Keyring([K1]), leaked=leaked) for _ in range(2))
@@ -60,7 +61,7 @@ def test_also_a_member_that_was_brought_up_and_one_that_never_had_the_key_were_t
     behind, away = Keyring([K1, K2]), Keyring([K1])
     assert not dial(away, rotated(Keyring([K1])))
     newcomer = Keyring([K2])
-    newcomer.forget(ID1)  # what a removal as leaked does where the key is not
+    newcomer.forget(ID1)  # the effect of removing a leaked key that is not installed
     for ring in (away, newcomer):
         assert dial(ring, behind)
         assert ring.list() == (Key(K2),)
@@ -68,8 +69,9 @@ def test_also_a_member_that_was_brought_up_and_one_that_never_had_the_key_were_t
 
 @pytest.mark.parametrize("leaked", [True, False])
 def test_a_member_that_missed_the_return_to_the_first_key_took_the_others_to_the_second_one(leaked):
-    """It had removed the first key, and so it gave the second one to all that came with the first:
-    within seconds the whole cluster sealed with a key that had been removed as leaked.
+    """A member that removed the first key must not move peers that use it to the second key.
+
+    Otherwise, within seconds, the whole cluster would use a key that was removed as leaked.
     """
     behind, one = rotated(Keyring([K1])), Keyring([K1, K2])
     one.use(K2)
@@ -81,7 +83,7 @@ def test_a_member_that_missed_the_return_to_the_first_key_took_the_others_to_the
 
 
 def test_a_key_that_was_never_used_and_was_removed_is_given_when_it_is_there_again():
-    """A rotation was called off, then begun anew while the member was away."""
+    """A rotation is cancelled and then restarted while the member is offline."""
     away, there = Keyring([K1]), Keyring([K1])
     for ring in (away, there):
         ring.install(K2)
@@ -110,18 +112,21 @@ def test_a_key_is_a_former_one_until_it_is_installed_or_used_again():
 def test_the_ids_of_former_keys_are_bounded_and_the_oldest_are_forgotten(tmp_path):
     ring = Keyring([K1])
     ids = [number.to_bytes(4, "big") for number in range(FORMER_MAX + 3)]
-    for key_id in (*ids, ID1):  # the last one is here
+    for key_id in (*ids, ID1):  # the last key is installed
         ring.forget(key_id)
     assert ring.snapshot.former == tuple(ids[3:])
     ring.save(tmp_path / "keys")
     assert Keyring.load(tmp_path / "keys").snapshot.former == tuple(ids[3:])
 
 
-# -- thieves ----------------------------------------------------------------------------
+# -- attackers with a stolen key -------------------------------------------------------
 
 
 def test_a_stream_of_before_let_a_thief_go_on_after_its_key_was_removed_as_leaked():
-    """It installed a key of its own on it, and was given the new one."""
+    """An open stream must stop working when its key is removed as leaked.
+
+    Otherwise an attacker could use the stream to install a key and obtain the new key.
+    """
     ring = Keyring([K1])
     thief, member = StreamSealer(Keyring([K1]), accepted=False), StreamSealer(ring, accepted=True)
     member.feed_untrusted(thief.outgoing)
@@ -134,9 +139,7 @@ def test_a_stream_of_before_let_a_thief_go_on_after_its_key_was_removed_as_leake
 
 
 async def test_keys_that_were_held_back_until_the_ring_had_changed_were_taken_over(autojump_clock):
-    """A holder of the old key that delayed its answer to a dial until the key was removed gave the
-    member any keys it liked.
-    """
+    """Delaying a handshake until the old key is removed must not let its holder plant keys."""
     network, ring = MemoryNetwork(), Keyring([K1])
     one, other = sealing(network, "a", ring=ring), network.transport("b")
     served = []
@@ -148,7 +151,7 @@ async def test_keys_that_were_held_back_until_the_ring_had_changed_were_taken_ov
             while True:
                 try:
                     sealer.feed_untrusted(bytes(await stream.receive_some()))
-                except SealedStreamError:  # it gives its keys
+                except SealedStreamError:  # it hands over its keys
                     break
                 await stream.send_all(sealer.outgoing)
                 sealer.outgoing = b""

@@ -1,4 +1,4 @@
-"""Packets as memberlist seals them: its own bytes, labels, keys, versions, plain peers, garbage."""
+"""Tests of memberlist's packet encryption: vectors, labels, keys, versions, plaintext, garbage."""
 
 import json
 from pathlib import Path
@@ -35,7 +35,7 @@ def sealed_by(one, data):
 
 
 def version_0(key, padded, label=b""):
-    """A packet of version 0 around content that is padded already, rightly or not."""
+    """Return a version 0 packet for content that is already padded, correctly or not."""
     return bytes(13) + AESGCM(key).encrypt(bytes(12), padded, label)
 
 
@@ -44,7 +44,7 @@ def padded(data):
     return data + bytes((size,)) * size
 
 
-# -- the bytes of memberlist itself -----------------------------------------------------------
+# -- test vectors from memberlist ------------------------------------------------------
 
 VECTORS = json.loads((Path(__file__).parent / "serf_vectors.json").read_text())
 CAPTURED, GOLDEN = VECTORS["captured"], VECTORS["golden"]
@@ -73,7 +73,7 @@ def test_the_golden_bytes_of_packets_and_streams(vector):
     one = sealer(key, label=label, entropy=bytes)
     sealed = (bytes((0xF4, len(label))) + label if label else b"") + sealed
     assert one.open(sealed, A, 0.0).packets == [NACK]
-    if vector["kind"] == "packet":  # version 0 is not made
+    if vector["kind"] == "packet":  # we never produce version 0
         assert sealed_by(one, NACK) == sealed
 
 
@@ -83,7 +83,7 @@ def test_the_golden_bytes_of_packets_and_streams(vector):
 @pytest.mark.long
 @given(st.sampled_from(KEYS), LABELS, st.binary(max_size=1400))
 def test_what_was_sealed_opens_also_in_version_0_as_often_as_one_likes(key, label, data):
-    """The format has no replay protection: this is documented, not wished for."""
+    """The format has no replay protection, which is a documented limitation."""
     one, other = sealer(key, label=label), sealer(key, label=label)
     sealed = sealed_by(one, data)
     assert len(sealed) == len(data) + one.overhead
@@ -173,7 +173,7 @@ def test_answers_to_strangers_use_up_no_nonces():
     assert len(nonces) == 4, "no nonce for two things: the tag's key would be out"
 
 
-# -- plain peers ------------------------------------------------------------------------
+# -- unencrypted peers -----------------------------------------------------------------
 
 
 @pytest.mark.parametrize("label", [b"", b"lab"])
@@ -206,7 +206,7 @@ def test_wrong_padding_is_dropped_and_counted(content):
 
 @given(st.binary(max_size=64) | st.binary(max_size=60).map(padded))
 def test_whoever_changes_the_version_cuts_off_padding_at_most(data):
-    """The version is not authenticated: the worst of it is known."""
+    """The version byte is not authenticated. This test bounds the effect of changing it."""
     sealed = sealed_by(sealer(), data)
     for packet in sealer().open(b"\x00" + sealed[1:], A, 0.0).packets:
         assert padded(packet) == data

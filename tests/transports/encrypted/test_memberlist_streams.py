@@ -1,4 +1,7 @@
-"""Streams as memberlist seals them: frames, labels, no end mark, plain peers, bombs, garbage."""
+"""Tests of memberlist's stream encryption.
+
+They cover frames, labels, the lack of an end marker, unencrypted peers, bombs and garbage.
+"""
 
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -34,7 +37,7 @@ def frame(content, *, version=1):
 
 
 def broken(one, data, words):
-    """What comes is refused, for good."""
+    """Assert that ``data`` is rejected and that the error is permanent."""
     with pytest.raises(SealedStreamError, match=words) as caught:
         one.feed_untrusted(data)
     assert not one.may_end_here
@@ -79,7 +82,7 @@ def test_a_stream_may_end_between_frames_only():
 
 
 def test_what_the_format_does_not_notice():
-    """Frames are not numbered and have no direction: this is documented, not wished for."""
+    """Frames have no sequence number or direction, which is a documented limitation."""
     ours, theirs = opener(), end()
     one, two = ours.seal(b"one"), ours.seal(b"two")
     assert theirs.feed_untrusted(two + one + one) == b"twooneone"
@@ -96,7 +99,7 @@ def test_all_keys_open_and_the_primary_seals():
     assert opener(OTHER).feed_untrusted(one.seal(b"d")) == b"d"
 
 
-# -- peers that cannot be talked to ------------------------------------------------------
+# -- incompatible peers ----------------------------------------------------------------
 
 
 def test_another_key_is_told_on_both_sides():
@@ -113,7 +116,7 @@ def test_another_label_is_told_on_both_sides(ours, theirs):
     one, other = opener(label=ours), end(label=theirs)
     broken(other, one.outgoing + one.seal(b"data"), "different label")
     broken(one, other.outgoing, "different label")
-    bound = label_header(theirs) + one.seal(b"data")  # and not only compared
+    bound = label_header(theirs) + one.seal(b"data")  # authenticated, not just compared
     broken(end(label=theirs), bound, "different label")
 
 

@@ -1,4 +1,4 @@
-"""The native packets: what they are bound to, that no nonce comes twice, and bytes from anybody."""
+"""Tests of native packets: authenticated context, nonce uniqueness and untrusted input."""
 
 import os
 import pickle
@@ -44,7 +44,7 @@ def test_an_altered_byte_anywhere_is_noticed():
 def test_each_message_of_a_handshake_is_bound_to_every_byte_of_it():
     wire, _, b = session()
     hello = wire.recorded[0][0]
-    b.after_fork()  # it knows nobody
+    b.after_fork()  # all sessions are dropped
     for place in range(len(hello)):
         outgoing = b.open(flipped(hello, place), C, float(place)).outgoing
         assert all(data[0] == NOTICE for data, _ in outgoing), place
@@ -84,7 +84,7 @@ def test_no_pair_of_key_and_nonce_comes_twice(monkeypatch):
         if turn == 30:
             b.after_fork()
         if turn == 40:
-            ring.use(K1)  # the first key again, the same boot: its numbers go on
+            ring.use(K1)  # same key and boot id as before, so the counter continues
             c._counter = COUNTER_MAX
         wire.now += 1.0
     assert len(used) > 500
@@ -125,10 +125,10 @@ def test_a_child_has_another_boot_and_none_of_the_sessions():
     assert b.open(data, C, 0.0).packets == [b"for the parent"]
 
 
-# -- the window of counters that have come -------------------------------------------------
+# -- the replay window -----------------------------------------------------------------
 
 
-def take(window, counter):
+def try_admit(window, counter):
     new = window.is_new(counter)
     if new:
         window.admit(counter)
@@ -142,7 +142,7 @@ def test_the_window_is_a_set_with_a_lower_end(counters):
     seen = set()
     for counter in counters:
         expected = counter not in seen and (not seen or counter > max(seen) - WINDOW)
-        assert take(window, counter) is expected
+        assert try_admit(window, counter) is expected
         if expected:
             seen.add(counter)
         assert window._seen.bit_length() <= WINDOW
@@ -151,21 +151,21 @@ def test_the_window_is_a_set_with_a_lower_end(counters):
 @pytest.mark.parametrize("jump", [WINDOW - 1, WINDOW, WINDOW + 1, 1 << 47])
 def test_the_edges_of_the_window_and_a_jump_over_all_of_it(jump):
     window = Window()
-    assert take(window, 0)
-    assert take(window, jump)
-    assert not take(window, 0)
-    assert not take(window, jump)
+    assert try_admit(window, 0)
+    assert try_admit(window, jump)
+    assert not try_admit(window, 0)
+    assert not try_admit(window, jump)
     assert not window.is_new(jump - WINDOW)
     lowest = max(jump - WINDOW + 1, 1)
-    assert take(window, lowest)
-    assert not take(window, lowest)
-    assert take(window, jump + 1)
-    window.admit(0)  # too old: it leaves no trace and takes no memory
+    assert try_admit(window, lowest)
+    assert not try_admit(window, lowest)
+    assert try_admit(window, jump + 1)
+    window.admit(0)  # too old, so it is not recorded and uses no memory
     assert window._seen.bit_length() <= WINDOW
     assert window.is_new(lowest + 1)
 
 
-# -- labels and keys; who hears of others is in test_transport.py -------------------------------
+# -- labels and keys (test_transport.py covers how mismatches are reported) ------------
 
 
 def test_a_packet_of_another_label_under_a_known_token_is_forged():
@@ -188,7 +188,7 @@ def test_a_receiver_that_restarted_with_other_keys_says_so():
 
 def test_any_key_of_the_ring_opens_and_a_handshake_is_answered_under_the_key_it_came_with():
     b = sealer(K2, K1)
-    wire = Wire(a=sealer(K1), b=b)  # a has not heard of the new primary yet
+    wire = Wire(a=sealer(K1), b=b)  # a does not have the new primary key yet
     wire.send("a", "b", b"x")
     b.after_fork()
     wire.send("a", "b", b"a packet that is lost with the session")
@@ -233,7 +233,7 @@ def test_no_secret_is_in_any_repr_and_nothing_is_pickled():
         assert key.text not in str(caught.value)
 
 
-# -- bytes from anybody -------------------------------------------------------------------
+# -- untrusted input -------------------------------------------------------------------
 
 
 @pytest.mark.long
@@ -256,7 +256,7 @@ def test_any_bytes_behind_a_true_beginning_open_to_nothing(kind, knows, rest):
     st.binary(max_size=40) | st.binary(min_size=BODY_BYTES, max_size=BODY_BYTES),
 )
 def test_any_handshake_of_who_has_the_key_harms_nobody(kind, boot, counter, body):
-    """A member gone mad: its messages are authentic, and make no sense."""
+    """A faulty member sends messages that are authentic but meaningless."""
     _, a, b = session()
     header = bytes((kind,)) + KEY.id + boot + counter.to_bytes(6, "big")
     data = header + native.AESGCM(KEY.derive(b"handshake" + boot)).encrypt(
@@ -277,7 +277,7 @@ def test_any_counter_of_who_has_the_key_is_taken_once(content, counter):
     _, a, b = session()
     a._counter = counter
     data = a._sealed(content, next(iter(b._senders.proven)))
-    is_new = counter > 1  # the hello and the first packet had the lower ones
+    is_new = counter > 1  # the hello and the first packet used the lower counters
     assert b.open(data, A, 0.0).packets == ([content] if is_new else [])
     assert b.open(data, A, 0.0).packets == []
 

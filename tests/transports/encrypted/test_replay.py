@@ -1,4 +1,4 @@
-"""A recording of everything that three members sent is played to them again: none is accepted."""
+"""Tests that replay all recorded traffic of three members and check that none is accepted."""
 
 import random
 from functools import cache
@@ -14,7 +14,7 @@ PACKETS = 12_000
 
 @cache
 def recorded():
-    """A run with restarts and handshakes in it, and the members as they are at its end."""
+    """Record a run with restarts and handshakes, and keep the members in their final state."""
     wire = Wire(a=sealer(), b=sealer(), c=sealer())
     chance = random.Random(4)
     for number in range(PACKETS):
@@ -24,12 +24,12 @@ def recorded():
         if number % 3000 == 2999:
             wire.at[Address(source, 1)] = sealer()
     assert set(wire.kinds()) == {HELLO, WELCOME, DATA, RESET}
-    assert len(wire.delivered) > PACKETS - 50  # a restart costs the packets of a moment
+    assert len(wire.delivered) > PACKETS - 50  # each restart loses a few packets
     return wire, list(wire.recorded)
 
 
 def later():
-    """The members as they are, a long while later, with a recording of their own."""
+    """Return the same members at a much later time, with a separate recording."""
     wire, _ = recorded()
     wire.now += 100_000.0
     other = Wire()
@@ -38,7 +38,10 @@ def later():
 
 
 def play(wire, recording):
-    """How many are accepted. What the members answer is carried as on a real network."""
+    """Replay a recording and return the number of packets accepted.
+
+    The members' replies are delivered as on a real network.
+    """
     wire.delivered.clear()
     for data, source, target in recording:
         wire.arrive(data, source, target)
@@ -47,7 +50,7 @@ def play(wire, recording):
 
 
 def to(member):
-    """All that was sent to others."""
+    """Return a function that redirects to ``member`` the packets sent to other members."""
     there = Address(member, 1)
     return lambda rows: [(data, source, there) for data, source, target in rows if target != there]
 
@@ -70,7 +73,7 @@ def test_none_is_accepted_by_members_that_went_on(changed):
 @pytest.mark.long
 def test_none_is_accepted_by_members_that_have_all_restarted():
     wire = Wire(a=sealer(), b=sealer(), c=sealer())
-    for _ in range(2):  # the second time they know the senders by their old hellos
+    for _ in range(2):  # on the second pass, the replayed hellos have introduced the senders
         assert play(wire, recorded()[1]) == 0
 
 

@@ -1,4 +1,4 @@
-"""Sessions: restarts, lost messages, and tables that no flood makes larger."""
+"""Tests of packet sessions: restarts, lost messages, and table bounds under floods."""
 
 import random
 
@@ -19,7 +19,7 @@ def hello_of_a_new_boot():
     return hello
 
 
-# -- ordinary life ----------------------------------------------------------------------
+# -- normal operation ------------------------------------------------------------------
 
 
 def test_packets_wait_for_the_answer_in_order_and_the_oldest_is_dropped():
@@ -81,7 +81,7 @@ def test_a_receiver_that_restarted_is_known_by_its_own_first_packet_too():
     new = wire.at[B] = sealer()
     wire.now = 1.0
     while new._resets.try_acquire(wire.now):
-        """A flood of garbage uses its resets up."""
+        """This matters when a flood of garbage has exhausted the receiver's reset budget."""
     wire.send("a", "b", ENOUGH)
     assert wire.delivered == []
     wire.send("b", "a", b"here I am")
@@ -118,7 +118,7 @@ def test_senders_are_bounded_and_the_silent_one_goes(monkeypatch):
     wire = Wire(a=sealer(), b=b, c=sealer(), d=sealer())
     wire.send("a", "b", b"1")
     wire.send("c", "b", b"2")
-    wire.send("a", "b", b"3")  # so that c is the silent one
+    wire.send("a", "b", b"3")  # makes c the least recently active
     wire.send("d", "b", b"4")
     assert (len(b._senders), b.counts["senders_forgotten"]) == (2, 1)
     wire.send("a", "b", b"5")
@@ -130,8 +130,9 @@ def test_senders_are_bounded_and_the_silent_one_goes(monkeypatch):
 
 @pytest.mark.parametrize("left", [("b", "also_b"), ("b",), ("also_b",)], ids="+".join)
 def test_a_receiver_with_two_addresses_that_restarted_was_lost_at_one_of_them(left):
-    """Both have one token, and the other address was forgotten with it: for ever, where the
-    receiver never sends from that address.
+    """Both addresses share one token, and both must recover after the restart.
+
+    An address that the receiver never sends from would otherwise stay unreachable forever.
     """
     wire = Wire(a=sealer(), b=(b := sealer()), also_b=b)
     for target in ("b", "also_b"):
@@ -199,7 +200,7 @@ def test_garbage_that_looks_like_hellos_costs_a_bounded_number_of_openings_and_a
     assert answers <= 5
     assert b.counts["handshake_forged"] == 4000
     assert b.counts["handshake_over_rate"] == 2000
-    assert b.open(hello, A, 1.0).outgoing  # a second later there is room again
+    assert b.open(hello, A, 1.0).outgoing  # the rate limit has recovered a second later
 
 
 def test_a_flood_of_hellos_does_not_hold_up_the_answers_to_ours():
@@ -234,7 +235,7 @@ def test_resets_that_are_repeated_bring_few_hellos():
     assert {data[0] for data, _ in outgoing} <= {HELLO}
 
 
-# -- nobody is an amplifier -------------------------------------------------------------
+# -- no traffic amplification ----------------------------------------------------------
 
 
 def test_no_answer_is_longer_than_what_it_answers():

@@ -1,4 +1,4 @@
-"""The native records: prefaces, keys of each direction, and what an interferer can do: nothing."""
+"""Tests of native stream records: prefaces, per-direction keys and tamper resistance."""
 
 import pytest
 from hypothesis import given, settings
@@ -26,14 +26,14 @@ def taken(sealer):
 
 
 def ends(*, ours=(K1,), theirs=(K1,), label=b""):
-    """An opener and an acceptor that have not met; keys or rings of theirs."""
+    """Return an opener and an acceptor before their handshake, given keys or keyrings."""
     ours, theirs = (keys if isinstance(keys, Keyring) else Keyring(keys) for keys in (ours, theirs))
     opener = StreamSealer(ours, label, accepted=False)
     return opener, StreamSealer(theirs, label, accepted=True)
 
 
 def shaken(**options):
-    """The same after their handshake."""
+    """Return an opener and an acceptor that have completed their handshake."""
     opener, acceptor = ends(**options)
     assert acceptor.feed_untrusted(taken(opener)) == b""
     assert opener.feed_untrusted(taken(acceptor)) == b""
@@ -43,7 +43,7 @@ def shaken(**options):
 
 
 def broken(sealer, data, words):
-    """What comes is refused for good, and the text says why."""
+    """Assert that ``data`` is rejected permanently, with a message that gives the reason."""
     with pytest.raises(SealedStreamError, match=words) as caught:
         sealer.feed_untrusted(data)
     assert "\n" not in str(caught.value)
@@ -80,7 +80,7 @@ def test_the_opener_seals_nothing_before_the_peer_has_proved_itself():
         ends()[0].seal(b"x")
 
 
-# -- who interferes ---------------------------------------------------------------------
+# -- tampering -------------------------------------------------------------------------
 
 FORGED = "forged, repeated or damaged"
 NO_KEY = "different label, or does not hold the key that it names"
@@ -123,7 +123,7 @@ def test_what_was_recorded_is_of_no_use_at_either_end():
     broken(later, opener.seal(b"pay 100"), NO_KEY)
     assert taken(later)[-6:-4] == bytes((REFUSAL, 2))
     broken(ends()[0], answer, NO_KEY)
-    broken(opener, opener.seal(b"x"), FORGED)  # sent back to its sender
+    broken(opener, opener.seal(b"x"), FORGED)  # reflected to its sender
     broken(acceptor, answer[PREFACE_BYTES:], NO_KEY)
 
 
@@ -133,7 +133,7 @@ def test_an_impossible_length_is_refused_before_its_record_comes(size):
     broken(acceptor, size.to_bytes(4, "big"), "impossible length")
 
 
-# -- peers that do not fit --------------------------------------------------------------
+# -- incompatible peers ----------------------------------------------------------------
 
 
 def test_another_key_is_refused_by_name():
@@ -156,7 +156,7 @@ def test_another_label_is_refused():
         (b"\0\0\0\5plain", "does not encrypt its streams"),
         (b"HTTP/1.1 400", "does not encrypt its streams"),
         (bytes((ACCEPTOR,)) + ID2 + bytes(16), "with a different key"),
-        (bytes((REFUSAL, 99)) + bytes(4), "refuses the stream"),  # of a later version
+        (bytes((REFUSAL, 99)) + bytes(4), "refuses the stream"),  # from a later version
     ],
 )
 def test_a_peer_that_answers_something_else_is_refused(answer, words):
@@ -167,7 +167,7 @@ def test_a_peer_that_answers_something_else_is_refused(answer, words):
         assert taken(acceptor)[:2] == bytes((REFUSAL, 3))
 
 
-# -- members that were away -------------------------------------------------------------
+# -- members that missed a rotation ----------------------------------------------------
 
 
 def removed(grace=10.0):
@@ -180,7 +180,7 @@ def removed(grace=10.0):
     ("theirs", "given_keys", "why"),
     [
         (removed, (K2, K3), "uses a removed key, and was sent the current keys"),
-        # It was away when the new key was installed, and came back before the old one was removed.
+        # The member missed the new key's installation and returned before the old key's removal.
         (lambda: Keyring([K2, K1]), (K2, K1), "lacks our primary key"),
     ],
 )
@@ -216,7 +216,7 @@ def test_without_grace_a_removed_key_is_unknown():
     broken(acceptor, taken(opener), "not on our keyring")
 
 
-def test_who_has_the_key_in_use_and_seals_with_another_one_just_talks():
+def test_who_has_the_key_in_use_and_seals_with_another_one_connects_normally():
     opener, acceptor = shaken(ours=[K1, K2], theirs=[K2, K1])
     assert acceptor.feed_untrusted(opener.seal(b"between install and use")) == (
         b"between install and use"

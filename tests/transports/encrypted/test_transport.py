@@ -1,4 +1,4 @@
-"""Sealed packets over a transport: what arrives, who is told of trouble, and how often."""
+"""Tests of encrypted packets over a transport: delivery, error reporting and log throttling."""
 
 import logging
 
@@ -14,14 +14,14 @@ from trio_gossip_transports._encrypted.transport import DRAIN_BATCHES_MAX, LOG_I
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 PLAIN = bytes((0x82, 1, 2, 3, 4, 5, 6))
-"""What the native wire may begin with."""
+"""A valid start of a packet in the native wire format."""
 
 HEADER = b"\xf4\x03lab"
 """The label that memberlist's format sends in the clear."""
 
 
 async def got(transport, seconds=1.0):
-    """Everything that arrives in a while."""
+    """Return all packets that arrive within ``seconds``."""
     found = []
     with trio.move_on_after(seconds):
         while True:
@@ -29,8 +29,8 @@ async def got(transport, seconds=1.0):
     return found
 
 
-async def talk(one, other, data):
-    """What the other gets of a packet, while both read."""
+async def deliver(one, other, data):
+    """Send a packet while both transports are receiving, and return what ``other`` receives."""
     async with trio.open_nursery() as nursery:
         one.send_packet(data, other.local_address)
         nursery.start_soon(got, one)
@@ -68,12 +68,12 @@ async def test_nothing_of_a_packet_is_in_the_clear_but_the_label_of_memberlist(f
 async def test_a_replayed_datagram_is_counted_and_not_delivered():
     network = MemoryNetwork(duplicate=1.0)
     one, other = sealing(network, "a"), sealing(network, "b")
-    found = [data for n in range(5) for data in await talk(one, other, b"%d" % n)]
+    found = [data for n in range(5) for data in await deliver(one, other, b"%d" % n)]
     assert found == [b"%d" % n for n in range(5)]
     assert other.statistics().packets["replayed"] >= 4
 
 
-# -- trouble ----------------------------------------------------------------------------
+# -- errors ----------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -111,27 +111,27 @@ async def test_one_line_a_minute_says_that_a_peer_has_another_key_or_label(
     network = MemoryNetwork()
     one = sealing(network, "a", sealing=format_)
     other = sealing(network, "b", sealing=format_, **options)
-    if format_ == "memberlist":  # by chance one in a thousand packets looks plain: not here
+    if format_ == "memberlist":  # one packet in a thousand looks like plaintext; avoid that
         one._sealer._cipher._entropy = bytes
     for _ in range(5):
-        assert await talk(one, other, b"x") == []
+        assert await deliver(one, other, b"x") == []
     told = sorted([f"a:7946 {there}", *([f"b:7946 {here}"] if here else [])])
     assert sorted(caplog.messages) == told
     assert {record.levelno for record in caplog.records} == {logging.WARNING}
     await trio.sleep(LOG_INTERVAL_SECONDS)
-    await talk(one, other, b"x")
+    await deliver(one, other, b"x")
     assert len(caplog.records) == 2 * len(told)
 
 
-async def test_plain_and_sealed_do_not_talk_and_say_so(caplog):
+async def test_plain_and_sealed_peers_exchange_nothing_and_log_it(caplog):
     network = MemoryNetwork()
     plain, other = network.transport("a"), sealing(network, "b")
     for _ in range(3):
-        assert await talk(plain, other, PLAIN) == []
+        assert await deliver(plain, other, PLAIN) == []
     assert caplog.messages == ["a:7946 sends unencrypted packets"]
     assert other.statistics().packets["unsealed"] == 3
     behind = sealing(network, "c", send_plain=True, accept_plain=True)
-    assert await talk(behind, other, PLAIN) == []
+    assert await deliver(behind, other, PLAIN) == []
     assert caplog.messages[1:] == ["b:7946 reports that it accepts only encrypted packets"]
 
 
@@ -140,7 +140,7 @@ async def test_the_log_and_the_statistics_hold_no_secret(caplog):
     secret = bytes(range(65, 97))
     network = MemoryNetwork()
     one, other = sealing(network, "a", secret), sealing(network, "b", K2)
-    await talk(one, other, b"x")
+    await deliver(one, other, b"x")
     text = caplog.text + repr(one) + repr(one.statistics()) + repr(vars(one))
     for hidden in (Key(secret).text, secret.hex(), secret.decode(), repr(secret)[2:-1]):
         assert hidden not in text
@@ -155,7 +155,7 @@ async def test_a_closed_transport_says_so_also_at_first_contact():
         one.send_packet(b"x", other.local_address)
 
 
-# -- rolling in -------------------------------------------------------------------------
+# -- enabling encryption in a running cluster ------------------------------------------
 
 
 @pytest.mark.parametrize("send_plain", [False, True])
@@ -168,7 +168,7 @@ async def test_while_it_is_rolled_in_everybody_understands_everybody(send_plain,
     sealed = sealing(network, "sealed", **options)
     for one, other in ((plain, mixed), (sealed, mixed), (mixed, sealed), (mixed, plain)):
         if send_plain or other is not plain:
-            assert await talk(one, other, PLAIN) == [PLAIN]
+            assert await deliver(one, other, PLAIN) == [PLAIN]
     assert caplog.records == []
     assert not sum(mixed.statistics().packets_dropped.values())
 
@@ -180,9 +180,9 @@ async def test_what_is_plain_bears_the_label_too_in_the_format_of_memberlist():
     second = sealing(network, "b", accept_plain=True, **options)
     strict = sealing(network, "c", **options)
     wire = network.transport("wire")
-    assert await talk(first, wire, PLAIN) == [HEADER + PLAIN]
-    assert await talk(first, second, PLAIN) == [PLAIN]
-    assert await talk(first, strict, PLAIN) == []
+    assert await deliver(first, wire, PLAIN) == [HEADER + PLAIN]
+    assert await deliver(first, second, PLAIN) == [PLAIN]
+    assert await deliver(first, strict, PLAIN) == []
     assert strict.statistics().packets == {"unsealed": 1}
 
 
@@ -190,7 +190,10 @@ async def test_what_is_plain_bears_the_label_too_in_the_format_of_memberlist():
 
 
 async def test_junk_neither_stops_a_look_nor_a_receiver_and_takes_few_turns_of_the_event_loop():
-    """Beside a flood of streams each turn cost so much that the kernel dropped most packets."""
+    """Junk must be discarded in few event loop iterations.
+
+    During a stream flood, each iteration is so slow that the kernel would drop most packets.
+    """
 
     class Counted(WrappedTransport):
         waits = 0
@@ -210,7 +213,7 @@ async def test_junk_neither_stops_a_look_nor_a_receiver_and_takes_few_turns_of_t
     for _ in range(4000):
         flood.send_packet(b"\xe3" + bytes(60), other.local_address)
     await trio.sleep(0.1)
-    assert other.receive_packets_nowait() == []  # gives up after some batches
+    assert other.receive_packets_nowait() == []  # stops after a few batches
     one.send_packet(b"good", other.local_address)
     assert await got(other) == [b"good"]
     assert other.statistics().packets["unknown_token"] == 4000
@@ -230,8 +233,8 @@ async def test_a_label_without_keys_tells_clusters_apart_as_in_go():
     assert await got(below) == [HEADER + PLAIN]
     assert one.keyring is None
     assert not one.is_protected
-    assert await talk(one, other, b"\x08hello") == [b"\x08hello"]
-    assert await talk(one, stranger, b"\x08hello") == []
+    assert await deliver(one, other, b"\x08hello") == [b"\x08hello"]
+    assert await deliver(one, stranger, b"\x08hello") == []
     async with trio.open_nursery() as nursery:
         nursery.start_soon(other.accept_stream)
         async with await one.open_stream(other.local_address) as stream:

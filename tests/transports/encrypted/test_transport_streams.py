@@ -1,4 +1,4 @@
-"""Sealed streams over a transport: handshakes that fail, streams that are cut, plain peers."""
+"""Tests of encrypted streams over a transport: failed handshakes, truncation, plaintext peers."""
 
 import os
 from contextlib import asynccontextmanager
@@ -24,7 +24,7 @@ def network():
 
 @asynccontextmanager
 async def serving(server):
-    """Answer each stream in capitals until it ends."""
+    """Echo each stream in upper case until it ends."""
 
     async def one(stream):
         try:
@@ -55,7 +55,7 @@ def sealed(inner, *, accepted, **options):
 
 
 def raw_pair():
-    """A sealed accepted stream; the other end in the clear, with a sealer in the test's hand."""
+    """Return an encrypted inbound stream, its raw peer end, and a sealer for the test to use."""
     inner, other = trio.testing.memory_stream_pair()
     return sealed(inner, accepted=True), other, StreamSealer(Keyring([K1]), accepted=False)
 
@@ -69,7 +69,7 @@ async def shaken():
     return ours, other, peer
 
 
-# -- good streams -----------------------------------------------------------------------
+# -- normal streams --------------------------------------------------------------------
 
 
 async def test_half_closing_leaves_the_other_direction_open(network):
@@ -212,11 +212,11 @@ async def test_a_peer_that_stalls_holds_up_nobody_else_and_the_dial_can_be_cance
     assert scope.cancelled_caught
     accepted, _ = await sleepy.accept_stream()
     assert len(await accepted.receive_some()) == PREFACE_BYTES
-    with pytest.raises(trio.BrokenResourceError):  # aborted below, not left open
+    with pytest.raises(trio.BrokenResourceError):  # the inner stream is aborted
         await accepted.receive_some()
 
 
-# -- streams that are cut ---------------------------------------------------------------
+# -- truncated streams -----------------------------------------------------------------
 
 
 async def test_an_end_without_the_last_record_is_a_broken_stream():
@@ -231,7 +231,8 @@ async def test_an_end_without_the_last_record_is_a_broken_stream():
 async def test_in_the_format_of_memberlist_a_stream_may_end_between_two_frames(network):
     options = {"label": b"lab", "sealing": "memberlist"}
     ours, recorder = sealing(network, "a", **options), sealing(network, "b", **options)
-    wire, content = network.transport("wire"), bytes(100_000)  # one frame: memberlist reads no more
+    # One frame; memberlist reads only one.
+    wire, content = network.transport("wire"), bytes(100_000)
     async with trio.open_nursery() as nursery:
 
         @nursery.start_soon
@@ -322,7 +323,10 @@ async def test_an_answer_of_the_handshake_that_was_cancelled_half_way_breaks_the
 async def test_a_forked_child_that_ended_sealed_its_farewell_under_a_number_of_its_parent(
     monkeypatch,
 ):
-    """Two records under one pair of key and nonce: who sees both can forge others."""
+    """A forked child must not encrypt its closing record with its parent's counter.
+
+    Anyone who sees two records with the same key and nonce can forge further records.
+    """
     ours, other, _ = await shaken()
     with monkeypatch.context() as child:
         child.setattr(os, "getpid", lambda: -1)
@@ -330,7 +334,7 @@ async def test_a_forked_child_that_ended_sealed_its_farewell_under_a_number_of_i
     assert await other.receive_some() == b""
 
 
-# -- rolling in -------------------------------------------------------------------------
+# -- enabling encryption in a running cluster ------------------------------------------
 
 
 @pytest.mark.parametrize("size", [1, 5, 1000])
@@ -376,7 +380,10 @@ async def test_a_plain_stream_gives_no_more_than_was_asked_for():
 async def test_a_plain_stream_of_before_was_served_after_plain_peers_were_taken_no_more(
     network, format_, early
 ):
-    """A stranger kept some open, and installed a key of its own as soon as that was allowed."""
+    """Open plaintext streams must not be served once plaintext is no longer accepted.
+
+    Otherwise an unauthenticated peer could hold one open and install a key when that is allowed.
+    """
     ours = sealing(network, "a", accept_plain=True, sealing=format_)
     there = await network.transport("z").open_stream(ours.local_address)
     here, _ = await ours.accept_stream()
@@ -395,7 +402,7 @@ async def test_a_plain_stream_of_before_was_served_after_plain_peers_were_taken_
         await there.send_all(b"\x00a plain frame")
 
 
-# -- members that were away -------------------------------------------------------------
+# -- members that missed a rotation ----------------------------------------------------
 
 
 async def test_a_member_that_was_away_is_brought_up_and_its_stream_and_packets_work(

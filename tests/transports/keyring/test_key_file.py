@@ -1,4 +1,4 @@
-"""Key files: who may read them, what may be in them, and that writing is all or nothing."""
+"""Tests of key files: permissions, valid content and atomic writes."""
 
 import contextlib
 import logging
@@ -40,7 +40,7 @@ def test_a_ring_is_saved_and_loaded_by_its_owner_alone(path):
     assert [entry.name for entry in path.parent.iterdir()] == ["keys"]
 
 
-# -- what may be in it ------------------------------------------------------------------
+# -- content ---------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1", "cp1252"])
@@ -97,7 +97,7 @@ def test_the_page_on_security_named_a_line_that_no_key_file_may_have(path):
     assert Keyring.load(put(path, f"{ONE}\n{word} 00112233\n")).list() == (Key(K1),)
 
 
-# -- who may get at it ------------------------------------------------------------------
+# -- permissions -----------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o602, 0o610, 0o644, 0o666])
@@ -199,8 +199,10 @@ def test_a_ring_that_cannot_be_saved_changes_all_the_same_and_says_so(tmp_path, 
 
 
 def test_a_removed_key_brings_up_who_was_away_also_after_a_restart(path):
-    """All who knew it restarted within its grace, and a member that was away was locked out for
-    good."""
+    """Removed keys must survive a restart during their grace period.
+
+    Otherwise, if all members restart, a member that missed the rotation is locked out permanently.
+    """
     rotated(Keyring([K1], path=path))
     again = Keyring.load(path, autosave=True)
     assert again.list() == (Key(K2),)

@@ -1,4 +1,4 @@
-"""Keys and keyrings: what is allowed, what is shown, and how they are changed from afar."""
+"""Tests of keys and keyrings: validation, display and remote changes."""
 
 import copy
 import re
@@ -167,7 +167,7 @@ def test_a_ring_that_was_replaced_retires_nothing_that_is_on_it_and_nothing_with
     assert ring.find_retired(ID1) is None
 
 
-# -- changed from afar ------------------------------------------------------------------
+# -- remote changes --------------------------------------------------------------------
 
 
 def store_of(ring):

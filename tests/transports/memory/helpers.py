@@ -1,4 +1,4 @@
-"""Helpers of the tests on the in-memory network: two hosts, streams between them, and listening."""
+"""Helpers for tests of the in-memory network: two hosts, streams between them, and receiving."""
 
 import trio
 
@@ -10,13 +10,13 @@ NOBODY = Address("nobody", 7946)
 
 
 def hosts(**options):
-    """A network, and its hosts ``a`` and ``b``."""
+    """Return a network and its hosts ``a`` and ``b``."""
     network = MemoryNetwork(**options)
     return network, network.transport("a"), network.transport("b")
 
 
 async def drain(transport, seconds=10.0):
-    """All that arrives within ``seconds``."""
+    """Return everything that arrives within ``seconds``."""
     seen = []
     with trio.move_on_after(seconds):
         while True:
@@ -25,26 +25,26 @@ async def drain(transport, seconds=10.0):
 
 
 async def connect(left, right):
-    """Both ends of a new stream."""
+    """Return both ends of a new stream."""
     ours = await left.open_stream(right.local_address)
     return ours, (await right.accept_stream())[0]
 
 
 async def connected(**options):
-    """A network, and both ends of a stream from ``a`` to ``b``."""
+    """Return a network and both ends of a stream from ``a`` to ``b``."""
     network, left, right = hosts(**options)
     return network, *await connect(left, right)
 
 
 async def fill(sender):
-    """Write until nothing more fits."""
+    """Write until the stream's buffer is full."""
     with trio.move_on_after(0.001):
         while True:
             await sender.send_all(bytes(STREAM_BUFFER_BYTES))
 
 
 async def hangs(call, *arguments):
-    """Whether a call is still waiting after an hour."""
+    """Return whether a call is still blocked after an hour."""
     with trio.move_on_after(3600) as scope:
         await call(*arguments)
     return scope.cancelled_caught

@@ -1,4 +1,4 @@
-"""Faults of the in-memory network: chance by a seed, links of their own, cuts and partitions."""
+"""Tests of in-memory network faults: seeded randomness, per-link settings, cuts and partitions."""
 
 import itertools
 
@@ -16,12 +16,12 @@ pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
 def run(main, *arguments):
-    """For tests that run trio more than once."""
+    """Run ``main`` in virtual time, for tests that start trio more than once."""
     return trio.run(main, *arguments, clock=trio.testing.MockClock(autojump_threshold=0))
 
 
 def trace(seed, *, noise=0):
-    """What b sees of 200 packets over a bad link; ``noise`` packets of c come between."""
+    """Return what b receives of 200 packets on a bad link, amid ``noise`` packets from c."""
 
     async def main():
         chances = {"loss": 0.2, "duplicate": 0.2, "reorder": 0.2}
@@ -41,7 +41,7 @@ def trace(seed, *, noise=0):
 
 
 def test_the_same_seed_gives_the_same_trace_whatever_happens_elsewhere():
-    """Trio runs tasks in any order: a link's fate must not hang on what other links do."""
+    """Trio runs tasks in any order, so one link's faults must not depend on other links."""
     assert trace(1) == trace(1) == trace(1, noise=3)
 
 
@@ -117,7 +117,7 @@ def test_the_counters_add_up_whatever_happens(seed, chances, steps):
                 network.heal()
             elif step == "drain":
                 right.receive_packets_nowait()
-            elif step == "reborn":  # the sender, while what it sent is under way
+            elif step == "reborn":  # the sender restarts while its packets are in flight
                 await left.aclose()
                 closed.append(left)
                 left = network.transport("a")
@@ -183,7 +183,7 @@ async def test_faults_can_change_everywhere_but_on_links_of_their_own():
     assert await drain(other) == []
 
 
-# -- cuts: what they do to streams is in test_streams.py -----------------------------------------
+# -- cuts (test_streams.py covers their effect on streams) -----------------------------
 
 
 async def test_a_cut_is_one_way_and_healing_brings_nothing_back():

@@ -1,4 +1,4 @@
-"""Addresses and datagrams of the in-memory network: latency, order, bounds, and nobody there."""
+"""Tests of in-memory addresses and datagrams: latency, order, bounds and unreachable ports."""
 
 import errno
 
@@ -26,7 +26,7 @@ async def test_a_taken_address_cannot_be_opened_again_until_it_is_closed():
     assert caught.value.errno == errno.EADDRINUSE
     await first.aclose()
     second = network.transport("a")
-    await first.aclose()  # the old one has no say in the new one
+    await first.aclose()  # closing the old transport does not affect the new one
     with pytest.raises(OSError, match="already in use"):
         network.transport("a")
     second.send_packet(b"x", second.local_address)
@@ -140,7 +140,7 @@ async def test_what_a_closed_sender_sent_arrives_and_its_counters_stay():
     assert left.statistics().sent == network.statistics().sent == 1
 
 
-# -- nobody there: how the receiver is woken is in test_wrappers.py ----------------------------
+# -- unreachable ports (test_wrappers.py covers waking the receiver) -------------------
 
 
 async def test_a_packet_to_nobody_comes_back_as_a_refusal_after_the_round_trip():
@@ -173,7 +173,7 @@ async def test_a_host_refuses_six_times_at_once_and_then_once_a_second():
         one.send_packet(b"x", NOBODY)
     two.send_packet(b"x", NOBODY)
     assert len(one.refusals_nowait()) == 6
-    assert len(two.refusals_nowait()) == 1  # the limit is for each host that asks
+    assert len(two.refusals_nowait()) == 1  # the limit is per sending host
     for pause, told in ((0.5, 0), (0.625, 1), (0.5, 0), (3.5, 4), (60.0, 6)):
         await trio.sleep(pause)
         for _ in range(10):
@@ -194,7 +194,7 @@ async def test_an_endpoint_that_closes_refuses_what_is_under_way():
 
 
 async def test_a_refusal_keeps_no_packet_waiting():
-    """It is planned ahead. What the same host sent meanwhile waited until the refusal was due."""
+    """A refusal is scheduled in advance, and must not delay packets from the same host."""
     network, left, right = hosts(latency=1.0)
     left.send_packet(b"under way", right.local_address)
     await right.aclose()
@@ -206,7 +206,7 @@ async def test_a_refusal_keeps_no_packet_waiting():
 
 
 async def test_a_sender_that_was_reopened_is_not_answered_for_the_one_before():
-    """Refusals went to whatever had the address when the receiver closed."""
+    """A refusal goes to the transport that sent the packet, not a later one at its address."""
     network, before, peer = hosts(latency=0.1)
     before.send_packet(b"under way", peer.local_address)
     await before.aclose()

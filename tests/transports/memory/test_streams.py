@@ -1,4 +1,4 @@
-"""Streams of the in-memory network: how they are opened, what they carry, how they end; cuts."""
+"""Tests of in-memory streams: opening, data transfer, closing and cut links."""
 
 import errno
 from contextlib import asynccontextmanager
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 @asynccontextmanager
 async def task(call, *arguments):
-    """A call that runs beside the block and has to end soon after it; fails as the call does."""
+    """Run a call alongside the block. It must finish soon after, and its exception propagates."""
     try:
         with trio.fail_after(200):
             async with trio.open_nursery() as nursery:
@@ -42,7 +42,7 @@ async def test_a_dial_to_nobody_is_refused_after_the_round_trip():
 
 
 async def test_the_accepted_source_has_a_port_of_its_own():
-    """As on real sockets: who takes it for the address of the member is wrong here too."""
+    """As on real sockets, the source of an accepted stream is not the member's address."""
     _, left, right = hosts()
     for _ in range(3):
         await left.open_stream(right.local_address)
@@ -57,7 +57,7 @@ async def test_the_backlog_is_bounded_and_a_dial_waits_for_room():
         await left.open_stream(right.local_address)
     assert await hangs(left.open_stream, right.local_address)
     async with task(left.open_stream, right.local_address):
-        await trio.sleep(1)  # the round trip is over, and it waits for room alone
+        await trio.sleep(1)  # the round trip is over, so the dial only waits for backlog space
         await right.accept_stream()
     assert left.statistics().streams_opened == 257
     with pytest.raises(ConnectionRefusedError):  # noqa: PT012  # raised by the other task
@@ -136,7 +136,7 @@ async def test_the_streams_are_half_closeable(latency):
 
 
 async def test_time_that_moves_between_two_looks_loses_no_wake_up():
-    """On a real clock, what was not there a moment ago can be due when the wait begins."""
+    """On a real clock, data can become due between the check and the start of the wait."""
     path = Path(Faults(), 0, "a", "b")
     with trio.fail_after(1):
         await path.wait_arrival(trio.current_time() - 0.001)
@@ -303,7 +303,7 @@ async def test_a_host_gives_up_an_idle_stream_that_it_watches_when_the_other_is_
     assert watch_stream(ours, 1.0)
     for _ in range(3):
         network.partition("a", "b")
-        with trio.move_on_after(1.9):  # a cut that is shorter breaks nothing
+        with trio.move_on_after(1.9):  # a shorter cut does not break the stream
             await ours.receive_some(1)
         network.heal()
     await theirs.send_all(b"here")

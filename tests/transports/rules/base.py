@@ -1,4 +1,4 @@
-"""What all rules share: how two transports are opened, how long a test may take, helpers."""
+"""Shared base of the transport contract: opening a pair of transports, timeouts and helpers."""
 
 from __future__ import annotations
 
@@ -20,25 +20,25 @@ T = TypeVar("T")
 
 
 class Rules(ABC):
-    """The base of each group of rules, and so of the whole contract."""
+    """The base class of each group of rules, and therefore of the whole contract."""
 
     seconds_max: float = 10.0
-    """No wait of a test lasts longer; on trio's clock."""
+    """Timeout for a single wait in a test, on trio's clock."""
 
     seconds_max_of_a_test: float = 60.0
-    """No test lasts longer, also where a broken transport hangs; on trio's clock."""
+    """Timeout for a whole test, on trio's clock, in case a broken transport hangs."""
 
     batch_packets_max: int = 32
-    """Most packets that one receive returns."""
+    """Maximum number of packets that one receive call returns."""
 
     unknown_host: str = "no-such-host.invalid"
     """A host that cannot be resolved."""
 
     every_name_is_an_address: bool = False
-    """True for a network with names of its own, on which any host resolves to itself."""
+    """Flag for a network with its own namespace, in which every host resolves to itself."""
 
     def __init_subclass__(cls, **arguments: Any) -> None:
-        """Bound the tests that a class defines itself; those of its bases are bounded already."""
+        """Add a timeout to the tests that a class defines. Inherited tests already have one."""
         super().__init_subclass__(**arguments)
         for name, test in list(vars(cls).items()):
             if name.startswith("test_"):
@@ -46,18 +46,19 @@ class Rules(ABC):
 
     @abstractmethod
     def open_pair(self) -> AbstractAsyncContextManager[tuple[Transport, Transport]]:
-        """Open two transports that reach each other; close them at the end.
+        """Open two transports that can reach each other, and close them on exit.
 
-        A test may open a second pair while the first is open: all of one test are on one network.
+        A test may open a second pair while the first is open. All transports of a test must be on
+        the same network.
         """
 
     async def address_of_nobody(self, pair: tuple[Transport, Transport]) -> Address:
-        """An address of the same network where nobody listens."""
+        """Return an address on the same network at which nothing is listening."""
         async with self.open_pair() as (left, _):
             return left.local_address
 
     async def receive(self, transport: Transport, count: int) -> list[Packet]:
-        """Receive until there are ``count`` packets."""
+        """Receive until ``count`` packets have arrived."""
         packets: list[Packet] = []
         with trio.fail_after(self.seconds_max):
             while len(packets) < count:
@@ -65,7 +66,7 @@ class Rules(ABC):
         return packets
 
     async def read(self, stream: trio.abc.ReceiveStream, count: int) -> bytes:
-        """Read exactly ``count`` bytes, or less at the end of the stream."""
+        """Read exactly ``count`` bytes, or fewer if the stream ends."""
         data = b""
         with trio.fail_after(self.seconds_max):
             while len(data) < count and (piece := await stream.receive_some(count - len(data))):
@@ -75,7 +76,7 @@ class Rules(ABC):
     async def connect(
         self, left: Transport, right: Transport
     ) -> tuple[trio.abc.Stream, trio.abc.Stream]:
-        """Open a stream; returns the end of ``left`` and the end of ``right``."""
+        """Open a stream and return its ``left`` and ``right`` ends."""
         accept = Outcome(right.accept_stream)
         with trio.fail_after(self.seconds_max):
             async with trio.open_nursery() as nursery:
@@ -86,7 +87,7 @@ class Rules(ABC):
 
 
 def _bounded(test: Callable[..., Awaitable[None]]) -> Callable[..., Awaitable[None]]:
-    """End a test that hangs. One whose arguments are ``left`` and ``right`` is given a pair."""
+    """Add a timeout to a test, and pass it a pair if its arguments are ``left`` and ``right``."""
     takes_pair = list(inspect.signature(test).parameters) == ["self", "left", "right"]
 
     @functools.wraps(test)
@@ -99,12 +100,12 @@ def _bounded(test: Callable[..., Awaitable[None]]) -> Callable[..., Awaitable[No
                 await test(self, *arguments, **options)
 
     if takes_pair:
-        del bounded.__wrapped__  # pytest would take the two for fixtures
+        del bounded.__wrapped__  # otherwise pytest treats left and right as fixtures
     return bounded
 
 
 class Outcome(Generic[T]):
-    """Runs a call as a task and keeps how it ended."""
+    """A call that runs as a task, and its result or exception."""
 
     def __init__(self, call: Callable[[], Awaitable[T]]) -> None:
         self._call = call
@@ -119,7 +120,7 @@ class Outcome(Generic[T]):
 
 
 def raises(kind: type[Exception], call: Callable[[], object]) -> None:
-    """As ``pytest.raises``, which a third party may not have."""
+    """Assert that ``call`` raises ``kind``, without depending on pytest."""
     try:
         call()
     except kind:
@@ -128,7 +129,7 @@ def raises(kind: type[Exception], call: Callable[[], object]) -> None:
 
 
 async def raises_async(kind: type[Exception], call: Callable[[], Awaitable[object]]) -> None:
-    """The same for a call that has to be awaited."""
+    """Assert that awaiting ``call`` raises ``kind``."""
     with trio.fail_after(10):
         try:
             await call()

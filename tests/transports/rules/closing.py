@@ -1,4 +1,4 @@
-"""Rules about closing, and about counting."""
+"""Contract rules for closing and statistics."""
 
 from contextlib import suppress
 
@@ -11,7 +11,7 @@ from .base import Outcome, Rules, raises, raises_async
 
 
 class ClosingRules(Rules):
-    """Closing is final and wakes everybody; statistics are snapshots."""
+    """Rules that closing is final and wakes all waiters, and that statistics are snapshots."""
 
     async def test_after_closing_every_call_is_refused_and_the_peer_lives_on(self, left, right):
         async with left as entered:
@@ -23,7 +23,7 @@ class ClosingRules(Rules):
         await raises_async(closed, lambda: left.open_stream(right.local_address))
         for look in (left.receive_packets_nowait, left.refusals_nowait):
             with suppress(closed):
-                assert look() == []  # what a transport does that keeps the default
+                assert look() == []  # the behaviour of the default implementation
         right.send_packet(b"to nobody", left.local_address)
         right.send_packet(b"me", right.local_address)
         assert await self.receive(right, 1) == [Packet(b"me", right.local_address)]

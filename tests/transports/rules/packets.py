@@ -1,4 +1,4 @@
-"""Rules about datagrams: where they come from, what arrives, and how it is received."""
+"""Contract rules for datagrams: addresses, sending and receiving."""
 
 import socket
 from collections import Counter
@@ -14,7 +14,7 @@ from .base import Outcome, Rules, raises, raises_async
 
 
 class AddressRules(Rules):
-    """Where a transport is, what it tells others, and what names stand for."""
+    """Rules for local addresses, advertised addresses and name resolution."""
 
     async def test_the_two_have_different_addresses_that_stay(self, left, right):
         before = left.local_address, right.local_address
@@ -38,7 +38,7 @@ class AddressRules(Rules):
                 assert await left.resolve(each.local_address) == [each.local_address]
 
     async def test_an_unknown_host_and_one_that_nobody_can_spell_are_oserrors(self, left, right):
-        """The encoder of host names raises UnicodeError, which stopped more than one program."""
+        """The host name encoder raises ``UnicodeError``, which callers do not expect."""
         names = ResolverThatKnowsNobody()
         trio.socket.set_custom_hostname_resolver(names)
         for host in (self.unknown_host, "a..b", "x" * 64 + ".example", "\u2488com", "a\0b"):
@@ -51,7 +51,7 @@ class AddressRules(Rules):
 
 
 class ResolverThatKnowsNobody(trio.abc.HostnameResolver):
-    """Stands in for the system's resolver, so that no test asks a name server."""
+    """A replacement for the system resolver, so that no test makes a DNS query."""
 
     def __init__(self):
         self.asked = []
@@ -65,7 +65,7 @@ class ResolverThatKnowsNobody(trio.abc.HostnameResolver):
 
 
 class SendingRules(Rules):
-    """What arrives is what was sent, and sending never fails, sane or insane."""
+    """Rules that packets arrive unchanged and that sending never fails, even with bad input."""
 
     async def test_a_packet_arrives_with_a_source_that_can_be_answered(self, left, right):
         left.send_packet(b"ping", right.local_address, "right")  # the name is only a hint
@@ -112,7 +112,7 @@ class SendingRules(Rules):
         nobody = await self.address_of_nobody((left, right))
         for _ in range(20):
             left.send_packet(b"anybody?", nobody)
-            await trio.sleep(0.001)  # lets an answer of the network come back to the sender
+            await trio.sleep(0.001)  # lets a network error reach the sender
             left.receive_packets_nowait()
         await trio.sleep(0.05)
         assert {refused.address for refused in left.refusals_nowait()} <= {nobody}
@@ -139,7 +139,7 @@ class SendingRules(Rules):
 
 
 class ReceivingRules(Rules):
-    """Receiving datagrams loses nothing and starves nobody."""
+    """Rules that receiving datagrams loses no packet and starves no task."""
 
     async def test_receiving_is_a_checkpoint_even_when_packets_wait(self, left, right):
         for _ in range(3):
@@ -171,7 +171,7 @@ class ReceivingRules(Rules):
         assert right.receive_packets_nowait() == []
 
     async def test_a_cancelled_receive_loses_nothing(self, left, right):
-        """Also not when the packet and the cancellation come in the same moment."""
+        """This holds even if the packet and the cancellation arrive simultaneously."""
         received = []
         sent = [b"%d" % n for n in range(100)]
         for index, data in enumerate(sent):
@@ -203,7 +203,7 @@ class ReceivingRules(Rules):
 
         async def count_turns():
             nonlocal turns
-            while turns < 100_000:  # a mock clock stands still while this runs: an end is due
+            while turns < 100_000:  # bounded, since a mock clock cannot advance during this loop
                 await trio.lowlevel.checkpoint()
                 turns += 1
             raise AssertionError(f"only {received} packets came in 100,000 turns")

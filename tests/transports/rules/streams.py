@@ -1,4 +1,4 @@
-"""Rules about streams: dialling and accepting, what both ends can count on, and how they end."""
+"""Contract rules for streams: dialling, accepting, data transfer and closing."""
 
 import contextlib
 
@@ -13,14 +13,16 @@ from .base import Outcome, Rules, raises_async
 
 
 async def close(*streams):
-    """Close streams at once, whatever is under way."""
+    """Close streams immediately, even if data is in flight."""
     for stream in streams:
         await trio.aclose_forcefully(stream)
 
 
 class DiallingRules(Rules):
-    """Streams are opened, refused, cancelled, and never lost. By how a dial ends a failure detector
-    tells a dead process from one that stands still.
+    """Rules that streams can be opened, refused and cancelled, and are never lost.
+
+    The failure detector uses the outcome of a dial to distinguish a dead process from a stalled
+    process.
     """
 
     async def test_a_dial_tells_once_that_it_is_connected_before_it_is_open(self, left, right):
@@ -28,7 +30,7 @@ class DiallingRules(Rules):
 
         async def accept():
             accepted.extend(await right.accept_stream())
-            await accepted[0].receive_some(1)  # some shake hands when they are first read
+            await accepted[0].receive_some(1)  # some transports handshake on the first read
 
         with trio.fail_after(self.seconds_max):
             async with trio.open_nursery() as nursery:
@@ -43,7 +45,9 @@ class DiallingRules(Rules):
         await close(ours, theirs)
 
     async def test_a_dial_is_connected_also_while_nobody_accepts(self, left, right):
-        """A process that stands still: its host takes the connection, and that is all."""
+        """The host of a stalled process still completes the connection, but nothing more
+        happens.
+        """
         async with trio.open_nursery() as nursery:
             connected = trio.Event()
 
@@ -73,12 +77,12 @@ class DiallingRules(Rules):
         for patience in (0, 0.05):
             with trio.move_on_after(patience):
                 await close(await left.open_stream(right.local_address))
-            with trio.move_on_after(0.2):  # what was cancelled in a handshake need not come
+            with trio.move_on_after(0.2):  # a dial cancelled during its handshake may never arrive
                 await close((await right.accept_stream())[0])
         await close(*await self.connect(left, right))
 
     async def test_a_cancelled_accept_loses_no_stream(self, left, right):
-        """Each dial that succeeded is accepted, however often the accepter is cancelled."""
+        """Every successful dial is accepted, however often the accepting task is cancelled."""
         accepted, dialled = [], []
 
         async def accept():
@@ -112,7 +116,7 @@ class DiallingRules(Rules):
         await close(ours, first.value[0])
 
     async def test_a_peer_that_vanishes_harms_nobody(self, left, right):
-        """Nothing raises for what a peer does: it dials, sends, and closes at once."""
+        """A peer that dials, sends and closes immediately causes no exception."""
         for _ in range(5):
             async with self.open_pair() as (guest, _other):
                 ours = await guest.open_stream(right.local_address)
@@ -124,7 +128,7 @@ class DiallingRules(Rules):
 
 
 class StreamRules(Rules):
-    """What two ends of a stream can count on."""
+    """Rules that both ends of a stream can rely on."""
 
     async def test_the_streams_keep_the_rules_of_trio(self, left, right):
         async def maker():
@@ -190,9 +194,9 @@ class StreamRules(Rules):
                 if is_cancelled:
                     scope.cancel()
                 await abort_stream(ours)
-            await abort_stream(ours)  # a second time changes nothing
+            await abort_stream(ours)  # aborting twice has no effect
             await raises_async(trio.ClosedResourceError, lambda: ours.send_all(b"x"))
             await raises_async(trio.ClosedResourceError, lambda: ours.receive_some(1))
-            with contextlib.suppress(trio.BrokenResourceError):  # where there are resets
+            with contextlib.suppress(trio.BrokenResourceError):  # on transports with resets
                 assert await self.read(theirs, 1) == b""
             await close(theirs)

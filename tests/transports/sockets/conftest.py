@@ -1,4 +1,4 @@
-"""Two transports on loopback for whoever asks for them."""
+"""Fixtures that provide two transports on loopback."""
 
 import pytest
 

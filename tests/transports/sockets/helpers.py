@@ -1,4 +1,4 @@
-"""Helpers of the tests on real sockets: errors on demand, and receiving with an end."""
+"""Helpers for tests on real sockets: error injection, and receiving with a timeout."""
 
 import socket
 import sys
@@ -24,7 +24,7 @@ needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux doe
 
 
 class FlakySocket:
-    """A socket whose chosen calls fail first, each with the next error of its list."""
+    """A socket wrapper whose selected methods raise a list of errors before they succeed."""
 
     def __init__(self, real, **failures):
         self._real = real
@@ -56,6 +56,6 @@ async def receive(transport, count=1):
 
 
 async def connect(left, right):
-    """Both ends of a new stream."""
+    """Return both ends of a new stream."""
     ours = await left.open_stream(right.local_address)
     return ours, (await right.accept_stream())[0]

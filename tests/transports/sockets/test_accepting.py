@@ -1,4 +1,4 @@
-"""Connections that wait in the kernel's queue."""
+"""Tests of connections that wait in the kernel's accept queue."""
 
 import socket
 

@@ -1,4 +1,4 @@
-"""Opening and closing sockets: ports, names, errors, buffers, and what address others are told."""
+"""Tests of opening and closing sockets: ports, names, errors, buffers and advertised addresses."""
 
 import errno
 import logging
@@ -99,14 +99,14 @@ async def test_arguments_out_of_range_are_refused(arguments):
 
 
 async def test_a_port_as_text_from_a_command_line_is_named_in_the_error():
-    """It was "'<=' not supported between instances of 'int' and 'str'"."""
+    """The error names the port instead of reporting a failed comparison of int and str."""
     with pytest.raises(TypeError, match="port must be an integer, not '7946'"):
         await open_socket_transport(LOOPBACK, "7946")
 
 
 @pytest.mark.parametrize("call", ["socket", "setblocking", "bind"])
 async def test_a_second_socket_that_fails_leaves_the_first_one_not_open(monkeypatch, call):
-    """With the last free file taken by TCP, UDP could not be made, and TCP stayed open."""
+    """If the TCP socket uses the last file descriptor, it is closed when the UDP socket fails."""
     made = []
 
     class LastFile(socket.socket):
@@ -165,7 +165,7 @@ async def test_the_receive_buffer_is_halved_until_the_system_accepts(monkeypatch
 
 
 async def test_a_long_pause_overflows_no_default_buffer(here, there):
-    """1,000 packets wait in the kernel; the usual buffer of Linux holds some 250."""
+    """The kernel must queue 1,000 packets. Linux's default buffer holds about 250."""
     if there.statistics().receive_buffer < 1_000_000:
         pytest.skip("this system does not grant a large buffer")
     for _ in range(1000):
@@ -173,7 +173,7 @@ async def test_a_long_pause_overflows_no_default_buffer(here, there):
     assert len(await receive(there, 1000)) == 1000
 
 
-# -- what others are told ---------------------------------------------------------------
+# -- advertised addresses --------------------------------------------------------------
 
 
 async def test_others_are_told_the_bound_address_or_that_of_the_route(here):

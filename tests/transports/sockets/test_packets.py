@@ -1,4 +1,4 @@
-"""Datagrams on real sockets: sizes, errors of the system, addresses of both families, counting."""
+"""Tests of datagrams on real sockets: sizes, system errors, IPv4 and IPv6, and counters."""
 
 import errno
 import socket
@@ -16,7 +16,7 @@ from trio_gossip_transports._sockets import addresses
 
 
 async def test_a_packet_over_the_limit_of_the_receiver_still_arrives_whole(here):
-    """A peer with a larger limit is none of our business; to cut its packet silently is."""
+    """A peer may have a larger limit, and its packets must not be silently truncated."""
     async with await open_socket_transport(LOOPBACK, 0, packet_limit=65_507) as peer:
         data = bytes(range(256)) * 255 + bytes(227)
         assert len(data) == peer.packet_limit
@@ -45,7 +45,7 @@ async def test_the_counters_add_up_and_stay_after_closing(here, there):
 
 
 async def test_packets_that_wait_are_not_returned_after_closing(here):
-    """Woken by a packet, but closed before it runs: the socket number may be another's by now."""
+    """A receiver that wakes after the close must not read: the descriptor may have been reused."""
     async with trio.open_nursery() as nursery:
 
         @nursery.start_soon
@@ -58,10 +58,10 @@ async def test_packets_that_wait_are_not_returned_after_closing(here):
         await here.aclose()
 
 
-# -- errors of the system ---------------------------------------------------------------
+# -- system errors ---------------------------------------------------------------------
 
 DEFERRED_ICMP = ["ECONNREFUSED", "EMSGSIZE", "ENETUNREACH", "EHOSTUNREACH", "EACCES"]
-"""Perhaps the answer to an earlier packet: that must not cost the next one."""
+"""Errors that may be an ICMP response to an earlier packet, and must not drop the next packet."""
 
 
 @pytest.mark.parametrize(
@@ -97,7 +97,7 @@ async def test_an_error_of_the_socket_itself_escapes(here):
 
 
 async def test_a_spurious_wake_up_is_no_empty_batch(here, monkeypatch):
-    """The kernel wakes a reader for a packet that it then drops for its checksum."""
+    """The kernel can wake a reader for a packet that it then drops for a bad checksum."""
     real = trio.lowlevel.wait_readable
     wakes = 0
 

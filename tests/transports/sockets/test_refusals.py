@@ -1,4 +1,4 @@
-"""The word of other hosts that nobody listens where a datagram went: ICMP, by the error queue."""
+"""Tests of refusals: ICMP port-unreachable messages, read from the socket's error queue."""
 
 import errno
 import socket
@@ -17,7 +17,7 @@ from trio_gossip_transports._sockets import icmp
 
 
 async def nobody_at(host):
-    """An address at which nobody listens any more."""
+    """Return the address of a transport that has been closed."""
     async with await open_socket_transport(host, 0) as gone:
         return gone.local_address
 
@@ -70,17 +70,17 @@ async def test_refusals_cost_no_packet_and_no_packet_hides_them(here, nobody):
 
 @needs_linux
 async def test_a_refusal_that_a_later_sending_ran_into_is_told_with_the_next_packets(here, nobody):
-    """Else a busy member, that never finds its socket empty, would never hear of it."""
+    """Otherwise a busy member, whose socket is never empty, would never see the refusal."""
     here.send_packet(b"anybody?", nobody)
     with trio.fail_after(5):
-        await trio.lowlevel.wait_readable(here._udp)  # the answer is there
+        await trio.lowlevel.wait_readable(here._udp)  # the ICMP error has arrived
     here.send_packet(b"x", here.local_address)
     assert await receive(here) == [b"x"]
     assert here.refusals_nowait() == [Refused(nobody)]
 
 
 def error(number, origin):
-    """What the kernel tells: ``struct sock_extended_err``, and who said so."""
+    """Return a ``struct sock_extended_err`` and the offender's address, as the kernel does."""
     return struct.pack("=IBBBBII", number, origin, 3, 3, 0, 0, 0) + bytes(16)
 
 
@@ -91,7 +91,7 @@ def test_what_is_no_refusal_or_finds_no_room_is_counted_and_refuses_nobody(monke
     targets = [(f"192.0.2.{number}", 7946) for number in range(3)]
     errors = [
         (level, kind, error(errno.EHOSTUNREACH, 2), targets[0]),
-        (level, kind, error(errno.ECONNREFUSED, 1), targets[0]),  # of this host itself
+        (level, kind, error(errno.ECONNREFUSED, 1), targets[0]),  # local origin
         (level, kind, b"short", targets[0]),
         (level, 99, refused, targets[0]),
         (level, kind, refused, None),

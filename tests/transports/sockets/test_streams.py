@@ -1,4 +1,6 @@
-"""Streams on real sockets: dialling, accepting, too many open files, and how they behave."""
+"""Tests of streams on real sockets: dialling, accepting, descriptor exhaustion and data
+transfer.
+"""
 
 import errno
 import socket
@@ -46,7 +48,7 @@ async def test_an_aborted_stream_is_reset_for_the_peer(here):
 
 @needs_linux
 async def test_a_watched_stream_breaks_when_what_was_sent_is_not_taken(here):
-    """The kernel would send it again for a quarter of an hour: a path can break for TCP alone."""
+    """A path can fail for TCP only, and by default the kernel retransmits for 15 minutes."""
     ours, theirs = await connect(here, here)
     async with ours, theirs:
         assert watch_stream(ours, 10.0)
@@ -57,7 +59,7 @@ async def test_a_watched_stream_breaks_when_what_was_sent_is_not_taken(here):
 
 
 async def test_a_dial_that_connects_to_itself_is_refused(here, there):
-    """TCP does so when the port that is dialled is free and the kernel picks it as the source."""
+    """TCP self-connects if the dialled port is free and the kernel picks it as the source port."""
 
     class BindsToTheDialledPort(trio.abc.SocketFactory):
         def socket(self, *arguments):
@@ -91,7 +93,7 @@ async def test_a_dial_to_an_address_that_makes_no_sense_is_unreachable(here, hos
 async def test_a_dial_by_name_tries_each_address_also_of_a_family_that_this_host_lacks(
     here, there, monkeypatch
 ):
-    """Without IPv6 in the kernel its socket cannot even be made; IPv4 was never tried."""
+    """Without kernel support for IPv6, creating the socket fails. IPv4 must still be tried."""
 
     class OnlyIPv4(trio.abc.SocketFactory):
         def socket(self, *arguments):
@@ -100,7 +102,7 @@ async def test_a_dial_by_name_tries_each_address_also_of_a_family_that_this_host
             return trio.socket.from_stdlib_socket(socket.socket(*arguments))
 
     found = [
-        (socket.AF_INET, tuple(there.local_address)),  # nobody is there any more
+        (socket.AF_INET, tuple(there.local_address)),  # no longer listening
         (socket.AF_INET6, ("::1", here.local_address.port, 0, 0)),
         (socket.AF_INET, tuple(here.local_address)),
     ]
@@ -118,7 +120,7 @@ async def test_a_dial_by_name_tries_each_address_also_of_a_family_that_this_host
 
 
 async def test_no_thread_to_look_up_a_host_is_a_dial_that_failed(here, monkeypatch):
-    """It ended the cluster: only an OSError is taken for a failed dial."""
+    """The failure must be an ``OSError``, because any other exception stops the cluster."""
 
     async def without_thread(*_, **__):
         raise RuntimeError("can't start new thread")
@@ -130,8 +132,9 @@ async def test_no_thread_to_look_up_a_host_is_a_dial_that_failed(here, monkeypat
 
 @needs_linux
 async def test_a_stream_comes_from_the_address_that_its_transport_is_bound_to(here):
-    """As its datagrams do. It came from the first address of the interface: to a member that
-    compares them it was that of a stranger.
+    """Streams and datagrams must have the same source address.
+
+    A member that compares them would treat the interface's first address as an unknown peer.
     """
     async with await open_socket_transport("127.0.0.2", 0) as second:
         for one, other in ((here, second), (second, here)):
@@ -189,7 +192,7 @@ async def test_a_full_backlog_answers_nothing(here, monkeypatch):
     monkeypatch.setattr(bind, "_BACKLOG", 0)
     connected = []
     async with await open_socket_transport(LOOPBACK, 0) as stopped:
-        waiting = await here.open_stream(stopped.local_address)  # one more than asked
+        waiting = await here.open_stream(stopped.local_address)  # one over the backlog
         with trio.move_on_after(0.2) as scope:
             await here.dial(stopped.local_address, None, lambda: connected.append(True))
         assert scope.cancelled_caught
@@ -209,7 +212,7 @@ async def test_a_connection_that_failed_in_the_queue_is_skipped_and_counted(here
 
 @pytest.mark.long
 async def test_out_of_files_accepting_waits_longer_each_time(here, autojump_clock, caplog):
-    autojump_clock.autojump_threshold = 0.05  # the sockets are real and need a moment
+    autojump_clock.autojump_threshold = 0.05  # real sockets need some real time
     lacking = [errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM] * 3
     make_flaky(here._accepter, "_tcp", accept=list(lacking))
     started = trio.current_time()
@@ -223,7 +226,7 @@ async def test_out_of_files_accepting_waits_longer_each_time(here, autojump_cloc
 
 async def test_an_accepter_that_waits_for_files_is_the_only_one_and_woken_by_closing(
     here,
-    mock_clock,  # which stands still, so that the wait goes on
+    mock_clock,  # never advances, so the wait does not end
 ):
     make_flaky(here._accepter, "_tcp", accept=[errno.EMFILE] * 1000)
     ours = await here.open_stream(here.local_address)

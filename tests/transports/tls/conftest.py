@@ -1,4 +1,4 @@
-"""Members under TLS for whoever asks for them."""
+"""Fixtures that provide members with TLS."""
 
 import pytest
 
@@ -7,13 +7,13 @@ from tests.transports.tls_helpers import Pair, Street, named
 
 @pytest.fixture
 async def pair():
-    """``a`` dials and ``b`` accepts."""
+    """Provide a pair in which ``a`` dials and ``b`` accepts."""
     async with Pair(named("a"), named("b")) as pair:
         yield pair
 
 
 @pytest.fixture
 async def street():
-    """Members whose packets travel in streams."""
+    """Provide members that send their packets over TLS streams."""
     async with Street() as street:
         yield street

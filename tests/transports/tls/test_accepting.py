@@ -1,4 +1,6 @@
-"""Accepting under TLS: slow peers hold up nobody, and handshakes are bounded in time and number."""
+"""Tests of accepting TLS: slow peers block no others, and handshakes are limited in time and
+number.
+"""
 
 import errno
 from contextlib import suppress
@@ -36,7 +38,7 @@ async def test_a_silent_peer_holds_up_nobody(pair):
 async def test_a_handshake_ends_after_its_time_even_if_the_peer_drips(pair):
     [drip] = await dialled_and_silent(pair, 1)
     began = trio.current_time()
-    # The head of a handshake record of 16,000 bytes, of which one comes each second.
+    # Send the header of a 16,000-byte handshake record, then one byte per second.
     await drip.send_all(b"\x16\x03\x01\x3e\x80")
     with suppress(trio.BrokenResourceError):
         while True:
@@ -55,7 +57,7 @@ async def test_too_many_of_one_host_end_the_oldest_of_that_host(monkeypatch, pai
     for stream in silent[:2]:
         with trio.fail_after(1):
             assert await stream.receive_some(1) == b""
-    await pair.connect("b")  # and there is always room for an honest one
+    await pair.connect("b")  # a legitimate peer can always connect
     assert pair.right.statistics().accept_faults == {"crowded_out": 3}
 
 
@@ -90,7 +92,7 @@ async def test_streams_that_nobody_accepts_are_bounded_and_none_is_lost(monkeypa
             nursery.start_soon(dial)
             await trio.sleep(1)
         waiting = pair.right.statistics().ready
-        assert waiting == len(dialled) <= 2 + 1  # one more was on its way
+        assert waiting == len(dialled) <= 2 + 1  # one more was in progress
         for _ in range(6):
             with trio.fail_after(60):
                 await pair.right.accept_stream()
@@ -110,7 +112,7 @@ async def test_accepting_is_a_checkpoint_and_a_cancelled_one_loses_nothing(pair)
             await pair.right.accept_stream()
 
 
-# -- the end ----------------------------------------------------------------------------
+# -- shutdown --------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
@@ -131,8 +133,8 @@ async def test_closing_ends_handshakes_and_closes_what_nobody_took(is_cancelled,
 
 
 async def test_the_socket_of_a_stream_that_nobody_took_is_closed(autojump_clock):
-    """In memory the transport below closes its streams; sockets would stay open."""
-    autojump_clock.autojump_threshold = 0.05  # the sockets are real and need a moment
+    """This test needs real sockets, because the in-memory transport closes its own streams."""
+    autojump_clock.autojump_threshold = 0.05  # real sockets need some real time
     async with TLSTransport(await open_socket_transport(LOOPBACK, 0), *named("a")) as ours:
         async with TLSTransport(await open_socket_transport(LOOPBACK, 0), *named("b")) as theirs:
             stream = await ours.open_stream(theirs.local_address, "b")
@@ -204,7 +206,7 @@ async def test_closing_waits_a_second_at_most_for_a_peer_that_does_not_read(pair
             await ours.aclose()
 
 
-# -- certificates that are replaced ------------------------------------------------------
+# -- replacing certificates ------------------------------------------------------------
 
 
 async def test_new_certificates_hold_for_what_begins_after_them():

@@ -1,4 +1,4 @@
-"""Contexts are made from files, and those that let in too much are refused."""
+"""Tests that TLS contexts load from files and that overly permissive contexts are rejected."""
 
 import ssl
 
@@ -93,13 +93,13 @@ OLD = ssl.TLSVersion.TLSv1_2
 async def test_a_context_that_lets_in_too_much_is_refused(which, change, fault, autojump_clock):
     weak = list(contexts("a"))
     if change is None:
-        weak[which] = weak[1 - which]  # of the wrong side
+        weak[which] = weak[1 - which]  # the other side's context
     for name, value in (change or {}).items():
         setattr(weak[which], name, value)
     inner = MemoryNetwork().transport("a")
     with pytest.raises(ValueError, match=fault):
         TLSTransport(inner, *weak)
-    # It left the transport alone: nothing accepts from it in the background.
+    # The inner transport is untouched: no background task accepts from it.
     async with TLSTransport(inner, *named("a")) as transport:
         with pytest.raises(ValueError, match=fault):
             transport.reload(*weak)

@@ -1,4 +1,4 @@
-"""Certificates that end are told in time, with their name, their date and what to do."""
+"""Tests that expiring certificates are reported early, with their name, date and the remedy."""
 
 import pytest
 import trustme
@@ -15,7 +15,7 @@ DAY = 86_400.0
 
 
 class Clock:
-    """The time of day, which a test moves on."""
+    """A wall clock that the test advances."""
 
     def __init__(self, now):
         self.now = now
@@ -33,12 +33,12 @@ def clock(monkeypatch):
 
 @pytest.fixture
 def until(monkeypatch):
-    """Sets the day on which a CA ends that is made next."""
+    """Return a function that sets the expiry day of the next CA created."""
     return lambda day: monkeypatch.setattr(trustme, "DEFAULT_EXPIRY", days(day))
 
 
 def files(folder, leaf, *trusted, name="a"):
-    """Paths of a certificate with those between, of its key, and of the CAs."""
+    """Write a certificate chain, its key and the trusted CAs, and return the three paths."""
     paths = [folder / f"{name}.{kind}" for kind in ("pem", "key", "ca")]
     paths[0].write_bytes(b"".join(blob.bytes() for blob in leaf.cert_chain_pems))
     paths[1].write_bytes(leaf.private_key_pem.bytes())
@@ -47,7 +47,7 @@ def files(folder, leaf, *trusted, name="a"):
 
 
 def ends(folder, leaf, *trusted):
-    """Days from today until each end."""
+    """Return the number of days until each certificate expires."""
     certificate, _, ca = files(folder, leaf, *trusted)
     today = days(0).timestamp()
     return {end.whose: round((end.at - today) / DAY) for end in read_ends(certificate, ca)}
@@ -99,7 +99,7 @@ def test_of_those_that_vouch_for_it_the_first_to_end_counts(tmp_path, until):
     between = root.create_child_ca()
     leaf = between.issue_cert("a", not_after=days(30))
     assert ends(tmp_path, leaf, root) == {"member": 30, "authority": 10}
-    # Of what else is trusted, as during a change of the CA, nothing matters.
+    # Other trusted CAs, such as those present during a CA rotation, are ignored.
     until(5)
     other = trustme.CA()
     leaf = root.issue_cert("a", not_after=days(30))

@@ -1,4 +1,4 @@
-"""Packets over TLS connections from peers that are slow, silent, many, gone, or send garbage."""
+"""Tests of packets over TLS with peers that are slow, silent, numerous, gone or malformed."""
 
 import ctypes
 import socket
@@ -47,7 +47,7 @@ def test_frames_are_the_same_however_they_are_cut(sent, cuts, rest):
 
 
 async def closed(stream):
-    """Wait until the other side has closed it."""
+    """Wait until the peer has closed the stream."""
     with trio.fail_after(200), suppress(trio.BrokenResourceError):
         while await stream.receive_some(10_000):
             pass
@@ -126,7 +126,7 @@ async def test_packets_that_nobody_receives_are_bounded_and_none_is_lost(street)
     assert await heard(b, count) == [b"%d" % n for n in range(count)]
 
 
-# -- too many ---------------------------------------------------------------------------
+# -- too many connections --------------------------------------------------------------
 
 
 @in_virtual_time
@@ -167,7 +167,7 @@ async def test_too_many_connections_in_all_end_the_one_used_least_lately(
     assert pool(others["x"]).closed in ({"ended": 1}, {"broken": 1})
 
 
-# -- the end of a transport, and bugs -----------------------------------------------------
+# -- shutdown and internal errors ------------------------------------------------------
 
 
 @in_virtual_time
@@ -216,17 +216,17 @@ async def test_a_bug_in_one_connection_ends_only_that_one(street, caplog, step):
     a.send_packet(b"x", at("b"), "b")
     await trio.sleep(packets.BACKOFF_SECONDS + 0.1)
     assert "ZeroDivisionError" in caplog.text
-    assert pool(a).links == (step == "_dial")  # which is not tried again at once
+    assert pool(a).links == (step == "_dial")  # the dial is not retried immediately
     a.send_packet(b"y", at("b"), "b")
     assert await heard(b) == [b"y"]
 
 
-# -- a way that is gone, and nobody says so ------------------------------------------------
+# -- silent path failures --------------------------------------------------------------
 
 
 @in_virtual_time
 async def test_a_member_that_is_gone_without_a_word_is_noticed(street):
-    """Its host is cut off: what is sent stays in buffers until these are full."""
+    """The member's host is cut off, so sent data accumulates until the buffers are full."""
     a, b = street.member("a"), street.member("b")
     a.send_packet(b"x", at("b"), "b")
     assert await received(b)
@@ -239,11 +239,11 @@ async def test_a_member_that_is_gone_without_a_word_is_noticed(street):
 
 
 ATTACH_FILTER = 26
-"""SO_ATTACH_FILTER of Linux."""
+"""Linux's ``SO_ATTACH_FILTER``."""
 
 
 def deafen(stream):
-    """Have the kernel drop all that comes for a socket, as a network does that was cut."""
+    """Make the kernel drop all inbound data for a socket, to simulate a network cut."""
     program = ctypes.create_string_buffer(struct.pack("=HBBI", 0x06, 0, 0, 0))  # return 0 bytes
     stream.setsockopt(
         socket.SOL_SOCKET, ATTACH_FILTER, struct.pack("@HP", 1, ctypes.addressof(program))
@@ -253,8 +253,9 @@ def deafen(stream):
 @pytest.mark.long
 @needs_linux
 async def test_a_connection_whose_way_was_cut_is_soon_made_anew(monkeypatch):
-    """The kernel takes megabytes and sends them again for a quarter of an hour, less and less
-    often. So packets came half a minute after a cut of half a minute, and a minute late.
+    """The kernel buffers megabytes and retransmits them with backoff for 15 minutes.
+
+    Without a new connection, packets would resume 30 s after a 30 s cut and arrive a minute late.
     """
     monkeypatch.setattr(packets, "WRITE_SECONDS", 0.3)
     inner, other = [await open_socket_transport(LOOPBACK, 0) for _ in range(2)]

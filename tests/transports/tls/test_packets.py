@@ -1,4 +1,4 @@
-"""Packets over TLS connections: how connections are opened, chosen, closed and opened again."""
+"""Tests of how TLS connections for packets are opened, selected, closed and reopened."""
 
 import pytest
 import trio
@@ -32,7 +32,7 @@ async def test_one_connection_carries_packets_both_ways(street):
 
 
 async def test_what_a_peer_opened_takes_no_packets_for_another_member(street):
-    """A member says that it listens where another one does, on its host."""
+    """A member claims the listening address of another member on the same host."""
     honest = street.member("honest", host="host", port=1)
     liar, victim = street.member("liar", host="host", port=2), street.member("victim")
     stream = await liar._dial_for_packets(at("victim"), "victim")
@@ -67,7 +67,7 @@ async def test_without_names_one_connection_serves_every_name(street):
     assert pool(a).opened == 1
 
 
-# -- which connection is taken ----------------------------------------------------------
+# -- connection selection --------------------------------------------------------------
 
 
 def link_to_b(name, *names, is_accepted=False, is_open=True):
@@ -84,7 +84,7 @@ def table_of(*links):
 
 
 def test_the_youngest_open_connection_is_taken():
-    """The older one may lead to a former life of the peer, whose host forgot to say goodbye."""
+    """The older connection may lead to a previous process whose host never closed it."""
     older, younger = link_to_b("b", "b"), link_to_b(None, "b")
     dialling = link_to_b("b", is_open=False)
     found = table_of(older, younger, dialling)
@@ -125,7 +125,7 @@ async def test_the_oldest_packets_go_when_a_peer_is_slow(street):
     assert pool(a).dropped == {"queue_full": 10}
     for number in range(link.QUEUE_PACKETS_MAX):
         a.send_packet(number.to_bytes(2, "big") * 700, at("b"), "b")
-    left = over_limit - pool(a).dropped["queue_full"]  # 350 KiB; the limit in bytes comes first
+    left = over_limit - pool(a).dropped["queue_full"]  # 350 KiB; the byte limit is hit first
     assert left * 1400 <= link.QUEUE_BYTES_MAX < (left + 1) * 1400
     assert len(await received(b, left)) == left
 
@@ -136,7 +136,7 @@ async def test_a_dead_peer_costs_a_dial_now_and_then_and_is_answered_when_it_spe
         a.send_packet(b"anybody?", at("b"), "b")
         await trio.sleep(0.1)
     dials = a.statistics().inner.dials_refused
-    assert 10 <= dials <= 20  # five while the pause doubles, then one in five seconds
+    assert 10 <= dials <= 20  # five during exponential backoff, then one every five seconds
     assert a.refusals_nowait() == [Refused(at("b"))]
     assert a.refusals_nowait() == []
     assert sum(pool(a).dropped.values()) == 600
@@ -173,7 +173,7 @@ async def test_a_connection_that_breaks_is_made_anew(street):
     assert sum(pool(a).closed.values()) == 3
 
 
-# -- old and idle ones ------------------------------------------------------------------
+# -- old and idle connections ----------------------------------------------------------
 
 
 async def test_idle_connections_are_closed_by_the_side_that_opened_them(street):
@@ -207,7 +207,7 @@ async def test_a_connection_that_is_old_sends_what_waits_and_takes_nothing_new(s
     assert await received(b)
     street.network.cut("a", "b")
     sent = [bytes([n]) * 1000 for n in range(100)]
-    for data in sent:  # more than fits the buffers below
+    for data in sent:  # more than the underlying buffers hold
         a.send_packet(data, at("b"), "b")
     await trio.sleep(3)
     street.network.heal()
@@ -239,7 +239,7 @@ async def test_new_certificates_hold_for_packets_at_once(street):
     async with b:
         a.send_packet(b"1", at("b"), "b")
         assert await received(b)
-        await trio.sleep(packets.BACKOFF_SECONDS_MAX)  # younger ones count as broken
+        await trio.sleep(packets.BACKOFF_SECONDS_MAX)  # shorter-lived connections count as broken
         b.reload(*contexts("c"))
         await trio.sleep(2)
         assert pool(a).links == pool(b).links == 0
@@ -250,7 +250,7 @@ async def test_new_certificates_hold_for_packets_at_once(street):
         assert await heard(b) == [b"3"]
 
 
-# -- what travels how -------------------------------------------------------------------
+# -- routing of packets ----------------------------------------------------------------
 
 
 async def test_both_sides_say_so_when_only_one_carries_packets_in_streams(street):
@@ -271,7 +271,7 @@ async def test_both_sides_say_so_when_only_one_carries_packets_in_streams(street
 
 
 class Plain(WrappedTransport):
-    """A network that others can see, of its own packet limit."""
+    """An unencrypted transport with a configurable packet limit."""
 
     packet_limit = 1400
 

@@ -1,4 +1,4 @@
-"""Each kind of wrong peer has an error that names it and says what is wrong, on both sides."""
+"""Tests that, on both sides, the error for each kind of bad peer names the peer and the problem."""
 
 import logging
 import random
@@ -37,11 +37,14 @@ def of_another_ca(name):
 
 
 def nameless(name):
-    return contexts("10.0.0.9")  # an address is no name
+    return contexts("10.0.0.9")  # an IP address is not a member name
 
 
 def named_in_latin(name):
-    """OpenSSL takes it, Python cannot read it: it stopped the cluster that dialled its member."""
+    """Return contexts with a name that OpenSSL accepts but Python cannot decode.
+
+    Dialling such a member must not stop the cluster.
+    """
     return contexts(leaf=latin())
 
 
@@ -73,7 +76,7 @@ async def test_a_dialler_with_a_bad_certificate_hears_what_is_wrong(wrong, text,
         (named_in_latin, "that contains no name", "no_name", {}),
     ],
 )
-async def test_an_acceptor_with_a_bad_certificate_is_not_talked_to(wrong, text, dialler, acceptor):
+async def test_an_acceptor_with_a_bad_certificate_is_rejected(wrong, text, dialler, acceptor):
     async with Pair(named("a"), wrong("b")) as pair:
         await check(pair, f"presented a certificate {text}", dialler, acceptor)
 
@@ -109,7 +112,7 @@ async def test_the_certificate_of_another_member_ends_a_dial():
         assert str(caught.value) == text
         assert caught.value.failure is DialFailure.HANDSHAKE
         assert pair.left.statistics().dial_faults == {"wrong_name": 1}
-        # The other side did nothing wrong and finds a stream that ended.
+        # The other side is not at fault and just sees the stream end.
         stream, _ = await pair.right.accept_stream()
         with pytest.raises(trio.BrokenResourceError):
             await stream.receive_some(1)
@@ -148,7 +151,7 @@ async def test_without_require_name_the_ca_alone_decides():
 
 
 async def dial_to(answer):
-    """Dial a peer of which the test does the accepting: what is said of it, and what is counted."""
+    """Dial a peer whose accepting side the test supplies, and return the error and dial fault."""
     network = MemoryNetwork()
     other = network.transport("other")
 
@@ -221,11 +224,11 @@ async def test_a_peer_that_begins_in_the_clear_does_not_speak_tls(first, pair):
     assert pair.right.statistics().accept_faults == {"plain": 1}
 
 
-# -- garbage, and what is written of it ----------------------------------------------------
+# -- garbage, and how it is logged -----------------------------------------------------
 
 
 def altered(rng, data):
-    """Cut, lengthened, or with some bytes changed."""
+    """Return ``data`` truncated, extended or with some bytes changed."""
     changed = bytearray(data)
     for _ in range(rng.choice((0, 1, 1, 2, 9, 99))):
         changed[rng.randrange(len(changed))] = rng.randrange(256)
@@ -234,7 +237,7 @@ def altered(rng, data):
 
 
 def first_words(context, heard=b"", **side):
-    """What OpenSSL says first, or answers."""
+    """Return OpenSSL's first handshake message, or its response to ``heard``."""
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     incoming.write(heard)
     with suppress(ssl.SSLWantReadError):
