@@ -193,7 +193,7 @@ async def test_members_that_all_tell_one_address_hear_so_when_they_join(gossip_n
         gossip_network.cluster("a", **told) as a,
         gossip_network.cluster("b", **told) as b,
     ):
-        with pytest.raises(JoinError, match="that of a: tell others where each is reached"):
+        with pytest.raises(JoinError, match="the address of a: give each member its own"):
             await b.join(["a"])
         await gossip_network.run_for(SETTLED)
         assert [len(each.members()) for each in (a, b)] == [1, 1]

@@ -172,7 +172,10 @@ async def test_the_largest_entry_arrives_although_it_fits_no_datagram(gossip_net
 async def test_one_entry_over_the_limit_raises(gossip_network, monkeypatch):
     monkeypatch.setattr(tables, "ENTRIES_MAX", 3)
     async with gossip_network.clusters("a") as (a,):
-        with ExitStack() as stack, pytest.raises(LocalProtocolError, match="holds 3 presence"):
+        with (
+            ExitStack() as stack,
+            pytest.raises(LocalProtocolError, match="at most 3 presence entries"),
+        ):
             enter_many(stack, a, "lobby", 4)
 
 

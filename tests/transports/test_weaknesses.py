@@ -173,7 +173,7 @@ def test_a_message_by_stream_is_taken_in_the_name_of_the_certificate_alone(sende
     bench.know("b", "z")
     exchange = bench.engine.new_exchange()
     where = Address("h-z", 40_000)
-    bench.take(bench.engine.exchange_accepted(exchange, where, ("z",), now=bench.now))
+    bench.handle_outputs(bench.engine.exchange_accepted(exchange, where, ("z",), now=bench.now))
     bench.frames(exchange, MessageOpen(sender, "me", 2), MessageChunk(b"hi"))
     if sender == "b":
         assert refusal_of(bench, exchange).text == "your certificate does not name b"
