@@ -19,14 +19,14 @@ class Drops:
         self.count += 1
 
 
-def queue(user_max=100, share=0.25, news_share=0.25):
+def queue(user_max=100, share=0.25, service_share=0.25):
     dropped = []
     subject = BroadcastQueue(
         pace=always(10),
         members_max=1000,
         user_max=user_max,
         user_share=share,
-        news_share=news_share,
+        service_share=service_share,
         increment=dropped.append,
     )
     return subject, dropped
@@ -197,10 +197,10 @@ def test_competing_lanes_share_packets_as_configured(user, share, budgets):
 
 
 def test_three_lanes_that_compete_each_get_their_share():
-    subject, _ = queue(share=0.25, news_share=0.25)
+    subject, _ = queue(share=0.25, service_share=0.25)
     for number in range(100):
         subject.membership.put(number, b"m" * 100)
-        subject.news.put(number, b"n" * 100)
+        subject.service.put(number, b"n" * 100)
         subject.user.put(number, b"u" * 100)
     kinds = [part[:1] for part in fill(subject, 1202)]
     assert [kinds.count(kind) for kind in (b"m", b"n", b"u")] == [6, 3, 3]
@@ -216,10 +216,10 @@ def test_three_lanes_that_compete_each_get_their_share():
     st.floats(0.0, 0.45),
 )
 def test_three_lanes_are_all_told_to_the_end_within_the_budget(
-    membership, news, user, budget, share, news_share
+    membership, service, user, budget, share, service_share
 ):
-    subject, drops = queue(share=share, news_share=news_share)
-    lanes = ((subject.membership, membership), (subject.news, news), (subject.user, user))
+    subject, drops = queue(share=share, service_share=service_share)
+    lanes = ((subject.membership, membership), (subject.service, service), (subject.user, user))
     for letter, (lane, sizes) in zip(b"mnu", lanes, strict=True):
         for number, size in enumerate(sizes):
             lane.put(number, b"%c%03d" % (letter, number) + b"." * (size - 4))
@@ -230,7 +230,7 @@ def test_three_lanes_are_all_told_to_the_end_within_the_budget(
         assert sum(map(len, parts)) + 2 + (len(parts) > 22) <= max(budget, 2)
         for part in parts:
             sent[part] = sent.get(part, 0) + 1
-    fitting = [size for size in membership + news + user if size <= budget - 2]
+    fitting = [size for size in membership + service + user if size <= budget - 2]
     assert len(sent) == len(fitting)
     assert all(count == 3 for count in sent.values())
     assert not drops
@@ -239,8 +239,8 @@ def test_three_lanes_are_all_told_to_the_end_within_the_budget(
 def test_news_beyond_the_bound_are_dropped_and_counted_by_their_own_name():
     subject, drops = queue(user_max=1)
     for number in range(NEWS_QUEUE_MAX + 2):
-        subject.news.put(number, b"news")
-    assert len(subject.news) == NEWS_QUEUE_MAX
+        subject.service.put(number, b"news")
+    assert len(subject.service) == NEWS_QUEUE_MAX
     subject.user.put(1, b"user")
     subject.user.put(2, b"user")
     assert drops == ["news_dropped"] * 2 + ["broadcast_dropped"]
@@ -281,9 +281,9 @@ def test_user_messages_keep_their_share_when_membership_competes():
 
 
 def test_news_and_user_messages_without_membership_fill_the_packet():
-    subject, _ = queue(share=0.25, news_share=0.25)
+    subject, _ = queue(share=0.25, service_share=0.25)
     for number in range(100):
-        subject.news.put(number, b"n" * 100)
+        subject.service.put(number, b"n" * 100)
         subject.user.put(number, b"u" * 100)
     kinds = [part[:1] for part in fill(subject, 1201)]
     assert len(kinds) == 12

@@ -40,8 +40,8 @@ def anybody_may_nack(patch):
 
     def on_nack(original, self, nack):
         probe = self._numbers.get(nack.sequence)
-        for sequence, helper in probe.helpers.items() if probe else ():
-            if helper.name not in probe.nacks:
+        for sequence, intermediary in probe.intermediaries.items() if probe else ():
+            if intermediary.name not in probe.nacks:
                 nack.sequence = sequence
         original(self, nack)
 

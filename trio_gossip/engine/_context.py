@@ -175,7 +175,7 @@ class Context:
             members_max=config.members_max,
             user_max=config.broadcast_queue_max,
             user_share=config.broadcast_share,
-            news_share=config.state_share,
+            service_share=config.state_share,
             increment=self.counters.increment,
         )
         self.successors = Successors(self.table, config.name)

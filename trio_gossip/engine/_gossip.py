@@ -139,7 +139,7 @@ class Gossiper:
         context = self._context
         if not pace.eager or not context.queue.has_only_service_updates:
             return 0, 1
-        sent, size = context.queue.news.backlog(pace, context.now)
+        sent, size = context.queue.service.backlog(pace, context.now)
         return sent, max(1, min(BATCH_PACKETS, int(size / context.packet_limit + 1 - FULL_SHARE)))
 
     def _send_updates(self, member: Member, pace: Pace, most: int) -> int:

@@ -58,7 +58,7 @@ class Way(Enum):
     """The path by which an ack arrived."""
 
     DIRECT = auto()
-    HELPER = auto()
+    INTERMEDIARY = auto()
     STREAM = auto()
 
 
@@ -68,7 +68,7 @@ class Probe(ABC):
     Attributes:
         began: Engine time at which the probe was created.
         sequence: Sequence number of the direct pings, until they are acked.
-        helpers: The intermediaries, by the sequence number that each was given. That number
+        intermediaries: The intermediaries, by the sequence number that each was given. That number
             identifies an intermediary, whichever address its packets come from.
         nacks: The evidence from intermediaries that did not reach the member, by their names.
         stream: The exchange of the stream ping in progress.
@@ -87,7 +87,7 @@ class Probe(ABC):
         self.address = address
         self.began = self._context.now
         self.sequence: int | None = None
-        self.helpers: dict[int, Member] = {}
+        self.intermediaries: dict[int, Member] = {}
         self.nacks: dict[str, Evidence] = {}
         self.stream: ExchangeId | None = None
         self.dials = 0
@@ -121,23 +121,25 @@ class Probe(ABC):
             context.outbox.packet(self.address, self.name, *both, piggyback=False)
 
     def ping_indirect(
-        self, helpers: Iterable[Entry], seconds: float, *, piggyback: bool
+        self, intermediaries: Iterable[Entry], seconds: float, *, piggyback: bool
     ) -> list[str]:
-        """Ask ``helpers`` to ping the member and report within ``seconds`` (SWIM's ping-req).
+        """Send SWIM's ping-req to ``intermediaries``, which must report within ``seconds``.
 
         Return the names of the intermediaries that were asked.
         """
         context = self._context
         budget = min(max(int(1000 * seconds), 0), BUDGET_MS_MAX)
         asked: list[str] = []
-        for entry in helpers:
+        for entry in intermediaries:
             sequence = self._probes.draw(self)
             if sequence is None:
                 break
-            helper = self.helpers[sequence] = entry.member
-            asked.append(helper.name)
+            intermediary = self.intermediaries[sequence] = entry.member
+            asked.append(intermediary.name)
             request = IndirectPing(sequence, self.name, self.address, context.name, budget)
-            context.outbox.packet(helper.address, helper.name, request, piggyback=piggyback)
+            context.outbox.packet(
+                intermediary.address, intermediary.name, request, piggyback=piggyback
+            )
         return asked
 
     def dial(self, member: Member, patience: float) -> None:
@@ -156,7 +158,7 @@ class Probe(ABC):
         """End the probe, releasing its sequence numbers, timer and stream."""
         probes = self._probes
         probes.release(self.sequence)
-        for sequence in self.helpers:
+        for sequence in self.intermediaries:
             probes.release(sequence)
         if probes.waiting.pop(self.id, None) is not None:
             self._context.timers.cancel(("probe_step", self.id))
@@ -171,7 +173,7 @@ class Probe(ABC):
 
     def tried(self) -> tuple[str, ...]:
         """Return the paths that were tried, under the names that events use."""
-        relayed = ("relayed",) if self.helpers else ()
+        relayed = ("relayed",) if self.intermediaries else ()
         return ("direct", *relayed, *(("stream",) if self.dials else ()))
 
     def _dialled(self, found: Evidence | None) -> None:
@@ -187,11 +189,11 @@ class Probe(ABC):
     def answered(self, way: Way) -> None:
         """Handle an ack, which shows that the member is alive."""
 
-    def helper_answered(self, helper: str, ack: Ack) -> None:
+    def intermediary_acked(self, intermediary: str, ack: Ack) -> None:
         """Handle an ack relayed by an intermediary."""
-        self.answered(Way.HELPER)
+        self.answered(Way.INTERMEDIARY)
 
-    def helper_failed(self, helper: str) -> None:
+    def intermediary_nacked(self, intermediary: str) -> None:
         """Handle an intermediary's nack. Its evidence is already in ``nacks``."""
 
     def stream_failed(self, found: Evidence) -> None:
@@ -315,10 +317,10 @@ class ProbeTable:
             context.counters.increment("ack_unexpected")
             return None
         self.release(ack.sequence)
-        helper = probe.helpers.get(ack.sequence)
-        if helper is not None:
-            source = context.learn_source(source, helper.address)
-            probe.helper_answered(helper.name, ack)
+        intermediary = probe.intermediaries.get(ack.sequence)
+        if intermediary is not None:
+            source = context.learn_source(source, intermediary.address)
+            probe.intermediary_acked(intermediary.name, ack)
             return source, False
         if probe.compares:  # other probes test addresses at which the member may not be
             source = context.learn_source(source, probe.address)
@@ -333,14 +335,14 @@ class ProbeTable:
         """
         context = self.context
         probe = self._numbers.get(nack.sequence)
-        helper = None if probe is None else probe.helpers.get(nack.sequence)
+        intermediary = None if probe is None else probe.intermediaries.get(nack.sequence)
         if probe is None and nack.sequence in self._finished:
             context.counters.increment("nack_late")
-        elif probe is None or helper is None or helper.name in probe.nacks:
+        elif probe is None or intermediary is None or intermediary.name in probe.nacks:
             context.counters.increment("nack_unexpected")
         else:
-            probe.nacks[helper.name] = context.effective_evidence(Evidence(nack.evidence))
-            probe.helper_failed(helper.name)
+            probe.nacks[intermediary.name] = context.effective_evidence(Evidence(nack.evidence))
+            probe.intermediary_nacked(intermediary.name)
 
     def port_closed(self, address: Address) -> None:
         """Pass an ICMP port-unreachable error to the probes that are waiting on ``address``."""

@@ -83,9 +83,9 @@ class FastProbeRound(Probe):
         self.findings: dict[str, Evidence] = {}
         """The members whose connections to the target were refused, by name."""
 
-    def start(self, helpers: list[Entry]) -> None:
+    def start(self, intermediaries: list[Entry]) -> None:
         """Probe on all paths in parallel: through intermediaries, by stream, and directly."""
-        self.ping_indirect(helpers, 2 * self._timeout, piggyback=False)
+        self.ping_indirect(intermediaries, 2 * self._timeout, piggyback=False)
         self.dial(self.target, 2 * self._timeout)
         self.step()
 
@@ -105,9 +105,9 @@ class FastProbeRound(Probe):
         self._context.guard.heard()
         self._finish(is_gone=False)
 
-    def helper_failed(self, helper: str) -> None:
-        if self.nacks[helper] is Evidence.REFUSED:
-            self.findings[helper] = Evidence.REFUSED
+    def intermediary_nacked(self, intermediary: str) -> None:
+        if self.nacks[intermediary] is Evidence.REFUSED:
+            self.findings[intermediary] = Evidence.REFUSED
             self._finish_if_conclusive()
 
     def stream_failed(self, found: Evidence) -> None:

@@ -67,14 +67,16 @@ class LifeguardProbe(DetectorProbe):
             context.counters.increment("probe_failed")
             # Each missing nack suggests that the fault is local, and worsens the health score.
             # Without intermediaries, the failed probe itself counts once.
-            context.awareness.apply(len(self.helpers) - len(self.nacks) if self.helpers else 1)
+            context.awareness.apply(
+                len(self.intermediaries) - len(self.nacks) if self.intermediaries else 1
+            )
             self._ended(self, True)
             return
         self._is_late = True
         self.record_loss(lost=True)
         self.wait(self._ends)
-        helpers = context.peers(context.config.indirect_probes, besides=self.target)
-        self.ping_indirect(helpers, self._ends - context.now, piggyback=True)
+        intermediaries = context.peers(context.config.indirect_probes, besides=self.target)
+        self.ping_indirect(intermediaries, self._ends - context.now, piggyback=True)
         self.dial(self.target, self._ends - context.now)
 
     def answered(self, way: Way) -> None:
@@ -136,7 +138,7 @@ class Prober(Detector):
         probe.end()
         if not has_failed or probe.nacks:
             self.silent_rounds = 0
-        elif probe.helpers:
+        elif probe.intermediaries:
             self.silent_rounds += 1
         if self._tick_missed:
             self._tick_missed = False

@@ -201,8 +201,10 @@ class ProbeRound(DetectorProbe):
         context = self._context
         self._stages += 1
         self._ping_and_wait(Step.REPEAT_INDIRECT, context.now + self._rto)
-        helpers = context.peers(context.config.helpers, besides=self.target, after=self._used)
-        self._stage = self.ping_indirect(helpers, 2 * self._rto, piggyback=True)
+        intermediaries = context.peers(
+            context.config.helpers, besides=self.target, after=self._used
+        )
+        self._stage = self.ping_indirect(intermediaries, 2 * self._rto, piggyback=True)
         self._used = (*self._used, *self._stage)
         self.dial(self.target, 2 * self._rto)
 
@@ -215,13 +217,13 @@ class ProbeRound(DetectorProbe):
             context.round_trips.record(
                 self.name, context.now - self.began, is_late=self._stages > 0
             )
-        if way is not Way.HELPER:
+        if way is not Way.INTERMEDIARY:
             context.paths.answered(self.name, by_stream=way is Way.STREAM)
         context.awareness.apply(-1)
         context.guard.heard()
         self._finish(Outcome.ANSWERED)
 
-    def helper_failed(self, helper: str) -> None:
+    def intermediary_nacked(self, intermediary: str) -> None:
         if self._have_all_failed or self.is_conclusive:
             self._evaluate()
 
@@ -271,7 +273,7 @@ class ProbeRound(DetectorProbe):
             context.guard.heard()
             if self._have_all_failed:
                 context.awareness.apply(-1)  # Our network works, so the fault is the target's.
-        elif self.helpers and self._finding is not Evidence.REFUSED:
+        elif self.intermediaries and self._finding is not Evidence.REFUSED:
             context.awareness.apply(+1)
             context.guard.silent(context.now)
             if self._stages <= UNVERIFIED_STAGES:

@@ -85,22 +85,22 @@ class _SelfProbe(Probe):
     def answered(self, way: Way) -> None:
         raise AssertionError("a self-probe has no direct ping to ack")
 
-    def helper_answered(self, helper: str, ack: Ack) -> None:
+    def intermediary_acked(self, intermediary: str, ack: Ack) -> None:
         """Record an intermediary's result.
 
         A peer without dial-back support sends an empty ack, which means only that it reached this
         member. It did so by datagram if its ping arrived here, and otherwise by stream.
         """
-        is_pinged = helper in self._pinged and self._pinged[helper][0] >= self.began
+        is_pinged = intermediary in self._pinged and self._pinged[intermediary][0] >= self.began
         trial = Trial(is_pinged, None if is_pinged else True)
         try:
             trial = trial_untrusted(ack.payload) if ack.payload else trial
         except DecodeError as error:
             self._context.counters.increment(f"packet_{error.reason}")
-        self.found.setdefault(helper, trial)
+        self.found.setdefault(intermediary, trial)
 
-    def helper_failed(self, helper: str) -> None:
-        self.found[helper] = Trial(datagrams=False, streams=False)
+    def intermediary_nacked(self, intermediary: str) -> None:
+        self.found[intermediary] = Trial(datagrams=False, streams=False)
 
 
 class Reach:
@@ -170,8 +170,8 @@ class Reach:
             self._since = context.now  # With no peers, a lack of inbound traffic means nothing.
         self._end_round()
         if not is_reachable:
-            helpers = self._pick_remote(WITNESSES) or context.peers(WITNESSES)
-            for _ in self._round.ping_indirect(helpers, TRY_SECONDS, piggyback=False):
+            intermediaries = self._pick_remote(WITNESSES) or context.peers(WITNESSES)
+            for _ in self._round.ping_indirect(intermediaries, TRY_SECONDS, piggyback=False):
                 context.counters.increment("reach_asked")
         pause = (
             self._pause

@@ -169,7 +169,9 @@ class Reprobe(Probe):
             # Publish without confirmation if there is no intermediary, or if this member has been
             # isolated for so long that all the others may be gone. A closed port that only this
             # member has seen does not shorten that wait.
-            alone = not probe.helpers or (guard.isolated and self._context.now >= guard.trusted_at)
+            alone = not probe.intermediaries or (
+                guard.isolated and self._context.now >= guard.trusted_at
+            )
             if alone or probe.nacks or suspicion.evidence is Evidence.REFUSED:
                 self._listener.publish(self.name, suspicion)
                 return
