@@ -1,4 +1,4 @@
-"""Two engines and no network: the loop that every driver is, with time as a plain number."""
+"""A minimal driver for the sans-IO engine: two members, no sockets, and a simulated clock."""
 
 import random
 from collections import deque
@@ -17,7 +17,7 @@ from trio_gossip.engine import (
 
 
 class World:
-    """Engines by address, joined by links without loss and without delay."""
+    """A simulated network of engines, keyed by address, without packet loss or delay."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -27,7 +27,7 @@ class World:
         self.log: list[str] = []
 
     def run(self, until: float) -> None:
-        """Jump from deadline to deadline; after each turn, do what was decided."""
+        """Advance the clock from deadline to deadline, and perform the outputs of each turn."""
         self.perform_all()
         while self.engines:
             here = min(self.engines, key=lambda each: self.engines[each].next_deadline)
@@ -38,12 +38,12 @@ class World:
             self.perform_all()
 
     def turn(self, here: Address, what: str, *arguments: object, **named: object) -> None:
-        """One call of an engine. What it returns is performed later, in order."""
+        """Call one method of an engine, and queue its outputs to be performed in order."""
         outputs = getattr(self.engines[here], what)(*arguments, **named, now=self.now)
         self.decided.extend((here, output) for output in outputs)
 
     def perform_all(self) -> None:
-        """Do what the engines decided. With real sockets, this is the driver's work."""
+        """Perform the queued outputs. A real driver would do its socket I/O here."""
         while self.decided:
             here, output = self.decided.popleft()
             match output:
@@ -64,10 +64,10 @@ class World:
                 case Deliver(exchange, _):
                     self.turn(here, "exchange_delivered", exchange)
                 case CloseExchange() | Complete():
-                    pass  # nobody waits for these here
+                    pass  # this example does not need these outputs
 
     def open_stream(self, here: Address, exchange: int, address: Address) -> None:
-        """Connect two exchanges, or say why not."""
+        """Connect an exchange to the engine at ``address``, or report a refused connection."""
         if address not in self.engines:
             self.turn(here, "exchange_failed", exchange, DialFailure.REFUSED)
             return
@@ -79,7 +79,7 @@ class World:
 
 
 def main() -> list[str]:
-    """Two members meet; then one of them falls silent."""
+    """Join two members, remove one without a leave message, and return the event log."""
     world = World()
     addresses = {"a": Address("10.0.0.1", 7946), "b": Address("10.0.0.2", 7946)}
     for name, address in addresses.items():

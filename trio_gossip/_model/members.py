@@ -59,7 +59,8 @@ class MemberState(StrEnum):
     def is_active(self) -> bool:
         """Return whether the state is alive or suspect.
 
-        Only active members are probed and count towards the size of the cluster.
+        Only active members are monitored by the failure detector and count towards the cluster
+        size.
         """
         return self in _ACTIVE
 

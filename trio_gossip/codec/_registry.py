@@ -18,8 +18,8 @@ NACK_SHARE: Final = 0.375
 """Time budget assumed for a memberlist indirect ping, as a fraction of the probe interval.
 
 The message has no budget field, but a Go member leaves its intermediaries at least half of the
-interval. An intermediary sends its nack after 80% of the budget, which here is 0.3 intervals. That
-is in time for all of memberlist's profiles.
+interval. An intermediary sends its nack after 80% of the budget, so after 0.3 intervals. That is in
+time for all of memberlist's profiles.
 """
 
 

@@ -207,7 +207,7 @@ class Probe(ABC):
 
 
 class SimpleProbe(Probe):
-    """A probe that sends evenly spaced pings, and tells a callback whether any was acked."""
+    """A probe that sends evenly spaced pings, and reports to a callback whether any was acked."""
 
     def start(
         self, done: Callable[[bool], None], seconds: float, pings: int, held: Claim | None = None

@@ -237,7 +237,7 @@ class SocketTransport(Transport[SocketStatistics]):
                 if error.errno not in DEFERRED_ICMP:
                     raise
                 # This may be the ICMP error for an earlier datagram, in which case nothing was
-                # sent. It is no evidence about `address`: the error queue has the real destination.
+                # sent. It need not concern `address`: the error queue has the real destination.
                 self._errors.read()
                 self._udp.sendto(data, target)
         except OSError as error:

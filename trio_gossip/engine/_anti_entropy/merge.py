@@ -86,7 +86,7 @@ class Merge:
         job.done()
 
     def _is_known(self, record: Record) -> bool:
-        """Return whether both sides have this member alive in the same version.
+        """Return whether both sides have this member alive, with the same incarnation and data.
 
         This is the fast path: it is true for most records in a stable cluster, and no rule would
         change anything for such a record.

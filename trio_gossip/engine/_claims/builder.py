@@ -56,7 +56,7 @@ class ClaimBuilder:
         return dead_claim(name, entry.proven, state, context.name)
 
     def current_claim(self, name: str) -> Alive | Suspect | Dead | None:
-        """Return the claim that tells a peer a member's state, or None if the member is unknown."""
+        """Return the claim that describes a member's state, or None if the member is unknown."""
         context = self._context
         entry = context.table.get(name)
         if entry is None:

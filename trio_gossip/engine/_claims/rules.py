@@ -158,7 +158,7 @@ class Claims:
             self._writer.write(attrs.evolve(member, life=claim.life), Reason.ANNOUNCED)
 
     def _stale_alive(self, claim: Alive, entry: Entry, origin: Origin) -> None:
-        """Handle an alive claim that is no newer than the table.
+        """Handle an alive claim that is not newer than the table's entry.
 
         Only the claim's subject is corrected, never a member that relayed the claim. If the claim
         contradicts the table at the same incarnation, neither can win, so it is forwarded to the

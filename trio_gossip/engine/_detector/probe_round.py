@@ -189,7 +189,7 @@ class ProbeRound(DetectorProbe):
         if (self._accuses and self.accused >= member.incarnation) or (
             member.state is MemberState.SUSPECT and not self._claims.is_private(self.name)
         ):
-            # Lifeguard's buddy system: the ping itself tells the suspect what to refute.
+            # Lifeguard's buddy system: the ping itself carries the accusation to refute.
             self.ping(Suspect(max(self.accused, member.incarnation), self.name, context.name))
         else:
             self.ping(piggyback=True)

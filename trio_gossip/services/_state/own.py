@@ -170,7 +170,7 @@ class OwnStore(Store):
         return attrs.evolve(self.horizons[late.writer], key=late.key)
 
     def _refute(self, record: Record, now_ms: int) -> Outcome:
-        """Correct what another member reports about one of our own keys."""
+        """Correct another member's record of a key that this member owns."""
         if (record.gen, record.version) > (self.gen, self._latest_versions[self.name]):
             # The record is forged, or is from a process that ran before the clock was set back.
             # Peers accept the larger generation, so ours has to exceed it.
@@ -197,7 +197,7 @@ class OwnStore(Store):
         del self._latest_versions[owner]
 
     def start_new_generation(self, gen: int, now_ms: int) -> None:
-        """Continue in another generation, and write all our keys again."""
+        """Switch to another generation, and rewrite all of this member's keys."""
         self.increment("state_reborn")
         ours = [record for record in self.slots.of(self.name) if record.gen == self.gen]
         for record in ours:
@@ -213,7 +213,7 @@ class OwnStore(Store):
     # -- garbage collection ---------------------------------------------------------------
 
     def _is_outdated(self, deletion: Record) -> bool:
-        """Return whether the owner has made so many later writes that the tombstone is dropped."""
+        """Return whether the owner has made enough later writes for the tombstone to be dropped."""
         writes = DELETED_SHARES * self.limits.owner_records
         return deletion.version <= self._latest_versions[deletion.writer] - writes
 

@@ -103,7 +103,7 @@ class SharedStore(Store):
         if record.is_live:
             return Outcome.STORED
         self.collect(now_ms=now_ms)
-        # A tombstone that expired on arrival is not gossiped, or it could chase its value for ever.
+        # A tombstone that expired on arrival is not gossiped, or it could chase its value forever.
         return Outcome.STORED if self.slots.get(slot) is record else Outcome.KNOWN
 
     def _check_stamp(self, record: Record, held: Record | None, now_ms: int) -> bool:

@@ -80,8 +80,8 @@ class _FalsePositiveChecker(LedgerChecker):
 class NoFalseFailure(_FalsePositiveChecker):
     """A running member is not declared failed (Lifeguard section III).
 
-    Mild faults are no excuse: packet loss of up to 10%, duplication, reordering and short pauses.
-    The rule does not apply in these cases:
+    Mild faults are not an excuse: packet loss of up to 10%, duplication, reordering and short
+    pauses. The rule does not apply in these cases:
 
     * The member, the observer or one of the accusers is excused. A member that is cut off, or was
       paused for long, accuses others wrongly.
@@ -442,7 +442,7 @@ class _Window:
 
 class ProbeRate(Checker):
     """A process starts one probe per probe interval (SWIM section 4). It never starts more, except
-    to catch up after a long probe round, and hardly fewer while it is healthy.
+    to catch up after a long probe round, and starts nearly all of them while it is healthy.
 
     Pings are counted in windows of eight intervals. The minimum is half the number of healthy
     intervals, minus two. The maximum is the number of intervals plus two, with these additions:

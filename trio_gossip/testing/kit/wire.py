@@ -55,9 +55,10 @@ class Gate:
         self.open()
 
     async def wait(self) -> None:
-        """Wait while the gate is shut, deferring any cancellation. An open gate is no checkpoint.
+        """Wait while the gate is shut, deferring any cancellation.
 
-        If the process was killed, this never returns, but waits for the cancellation that follows.
+        If the gate is open, this is not a checkpoint. If the process was killed, this never
+        returns, but waits for the cancellation that follows.
         """
         while self.is_shut:
             # Shield the wait: the member's timers are cancellations, and they must fire late.
