@@ -110,6 +110,10 @@ def test_a_path_that_never_existed_is_not_found():
         importlib.import_module("trio_gossip.outside.nothing")
 
 
+def test_a_renamed_public_constant_keeps_its_released_name():
+    assert pkgutil.resolve_name("trio_gossip.codec.messages:PARCEL_BYTES_MAX") == 64 * 1024
+
+
 def test_members_are_still_opened_from_the_transports_package():
     assert trio_gossip_transports.open_member is trio_gossip.open_member
     assert trio_gossip_transports.start_member is trio_gossip.start_member

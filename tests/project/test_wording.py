@@ -15,8 +15,8 @@ RETIRED_WORDS = {
 }
 """Words that no name in the source may contain."""
 
-PUBLIC_NAMES = {"befallen"}
-"""Attributes of public classes, which keep their names."""
+PUBLIC_NAMES = {"befallen", "PARCEL_BYTES_MAX"}
+"""Attributes of public classes and modules, which keep their names."""
 
 VAGUE_METHODS = {
     "take": ("trio_gossip/codec/", "trio_gossip/engine/_queue/lanes.py"),  # Codec.room()

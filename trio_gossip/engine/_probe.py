@@ -152,7 +152,7 @@ class Probe(ABC):
     def wait(self, until: float) -> None:
         """Schedule :meth:`step` for the engine time ``until``, replacing any earlier schedule."""
         self._probes.waiting[self.id] = self
-        self._context.timers.set(("probe_step", self.id), max(until, self._context.now))
+        self._context.timers.set(("asking", self.id), max(until, self._context.now))
 
     def end(self) -> None:
         """End the probe, releasing its sequence numbers, timer and stream."""
@@ -161,7 +161,7 @@ class Probe(ABC):
         for sequence in self.intermediaries:
             probes.release(sequence)
         if probes.waiting.pop(self.id, None) is not None:
-            self._context.timers.cancel(("probe_step", self.id))
+            self._context.timers.cancel(("asking", self.id))
         if self.stream is not None:
             probes.streams.cancel(self.stream)
             self.stream = None

@@ -326,7 +326,7 @@ def check(bench):
             assert name in parts.claims.suspicions
     assert set(policy._reprobes) == suspects
     waiting = parts.probes.waiting
-    assert {key[1] for key in live if key[0] == "probe_step"} == set(waiting)
+    assert {key[1] for key in live if key[0] == "asking"} == set(waiting)
     rechecks = {each.recheck for each in policy._reprobes.values()} - {None}
     attempts = {each for each in waiting.values() if isinstance(each, ProbeRound)}
     assert attempts == {*parts.detector._busy.values(), *rechecks}

@@ -200,7 +200,7 @@ class TimersKept(_Bound):
                 wanted.append(("reap", member.name))
         if not process.engine.is_leaving:
             wanted += [("probe_tick", 0), ("push_pull", 0)]
-        wanted += [("probe_step", each.id) for each in probes_with_timers(process)]
+        wanted += [("asking", each.id) for each in probes_with_timers(process)]
         missing = [
             f"{kind} {which}" for kind, which in wanted if (kind, which) not in context.timers
         ]
