@@ -55,6 +55,8 @@ def bound(name: str) -> tuple[str, str]:
 
 def spell(value: object) -> str:
     """Format a value for readers, abbreviating large powers of two and multiples of 1024."""
+    if type(value) is float and value >= 1e6 and value.is_integer():
+        return f"{value:,.0f}"
     if type(value) is int and value >= 2**32:
         power = value.bit_length() - 1
         if value == 2**power:
