@@ -115,6 +115,8 @@ def spread(n: int, mode: str, seed: int) -> Spread:
     for process in simulation.processes.values():
         # Put the members in lockstep. The first exchange was due at a random earlier time.
         process.engine._context.timers.set(("push_pull", 0), simulation.now + step)
+        # Gossip falls back to streams when datagrams are lost, and would overtake the exchanges.
+        process.engine._components.gossiper._carry = lambda *_: False
     simulation.run(step / 2)
     changed = names[n // 2]
     simulation.do(changed, "update_meta", b"new")

@@ -54,6 +54,12 @@ def test_each_exchange_mode_is_measured_and_drawn(tmp_path: Path) -> None:
     assert len(drawn.findall("{http://www.w3.org/2000/svg}polyline")) == 6
 
 
+def test_only_exchanges_spread_the_record_in_the_exchange_benchmark() -> None:
+    """Pushes can about double the informed members in a round; gossip would need four rounds."""
+    printed = run("bench_exchange.py", "--nodes", "32")
+    assert figures(printed, "N=32 push, 1 leg: to 100% (theory 10)")[0] >= 6
+
+
 def test_a_burst_is_measured_for_own_and_for_shared_keys() -> None:
     printed = run("bench_burst.py", "--quick")
     for scope in ("state", "shared"):
