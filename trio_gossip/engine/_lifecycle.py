@@ -107,6 +107,8 @@ class Lifecycle:
     def _announce(self, before: Member, after: Member) -> None:
         context = self._context
         self._components.refutation.announce(after)
+        if (after.meta, after.address) == (before.meta, before.address):
+            return  # other members report no update either
         context.table.version += 1
         context.outbox.notify(
             MemberUpdated(after, context.table.version, Reason.ANNOUNCED, previous=before)

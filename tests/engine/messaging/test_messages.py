@@ -199,6 +199,16 @@ def test_metadata_is_announced_with_the_next_incarnation():
         bench.engine.update_meta(bytes(513), now=bench.now)
 
 
+def test_setting_the_same_metadata_again_is_no_update():
+    bench = Bench()
+    bench.know("a")
+    bench.do("update_meta", b"new")
+    version = bench.engine.version
+    bench.do("update_meta", b"new")
+    assert len(bench.seen(MemberUpdated)) == 1
+    assert bench.engine.version == version
+
+
 def test_metadata_that_does_not_fit_a_packet_beside_the_name_is_misuse():
     bench = Bench(name="n" * 255, packet_limit=900)
     with pytest.raises(LocalProtocolError, match="do not fit"):
