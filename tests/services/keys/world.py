@@ -4,10 +4,8 @@ from tests.services.hosts import Hosts
 from trio_gossip.services._keys.service import KeyCommand, Keys
 from trio_gossip.services._keys.wire import (
     KeyOperation,
-    KeyRequest,
     Phase,
     decode_request_untrusted,
-    encode_request,
 )
 
 OLD, NEW, OTHER = b"o" * 16, b"n" * 16, b"x" * 16
@@ -117,11 +115,6 @@ class KeyWorld(Hosts):
 
     def error(self, token):
         return self.results[token][1]
-
-    def send_request(self, target, source, operation, phase, change, key, secret=b""):
-        """Deliver one key request from ``source`` to ``target``."""
-        request = KeyRequest(operation, phase, change, id_of(key), secret)
-        self.services[target].answer_untrusted(encode_request(request), source)
 
     @property
     def next_request(self):
