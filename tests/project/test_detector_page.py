@@ -26,6 +26,24 @@ def figures(pattern: str) -> list[float]:
     return [float(each) for each in match.groups()]
 
 
+# The page is parsed on import, so that the quick tests also report a figure that was reworded.
+TOLERANCES = {profile: figures(f"``{profile}`` # s # s # to # s") for profile in PROFILES}
+TWO_MEMBERS = {profile: figures(f"``{profile}`` # s # to # s") for profile in PROFILES}
+(CRASH_SECONDS,) = figures("all members know in about # s")
+DISTANT_CRASH = figures("# s at a round-trip time of # ms")
+(CONTACT_LOST_SECONDS,) = figures("Within # s it gets")
+(PATIENCE,) = figures("seconds, # s by default")
+JOINT_FAILURES = {
+    (victims, size, failure): figures(f"{victims} of {size} {failure} # to # s")
+    for victims, size, failure in [
+        (5, 10, "hosts vanish"),
+        (2, 4, "hosts vanish"),
+        (2, 3, "processes crash"),
+        (2, 3, "hosts vanish"),
+    ]
+}
+
+
 def start(profile: str, size: int, seed: int, **links) -> tuple[Simulation, list[str]]:
     """Return a settled cluster at a random phase of its probes, and its names in random order."""
     default, config = Config.lan(name="x"), getattr(Config, profile)(name="x")
@@ -74,7 +92,7 @@ def isolate_first(simulation: Simulation, names: list[str]) -> None:
 
 @pytest.mark.parametrize("profile", PROFILES)
 def test_each_profile_tolerates_its_pause_and_outage_and_detects_a_vanished_host(profile):
-    pause, outage, low, high = figures(f"``{profile}`` # s # s # to # s")
+    pause, outage, low, high = TOLERANCES[profile]
     for seed in SEEDS:
         simulation, names = start(profile, 3, seed)
         simulation.pause(names[0])
@@ -92,19 +110,18 @@ def test_each_profile_tolerates_its_pause_and_outage_and_detects_a_vanished_host
 
 @pytest.mark.parametrize("profile", PROFILES)
 def test_a_crash_is_detected_immediately_among_three_members(profile):
-    (limit,) = figures("all members know within # s")
-    assert max(detection_times(profile, 3)) <= limit
+    assert max(detection_times(profile, 3)) <= CRASH_SECONDS
 
 
 def test_a_crash_takes_longer_among_distant_members():
-    seconds, round_trip = figures("# s at a round-trip time of # ms")
+    seconds, round_trip = DISTANT_CRASH
     for found in detection_times("wan", 3, latency=round_trip / 2000):
         assert round(found, 1) == seconds
 
 
 @pytest.mark.parametrize("profile", PROFILES)
 def test_two_members(profile):
-    crash, low, high = figures(f"``{profile}`` # s # to # s")
+    crash, low, high = TWO_MEMBERS[profile]
     assert {round(seconds, 1) for seconds in detection_times(profile, 2)} == {crash}
     for seconds in detection_times(profile, 2, host=True):
         assert low <= seconds <= high
@@ -117,29 +134,19 @@ def test_two_members_declare_each_other_failed_when_their_link_is_cut():
     assert all(times(simulation, MemberFailed, name) for name in names)
 
 
-@pytest.mark.parametrize(
-    ("victims", "size", "failure"),
-    [
-        (5, 10, "hosts vanish"),
-        (2, 4, "hosts vanish"),
-        (2, 3, "processes crash"),
-        (2, 3, "hosts vanish"),
-    ],
-)
+@pytest.mark.parametrize(("victims", "size", "failure"), JOINT_FAILURES)
 def test_many_members_fail_together(victims, size, failure):
-    low, high = figures(f"{victims} of {size} {failure} # to # s")
+    low, high = JOINT_FAILURES[victims, size, failure]
     for seconds in detection_times("lan", size, victims=victims, host=failure == "hosts vanish"):
         assert low <= seconds <= high
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_an_isolated_member_notices_quickly_and_withholds_its_suspicions(seed):
-    (limit,) = figures("Within # s it gets")
-    (patience,) = figures("seconds, # s by default")
     simulation, names = start("lan", 3, seed)
     cut = simulation.now
     isolate_first(simulation, names)
     simulation.run(35)
     (lost,) = times(simulation, ContactLost, names[0])
-    assert lost - cut <= limit
-    assert patience <= min(times(simulation, MemberSuspected, names[0])) - lost <= patience + 5
+    assert lost - cut <= CONTACT_LOST_SECONDS
+    assert PATIENCE <= min(times(simulation, MemberSuspected, names[0])) - lost <= PATIENCE + 5
