@@ -11,7 +11,7 @@ from trio_gossip import JoinError
 
 @pytest.mark.long
 @pytest.mark.parametrize("restarts", ["at once", "later"])
-async def test_the_address_of_a_dead_member_leads_to_no_other_cluster(world, restarts):
+async def test_reusing_a_dead_members_address_does_not_merge_two_clusters(world, restarts):
     """An orchestrator gives the address to the next pod, which may belong to any cluster."""
     a, b, _ = await world.cluster_of("abc")
     x, y = await world.cluster_of("xy")
@@ -25,7 +25,7 @@ async def test_the_address_of_a_dead_member_leads_to_no_other_cluster(world, res
 
 
 @pytest.mark.long
-async def test_a_member_that_is_still_alone_at_such_an_address_is_left_alone(world):
+async def test_a_lone_member_at_a_dead_members_address_is_not_joined(world):
     a, _ = await world.cluster_of("ab")
     await world.kill("b")
     await soon(a.wait_member, "b", state="failed")
@@ -35,7 +35,7 @@ async def test_a_member_that_is_still_alone_at_such_an_address_is_left_alone(wor
     assert names_of(z) == ["z"]
 
 
-async def test_a_person_makes_two_clusters_one(world):
+async def test_an_explicit_join_merges_two_clusters(world):
     a, _ = await world.cluster_of("ab")
     x, _ = await world.cluster_of("xy")
     await x.join([seed_of("a")])
@@ -44,7 +44,7 @@ async def test_a_person_makes_two_clusters_one(world):
 
 
 @pytest.mark.long
-async def test_members_of_clusters_with_two_names_never_meet(world, caplog):
+async def test_clusters_with_different_names_never_merge(world, caplog):
     a, b = await world.cluster_of("ab", cluster="shop")
     x, y = await world.cluster_of("xy", cluster="bank")
     with pytest.raises(JoinError, match="a belongs to the cluster 'shop', and x to another one"):
@@ -57,7 +57,7 @@ async def test_members_of_clusters_with_two_names_never_meet(world, caplog):
 
 
 @pytest.mark.long
-async def test_a_member_of_the_same_name_in_another_cluster_is_not_taken_for_the_dead_one(world):
+async def test_a_dead_member_is_not_revived_by_its_name_in_another_cluster(world):
     a, b, _ = await world.cluster_of("abc", cluster="shop")
     await world.kill("c")
     other = await world.start("c", cluster="bank")
@@ -68,7 +68,7 @@ async def test_a_member_of_the_same_name_in_another_cluster_is_not_taken_for_the
 
 
 @pytest.mark.long
-async def test_a_cluster_gets_its_name_one_member_after_the_other(world):
+async def test_a_cluster_name_can_be_set_by_a_rolling_restart(world):
     await world.cluster_of("ab")
     for name in "ab":
         await world.kill(name)
@@ -79,7 +79,7 @@ async def test_a_cluster_gets_its_name_one_member_after_the_other(world):
 
 
 @pytest.mark.long
-async def test_a_member_without_a_name_leads_no_two_clusters_into_each_other(world):
+async def test_a_member_without_a_cluster_name_does_not_bridge_two_clusters(world):
     """An example is a monitor that was given a seed from each cluster."""
     a, b = await world.cluster_of("ab", cluster="shop")
     x, y = await world.cluster_of("xy", cluster="bank")

@@ -84,7 +84,7 @@ class Custom(BaseException):
     ],
     ids=lambda error: type(error).__name__,
 )
-async def test_an_error_of_the_block_arrives_as_itself(world, error):
+async def test_an_error_in_the_block_propagates_unwrapped(world, error):
     context = OSError("the reason")
     async with world.network.transport("10.0.0.1") as transport:
         with catching() as caught:
@@ -102,7 +102,7 @@ async def test_an_error_of_the_block_arrives_as_itself(world, error):
     assert caught[0].__context__ is context
 
 
-async def test_two_real_errors_stay_a_group(world):
+async def test_a_transport_error_and_a_block_error_are_raised_as_a_group(world):
     transport = Dying(world.network.transport("10.0.0.1"), "receive_packets")
     async with transport:
         with pytest.RaisesGroup(OSError, KeyError) as caught:
@@ -124,7 +124,7 @@ async def test_an_external_cancellation_is_clean(world):
         assert trio.lowlevel.current_statistics().tasks_living > 0
 
 
-async def test_a_cancellation_inside_of_the_block_is_the_block_s_own(world):
+async def test_a_cancel_scope_inside_the_block_does_not_prevent_a_graceful_leave(world):
     async with world.network.transport("10.0.0.1") as transport:
         async with open_cluster(config_of("a"), transport) as cluster:
             with trio.move_on_after(1):
@@ -132,7 +132,7 @@ async def test_a_cancellation_inside_of_the_block_is_the_block_s_own(world):
         assert cluster.local.state == "left"
 
 
-async def test_an_error_during_an_external_cancellation_arrives_as_itself(world):
+async def test_an_error_during_an_external_cancellation_propagates_unwrapped(world):
     """Sibling tasks are cancelled too, which must not wrap the error in a group."""
     error = KeyError("x")
     async with world.network.transport("10.0.0.1") as transport:
@@ -158,7 +158,7 @@ METHODS = [
 
 
 @pytest.mark.parametrize("method", METHODS)
-async def test_the_error_of_a_dying_transport_ends_the_block_as_itself(world, method):
+async def test_a_transport_error_propagates_unwrapped_from_open_cluster(world, method):
     await world.start("b")
     async with Dying(world.network.transport("10.0.0.1"), method) as transport:
         with catching() as caught:
@@ -170,7 +170,7 @@ async def test_the_error_of_a_dying_transport_ends_the_block_as_itself(world, me
 
 
 @pytest.mark.parametrize("method", METHODS)
-async def test_the_error_of_a_dying_transport_ends_a_served_cluster_as_itself(world, method):
+async def test_a_transport_error_propagates_unwrapped_from_serve_cluster(world, method):
     await world.start("b")
     transport = Dying(world.network.transport("10.0.0.1"), method)
 
@@ -189,7 +189,7 @@ async def test_the_error_of_a_dying_transport_ends_a_served_cluster_as_itself(wo
         a.broadcast(b"")
 
 
-async def test_a_transport_that_is_closed_during_a_dial_ends_the_block_with_one_error(world):
+async def test_closing_the_transport_while_connecting_raises_a_single_error(world):
     """Every stream that is being opened fails too, but the errors do not form a group."""
     world.network.partition("10.0.0.1", "10.0.0.2")
     transport = world.network.transport("10.0.0.1")
@@ -207,7 +207,7 @@ async def test_a_transport_that_is_closed_during_a_dial_ends_the_block_with_one_
 
 
 @pytest.mark.parametrize("number", range(8))  # trio runs tasks in any order
-async def test_a_call_that_waits_when_the_transport_is_closed_adds_no_error(world, number):
+async def test_a_pending_call_adds_no_error_when_the_transport_is_closed(world, number):
     """The pending call must not report the stop before the block receives its cause."""
     await world.start("b")
     transport = world.network.transport("10.0.0.1")
@@ -233,7 +233,7 @@ async def test_a_second_cluster_on_one_transport_ends_with_one_error(world):
     assert await a.ping("b") + await b.ping("a") > 0
 
 
-async def test_a_call_from_a_thread_is_refused_and_the_cluster_lives_on(world):
+async def test_a_call_from_a_thread_is_rejected_and_the_cluster_keeps_running(world):
     a, b = await world.cluster_of("ab")
     errors = []
 
@@ -254,7 +254,9 @@ async def test_a_call_from_a_thread_is_refused_and_the_cluster_lives_on(world):
     await soon(a.leave)
 
 
-async def test_a_call_that_was_broken_off_ends_the_cluster_and_no_call_hangs(world, monkeypatch):
+async def test_an_interrupted_call_stops_the_cluster_and_later_calls_do_not_hang(
+    world, monkeypatch
+):
     """This simulates a Ctrl-C in the middle of a call, which the block catches."""
     transport = world.network.transport("10.0.0.1")
 
@@ -304,7 +306,7 @@ ERRORS = [
 
 @pytest.mark.parametrize("error", ERRORS, ids=lambda error: type(error).__name__)
 @pytest.mark.parametrize("about", ["b", "c"])
-async def test_what_the_hook_raises_stops_the_cluster(world, error, about):
+async def test_an_error_in_the_admit_hook_stops_the_cluster(world, error, about):
     """For a third member, the hook runs during a stream write, where an OSError must not be
     mistaken for an error of that stream.
     """
@@ -325,7 +327,7 @@ async def test_what_the_hook_raises_stops_the_cluster(world, error, about):
 
 
 @pytest.mark.parametrize("call", ["join", "leave", "ping", "send_reliable", "wait_member"])
-async def test_a_call_that_waits_when_the_cluster_stops_ends_with_an_error(world, call):
+async def test_a_pending_call_raises_when_the_cluster_stops(world, call):
     """No task remains to complete the call, so it must fail instead of hanging."""
     a, _ = await world.cluster_of("ab")
     world.network.partition("10.0.0.1", "10.0.0.2")
@@ -352,7 +354,7 @@ async def test_a_call_that_waits_when_the_cluster_stops_ends_with_an_error(world
         nursery.cancel_scope.cancel()
 
 
-async def test_a_config_that_does_not_fit_the_transport_is_told_as_such(world):
+async def test_a_config_that_exceeds_the_transports_packet_limit_is_rejected(world):
     small = WrappedTransport(world.network.transport("10.0.0.1"))
     async with small:
         with pytest.raises(GossipError, match="do not fit a packet"):

@@ -87,7 +87,7 @@ async def test_a_snapshot_holds_every_event_that_was_delivered(world):
             assert event.member in a.members()
 
 
-async def test_a_member_s_own_changes_are_events_as_well(world):
+async def test_changes_of_the_local_member_are_events_too(world):
     a = await world.start("a")
     with a.events() as events:
         a.update_meta(b"x")
@@ -97,7 +97,7 @@ async def test_a_member_s_own_changes_are_events_as_well(world):
     assert kinds == [MemberUpdated, MemberLeft, MemberJoined]
 
 
-async def test_the_whole_life_of_a_killed_member_is_told_with_its_reasons(world):
+async def test_a_killed_member_is_reported_suspected_failed_and_reaped_with_reasons(world):
     a, _, _ = await world.cluster_of("abc")
     with a.events() as events:
         await world.kill("c")
@@ -132,7 +132,7 @@ async def test_a_member_that_was_only_cut_off_recovers(world, cut, reason):
 
 
 @pytest.mark.parametrize("value", [*Evidence, *RefusalReason], ids=str)
-def test_evidence_is_a_word_in_a_text_and_a_number_on_the_wire(value):
+def test_evidence_and_refusal_reasons_format_as_words_and_as_numbers(value):
     """``f"{event.evidence}"`` gives a word, as the reason and the state do."""
     assert f"{value}" == str(value) == value.name.lower()
     assert f"{value:d}" == str(int(value))
@@ -161,7 +161,7 @@ def numbers_in(events):
     ]
 
 
-async def test_what_does_not_fit_becomes_one_lagged_at_its_place(world):
+async def test_overflowing_events_are_replaced_in_order_by_one_lagged_event(world):
     a, _ = await world.cluster_of("ab")
     with a.events(limit=3) as events:
         await send_numbers(world, range(10))
@@ -171,7 +171,7 @@ async def test_what_does_not_fit_becomes_one_lagged_at_its_place(world):
     assert a.statistics().events_missed == 7
 
 
-async def test_messages_that_nobody_reads_are_counted(world):
+async def test_messages_without_a_subscriber_are_counted_as_unread(world):
     a, _ = await world.cluster_of("ab")
     await send_numbers(world, range(3))
     assert a.statistics().messages_unread == 3
@@ -180,7 +180,7 @@ async def test_messages_that_nobody_reads_are_counted(world):
     assert a.statistics().messages_unread == 3
 
 
-async def test_room_that_opens_again_is_used_behind_the_gap(world):
+async def test_a_freed_slot_takes_new_events_after_the_lagged_event(world):
     a, _ = await world.cluster_of("ab")
     with a.events(limit=3) as events:
         await send_numbers(world, range(5))
@@ -201,14 +201,14 @@ async def test_a_limit_of_one_still_delivers(world):
 
 
 @pytest.mark.parametrize("limit", [0, -1])
-async def test_a_subscription_without_any_room_is_refused(world, limit):
+async def test_a_subscription_limit_below_one_is_rejected(world, limit):
     a = await world.start("a")
     with pytest.raises(LocalProtocolError, match="at least 1"):
         a.events(limit=limit)
 
 
 @pytest.mark.long
-async def test_a_subscriber_that_never_reads_costs_nobody_anything(world):
+async def test_a_subscriber_that_never_reads_blocks_neither_readers_nor_the_engine(world):
     a, b = await world.cluster_of("ab")
     with a.events(limit=2), a.events() as events:
         for number in range(200):
@@ -222,7 +222,7 @@ async def test_a_subscriber_that_never_reads_costs_nobody_anything(world):
 
 
 @pytest.mark.long
-async def test_a_consumer_that_sleeps_for_a_minute_costs_nobody_else_anything(world):
+async def test_a_consumer_that_sleeps_for_a_minute_delays_no_consumer_or_member(world):
     """It delays neither other members, nor other consumers, nor its own member."""
     a, b, c = await world.cluster_of("abc")
     with (
@@ -248,7 +248,7 @@ async def test_a_consumer_that_sleeps_for_a_minute_costs_nobody_else_anything(wo
         assert sorted(change.value or b"" for change in last) == [b"597", b"598", b"599"]
 
 
-async def test_iteration_ends_after_what_waits_when_the_cluster_stops(world):
+async def test_iteration_yields_queued_events_and_ends_when_the_cluster_stops(world):
     a, _ = await world.cluster_of("ab")
     with a.events() as events:
         await send_numbers(world, range(3))
@@ -277,7 +277,7 @@ async def test_iterations_that_wait_end_when_the_cluster_stops_or_they_are_close
     assert a.statistics().subscriptions == 0
 
 
-async def test_events_of_the_own_goodbye_can_be_read_after_the_block(world):
+async def test_the_local_leave_event_can_be_read_after_the_block(world):
     async with world.network.transport("10.0.0.1") as transport:
         async with open_cluster(config_of("a"), transport) as a:
             events = a.events()
@@ -338,7 +338,7 @@ async def test_there_is_a_bound_on_subscriptions(world):
         subscription.close()
 
 
-async def test_a_loop_left_without_closing_keeps_no_reliable_message_waiting(world):
+async def test_an_abandoned_subscription_does_not_block_reliable_messages(world):
     """An abandoned subscription has no reader, so its full queue must not block messages."""
     a, b = await world.cluster_of("ab")
     b.send("a", b"first")
@@ -352,7 +352,7 @@ async def test_a_loop_left_without_closing_keeps_no_reliable_message_waiting(wor
     assert a.statistics().subscriptions == 0
 
 
-async def test_a_message_that_waits_for_a_reader_goes_on_when_nobody_holds_that_one_any_more(world):
+async def test_a_blocked_message_proceeds_when_the_full_subscription_is_dropped(world):
     a, b = await world.cluster_of("ab")
     full = a.events(limit=1)
     b.send("a", b"first")

@@ -22,7 +22,7 @@ from trio_gossip.engine import Engine
 from trio_gossip_transports import MemoryNetwork, open_socket_transport
 
 
-def test_under_asyncio_it_says_what_it_needs():
+def test_trio_only_functions_on_asyncio_raise_an_error_that_names_trio_run():
     async def cluster():
         async with open_cluster(Config.lan(name="a"), MemoryNetwork().transport("a")):
             raise AssertionError("it ran")
@@ -35,7 +35,7 @@ def test_under_asyncio_it_says_what_it_needs():
             asyncio.run(main())
 
 
-async def test_a_port_in_the_host_is_named():
+async def test_a_port_in_the_host_argument_raises_a_helpful_error():
     with pytest.raises(ValueError, match="pass the port as the second argument"):
         await open_socket_transport("127.0.0.1:7990")
 
@@ -47,7 +47,7 @@ async def test_a_port_in_the_host_is_named():
         ({"bind": "127.0.0.1:0", "keyring": b"0123456789abcdef"}, "must be a Keyring, not bytes"),
     ],
 )
-async def test_arguments_of_another_type_are_named(arguments, part):
+async def test_an_argument_of_the_wrong_type_raises_a_helpful_type_error(arguments, part):
     with pytest.raises(TypeError, match=part):
         async with open_member("a", **arguments):
             raise AssertionError("it ran")
@@ -58,14 +58,14 @@ def test_packets_too_small_for_a_ping_are_refused():
         Engine(Config.lan(name="a"), address_of("a"), rng=random.Random(1), packet_limit=20)
 
 
-async def test_a_full_table_says_so(world):
+async def test_a_join_error_reports_that_the_seeds_member_table_is_full(world):
     await world.cluster_of("ab", members_max=2)
     c = await world.start("c")
     with pytest.raises(JoinError, match="a has no room for more than 2 members"):
         await c.join([seed_of("a")])
 
 
-async def test_a_subscription_that_nobody_reads_is_named_where_it_is(world, caplog):
+async def test_a_full_subscription_that_blocks_a_message_is_logged(world, caplog):
     a, b = await world.cluster_of("ab")
     with b.events(limit=1):
         b.update_meta(b"full")
@@ -84,7 +84,7 @@ async def test_a_subscription_that_nobody_reads_is_named_where_it_is(world, capl
         ("fe80::1", "needs an interface, such as fe80::1%eth0"),
     ],
 )
-async def test_what_can_never_be_a_host_is_not_looked_up_again_and_again(world, seed, text):
+async def test_a_malformed_seed_address_is_rejected_instead_of_retried(world, seed, text):
     a = await world.start("a")
     with pytest.raises(LocalProtocolError, match=text):
         await a.join([seed])

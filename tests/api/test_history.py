@@ -13,7 +13,7 @@ def gone(cluster):
 
 
 @pytest.mark.long
-async def test_the_gone_stay_listed_with_time_and_reason_until_their_time_is_over(gossip_network):
+async def test_gone_members_are_listed_with_time_and_reason_until_gone_time(gossip_network):
     async with gossip_network.clusters(*"abcd", gone_time=300.0) as (a, _, c, _):
         await c.leave()
         await gossip_network.run_for(10)
@@ -33,7 +33,7 @@ async def test_the_gone_stay_listed_with_time_and_reason_until_their_time_is_ove
 
 
 @pytest.mark.long
-async def test_a_member_that_is_back_is_not_gone(gossip_network):
+async def test_a_restarted_member_is_removed_from_the_gone_list(gossip_network):
     async with gossip_network.clusters(*"abc") as (a, _, _):
         await gossip_network.crash("b")
         await gossip_network.run_for(60)
@@ -50,7 +50,9 @@ async def test_a_member_that_is_back_is_not_gone(gossip_network):
         ("pause", "its host accepts connections, but the process does not answer"),
     ],
 )
-async def test_each_kind_of_silence_has_its_words(gossip_network, fault, why):
+async def test_isolated_and_paused_members_get_different_failure_explanations(
+    gossip_network, fault, why
+):
     async with gossip_network.clusters(*"abc") as (a, _, _):
         with getattr(gossip_network, fault)("b"):
             await a.wait_member("b", state="failed")
@@ -58,7 +60,9 @@ async def test_each_kind_of_silence_has_its_words(gossip_network, fault, why):
 
 
 @pytest.mark.long
-async def test_those_that_leave_do_not_push_out_one_that_failed(gossip_network, monkeypatch):
+async def test_members_that_leave_do_not_evict_a_failed_member_from_the_gone_list(
+    gossip_network, monkeypatch
+):
     monkeypatch.setattr("trio_gossip._runtime.history.GONE_MAX", 2)
     monkeypatch.setattr("trio_gossip._runtime.history.MEMBERS_KEPT", 2)
     async with gossip_network.clusters(*"abcde") as (a, _, *others):
@@ -72,7 +76,7 @@ async def test_those_that_leave_do_not_push_out_one_that_failed(gossip_network, 
 
 
 @pytest.mark.long
-async def test_all_that_are_reached_forget_a_member(gossip_network):
+async def test_forget_removes_a_gone_member_on_all_reachable_members(gossip_network):
     async with gossip_network.clusters(*"abcd") as (a, _, c, d):
         await gossip_network.crash("b")
         await gossip_network.run_for(2)
@@ -89,7 +93,7 @@ async def test_all_that_are_reached_forget_a_member(gossip_network):
             await a.forget("")
 
 
-async def test_among_members_in_go_only_this_one_forgets(gossip_network):
+async def test_forget_is_only_local_on_memberlists_wire(gossip_network):
     async with gossip_network.clusters(*"abc", wire="memberlist") as (a, b, c):
         await b.leave()
         assert await a.forget("b") == {"a": True}
@@ -97,7 +101,7 @@ async def test_among_members_in_go_only_this_one_forgets(gossip_network):
 
 
 @pytest.mark.long
-async def test_without_a_name_the_last_changes_of_all_are_told_in_order(gossip_network):
+async def test_explain_without_a_name_lists_the_changes_of_all_members_in_order(gossip_network):
     async with gossip_network.clusters(*"abc") as (a, _, c):
         await gossip_network.crash("b")
         await gossip_network.run_for(200)
@@ -111,7 +115,7 @@ async def test_without_a_name_the_last_changes_of_all_are_told_in_order(gossip_n
         assert a.explain(verbose=True).count("incarnation") == len(lines)
 
 
-async def test_of_too_many_changes_the_number_is_told(gossip_network, monkeypatch):
+async def test_explain_reports_the_number_of_omitted_changes(gossip_network, monkeypatch):
     monkeypatch.setattr("trio_gossip._runtime.history.CHANGES_KEPT", 2 * LINES_MAX)
     async with gossip_network.clusters("a") as (a,):
         for number in range(LINES_MAX + 2):
@@ -121,7 +125,7 @@ async def test_of_too_many_changes_the_number_is_told(gossip_network, monkeypatc
 
 
 @pytest.mark.long
-async def test_cut_off_and_slow_are_told_apart(gossip_network, monkeypatch):
+async def test_trouble_distinguishes_cut_off_from_slow(gossip_network, monkeypatch):
     lag = LoopLag()  # otherwise the real lag of the test machine is used
     monkeypatch.setattr("trio_gossip._runtime.loop_lag.Lag.snapshot", lambda _: lag)
     async with gossip_network.clusters(*"abc") as (a, b, _):
@@ -149,7 +153,9 @@ def on_time(monkeypatch):
 
 
 @pytest.mark.long
-async def test_of_three_one_is_killed_and_then_another_is_cut_off(gossip_network, on_time):
+async def test_trouble_reports_cut_off_after_isolation_but_not_after_a_peer_crash(
+    gossip_network, on_time
+):
     async with gossip_network.clusters(*"abc") as (_, b, _):
         await gossip_network.crash("c")
         await gossip_network.run_for(60)
@@ -162,14 +168,14 @@ async def test_of_three_one_is_killed_and_then_another_is_cut_off(gossip_network
         assert kind(b) != "cut off"
 
 
-async def test_a_survivor_is_not_cut_off_where_a_host_has_spoken(gossip_network, on_time):
+async def test_a_lone_survivor_is_not_cut_off_if_its_peers_port_is_closed(gossip_network, on_time):
     async with gossip_network.clusters(*"ab") as (a, _):
         await gossip_network.crash("b")
         await gossip_network.run_for(60)
         assert kind(a) is None
 
 
-async def test_two_that_are_killed_at_once_are_not_taken_for_dead_hosts(gossip_network):
+async def test_two_simultaneous_crashes_are_not_reported_as_host_failures(gossip_network):
     async with gossip_network.clusters(*"abc") as (a, _, _):
         for name in "bc":
             await gossip_network.crash(name)
@@ -179,7 +185,9 @@ async def test_two_that_are_killed_at_once_are_not_taken_for_dead_hosts(gossip_n
 
 @pytest.mark.long
 @pytest.mark.parametrize("detector", ["evidence", "memberlist"])
-async def test_cut_off_lasts_until_nobody_is_missed(gossip_network, on_time, detector):
+async def test_cut_off_lasts_until_all_failed_members_are_forgotten(
+    gossip_network, on_time, detector
+):
     names = "abcdefgh"
     async with gossip_network.clusters(*names, detector=detector) as (a, *_):
         gossip_network.isolate("a")
@@ -194,7 +202,7 @@ async def test_cut_off_lasts_until_nobody_is_missed(gossip_network, on_time, det
         assert kind(a) is None
 
 
-async def test_a_member_that_keeps_no_list_has_nothing_to_forget(gossip_network):
+async def test_forget_reports_false_for_an_older_member_without_a_gone_list(gossip_network):
     async with gossip_network.clusters(*"abc") as (a, b, c):
         b._driver.rpc_server.by_name.clear()  # simulate an older version
         await c.leave()

@@ -26,7 +26,7 @@ async def refusal(cluster, seed):
     return str(error.value)
 
 
-async def test_who_is_not_taken_hears_so_and_believes_nothing(gossip_network):
+async def test_a_joiner_that_is_not_admitted_gets_an_error_and_learns_no_members(gossip_network):
     async with (
         gossip_network.clusters(
             "a", "b", wire="memberlist", admit=lambda who: who.name != "c"
@@ -41,7 +41,7 @@ async def test_who_is_not_taken_hears_so_and_believes_nothing(gossip_network):
 
 
 @pytest.mark.long
-async def test_a_name_comes_to_a_new_address_once_the_old_one_is_forgotten(gossip_network):
+async def test_a_name_moves_to_a_new_address_once_the_old_entry_is_reaped(gossip_network):
     async with gossip_network.clusters("a", "b", "c", wire="memberlist") as (one, *_):
         await gossip_network.crash("b")
         with pytest.raises(JoinError, match="and is released in about half a minute"):
@@ -53,7 +53,7 @@ async def test_a_name_comes_to_a_new_address_once_the_old_one_is_forgotten(gossi
 
 
 @pytest.mark.long
-async def test_a_stranger_with_a_familiar_name_is_not_joined(gossip_network):
+async def test_a_foreign_member_with_a_known_name_at_a_reused_address_is_not_joined(gossip_network):
     async with gossip_network.clusters("a", "b", "c", wire="memberlist") as (a, b, _):
         there = b.local.address
         await gossip_network.crash("b")
@@ -68,7 +68,7 @@ async def test_a_stranger_with_a_familiar_name_is_not_joined(gossip_network):
 
 
 @pytest.mark.long
-def test_two_clusters_stay_two_when_one_gets_an_address_of_the_other():
+def test_reusing_a_dead_members_address_does_not_merge_two_clusters():
     simulation = Simulation()
     for name, seed in (("a", "a"), ("b", "a"), ("c", "a")):
         simulation.start(name, wire="memberlist")
@@ -86,7 +86,7 @@ def test_two_clusters_stay_two_when_one_gets_an_address_of_the_other():
     assert {member.name for member in stranger.members()} == {"x", "y"}
 
 
-async def test_a_table_that_is_too_large_is_not_taken(gossip_network):
+async def test_a_join_fails_if_the_seeds_table_exceeds_members_max(gossip_network):
     async with (
         gossip_network.clusters("a", "b", "c", wire="memberlist"),
         gossip_network.cluster("d", wire="memberlist", members_max=2) as small,
@@ -94,7 +94,7 @@ async def test_a_table_that_is_too_large_is_not_taken(gossip_network):
         assert "more members than members_max" in await refusal(small, gossip_network.address("a"))
 
 
-async def test_a_table_that_is_too_long_to_be_told_is_an_error(gossip_network, monkeypatch):
+async def test_a_join_fails_if_the_local_table_is_too_large_to_send(gossip_network, monkeypatch):
     async with (
         gossip_network.clusters("a", "b", wire="memberlist"),
         gossip_network.cluster("c", wire="memberlist", meta=b"x" * 500) as long,
@@ -121,7 +121,7 @@ def table(endpoint):
     return b"".join(map(CODEC.encode_frame, (*frames, SyncEnd(1))))
 
 
-async def test_who_breaks_off_or_says_something_else_is_no_member(gossip_network):
+async def test_a_join_fails_if_the_seed_misbehaves_refuses_or_disconnects(gossip_network):
     async with gossip_network.cluster("a", wire="memberlist") as cluster, trio.open_nursery() as n:
         other = gossip_network.transport("10.0.0.8")
         said = MessageOpen("", "a", 3), Refusal(0, "not today")

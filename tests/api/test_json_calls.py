@@ -61,7 +61,7 @@ async def test_every_kind_of_call_exchanges_json(gossip_network):
         assert await c.ask_any_json("role", "echo", VALUE, wait=True) == VALUE
 
 
-async def test_what_is_not_json_fails_only_its_own_call(gossip_network):
+async def test_invalid_json_fails_only_its_own_call(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
 
         @b.answers_json("set")
@@ -92,7 +92,7 @@ async def test_an_answer_error_carries_the_remote_type_and_message(gossip_networ
         assert (error.remote_type, error.remote_message) == ("NotFoundError", message)
 
 
-async def test_a_call_follows_the_key_of_a_draining_owner_but_not_of_a_busy_one(gossip_network):
+async def test_ask_owner_fails_over_from_a_draining_owner_but_not_a_busy_owner(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as clusters, trio.open_nursery() as nursery:
         a, b, _ = clusters
         for each in clusters:
@@ -109,7 +109,7 @@ async def test_a_call_follows_the_key_of_a_draining_owner_but_not_of_a_busy_one(
         assert [await each.ask_owner_json(key, "who") for each in clusters] == [heir] * 3
 
 
-async def test_a_call_follows_the_key_of_a_dead_owner_unless_it_may_have_begun(gossip_network):
+async def test_ask_owner_fails_over_from_a_dead_owner_unless_the_call_may_have_run(gossip_network):
     async def crash_soon(name):
         await trio.sleep(1)
         await gossip_network.crash(name)
@@ -169,7 +169,7 @@ async def test_calls_to_owners_survive_a_rolling_update(gossip_network, seed):
 
 
 @pytest.mark.sockets
-def test_threads_exchange_json():
+def test_json_calls_work_in_threads():
     with start_member("a", HERE, tags=WORKER) as a:
         a.answers_json("echo")(lambda value: value)
         with pytest.raises(TypeError, match="must be a plain function"):
@@ -181,7 +181,7 @@ def test_threads_exchange_json():
 
 
 @pytest.mark.sockets
-def test_asyncio_exchanges_json():
+def test_json_calls_work_on_asyncio():
     async def main():
         async with open_member("a", HERE, tags=WORKER) as a:
             a.answers_json("echo")(echo)

@@ -70,7 +70,7 @@ async def rotate(cluster, old, new):
 
 
 @pytest.mark.long
-async def test_a_rotation_under_load_loses_nothing_and_suspects_nobody(sealed):
+async def test_a_rotation_under_load_loses_no_message_and_causes_no_suspicion(sealed):
     clusters = await sealed.cluster("abcde")
     told = {cluster.local.name: sealed.listen([cluster], MessageReceived) for cluster in clusters}
     troubles = sealed.listen(clusters, MemberSuspected, MemberFailed)
@@ -109,7 +109,7 @@ async def test_a_rotation_under_load_loses_nothing_and_suspects_nobody(sealed):
     assert reports[-1].answers["a"].keys == (OTHER.fingerprint,)
 
 
-async def test_a_list_tells_who_has_which_keys(sealed):
+async def test_list_reports_each_members_keys_and_the_unreachable_members(sealed):
     a, _, c = await sealed.cluster("abc")
     sealed.rings["b"].install(NEW)
     report = await soon(c.keys.list)
@@ -121,7 +121,7 @@ async def test_a_list_tells_who_has_which_keys(sealed):
     assert report.failed == ("b",)
 
 
-async def test_a_key_may_be_given_in_every_usual_way(sealed):
+async def test_a_key_is_accepted_in_every_supported_form(sealed):
     [a] = await sealed.cluster("a")
     for key in (NEW, NEW.secret, NEW.text, f" {NEW.text.rstrip('=')}\n"):
         assert (await soon(a.keys.install, key)).key == NEW.fingerprint
@@ -143,7 +143,7 @@ async def test_a_key_may_be_given_in_every_usual_way(sealed):
         (5, TypeError, "a key must be bytes, str or a Key, not int"),
     ],
 )
-async def test_what_is_no_key_is_refused_at_the_call(sealed, key, kind, text):
+async def test_an_invalid_key_is_rejected_at_the_call(sealed, key, kind, text):
     [a] = await sealed.cluster("a")
     for call in (a.keys.install, a.keys.use, a.keys.remove):
         with pytest.raises(kind, match=text):
@@ -178,7 +178,7 @@ async def test_nothing_is_changed_while_a_member_does_not_answer(sealed):
 
 
 @pytest.mark.parametrize("switch", ["send_plain", "accept_plain"])
-async def test_no_key_is_installed_while_a_member_speaks_in_the_clear(sealed, switch):
+async def test_no_key_is_installed_while_a_member_sends_or_accepts_plaintext(sealed, switch):
     a, b = await sealed.cluster("ab")
     setattr(sealed.transports["b"], switch, True)
     sealed.transports["a"].accept_plain = switch == "send_plain"
@@ -189,7 +189,7 @@ async def test_no_key_is_installed_while_a_member_speaks_in_the_clear(sealed, sw
     assert (await soon(a.keys.list)).failed == ()
 
 
-async def test_a_member_without_the_service_is_named(sealed):
+async def test_a_key_change_error_names_the_member_without_the_key_service(sealed):
     """The member's transport hides its keyring, as that of an earlier version does."""
     [a] = await sealed.cluster("a")
     ring = Keyring([OLD])
@@ -205,7 +205,7 @@ async def test_a_member_without_the_service_is_named(sealed):
         await soon(a.keys.install, NEW)
 
 
-async def test_who_has_left_changes_no_keys(sealed):
+async def test_listing_keys_raises_after_a_leave(sealed):
     a, _ = await sealed.cluster("ab")
     await a.leave()
     with pytest.raises(LocalProtocolError, match="left"):
@@ -248,7 +248,7 @@ async def absent_during_a_rotation(sealed, grace, *, leaked=False):
 
 
 @pytest.mark.long
-async def test_who_was_away_is_brought_up_within_the_grace(sealed):
+async def test_a_member_that_missed_a_rotation_catches_up_within_the_grace_period(sealed):
     (a, b), c = await absent_during_a_rotation(sealed, 3600.0)
     assert sealed.rings["c"].list() == (OLD,)
     await until(lambda: all(names_of(cluster) == ["a", "b", "c"] for cluster in (a, b, c)))
@@ -259,7 +259,9 @@ async def test_who_was_away_is_brought_up_within_the_grace(sealed):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("grace", "leaked"), [(60.0, False), (3600.0, True)])
-async def test_a_member_absent_for_longer_or_with_a_leaked_key_is_rejected(sealed, grace, leaked):
+async def test_an_absent_member_is_rejected_after_the_grace_period_or_a_key_leak(
+    sealed, grace, leaked
+):
     (a, b), c = await absent_during_a_rotation(sealed, grace, leaked=leaked)
     await trio.sleep(300)
     assert names_of(a) == names_of(b) == ["a", "b"]
@@ -267,7 +269,7 @@ async def test_a_member_absent_for_longer_or_with_a_leaked_key_is_rejected(seale
     assert sealed.rings["c"].list() == (OLD,)
 
 
-async def test_what_others_install_is_in_the_file_of_a_ring_that_saves_itself(sealed, tmp_path):
+async def test_an_autosaving_keyring_saves_a_rotation_started_by_a_peer(sealed, tmp_path):
     a, _ = await sealed.cluster("ab")
     path = tmp_path / "keys"
     Keyring([OLD]).save(path)

@@ -16,7 +16,9 @@ def counts(clusters, name):
 
 @pytest.mark.long
 @pytest.mark.parametrize("repeats", [False, True], ids=["events are not read", "programs repeat"])
-async def test_a_broadcast_sent_once_reaches_everybody_and_dies_out(gossip_network, repeats):
+async def test_a_broadcast_sent_once_reaches_all_members_and_relaying_stops(
+    gossip_network, repeats
+):
     async def repeat(cluster, task_status):
         seen = set()
         with cluster.events() as events:

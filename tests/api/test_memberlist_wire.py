@@ -21,7 +21,7 @@ def active(cluster):
 
 
 @pytest.mark.long
-async def test_a_member_ends_and_returns(gossip_network):
+async def test_a_crashed_member_is_removed_and_rejoins_after_a_restart(gossip_network):
     async with gossip_network.clusters(*NAMES, wire="memberlist") as clusters:
         await gossip_network.crash(NAMES[2])
         await gossip_network.run_for(40)
@@ -42,7 +42,7 @@ async def test_members_may_have_any_names(gossip_network):
         assert "ping c" in "\n".join(gossip_network.trace.lines())
 
 
-async def test_a_goodbye_is_heard(gossip_network):
+async def test_a_graceful_leave_is_acknowledged_by_all_peers(gossip_network):
     async with gossip_network.clusters(*NAMES, wire="memberlist") as clusters:
         assert await clusters[1].leave() == 4
         assert clusters[0].member(NAMES[1]).state == "left"
@@ -59,7 +59,7 @@ async def test_messages_arrive(gossip_network):
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", [Suspect, Dead])
-async def test_the_last_incarnation_ends_nobody(gossip_network, kind):
+async def test_a_forged_claim_at_the_maximum_incarnation_removes_no_member(gossip_network, kind):
     lie = MemberlistCodec("x", 300).encode(kind(2**32 - 1, NAMES[2], NAMES[1]))
     async with gossip_network.clusters(*NAMES, wire="memberlist") as clusters:
         for cluster in clusters:
@@ -69,7 +69,7 @@ async def test_the_last_incarnation_ends_nobody(gossip_network, kind):
         assert all(active(cluster) == NAMES for cluster in clusters)
 
 
-async def test_who_joins_with_other_versions_hears_why_and_nobody_hears_of_it(gossip_network):
+async def test_a_joiner_with_incompatible_versions_gets_the_reason_and_is_not_added(gossip_network):
     async with gossip_network.clusters(*NAMES[:2], wire="memberlist") as clusters:
         with pytest.raises(JoinError, match="user protocol 4"):
             async with gossip_network.cluster(
@@ -79,7 +79,7 @@ async def test_who_joins_with_other_versions_hears_why_and_nobody_hears_of_it(go
         assert active(clusters[0]) == NAMES[:2]
 
 
-async def test_who_gives_up_a_join_leaves_nothing_behind(gossip_network):
+async def test_a_cancelled_join_leaves_no_pending_command(gossip_network):
     async with (
         gossip_network.clusters(*NAMES[:2], wire="memberlist") as clusters,
         gossip_network.cluster(NAMES[2], wire="memberlist") as alone,
@@ -101,7 +101,7 @@ def _calls(cluster):
     }
 
 
-async def test_what_this_wire_has_no_room_for_says_so_at_the_call(gossip_network):
+async def test_features_unsupported_on_memberlists_wire_raise_at_the_call(gossip_network):
     async with gossip_network.clusters(*NAMES[:2], wire="memberlist") as (one, _):
         for call in _calls(one).values():
             with pytest.raises(LocalProtocolError, match="memberlist's wire has no"):
@@ -134,7 +134,7 @@ async def test_a_job_has_an_owner_that_is_alive(gossip_network):
 
 
 @pytest.mark.long
-async def test_nobody_is_asked_for_what_a_go_member_would_not_understand(gossip_network):
+async def test_faults_trigger_no_requests_that_memberlist_does_not_support(gossip_network):
     """On the native protocol, message loss, bad links and pauses trigger extra requests. The
     memberlist codec cannot encode those requests, and would raise.
     """
@@ -150,7 +150,7 @@ async def test_nobody_is_asked_for_what_a_go_member_would_not_understand(gossip_
 
 
 @pytest.mark.long
-async def test_a_compressed_table_is_taken_over_as_it_comes(gossip_network):
+async def test_a_compressed_table_is_merged_without_waiting_for_more_data(gossip_network):
     """A Go member sends the whole table in a few kilobytes, with no data after it."""
     count = 1500
     records = [

@@ -30,7 +30,7 @@ async def test_a_lone_member_knows_itself(world):
     assert repr(cluster) == "<Cluster 'a' at 10.0.0.1:7946, 1 members>"
 
 
-async def test_an_advertised_address_is_what_others_hear(world):
+async def test_peers_see_the_advertised_address(world):
     a = await world.start("a")
     # As behind NAT: the member binds one address and advertises another.
     b = await world.start("b", advertise=address_of("b", 9999))
@@ -38,14 +38,14 @@ async def test_an_advertised_address_is_what_others_hear(world):
     assert (await soon(a.wait_member, "b")).address == address_of("b", 9999)
 
 
-async def test_a_wildcard_is_no_address_to_tell():
+async def test_binding_a_wildcard_address_without_advertise_is_rejected():
     async with MemoryNetwork().transport("0.0.0.0") as transport:
         with pytest.raises(ConfigError, match="set advertise"):
             async with open_cluster(config_of("a"), transport):
                 pytest.fail("a member that nobody can reach was opened")
 
 
-async def test_leaving_the_block_says_goodbye(world):
+async def test_exiting_the_block_leaves_gracefully(world):
     a = await world.start("a")
     async with world.network.transport("10.0.0.2") as transport:
         async with open_cluster(config_of("b"), transport) as b:
@@ -68,7 +68,7 @@ async def test_leaving_the_block_after_leave_does_not_leave_twice(world):
     assert [type(change) for change in changes] == [MemberJoined, MemberLeft]
 
 
-async def test_leave_to_nobody_ends_within_its_timeout(world):
+async def test_leave_without_reachable_peers_returns_at_its_timeout(world):
     a, _ = await world.cluster_of("ab")
     world.network.partition(*(life.transport for life in world.lives.values()))
     start = trio.current_time()
@@ -84,7 +84,7 @@ async def test_a_lone_member_leaves_at_once(world):
     assert a.local.state is MemberState.LEFT
 
 
-async def test_two_that_ask_to_leave_both_hear_of_it(world):
+async def test_concurrent_leave_calls_both_return_the_ack_count(world):
     a, _ = await world.cluster_of("ab")
     counts = []
 
@@ -115,7 +115,7 @@ async def test_the_same_process_leaves_and_comes_back(world):
     assert [names_of(x) for x in (a, b, c)] == [list("abc")] * 3
 
 
-async def test_new_meta_reaches_everybody(world):
+async def test_a_meta_update_reaches_all_members(world):
     clusters = await world.cluster_of("abcd")
     with clusters[3].events() as events:
         clusters[0].update_meta(b"version 2")
@@ -127,7 +127,7 @@ async def test_new_meta_reaches_everybody(world):
     await until(lambda: all(c.member("a").meta == b"version 2" for c in clusters))
 
 
-async def test_meta_has_a_limit_that_changes_nothing_when_it_is_passed(world):
+async def test_oversized_or_mistyped_meta_is_rejected_and_changes_nothing(world):
     a = await world.start("a", meta=b"old")
     before = a.local
     with pytest.raises(LocalProtocolError, match="513 bytes"):
@@ -140,7 +140,7 @@ async def test_meta_has_a_limit_that_changes_nothing_when_it_is_passed(world):
     assert a.local.meta == bytes(512)
 
 
-async def test_explain_tells_what_happened_and_who_said_so(world):
+async def test_explain_lists_a_members_changes_and_accusers(world):
     a, _, _ = await world.cluster_of("abc")
     await world.kill("b")
     await soon(a.wait_member, "b", state="failed")
@@ -154,7 +154,7 @@ async def test_explain_tells_what_happened_and_who_said_so(world):
     assert a.explain("stranger") == "stranger: no changes recorded"
 
 
-async def test_explain_shows_what_was_before_an_update(world):
+async def test_explain_shows_the_previous_values_of_an_update(world):
     a = await world.start("a", meta=b"123")
     a.update_meta(b"12345")
     assert "before: 10.0.0.1:7946, 3 bytes of meta" in a.explain("a", verbose=True)
@@ -174,7 +174,7 @@ async def test_statistics_count_members_subscriptions_and_streams(world):
     assert a.statistics().subscriptions == 0
 
 
-async def test_a_stopped_cluster_says_so(world):
+async def test_a_stopped_cluster_rejects_operations_but_allows_reads(world):
     a, _ = await world.cluster_of("ab")
     await world.kill("a")
     stopped = "the cluster has stopped"
@@ -198,7 +198,7 @@ async def test_a_stopped_cluster_says_so(world):
 # -- waiting for a member to be in a state ---------------------------------------------------------
 
 
-async def test_waiting_for_a_state_that_is_there_already_returns_at_once(world):
+async def test_wait_member_returns_at_once_if_the_state_is_already_reached(world):
     a, _ = await world.cluster_of("ab")
     start = trio.current_time()
     with trio.testing.assert_checkpoints():
@@ -226,7 +226,7 @@ async def test_every_state_can_be_waited_for(world):
     assert a.member("b") is None
 
 
-async def test_a_goodbye_can_be_waited_for(world):
+async def test_wait_member_can_wait_for_a_graceful_leave(world):
     a, b = await world.cluster_of("ab")
     async with trio.open_nursery() as nursery:
         nursery.start_soon(b.leave)
@@ -247,7 +247,7 @@ async def test_a_wait_that_is_cancelled_leaves_no_subscription(world):
     assert a.statistics().subscriptions == 0
 
 
-async def test_a_removal_is_no_other_state(world):
+async def test_reaping_a_failed_member_does_not_end_a_wait_for_left(world):
     a, _ = await world.cluster_of("ab")
     await world.kill("b")
     with trio.move_on_after(200) as scope:

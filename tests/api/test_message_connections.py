@@ -21,7 +21,7 @@ async def collect(events, into, pause=0.0):
         await trio.sleep(pause)
 
 
-async def test_messages_share_one_connection_and_are_no_calls(world):
+async def test_messages_share_one_connection_and_are_not_treated_as_calls(world):
     a, b = await world.cluster_of("ab")
     world.network.set_faults(latency=0.01)
 
@@ -38,9 +38,7 @@ async def test_messages_share_one_connection_and_are_no_calls(world):
 
 
 @pytest.mark.long
-async def test_a_message_that_crosses_the_end_of_an_idle_connection_arrives_once(
-    world, nursery, monkeypatch
-):
+async def test_a_message_that_races_with_an_idle_timeout_arrives_once(world, nursery, monkeypatch):
     monkeypatch.setattr(receiver, "IDLE_SECONDS", 1.0)
     a, b = await world.cluster_of("ab", stream_timeout=1.0)
     world.network.set_faults(latency=0.05)
@@ -53,7 +51,7 @@ async def test_a_message_that_crosses_the_end_of_an_idle_connection_arrives_once
     assert got == [b"%d" % step for step in range(8)]
 
 
-async def test_senders_beyond_the_kept_connections_are_served_and_close(world, monkeypatch):
+async def test_a_connection_beyond_the_keep_limit_is_served_and_then_closed(world, monkeypatch):
     monkeypatch.setattr(receiver, "CONNECTIONS_KEPT_MAX", 1)
     a, b, c = await world.cluster_of("abc")
     await a.send_reliable("c", b"kept")
@@ -100,7 +98,7 @@ async def test_an_older_member_gets_a_stream_for_each_message(world, monkeypatch
     assert "asked_unknown" not in counters(b)
 
 
-async def test_a_subscription_that_nobody_reads_lags_and_delays_once(world, nursery):
+async def test_an_unread_subscription_lags_and_delays_the_sender_only_once(world, nursery):
     a, b = await world.cluster_of("ab")
     got, sent = [], [b"%d" % number for number in range(20)]
     with b.events(limit=2) as stalled, b.events(limit=2) as quick:

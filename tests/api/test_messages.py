@@ -36,7 +36,7 @@ async def test_each_member_delivers_each_broadcast_once(nursery, faults):
     assert [Counter(each) for each in received] == [Counter()] + [once] * 7
 
 
-async def test_a_broadcast_with_the_key_of_a_queued_one_replaces_it(world):
+async def test_a_broadcast_replaces_a_queued_broadcast_with_the_same_key(world):
     a, b = await world.cluster_of("ab")
     await trio.sleep(20)
     with b.events() as events:
@@ -116,7 +116,7 @@ async def test_a_member_may_send_to_itself(world):
         assert (await next_of(events, MessageReceived)).payload == b"note 2"
 
 
-async def test_sending_to_who_is_no_member_is_the_callers_mistake(world):
+async def test_sending_to_an_unknown_or_departed_member_raises(world):
     a, b = await world.cluster_of("ab")
     await b.leave()
     for name in ("stranger", "b"):
@@ -147,7 +147,7 @@ async def test_a_ping_without_an_answer_fails_after_the_probe_timeout(world):
     assert trio.current_time() - start == pytest.approx(0.5, abs=0.01)
 
 
-async def test_pings_at_once_do_not_mix(world):
+async def test_concurrent_pings_each_measure_their_own_round_trip(world):
     a, _, _ = await world.cluster_of("abc")
     world.network.set_link("10.0.0.1", "10.0.0.2", latency=0.05)
     world.network.set_link("10.0.0.1", "10.0.0.3", latency=0.1)
@@ -218,7 +218,7 @@ async def test_one_byte_over_the_cap_is_refused_at_the_call(world):
     assert a.statistics().streams == 0
 
 
-async def test_a_message_over_the_receiver_s_own_cap_is_refused_by_it(world):
+async def test_a_receiver_rejects_a_message_over_its_own_size_limit(world):
     a = await world.start("a")
     b = await world.start("b", message_bytes_max=1000)
     await b.join([seed_of("a")])
@@ -231,14 +231,14 @@ async def test_a_message_over_the_receiver_s_own_cap_is_refused_by_it(world):
     await until(lambda: not a.statistics().streams + b.statistics().streams)
 
 
-async def test_a_reliable_message_to_a_killed_process_says_that_nobody_is_there(world):
+async def test_a_reliable_message_to_a_killed_process_fails_as_connection_refused(world):
     a, _ = await world.cluster_of("ab")
     await world.kill("b")
     with pytest.raises(PeerUnreachableError, match=r"b at 10\.0\.0\.2:7946: refused"):
         await a.send_reliable("b", b"x")
 
 
-async def test_a_reliable_message_into_a_cut_times_out(world):
+async def test_a_reliable_message_across_a_partition_times_out(world):
     a, _ = await world.cluster_of("ab")
     world.network.partition("10.0.0.1", "10.0.0.2")
     start = trio.current_time()
@@ -249,7 +249,7 @@ async def test_a_reliable_message_into_a_cut_times_out(world):
     await until(lambda: a.statistics().streams == 0)
 
 
-async def test_the_receiver_dies_in_the_middle_of_a_message(world):
+async def test_a_send_fails_with_a_reset_if_the_receiver_dies_mid_message(world):
     a, _ = await world.cluster_of("ab")
     world.network.set_faults(latency=0.1)
     async with trio.open_nursery() as nursery:
@@ -265,7 +265,7 @@ async def test_the_receiver_dies_in_the_middle_of_a_message(world):
     await until(lambda: a.statistics().streams == 0)
 
 
-async def test_a_name_that_moved_to_another_process_refuses_the_message(world):
+async def test_another_member_at_the_recipients_address_rejects_the_message(world):
     a, _ = await world.cluster_of("ab")
     await world.kill("b")
     await world.start("x", host="10.0.0.2")
@@ -330,7 +330,7 @@ async def test_many_reliable_messages_at_once_all_arrive(world):
     assert got == Counter(b"%d" % number * 3000 for number in range(60))
 
 
-async def test_a_send_that_is_given_up_closes_its_stream(world):
+async def test_a_cancelled_send_closes_its_stream(world):
     a, b = await world.cluster_of("ab")
     world.network.set_faults(latency=0.5)
     with trio.move_on_after(5) as scope:
@@ -340,7 +340,7 @@ async def test_a_send_that_is_given_up_closes_its_stream(world):
     await until(lambda: b.statistics().streams == 0)
 
 
-async def test_a_send_given_up_before_its_dial_began_leaves_no_dial_behind(world):
+async def test_a_send_cancelled_before_connecting_leaves_no_connect_attempt(world):
     """A close that happens before the dial task first runs still cancels the dial."""
     a, _ = await world.cluster_of("ab")
     world.network.partition("10.0.0.1", "10.0.0.2")

@@ -78,7 +78,7 @@ async def test_topics_have_metrics_for_messages_gaps_and_the_log(gossip_network)
 
 
 @pytest.mark.long
-async def test_a_failed_member_is_named_long_after_it_was_reaped(gossip_network):
+async def test_a_failed_member_stays_in_the_metrics_after_it_is_reaped(gossip_network):
     async with gossip_network.clusters("a", 'b"1"', "c") as (a, _, _):
         await gossip_network.crash('b"1"')
         await gossip_network.run_for(100)
@@ -126,7 +126,7 @@ async def test_packets_are_counted_by_the_layer_that_carries_them():
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_they_are_read_from_another_thread_and_are_none_after_the_end():
+async def test_metrics_can_be_scraped_over_http_from_another_thread():
     async with (
         await open_socket_transport("127.0.0.1", 0) as transport,
         open_cluster(Config.local(name="ä"), transport) as cluster,
@@ -146,7 +146,7 @@ async def test_they_are_read_from_another_thread_and_are_none_after_the_end():
         assert found["bytes_total", "received"] >= 0
 
 
-def test_nothing_is_told_once_the_event_loop_has_ended():
+def test_no_metrics_are_reported_after_the_event_loop_has_ended():
     async def main():
         async with (
             await open_socket_transport("127.0.0.1", 0) as transport,
@@ -165,7 +165,7 @@ async def test_statistics_are_plain_json_with_one_call(gossip_network):
 
 
 @pytest.mark.sockets
-def test_a_member_of_a_program_without_trio_is_read_as_well():
+def test_a_blocking_member_reports_metrics_until_it_is_closed():
     with start_member("a", "127.0.0.1:0") as a:
         registry = registered(a)
         assert samples(generate_latest(registry).decode())["members", "alive"] == 1

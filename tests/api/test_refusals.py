@@ -18,7 +18,7 @@ async def refusal_of_join(cluster, seed):
     return str(error)
 
 
-async def test_a_hook_that_says_no_is_told_to_who_joins(world):
+async def test_a_rejection_by_the_admit_hook_is_reported_to_the_joiner(world):
     asked = []
 
     def admit(member):
@@ -40,7 +40,7 @@ async def test_a_hook_that_says_no_is_told_to_who_joins(world):
     assert names_of(a) == ["a", "c"]
 
 
-async def test_who_joins_may_refuse_the_seed(world):
+async def test_a_joiners_admit_hook_may_reject_the_seed(world):
     await world.start("a")
     b = await world.start("b", admit=lambda member: member.name != "a")
     text = await refusal_of_join(b, seed_of("a"))
@@ -48,7 +48,7 @@ async def test_who_joins_may_refuse_the_seed(world):
     assert names_of(b) == ["b"]
 
 
-async def test_a_member_behind_the_seed_may_be_refused_without_ending_the_join(world):
+async def test_rejecting_a_member_other_than_the_seed_does_not_fail_the_join(world):
     await world.cluster_of("ac")
     b = await world.start("b", admit=lambda member: member.name != "c")
     [result] = await b.join([seed_of("a")])
@@ -57,7 +57,7 @@ async def test_a_member_behind_the_seed_may_be_refused_without_ending_the_join(w
     assert names_of(b) == ["a", "b"]
 
 
-async def test_the_hook_is_asked_again_when_a_member_changes(world):
+async def test_the_admit_hook_is_called_again_when_a_member_changes(world):
     a = await world.start("a", admit=lambda member: member.meta != b"bad")
     b = await world.start("b")
     await b.join([seed_of("a")])
@@ -69,7 +69,7 @@ async def test_the_hook_is_asked_again_when_a_member_changes(world):
     assert a.member("b").meta == b"good"
 
 
-async def test_versions_that_do_not_fit_are_refused_in_words(world):
+async def test_incompatible_versions_are_rejected_with_an_explanation(world):
     a = await world.start("a", versions=Versions(user_min=2, user_max=3, user=3))
     b = await world.start("b", versions=Versions(user_min=1, user_max=1, user=1))
     text = await refusal_of_join(b, seed_of("a"))
@@ -94,7 +94,7 @@ async def test_addresses_not_in_the_allowed_networks_are_refused(world):
     assert names_of(a) == ["a", "b"]
 
 
-async def test_a_seed_that_has_left_says_so(world):
+async def test_a_seed_that_has_left_rejects_a_join_as_leaving(world):
     a = await world.start("a")
     b = await world.start("b")
     await a.leave()
@@ -103,7 +103,7 @@ async def test_a_seed_that_has_left_says_so(world):
 
 
 @pytest.mark.long
-async def test_a_full_table_takes_no_more_but_keeps_what_it_has(world):
+async def test_a_full_table_rejects_new_members_and_keeps_existing_members(world):
     a = await world.start("a", members_max=2)
     b = await world.start("b")
     await b.join([seed_of("a")])
@@ -114,7 +114,7 @@ async def test_a_full_table_takes_no_more_but_keeps_what_it_has(world):
     assert state_at(a, "b") is MemberState.ALIVE
 
 
-async def test_one_refusal_among_seeds_that_work_is_in_its_result(world):
+async def test_a_join_reports_one_seeds_refusal_and_succeeds_through_another(world):
     await world.start("a")
     await world.start("c", admit=lambda member: False)
     b = await world.start("b")

@@ -74,9 +74,7 @@ async def test_a_process_restarted_at_once_is_alive_everywhere_within_two_second
 
 @pytest.mark.long
 @pytest.mark.parametrize("members", ["ab", "abcde", MANY])
-async def test_a_process_restarted_at_once_that_joins_nobody_is_not_alone_for_minutes(
-    world, members
-):
+async def test_a_process_restarted_without_seeds_rejoins_within_five_seconds(world, members):
     """A first member has no seeds, and its peers, which still see it alive, have no updates."""
     await world.cluster_of(members)
     await trio.sleep(20)
@@ -90,9 +88,7 @@ async def test_a_process_restarted_at_once_that_joins_nobody_is_not_alone_for_mi
 @pytest.mark.long
 @pytest.mark.parametrize("port", [7946, 7999])
 @pytest.mark.parametrize("state", ["suspect", "failed", "reaped"])
-async def test_a_process_restarted_after_it_was_missed_is_alive_within_two_seconds(
-    world, state, port
-):
+async def test_a_process_restarted_after_detection_is_alive_within_two_seconds(world, state, port):
     a, _, c, d = await world.cluster_of("abcd")
     await world.kill("b")
     seen = None if state == "reaped" else MemberState(state)
@@ -111,7 +107,7 @@ async def test_a_process_that_left_and_starts_elsewhere_is_alive_within_two_seco
     await alive_everywhere_at([a, c, again], "b", Address("10.0.7.7", 7946))
 
 
-async def test_a_restart_elsewhere_is_a_failure_and_a_return(world):
+async def test_a_restart_at_a_new_address_is_reported_as_a_failure_and_a_join(world):
     a, _, _ = await world.cluster_of("abc")
     with a.events() as events:
         await world.kill("b")
@@ -129,7 +125,7 @@ async def test_a_restart_elsewhere_is_a_failure_and_a_return(world):
     assert joined.member.life == again.local.life != event.member.life
 
 
-async def test_a_whole_cluster_that_restarts_finds_itself_again(world):
+async def test_a_cluster_converges_after_all_members_restart(world):
     await world.cluster_of("abcd")
     for name in "abcd":
         await world.kill(name)
@@ -142,7 +138,7 @@ async def test_a_whole_cluster_that_restarts_finds_itself_again(world):
 
 
 @pytest.mark.long
-async def test_a_twin_is_a_conflict_on_both_sides(world):
+async def test_a_duplicate_name_is_reported_as_a_conflict_on_both_sides(world):
     a, b, _ = await world.cluster_of("abc")
     twin = await world.start("twin", host="10.0.7.7", config=config_of("b"))
     conflicts = [world.listen([cluster], NameConflict) for cluster in (a, b, twin)]
@@ -159,7 +155,7 @@ async def test_a_twin_is_a_conflict_on_both_sides(world):
     assert a.member("b").address == address_of("b")
 
 
-async def test_a_twin_on_the_same_host_does_not_take_the_place_of_the_first(world):
+async def test_a_duplicate_name_on_the_same_host_does_not_replace_the_first_member(world):
     a, b, _ = await world.cluster_of("abc")
     place = {"host": b.local.address.host, "port": 7999}
     twin = await world.start("twin", **place, config=config_of("b", incarnation=1001))
@@ -172,7 +168,7 @@ async def test_a_twin_on_the_same_host_does_not_take_the_place_of_the_first(worl
     assert a.member("b").address == b.local.address
 
 
-async def test_when_a_twin_ends_nobody_sees_the_other_one_leave(world):
+async def test_a_leave_by_a_duplicate_does_not_mark_the_original_as_left(world):
     a, _ = await world.cluster_of("ab")
     twin = await world.start("twin", host="10.0.7.7", config=config_of("b", incarnation=1001))
     found = []
@@ -188,7 +184,7 @@ async def test_when_a_twin_ends_nobody_sees_the_other_one_leave(world):
     assert MemberLeft not in found
 
 
-async def test_twins_that_are_alone_are_told_of_each_other(world):
+async def test_two_lone_members_with_the_same_name_both_report_a_conflict(world):
     """Each could mistake the other for itself, and no third member can detect the conflict. This
     happens when all processes of a deployment are given the same name.
     """

@@ -27,7 +27,7 @@ async def answer(question):
     return question.payload + question.sender.encode()[-1:]
 
 
-async def test_a_member_looks_like_an_agent(clusters):
+async def test_a_member_has_the_versions_and_tag_encoding_of_a_serf_agent(clusters):
     assert clusters[0].member(NAMES[1]).versions == bytes((1, 5, 2, 2, 5, 4))
     assert clusters[0].member(NAMES[1]).meta == b"\xff\x80", "no tags, and no empty role"
     clusters[1].update_tags({"role": "web"})
@@ -48,7 +48,7 @@ async def test_events_reach_every_other_member_once(gossip_network, clusters):
 
 
 @pytest.mark.long
-async def test_a_trace_says_what_serf_says(gossip_network, clusters):
+async def test_the_trace_describes_serf_messages(gossip_network, clusters):
     clusters[1].answers("load")(answer)
     clusters[0].broadcast(b"now", name="deploy")
     await clusters[0].ask(NAMES[1], "load")
@@ -65,7 +65,7 @@ async def test_a_trace_says_what_serf_says(gossip_network, clusters):
         assert words in trace
 
 
-async def test_one_some_and_all_answer(clusters):
+async def test_ask_ask_all_and_ask_any_return_responses(clusters):
     for cluster in clusters[:3]:
         cluster.answers("load")(answer)
     clusters[1].update_tags({"role": "web"})
@@ -80,7 +80,7 @@ async def test_one_some_and_all_answer(clusters):
     assert await one.ask_any("role=web", "load", b"d", wait=True) == b"d1"
 
 
-async def test_calls_that_ask_the_same_in_one_moment_share_one_question(clusters):
+async def test_identical_concurrent_calls_share_one_query(clusters):
     clusters[0].answers("load")(answer)
     clock = clusters[1]._driver.engine._components.requests.find(SERF_SERVICE).queries._clock
     before = clock.time
@@ -90,14 +90,14 @@ async def test_calls_that_ask_the_same_in_one_moment_share_one_question(clusters
 
 
 @pytest.mark.long
-async def test_answers_arrive_where_datagrams_get_lost(gossip_network, clusters):
+async def test_responses_arrive_despite_packet_loss(gossip_network, clusters):
     clusters[1].answers("load")(answer)
     gossip_network.set_faults(loss=0.05)
     for _ in range(100):
         assert await clusters[0].ask(NAMES[1], "load", b"a") == b"a1"
 
 
-def test_a_receipt_that_comes_after_the_answer_changes_nothing():
+def test_a_query_ack_after_the_response_does_not_overwrite_the_response():
     batch, call = _Batch(), _Call()
     batch.calls["a"] = call
     batch.on_response("a", b"answer")
@@ -106,7 +106,7 @@ def test_a_receipt_that_comes_after_the_answer_changes_nothing():
 
 
 @pytest.mark.long
-async def test_a_question_takes_as_long_as_its_caller_waits(gossip_network, clusters):
+async def test_a_query_timeout_follows_the_callers_deadline(gossip_network, clusters):
     @clusters[1].answers("slow")
     async def slow(question):
         await trio.sleep(20)
@@ -118,7 +118,7 @@ async def test_a_question_takes_as_long_as_its_caller_waits(gossip_network, clus
         assert await clusters[0].ask(NAMES[1], "slow") == b"done"
 
 
-async def test_a_function_that_raises_is_called_again_and_has_its_places_back(clusters, caplog):
+async def test_a_handler_that_raises_is_logged_and_releases_its_slot(clusters, caplog):
     @clusters[1].answers("load", limit=1)
     async def broken(question):
         raise OSError("no disk")
@@ -131,7 +131,7 @@ async def test_a_function_that_raises_is_called_again_and_has_its_places_back(cl
 
 
 @pytest.mark.long
-async def test_who_waits_for_a_member_that_fails_hears_of_it(gossip_network, clusters):
+async def test_a_pending_call_raises_when_its_target_fails(gossip_network, clusters):
     with trio.fail_after(3000):
         async with trio.open_nursery() as nursery:
 
@@ -144,7 +144,7 @@ async def test_who_waits_for_a_member_that_fails_hears_of_it(gossip_network, clu
                 await clusters[0].ask(NAMES[1], "nothing")
 
 
-async def test_who_gives_up_leaves_nothing_behind(clusters):
+async def test_a_cancelled_call_leaves_no_pending_state(clusters):
     with trio.move_on_after(0.5):
         await clusters[0].ask(NAMES[1], "nothing")
     await trio.sleep(0.1)
@@ -154,7 +154,7 @@ async def test_who_gives_up_leaves_nothing_behind(clusters):
     assert not driver.engine._context.outbox.commands
 
 
-async def test_a_question_waits_while_too_much_was_told_and_may_be_given_up_meanwhile(clusters):
+async def test_a_rate_limited_query_waits_and_can_be_cancelled(clusters):
     clusters[1].answers("load")(answer)
     for number in range(128):
         clusters[0].broadcast(b"%d" % number)
@@ -165,7 +165,7 @@ async def test_a_question_waits_while_too_much_was_told_and_may_be_given_up_mean
     assert await clusters[0].ask(NAMES[1], "load", b"a") == b"a1"
 
 
-async def test_nobody_is_flooded_with_events(clusters):
+async def test_broadcasts_over_the_rate_limit_are_rejected_until_retry_after(clusters):
     for number in range(128):
         clusters[0].broadcast(b"%d" % number)
     with pytest.raises(BroadcastRateError) as caught:
@@ -174,7 +174,7 @@ async def test_nobody_is_flooded_with_events(clusters):
     clusters[0].broadcast(b"again")
 
 
-async def test_what_serf_has_no_room_for_says_so_at_the_call(clusters):
+async def test_features_and_sizes_unsupported_on_serfs_wire_raise_at_the_call(clusters):
     one = clusters[0]
     with pytest.raises(LocalProtocolError, match="serf's wire has no state"):
         one.state  # noqa: B018
@@ -202,7 +202,7 @@ async def test_a_member_leaves_returns_and_leaves(gossip_network, clusters):
 
 
 @pytest.mark.long
-async def test_who_joins_instead_of_leaving_stays(gossip_network, clusters):
+async def test_a_join_during_a_leave_keeps_the_member_alive(gossip_network, clusters):
     with trio.move_on_after(0.1):
         await clusters[1].leave()
     async with trio.open_nursery() as nursery:
@@ -214,7 +214,7 @@ async def test_who_joins_instead_of_leaving_stays(gossip_network, clusters):
     assert clusters[0].member(NAMES[1]).state == "alive"
 
 
-async def test_who_buries_a_live_member_hears_of_it_also_where_there_is_nobody_else(gossip_network):
+async def test_a_false_leave_is_refuted_to_its_sender_in_a_two_member_cluster(gossip_network):
     async with gossip_network.clusters(*NAMES[:2], wire="serf") as (one, other):
         driver = one._driver
         leave = write_map(LEAVE, LTime=30, Node=NAMES[0], Prune=False)
@@ -225,7 +225,7 @@ async def test_who_buries_a_live_member_hears_of_it_also_where_there_is_nobody_e
 
 
 @pytest.mark.long
-async def test_members_that_missed_an_event_hear_of_it_later(gossip_network, clusters):
+async def test_a_member_that_missed_an_event_receives_it_later(gossip_network, clusters):
     with clusters[1].events() as events:
         with gossip_network.pause(NAMES[1]):
             clusters[0].broadcast(b"now", name="deploy")

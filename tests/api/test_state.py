@@ -21,7 +21,7 @@ async def settled(*clusters, key, value, of=None):
 
 
 @pytest.mark.long
-async def test_a_key_of_one_member_is_read_by_all_and_goes_with_it(gossip_network):
+async def test_a_members_key_replicates_to_all_and_is_removed_with_the_member(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):
         a.state.set("load", b"0.5")
         assert a.state.get("load") == b"0.5"
@@ -68,7 +68,7 @@ async def test_a_newcomer_has_all_state_soon_after_its_join(gossip_network):
             await settled(newcomer, key="name", value=b"production")
 
 
-async def test_changes_begin_with_what_there_is_and_miss_nothing(gossip_network):
+async def test_changes_start_with_the_current_items_and_then_follow_updates(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         a.state.set("x/1", b"one")
         a.state.set("y", b"other")
@@ -90,7 +90,7 @@ async def test_changes_begin_with_what_there_is_and_miss_nothing(gossip_network)
 
 
 @pytest.mark.long
-async def test_a_reader_that_sleeps_holds_one_entry_for_each_key(gossip_network):
+async def test_unread_changes_are_coalesced_to_one_per_key(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         with a.state.changes() as changes:
             for number in range(1000):
@@ -114,7 +114,7 @@ async def test_changes_end_with_the_cluster(gossip_network):
 
 
 @pytest.mark.long
-async def test_bad_input_gets_one_clear_line(gossip_network):
+async def test_invalid_arguments_and_exceeded_limits_raise_clear_errors(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         with pytest.raises(LocalProtocolError, match="65537 bytes is over the limit"):
             a.shared.set("k", bytes(65_537))
@@ -135,7 +135,7 @@ async def test_bad_input_gets_one_clear_line(gossip_network):
         a.state.delete("k1")
 
 
-async def test_the_empty_name_stands_for_no_member(gossip_network):
+async def test_an_empty_member_name_matches_no_member(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         a.state.set("k", b"v")
         a.shared.set("k", b"v")
@@ -144,7 +144,7 @@ async def test_the_empty_name_stands_for_no_member(gossip_network):
         assert a.state.get("k", "nobody") is None
 
 
-async def test_keys_that_are_no_text_or_too_long_are_not_there_and_not_written(gossip_network):
+async def test_invalid_keys_read_as_absent_and_cannot_be_written(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         for key in ("", "x" * 257, "\N{EURO SIGN}" * 86, "\ud800"):
             for view in (a.state, a.shared):
@@ -164,7 +164,7 @@ class Kind(StrEnum):
     ONE = "one"
 
 
-async def test_who_has_left_reads_on_and_does_not_write(gossip_network):
+async def test_a_member_that_has_left_can_read_but_not_write(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         a.state.set("k", b"v")
         await settled(b, key="k", value=b"v", of="a")
@@ -176,7 +176,7 @@ async def test_who_has_left_reads_on_and_does_not_write(gossip_network):
         assert not b.shared.items()
 
 
-async def test_an_iteration_that_is_cancelled_has_taken_nothing(gossip_network):
+async def test_a_cancelled_iteration_loses_no_change(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         with a.state.changes() as changes:
             a.state.set("k", b"1")
@@ -190,7 +190,7 @@ async def test_an_iteration_that_is_cancelled_has_taken_nothing(gossip_network):
             assert await anext(changes) == StateChange("a", "k", b"2")
 
 
-async def test_an_iteration_that_is_closed_ends_for_all_who_wait(gossip_network):
+async def test_closing_an_iteration_ends_it_for_all_waiting_readers(gossip_network):
     ended = []
 
     async def read(changes):
@@ -209,7 +209,7 @@ async def test_an_iteration_that_is_closed_ends_for_all_who_wait(gossip_network)
     assert sorted(map(len, ended)) == [0, 1]
 
 
-async def test_loops_over_changes_that_were_left_are_not_counted_for_ever(gossip_network):
+async def test_abandoned_change_iterators_do_not_count_towards_the_limit(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         a.shared.set("k", b"v")
         for _ in range(CHANGES_SUBSCRIPTIONS_MAX + 1):
@@ -229,7 +229,7 @@ async def test_writing_the_same_value_again_changes_nothing(gossip_network):
 
 
 @pytest.mark.long
-async def test_a_program_that_runs_for_a_moment_again_and_again_is_heard_each_time(gossip_network):
+async def test_writes_of_a_short_lived_member_replicate_after_every_restart(gossip_network):
     """Writes and deletions still take effect after more than 16 restarts."""
     async with gossip_network.clusters("a", "b") as (a, b):
         for run in range(1, 21):
@@ -254,7 +254,7 @@ async def test_state_arrives_also_where_datagrams_are_blocked(gossip_network):
             await settled(b, c, key="mode", value=b"fast")
 
 
-async def test_text_and_json_come_back_as_they_were(gossip_network):
+async def test_text_and_json_values_round_trip(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         a.state.set_text("place", "Köln")
         a.state.set_json("load", {"cpu": 0.5, "jobs": ["ü", None, 3]})
@@ -278,7 +278,7 @@ async def test_text_and_json_come_back_as_they_were(gossip_network):
             a.shared.get_json("deep")
 
 
-async def test_what_is_written_after_a_clock_was_wrong_for_a_moment_is_believed(gossip_network):
+async def test_writes_after_a_brief_clock_jump_are_accepted(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         await gossip_network.run_for(5.5)  # between two checks of the wall clock
         gossip_network.set_clock("a", 7200.0)

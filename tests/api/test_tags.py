@@ -12,11 +12,11 @@ TEXTS = st.text(st.characters(exclude_categories=["Cs"]), max_size=8)
 
 @pytest.mark.long
 @given(st.dictionaries(TEXTS.filter(bool), TEXTS))
-def test_tags_come_back_as_they_were(tags):
+def test_tags_round_trip(tags):
     assert unpack_tags(pack_tags(tags)) == tags
 
 
-def test_tags_are_text_that_a_person_can_read():
+def test_tags_are_encoded_as_readable_text():
     assert pack_tags({"zone": "a", "role": "köln & co"}) == "?role=köln %26 co&zone=a".encode()
     assert pack_tags({}) == b""
 
@@ -28,7 +28,7 @@ def test_metadata_of_another_kind_has_no_tags(meta):
 
 
 @pytest.mark.parametrize("meta", [b"", b"?", b"?a", b"?=a", b"?a=b=c", b"?a=%", b"a=b", b"\xff"])
-def test_what_only_looks_like_tags_is_none(meta):
+def test_malformed_tag_metadata_decodes_to_no_tags(meta):
     assert unpack_tags(meta) == {}
 
 
@@ -74,12 +74,12 @@ async def test_members_are_found_by_their_tags(gossip_network):
         ({"tags": {"a": "\ud800"}}, "valid Unicode"),
     ],
 )
-def test_tags_that_cannot_be_are_refused_with_a_reason(settings, text):
+def test_invalid_tags_are_rejected_with_a_reason(settings, text):
     with pytest.raises(ConfigError, match=text):
         Config(name="a", **settings)
 
 
-def test_a_tag_to_look_for_is_a_text_or_a_mapping():
+def test_a_tag_filter_must_be_a_string_or_a_mapping():
     assert has_tags(pack_tags({"role": "web"}), {"role": "web"})
     with pytest.raises(TypeError, match="a string or a mapping, not int"):
         has_tags(b"", 5)

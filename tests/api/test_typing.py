@@ -14,7 +14,7 @@ def test_the_profiles_take_every_setting_with_its_type():
     } == fields
 
 
-def test_a_change_shows_its_value_shortened():
+def test_the_repr_of_a_state_change_truncates_a_long_value():
     assert (
         repr(StateChange("a", "load", b"0.5")) == "StateChange(owner='a', key='load', value=b'0.5')"
     )

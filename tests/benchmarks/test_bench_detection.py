@@ -49,7 +49,7 @@ def figures(text: str, line: str) -> list[float]:
     return [float(number) for number in re.findall(r"(?<![\w.])\d+(?:\.\d+)?", found)]
 
 
-def test_a_killed_process_is_timed_from_the_first_suspicion_until_all_know(tmp_path: Path) -> None:
+def test_a_kill_is_timed_from_first_suspicion_to_detection_by_all_members(tmp_path: Path) -> None:
     written = tmp_path / "found.json"
     shown = run("--profile", "lan", "--kills", "1", "--json", str(written)).stdout
     suspected = figures(shown, "lan: first suspicion anywhere")[0]
@@ -71,7 +71,7 @@ def test_memberlist_itself_is_measured_side_by_side() -> None:
         assert f"{side}: false positives: " in shown
 
 
-def test_without_go_memberlist_is_left_out_with_a_line(tmp_path: Path) -> None:
+def test_memberlist_is_skipped_with_a_message_if_go_is_missing(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, str(SCRIPT), "--quick", "--nodes", "3", "--returns"],
         capture_output=True,
@@ -93,7 +93,7 @@ def test_stopped_processes_are_counted_by_the_length_of_the_stop() -> None:
     assert line.split()[-1] in ("ok", "MISSED")
 
 
-def test_starved_members_are_watched_for_false_verdicts() -> None:
+def test_the_cpu_starvation_run_reports_a_result() -> None:
     shown = run("--profile", "lan", "--starve", "--seconds", "2", "--hogs", "1").stdout
     (line,) = re.findall(r"^lan +1 a core, nice 0 (.*)$", shown, re.MULTILINE)
     assert line.split()[-1] in ("ok", "MISSED")
@@ -124,7 +124,7 @@ def test_hosts_in_namespaces_are_cut_off_and_leave_nothing_behind() -> None:
     assert float(known) > 0.5
 
 
-def test_a_profile_that_does_not_exist_is_named() -> None:
+def test_an_unknown_profile_is_named_in_the_error() -> None:
     done = run("--profile", "slowest", check=False)
     assert done.returncode == 1
     assert "there is no profile 'slowest' in this version" in done.stderr

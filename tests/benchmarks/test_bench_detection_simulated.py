@@ -89,7 +89,7 @@ def test_a_case_without_failures_reports_traffic_and_false_positives(case: str) 
     assert "load after" in shown
 
 
-def test_every_case_is_tried_here(running: ModuleType) -> None:
+def test_every_benchmark_case_is_listed_in_this_module(running: ModuleType) -> None:
     assert set(running.CASES) == {*TIMED, *QUIET, *SIZED}
 
 
@@ -146,7 +146,7 @@ def test_a_removed_host_is_cut_off_and_a_killed_process_is_not(
     assert not world.simulation.links.is_severed(world.names[2], first)
 
 
-def test_a_blocked_member_neither_sends_nor_receives_until_the_end(running: ModuleType) -> None:
+def test_a_blocked_members_packets_are_delayed_until_the_block_ends(running: ModuleType) -> None:
     from detection.simulated.world import World
 
     world = World("lan", 1, 4, tail=0.0)

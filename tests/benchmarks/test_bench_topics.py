@@ -11,7 +11,7 @@ BENCHMARKS = Path(__file__).resolve().parents[2] / "benchmarks"
 
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads the CPU clocks of other processes")
-def test_a_short_run_without_brokers(
+def test_a_short_run_loses_no_message_and_reports_missing_brokers(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.syspath_prepend(str(BENCHMARKS))

@@ -40,7 +40,7 @@ def test_every_option_of_the_agent_has_an_argument_or_a_setting():
     assert options - there == of_a_process
 
 
-async def test_settings_need_no_second_name():
+async def test_settings_can_be_passed_as_keyword_arguments():
     async with open_member("a", HERE, profile="wan", probe_interval=7) as a:
         assert a.config == Config.wan(name="a", probe_interval=7)
     async with open_member("a", HERE, config=Config.safe(name="x"), packet_bytes_max=4000) as a:
@@ -75,7 +75,7 @@ async def test_errors_name_the_argument(arguments, kind, text):
 
 @pytest.mark.long
 @pytest.mark.parametrize("tls_packets", [False, True])
-async def test_tls_keeps_strangers_out_and_is_reloaded(tmp_path, tls_packets):
+async def test_tls_rejects_unauthenticated_members_and_reloads_certificates(tmp_path, tls_packets):
     both = {"tls_packets": tls_packets, **QUICK}
     async with open_member("a", HERE, **tls(tmp_path, "a"), **both) as a:
         a.answers("echo")(echo)
@@ -167,7 +167,7 @@ async def test_the_snapshot_and_a_monitor_do_not_count_as_readers_of_messages(tm
             assert not subscriptions.has_room()
 
 
-async def test_leave_ends_the_membership_but_not_the_program(tmp_path):
+async def test_the_leave_command_ends_the_membership_but_not_the_program(tmp_path):
     path = tmp_path / "b.sock"
     async with (
         open_member("a", HERE, **QUICK) as a,
@@ -181,7 +181,7 @@ async def test_leave_ends_the_membership_but_not_the_program(tmp_path):
     assert not path.exists()
 
 
-async def test_each_worker_of_a_host_has_a_socket(tmp_path, monkeypatch):
+async def test_each_worker_on_a_host_has_its_own_control_socket(tmp_path, monkeypatch):
     monkeypatch.setattr(locations, "folders", lambda: [tmp_path / "s"])
     async with AsyncExitStack() as stack:
         for name in ("w1", "w2"):
@@ -193,7 +193,7 @@ async def test_each_worker_of_a_host_has_a_socket(tmp_path, monkeypatch):
 
 
 @pytest.mark.long
-def test_a_command_reaches_a_member_in_a_thread(tmp_path):
+def test_a_cli_command_reaches_a_member_in_a_thread(tmp_path):
     path = tmp_path / "a.sock"
     with start_member("a", HERE, control=path, **tls(tmp_path, "a"), **QUICK) as a:
         command = [sys.executable, "-m", "trio_gossip", "info", "--json", "--control", str(path)]
@@ -203,7 +203,7 @@ def test_a_command_reaches_a_member_in_a_thread(tmp_path):
 
 
 @pytest.mark.long
-def test_the_server_is_loaded_only_when_used_and_needs_no_extra(tmp_path):
+def test_the_control_server_is_imported_only_when_used_and_needs_no_extra(tmp_path):
     program = """
 import sys, trio_gossip
 def loaded(): return {"trio_gossip._control", "trio_gossip.cli", "click", "rich"} & {*sys.modules}

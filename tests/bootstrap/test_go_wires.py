@@ -25,7 +25,7 @@ def names(cluster):
     ("first", "second"),
     [("serf", "serf"), ("memberlist", "memberlist"), ("serf", "native"), ("native", "serf")],
 )
-async def test_a_neighbour_is_not_joined(usual, first, second):
+async def test_a_member_on_the_same_host_is_not_joined_automatically(usual, first, second):
     async with open_member("a", f"{HERE}:0", config=on(first)) as a:
         usual(a.local.address.port)
         async with open_member("b", HERE, config=on(second)) as b:
@@ -33,14 +33,14 @@ async def test_a_neighbour_is_not_joined(usual, first, second):
 
 
 @pytest.mark.parametrize("wire", ["native", "memberlist", "serf"])
-def test_the_usual_port_comes_first_on_every_wire(wire):
+def test_the_default_port_is_tried_first_on_every_wire(wire):
     assert ports.find_ports(HERE, on(wire))[:2] == [7946, 17946]
     assert ports.find_ports(f"{HERE}:7946", on(wire)) == [7946]
 
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_workers_get_a_port_each_and_take_no_strangers_there(usual):
+async def test_workers_on_fallback_ports_reject_joins_from_unknown_members(usual):
     config = on("memberlist")
     async with open_member("seed", f"{HERE}:0", config=config) as seed:
         usual(seed.local.address.port)
@@ -56,7 +56,7 @@ async def test_workers_get_a_port_each_and_take_no_strangers_there(usual):
 
 
 @pytest.mark.parametrize("wire", ["native", "memberlist"])
-async def test_a_member_that_is_no_seed_still_serves_its_own_cluster(gossip_network, wire):
+async def test_accept_joins_false_admits_known_members_and_rejects_others(gossip_network, wire):
     async with (
         gossip_network.cluster("seed", wire=wire) as seed,
         gossip_network.cluster("a", join="seed", wire=wire, accept_joins=False) as a,
@@ -70,7 +70,9 @@ async def test_a_member_that_is_no_seed_still_serves_its_own_cluster(gossip_netw
 
 @pytest.mark.long
 @pytest.mark.parametrize("wire", ["memberlist", "serf"])
-async def test_a_restart_elsewhere_waits_for_its_name(gossip_network, wire, caplog):
+async def test_a_restart_on_another_port_joins_once_its_name_is_released(
+    gossip_network, wire, caplog
+):
     async with gossip_network.clusters("a", "b", "c", wire=wire) as (a, *_):
         b = await gossip_network.restart("b", port=8000, join=())
         async with background() as nursery:
@@ -83,7 +85,7 @@ async def test_a_restart_elsewhere_waits_for_its_name(gossip_network, wire, capl
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_a_name_that_a_live_process_has_stays_an_error():
+async def test_a_name_held_by_a_live_process_raises_join_error():
     config, where = on("memberlist"), f"{HERE}:0"
     async with (
         open_member("a", where, config=config) as a,
@@ -97,7 +99,7 @@ async def test_a_name_that_a_live_process_has_stays_an_error():
 
 
 @pytest.mark.long
-async def test_a_holder_that_was_only_silent_is_reported_later(gossip_network, caplog):
+async def test_a_name_conflict_is_reported_when_the_isolated_holder_returns(gossip_network, caplog):
     config = Config.lan(name="b", wire="memberlist")
     async with (
         gossip_network.clusters("a", "b", wire="memberlist") as (a, _),

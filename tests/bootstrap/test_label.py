@@ -21,7 +21,7 @@ def names(cluster):
 @pytest.mark.long
 @pytest.mark.parametrize("has_keys", [False, True])
 @pytest.mark.parametrize("wire", ["native", "memberlist", "serf"])
-async def test_only_members_with_the_same_label_meet(wire, has_keys):
+async def test_only_members_with_the_same_label_can_join(wire, has_keys):
     keyring = Keyring([Key.generate()]) if has_keys else None
     settings = {"keyring": keyring, "config": Config.lan(name="x", wire=wire, leave_linger=0.0)}
     async with open_member("a", HERE, label="köln", **settings) as a:
@@ -38,7 +38,7 @@ async def test_only_members_with_the_same_label_meet(wire, has_keys):
 
 
 @pytest.mark.long
-async def test_the_longest_label_leaves_room_for_state_and_questions():
+async def test_calls_work_with_a_label_of_maximum_length():
     label = "x" * 255
     async with (
         open_member("a", HERE, label=label) as a,

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.sockets
 HERE = "127.0.0.1:0"
 
 
-async def test_it_joins_and_shares_keys_and_a_name(tmp_path):
+async def test_open_member_applies_seeds_keyring_tags_and_cluster_name(tmp_path):
     file = tmp_path / "keys"
     Keyring([Key.generate()]).save(file)
     settings = {"keyring": file, "cluster": "shop", "config": Config.local(name="x")}
@@ -38,7 +38,7 @@ async def test_it_joins_and_shares_keys_and_a_name(tmp_path):
 
 
 @pytest.mark.parametrize("form", ["{}", " {}\n", '["{}"]'])
-async def test_a_key_in_place_of_its_file_is_not_printed(form):
+async def test_a_key_given_as_the_keyring_path_is_omitted_from_the_error(form):
     key = Key(bytes(range(32))).text
     with pytest.raises(FileNotFoundError, match=r"use Keyring\(\[key\]\)") as caught:
         async with open_member("a", HERE, keyring=form.format(key)):
@@ -46,7 +46,7 @@ async def test_a_key_in_place_of_its_file_is_not_printed(form):
     assert key not in f"{caught.value} {caught.value!r}"
 
 
-async def test_it_goes_on_alone_while_no_seed_answers(caplog):
+async def test_a_member_starts_alone_and_retries_if_no_seed_responds(caplog):
     with trio.socket.socket() as closed:
         await closed.bind(("127.0.0.1", 0))
         seed = f"127.0.0.1:{closed.getsockname()[1]}"
@@ -56,7 +56,7 @@ async def test_it_goes_on_alone_while_no_seed_answers(caplog):
 
 
 @pytest.mark.long
-async def test_it_goes_on_alone_while_its_seed_is_busy(caplog):
+async def test_a_member_starts_alone_and_retries_if_its_seed_is_busy(caplog):
     hasty = Config.local(name="b", stream_timeout=0.6)
     async with open_member("a", HERE) as a:
         a._driver.engine._components.push_pull.responders = a.config.sync_concurrent_max
@@ -74,7 +74,7 @@ async def test_a_name_that_is_taken_is_an_error():
 
 @pytest.mark.long
 @pytest.mark.parametrize("wrap", [lambda each: each, lambda each: BaseExceptionGroup("", [each])])
-async def test_ctrl_c_says_goodbye_also_out_of_a_nursery_of_the_block(wrap):
+async def test_ctrl_c_leaves_gracefully_even_inside_an_exception_group(wrap):
     async with open_member("a", HERE) as a:
         with a.events() as events:
             with pytest.raises((KeyboardInterrupt, BaseExceptionGroup)):
@@ -85,7 +85,7 @@ async def test_ctrl_c_says_goodbye_also_out_of_a_nursery_of_the_block(wrap):
                     assert not isinstance(event, MemberFailed)
 
 
-async def test_what_a_config_says_stays_where_the_call_says_nothing():
+async def test_config_values_apply_unless_an_argument_overrides_them():
     config = Config.lan(name="x", cluster="shop", tags={"role": "web"})
     async with open_member("a", HERE, config=config) as a:
         assert (a.local.name, a.local.tags) == ("a", {"role": "web"})

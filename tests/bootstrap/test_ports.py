@@ -21,7 +21,7 @@ async def a(usual):
 
 
 @pytest.mark.long
-async def test_they_find_each_other(a):
+async def test_members_on_one_host_find_each_other_without_seeds(a):
     async with open_member("b", HERE, cluster="shop") as b:
         assert {member.name for member in b.members()} == {"a", "b"}
         with trio.fail_after(30):
@@ -30,7 +30,7 @@ async def test_they_find_each_other(a):
 
 @pytest.mark.long
 @pytest.mark.parametrize("bind", ["0.0.0.0", pytest.param("[::]", marks=needs_ipv6)])
-async def test_other_hosts_are_not_told_loopback(bind, usual):
+async def test_a_second_member_on_a_wildcard_bind_advertises_the_same_host(bind, usual):
     async with open_member("a", f"{bind}:0") as a:
         usual(a.local.address.port)
         async with open_member("b", bind) as b:
@@ -38,14 +38,14 @@ async def test_other_hosts_are_not_told_loopback(bind, usual):
             assert len(b.members()) == 2
 
 
-async def test_another_cluster_is_left_alone(a, caplog):
+async def test_another_cluster_on_the_same_host_is_not_joined(a, caplog):
     async with open_member("b", HERE, cluster="bank") as b:
         assert [member.name for member in b.members()] == ["b"]
     assert "a belongs to the cluster 'shop'" in caplog.text
 
 
 @pytest.mark.long
-async def test_the_second_application_of_a_host_finds_its_own(a, usual):
+async def test_a_member_finds_its_own_cluster_among_two_on_one_host(a, usual):
     async with open_member("b", f"{HERE}:0", cluster="bank") as b:
         usual(a.local.address.port, b.local.address.port)
         async with open_member("c", HERE, cluster="bank") as c:
@@ -53,7 +53,7 @@ async def test_the_second_application_of_a_host_finds_its_own(a, usual):
 
 
 @pytest.mark.long
-async def test_who_gets_the_usual_port_finds_those_that_came_before(a, usual):
+async def test_the_member_on_the_default_port_finds_members_on_fallback_ports(a, usual):
     with trio.socket.socket() as free:
         await free.bind((HERE, 0))
         usual(free.getsockname()[1], a.local.address.port)
@@ -61,13 +61,15 @@ async def test_who_gets_the_usual_port_finds_those_that_came_before(a, usual):
         assert {member.name for member in b.members()} == {"a", "b"}
 
 
-async def test_keys_are_no_reason_not_to_start(a, caplog):
+async def test_an_encrypted_member_starts_alone_beside_an_unencrypted_one(a, caplog):
     async with open_member("b", HERE, cluster="shop", keyring=Keyring([Key.generate()])) as b:
         assert [member.name for member in b.members()] == ["b"]
     assert "found no other member of this cluster on this host" in caplog.text
 
 
-async def test_some_other_server_is_left_alone(usual, caplog, nursery):
+async def test_an_unrelated_server_on_the_default_port_is_logged_and_skipped(
+    usual, caplog, nursery
+):
     listeners = await trio.open_tcp_listeners(0, host=HERE)
     usual(listeners[0].socket.getsockname()[1])
 
@@ -81,7 +83,7 @@ async def test_some_other_server_is_left_alone(usual, caplog, nursery):
     assert "not responding as a cluster member" in caplog.text
 
 
-async def test_a_name_that_the_neighbour_has_is_an_error(a):
+async def test_a_name_taken_on_the_same_host_raises_join_error(a):
     with pytest.raises(JoinError, match="the name a is taken") as caught:
         async with open_member("a", HERE, cluster="shop"):
             raise AssertionError("it went on")
@@ -89,14 +91,14 @@ async def test_a_name_that_the_neighbour_has_is_an_error(a):
 
 
 @pytest.mark.long
-async def test_a_refusal_by_a_seed_stays_an_error(a):
+async def test_rejection_by_a_seed_raises_despite_a_member_on_the_same_host(a):
     async with open_member("x", f"{HERE}:0", cluster="bank") as x:
         with pytest.raises(JoinError, match="belongs to the cluster 'bank'"):
             async with open_member("b", HERE, cluster="shop", join=[x.local.address]):
                 raise AssertionError("it went on")
 
 
-async def test_a_port_that_somebody_chose_is_not_changed(a):
+async def test_an_explicit_port_in_use_raises_instead_of_falling_back(a):
     port = a.local.address.port
     told = Config.lan(name="b", advertise=Address("192.0.2.1", port))
     for settings in ({"bind": f"{HERE}:{port}"}, {"bind": HERE, "config": told}):

@@ -84,7 +84,7 @@ with closing("outside"):
         pytest.param(AS_PROCESS_1, 128 + signal.SIGTERM, id="process 1", marks=needs_containers),
     ],
 )
-async def test_the_member_leaves_and_all_is_closed_before_the_signal_ends_it(prefix, code):
+async def test_sigterm_leaves_and_runs_cleanup_before_the_process_exits(prefix, code):
     lines = ["closed inside", "closed around", "closed outside"]
     assert await run(USUAL, "a", prefix=prefix) == (code, lines, "", {"a": MemberLeft})
 
@@ -110,7 +110,7 @@ trio.run(main)
 
 
 @pytest.mark.long
-async def test_several_members_leave_wherever_they_are():
+async def test_sigterm_makes_members_in_all_tasks_leave():
     ends = dict.fromkeys("abc", MemberLeft)
     assert await run(SEVERAL, *ends) == (-signal.SIGTERM, [], "", ends)
 
@@ -130,7 +130,7 @@ trio.run(main)
 
 
 @pytest.mark.long
-async def test_a_second_one_ends_it_at_once():
+async def test_a_second_sigterm_ends_the_process_without_a_leave():
     assert await run(TWICE, "a") == (-signal.SIGTERM, [], "", {"a": MemberFailed})
 
 
@@ -149,7 +149,7 @@ finally:
 
 
 @pytest.mark.long
-async def test_an_error_on_the_way_out_is_shown():
+async def test_an_error_during_sigterm_cleanup_is_printed():
     code, lines, errors, ends = await run(MISTAKE, "a")
     assert (code, lines, ends) == (1, ["closed inside"], {"a": MemberLeft})
     assert "FileNotFoundError" in errors
@@ -180,7 +180,7 @@ trio.run(main)
 
 
 @pytest.mark.long
-async def test_handlers_of_the_program_count_whenever_they_are_set():
+async def test_the_programs_own_sigterm_handlers_take_precedence():
     ends = dict.fromkeys("abcd", MemberLeft)
     assert await run(OWN_HANDLERS, *ends) == (0, ["done"], "", ends)
 
@@ -207,7 +207,7 @@ trio.run(trio.to_thread.run_sync, trio.run, main, show)
 
 
 @pytest.mark.long
-async def test_children_threads_and_what_comes_after_a_member_are_as_they_were():
+async def test_sigterm_stays_default_in_forks_in_threads_and_after_close():
     assert await run(ELSEWHERE) == (0, ["True"] * 3, "", {})
 
 

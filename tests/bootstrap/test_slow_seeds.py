@@ -43,7 +43,7 @@ async def behind_slow_dns(**settings):
 
 
 @pytest.mark.usefixtures("autojump_clock")
-async def test_the_join_goes_on_and_jobs_wait_for_it():
+async def test_a_slow_join_continues_in_the_background_and_jobs_wait_for_it():
     seen = []
 
     async def job():
@@ -65,7 +65,7 @@ async def test_a_late_refusal_is_logged(caplog):
 
 
 @pytest.mark.usefixtures("autojump_clock")
-async def test_a_late_answer_does_not_bring_back_a_member_that_left():
+async def test_a_late_seed_lookup_does_not_rejoin_a_member_that_left():
     async with behind_slow_dns() as (seed, member):
         await member.leave()
         await trio.sleep(6 * LOOKUP_SECONDS)
@@ -96,7 +96,7 @@ async def test_a_refusal_by_a_seed_that_was_down_at_first_is_logged(caplog):
 @pytest.mark.sockets
 @pytest.mark.usefixtures("autojump_clock")
 @pytest.mark.long
-async def test_a_silent_neighbour_and_a_silent_seed_share_the_wait(monkeypatch):
+async def test_a_silent_local_member_and_a_silent_seed_share_one_timeout(monkeypatch):
     began = []
 
     async def meet_nobody(*_):

@@ -22,7 +22,7 @@ AGENT = ("agent", "--name", "a", "--bind", "127.0.0.1:0")
     ],
     ids=["library", "agent"],
 )
-def test_what_is_not_needed_is_not_loaded(code, absent):
+def test_optional_dependencies_are_not_imported_until_needed(code, absent):
     done = run_python(f"import sys\n{code}\nprint(sorted({absent} & {{*sys.modules}}))")
     assert done.stdout == "[]\n", done.stderr
 
@@ -31,7 +31,7 @@ def test_what_is_not_needed_is_not_loaded(code, absent):
 @pytest.mark.parametrize(
     ("missing", "option"), [("click", "agent"), ("rich", "demo"), ("click", "--help")]
 )
-def test_a_missing_extra_is_one_line_that_says_what_to_install(missing, option):
+def test_a_missing_extra_gives_a_one_line_install_hint(missing, option):
     done = run_python(f"import sys\nsys.modules[{missing!r}] = None{MAIN}", option)
     assert (done.returncode, done.stdout) == (2, "")
     line = f"trio-gossip: {missing} is not installed; run: pip install click rich\n"
@@ -74,14 +74,14 @@ sys.argv = ["trio-gossip", "--loud"]
 
 @pytest.mark.long
 @pytest.mark.parametrize("code", [INTERRUPTED_IMPORT, INTERRUPTED_RUN], ids=["import", "run"])
-def test_an_early_interrupt_is_one_line(code):
+def test_an_early_interrupt_prints_one_line_and_exits_with_130(code):
     """A Ctrl-C during the imports, in about the first 0.2 s, prints no traceback."""
     done = run_python(code + MAIN, *AGENT)
     assert (done.returncode, done.stderr) == (130, "trio-gossip: interrupted\n")
 
 
 @pytest.mark.long
-def test_an_interrupt_while_the_process_ends_does_not_change_how_it_ends():
+def test_an_interrupt_during_exit_does_not_change_the_exit_code():
     done = run_python(INTERRUPTED_END + MAIN)
     assert done.returncode == 2
     assert done.stderr.count("\n") == 1

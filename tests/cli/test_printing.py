@@ -78,7 +78,7 @@ def test_every_event_class_has_the_snake_case_name_that_is_documented():
 
 
 @pytest.mark.parametrize("cls", typing.get_args(MemberEvent))
-def test_a_member_event_tells_the_member_and_why(cls):
+def test_a_member_event_record_has_the_member_and_the_reason(cls):
     found = record(cls(BOB, 7, Reason.ACCUSED, ("ann", "cy"), ("direct", "stream"), 2))
     if cls is MemberUpdated:
         assert found.pop("previous") is None
@@ -118,14 +118,14 @@ FIELDS = [
 
 
 @pytest.mark.parametrize(("event", "fields"), FIELDS)
-def test_an_event_tells_what_is_documented(event, fields):
+def test_an_event_record_has_the_documented_fields(event, fields):
     found = record(event)
     assert found.items() >= fields.items()
     assert ("payload_base64" in found) == ("payload_base64" in fields)
     assert ("holder" in found) == ("holder" in fields)
 
 
-def test_the_first_line_tells_what_is_bound_and_what_others_are_told():
+def test_the_started_record_has_the_bound_and_advertised_addresses():
     about = {"profile": "lan", "pid": 3}
     found = started_record(BOB, bound="0.0.0.0:7001", **about)
     told = {"member": BOB_RECORD, "address": "0.0.0.0:7001"}
@@ -151,7 +151,7 @@ TEXTS = [
 
 
 @pytest.mark.parametrize(("event", "part"), TEXTS)
-def test_the_line_for_people_says_what_matters_and_does_nothing_to_a_terminal(event, part):
+def test_the_text_line_describes_the_event_and_is_printable(event, part):
     found = event_record(event)
     assert found["event"] in line(found)
     assert part in line(found)

@@ -48,7 +48,7 @@ def open_reader(path):
     return open(descriptor, "rb")
 
 
-def test_what_does_not_fit_is_counted_where_it_is_missing(pipe):
+def test_lines_dropped_on_overflow_are_replaced_by_their_count(pipe):
     _, reader, writer = pipe
     output = NonblockingOutput(writer)
     for line in LINES:
@@ -65,7 +65,7 @@ def test_what_does_not_fit_is_counted_where_it_is_missing(pipe):
     assert WAITING_BYTES_MAX - 100 <= sum(map(len, found)) <= WAITING_BYTES_MAX + 10_000
 
 
-def test_what_was_refused_comes_with_the_next_line(pipe):
+def test_a_failed_write_is_retried_with_the_next_line(pipe):
     """A write fails when the disk is full or the reader has disconnected."""
     path, reader, writer = pipe
     output = NonblockingOutput(writer)
@@ -80,7 +80,7 @@ def test_what_was_refused_comes_with_the_next_line(pipe):
 
 
 @pytest.mark.parametrize("reads", [True, False])
-def test_the_end_waits_for_a_reader_and_for_nobody_else(pipe, monkeypatch, reads):
+def test_finish_waits_for_a_reader_only_until_the_flush_timeout(pipe, monkeypatch, reads):
     monkeypatch.setattr(standard_streams, "FLUSH_SECONDS", 60.0 if reads else 0.0)
     _, reader, writer = pipe
     output = NonblockingOutput(writer)
@@ -97,7 +97,7 @@ def test_the_end_waits_for_a_reader_and_for_nobody_else(pipe, monkeypatch, reads
     assert found == LINES[:1000]
 
 
-def test_log_lines_do_not_wait_either(monkeypatch):
+def test_log_handlers_use_the_nonblocking_stderr_and_are_restored(monkeypatch):
     """The existing log handler and ``sys.stderr`` are restored afterwards."""
     errors = io.TextIOWrapper(io.BytesIO())
     monkeypatch.setattr(sys, "stderr", errors)

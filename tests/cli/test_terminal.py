@@ -21,7 +21,7 @@ from trio_gossip.cli.terminal import DEBOUNCE_SECONDS, LineOutput, LineSplitter,
 
 @pytest.mark.long
 @given(st.lists(st.binary(max_size=8).map(lambda piece: piece.replace(b"\r", b"")), max_size=20))
-def test_the_pieces_make_no_difference(pieces):
+def test_line_splitting_does_not_depend_on_chunk_boundaries(pieces):
     whole = b"".join(pieces)
     splitter = LineSplitter()
     found = [line for piece in pieces for line in splitter.feed(piece)] + splitter.feed(b"\n")
@@ -38,12 +38,12 @@ def test_the_pieces_make_no_difference(pieces):
         ([b"one\ntwo"], [b"one"]),
     ],
 )
-def test_a_line_that_is_longer_than_the_limit_is_passed_over(pieces, lines):
+def test_a_line_over_the_limit_is_skipped(pieces, lines):
     splitter = LineSplitter(limit=4)
     assert [line for piece in pieces for line in splitter.feed(piece)] == lines
 
 
-def test_a_line_without_an_end_does_not_pile_up():
+def test_an_unterminated_line_uses_bounded_memory():
     splitter = LineSplitter(limit=4)
     for _ in range(100):
         splitter.feed(b"123")
@@ -85,7 +85,7 @@ def never(error: Exception) -> None:
 
 
 @pytest.mark.parametrize("blocking", [True, False])
-async def test_a_line_that_was_interrupted_comes_out_whole_and_first(pipe, blocking):
+async def test_an_interrupted_line_is_completed_before_the_next_line(pipe, blocking):
     """Output continues after a signal has interrupted a write."""
     os.set_blocking(pipe.writer, blocking)
     output = LineOutput(pipe.writer, never)
@@ -100,7 +100,7 @@ async def test_a_line_that_was_interrupted_comes_out_whole_and_first(pipe, block
     assert lines == [long.encode(), b"after"]
 
 
-async def test_a_line_is_written_in_the_letters_of_the_terminal(pipe, monkeypatch):
+async def test_a_line_is_written_in_the_terminal_encoding(pipe, monkeypatch):
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(io.BytesIO(), "latin-1"))
     await LineOutput(pipe.writer, never).write_line("mün東")
     assert pipe.read_lines(1) == [b"m\xfcn\\u6771"]
@@ -152,7 +152,7 @@ async def test_a_reader_that_comes_back_gets_whole_lines_again(tmp_path):
     os.close(writer)
 
 
-async def test_a_name_that_is_no_valid_unicode_can_be_written(pipe):
+async def test_a_lone_surrogate_is_written_escaped(pipe):
     output = LineOutput(pipe.writer, never)
     await output.write_line("a\udcffb")
     assert pipe.read_lines(1) == [rb"a\udcffb"]
@@ -164,7 +164,9 @@ PAUSES = [(0.0, False), (DEBOUNCE_SECONDS / 2, False), (DEBOUNCE_SECONDS * 2, Tr
 
 
 @pytest.mark.parametrize(("pause", "forced"), PAUSES)
-async def test_a_signal_that_is_delivered_twice_at_once_is_one(mock_clock, pause, forced):
+async def test_a_second_signal_forces_a_stop_only_after_the_debounce_time(
+    mock_clock, pause, forced
+):
     """``timeout -s INT`` signals its child and then the group, which must not force exit code 1."""
     stop = Stop()
     async with stop.on_signals() as nursery:
@@ -177,7 +179,7 @@ async def test_a_signal_that_is_delivered_twice_at_once_is_one(mock_clock, pause
         assert (stop.forced, nursery.cancel_scope.cancel_called) == (forced, forced)
 
 
-async def test_a_signal_long_after_another_reason_to_end_is_the_second(mock_clock):
+async def test_a_signal_long_after_a_stop_request_forces_the_stop(mock_clock):
     stop = Stop()
     async with stop.on_signals() as nursery:
         stop.ask()
@@ -188,7 +190,7 @@ async def test_a_signal_long_after_another_reason_to_end_is_the_second(mock_cloc
         assert (stop.forced, nursery.cancel_scope.cancel_called) == (True, True)
 
 
-async def test_a_signal_that_the_parent_had_blocked_is_heard():
+async def test_a_signal_blocked_by_the_parent_is_still_handled():
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     stop = Stop()
     async with stop.on_signals():

@@ -141,7 +141,7 @@ def test_a_field_of_another_type_is_refused(name):
 
 
 @pytest.mark.parametrize("bad", NAMES_BAD, ids=ascii)
-def test_a_bad_name_is_refused_in_every_place_of_a_name(bad):
+def test_a_bad_name_is_rejected_in_every_name_field(bad):
     for name, at in places_of("a", "b"):
         assert with_field(name, at, bad) == "field", name
     if bad:  # the voucher is optional
@@ -149,7 +149,7 @@ def test_a_bad_name_is_refused_in_every_place_of_a_name(bad):
 
 
 @pytest.mark.parametrize("bad", ADDRESSES_BAD, ids=ascii)
-def test_a_bad_address_is_refused_in_every_place_of_an_address(bad):
+def test_a_bad_address_is_rejected_in_every_address_field(bad):
     for name, at in places_of(IPV4, IPV6):
         assert with_field(name, at, bad) == "field", name
     if bad is not None:  # null is valid where the address is optional
@@ -158,7 +158,7 @@ def test_a_bad_address_is_refused_in_every_place_of_an_address(bad):
 
 
 @pytest.mark.parametrize("bad", VERSIONS_BAD, ids=bytes.hex)
-def test_version_bytes_that_make_no_sense_are_refused(bad):
+def test_invalid_version_bytes_are_rejected(bad):
     for name, at in places_of(VERSIONS):
         assert with_field(name, at, bad) == "field", name
 
@@ -226,7 +226,7 @@ def test_the_summary_of_an_ack_is_a_flag_or_a_list_of_planes_with_rising_codes()
 
 
 @pytest.mark.parametrize("bad", [-1, 3, 256, 2**32, True, None, "0", b"", 0.0], ids=ascii)
-def test_what_was_found_is_silent_stalled_or_refused_wherever_it_is_told(bad):
+def test_evidence_in_a_nack_or_suspect_must_be_silent_stalled_or_refused(bad):
     def told(found):
         suspect = MESSAGES["suspect"]
         yield outcome("nack", [*MESSAGES["nack"], found])
@@ -257,7 +257,7 @@ def test_an_accusation_names_nine_accusers_and_no_more():
 # -- packets and frames ----------------------------------------------------------------------------
 
 
-def test_a_frame_has_as_many_records_as_it_may_and_no_others():
+def test_a_frame_with_too_many_or_malformed_records_is_rejected():
     assert frame_outcome(dumps([1, 17, [RECORD] * frames.RECORDS_MAX])) == "ok"
     assert frame_outcome(dumps([1, 17, [RECORD] * (frames.RECORDS_MAX + 1)])) == "field"
     wrong = (None, {}, "record", 0)
@@ -267,7 +267,7 @@ def test_a_frame_has_as_many_records_as_it_may_and_no_others():
         assert frame_outcome(dumps(items)) in ("shape", "cbor")
 
 
-def test_what_services_say_may_be_secret_and_is_in_no_repr():
+def test_service_payloads_are_omitted_from_repr():
     assert "hunter2" not in repr(ServiceRequest("a", "b", 1, b"hunter2"))
     assert "hunter2" not in repr(ServiceAnswer(b"hunter2"))
 
@@ -299,7 +299,7 @@ def test_a_message_is_an_array_that_starts_with_its_code(message):
 
 
 @pytest.mark.parametrize("code", [16, 17, 24, 127, 255])
-def test_an_unknown_message_is_counted_whatever_it_holds(code):
+def test_an_unknown_message_code_decodes_as_unknown_whatever_its_fields(code):
     for rest in ([], [None], [b"x" * 500], [1, "text", True]):
         packet = dumps([1, MESSAGES["nack"], [code, *rest], MESSAGES["ping"]])
         decoded = NativeCodec().unpack_untrusted(packet)

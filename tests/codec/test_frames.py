@@ -14,7 +14,7 @@ FRAMES = [frame for frame, _ in vectors.FRAMES]
 STREAM = bytes.fromhex("".join(code for _, code in vectors.FRAMES))
 
 
-def test_all_frames_come_out_of_pieces_of_any_size():
+def test_all_frames_decode_from_chunks_of_any_size():
     for size in range(1, len(STREAM) + 1):
         decoder = FrameDecoder()
         found = []
@@ -24,7 +24,7 @@ def test_all_frames_come_out_of_pieces_of_any_size():
         assert decoder.buffered == 0
 
 
-def test_a_cut_off_frame_waits_and_says_how_much_it_holds():
+def test_a_partial_frame_is_buffered_until_it_is_complete():
     first = codec.encode_frame(FRAMES[0])
     for length in range(len(first)):
         decoder = FrameDecoder()
@@ -45,7 +45,7 @@ def test_a_frame_of_an_impossible_length_is_refused_at_its_header(length):
         assert decoder.buffered == 0
 
 
-def test_the_longest_frame_is_taken():
+def test_a_frame_of_maximum_length_is_accepted():
     frame = MessageChunk(b"c" * (FRAME_BYTES_MAX - 8))
     encoded = codec.encode_frame(frame)
     assert encoded[:4] == FRAME_BYTES_MAX.to_bytes(4, "big")
@@ -71,7 +71,7 @@ def test_the_decoder_never_holds_more_than_one_frame():
     [frame_header(0), frame_header(1) + b"\xff", frame_header(2) + b"\x80\x80"],
     ids=bytes.hex,
 )
-def test_after_an_error_nothing_is_taken_any_more(bad):
+def test_the_decoder_rejects_all_input_after_an_error(bad):
     decoder = FrameDecoder()
     decoder.feed_untrusted(STREAM)
     with pytest.raises(DecodeError):
@@ -82,7 +82,7 @@ def test_after_an_error_nothing_is_taken_any_more(bad):
         assert decoder.buffered == 0
 
 
-def test_a_length_that_lies_about_its_body_is_refused():
+def test_a_length_header_that_does_not_match_the_body_is_rejected():
     body = codec.encode_frame(FRAMES[0])[4:]
     longer = frame_header(len(body) + 1) + body
     assert stream_outcome(longer) == "partial"

@@ -37,20 +37,20 @@ STREAMS = [bytes.fromhex(code) for _, code in vectors.FRAMES]
 
 @pytest.mark.long
 @pytest.mark.parametrize("packet", PACKETS, ids=bytes.hex)
-def test_every_single_byte_of_a_packet_may_be_anything(packet):
+def test_no_single_byte_change_in_a_packet_crashes_the_decoder(packet):
     for at in range(len(packet)):
         for byte in range(256):
             packet_outcome(packet[:at] + bytes((byte,)) + packet[at + 1 :])
 
 
 @pytest.mark.parametrize("stream", STREAMS, ids=bytes.hex)
-def test_every_single_byte_of_a_frame_may_be_anything(stream):
+def test_no_single_byte_change_in_a_frame_crashes_the_decoder(stream):
     for at in range(len(stream)):
         for byte in range(256):
             stream_outcome(stream[:at] + bytes((byte,)) + stream[at + 1 :])
 
 
-def test_every_single_byte_of_what_a_helper_found_may_be_anything():
+def test_a_single_byte_change_in_a_trial_is_rejected_or_changes_its_value():
     good = trial_untrusted(vectors.TRIAL)
     for at in range(len(vectors.TRIAL)):
         for byte in range(256):
@@ -128,7 +128,7 @@ def refused_everywhere(item):
     )
 
 
-def test_the_places_are_good_ones_when_a_number_stands_there():
+def test_valid_values_are_accepted_at_the_injection_points():
     assert [packet_outcome(data) for data in everywhere(b"\x01")][-2] == "ok"
     assert packet_outcome(everywhere(b"\xf6")[-1]) == "ok"
     assert frame_outcome(b"\x83\x01\x15\x01") == "ok"
@@ -162,12 +162,12 @@ WEAPONS = {
 
 
 @pytest.mark.parametrize("items", WEAPONS.values(), ids=WEAPONS)
-def test_weapons_are_refused_wherever_they_stand(items):
+def test_dangerous_cbor_items_are_rejected_in_every_position(items):
     assert [item.hex() for item in items if not refused_everywhere(item)] == []
 
 
 @pytest.mark.long
-def test_every_tag_from_0_to_70000_is_refused_wherever_it_stands():
+def test_every_tag_from_0_to_70000_is_rejected_in_every_position():
     for tag in range(70_001):
         field = head(6, tag) + b"\x01"
         assert packet_outcome(field) != "ok"
@@ -203,7 +203,7 @@ MEANINGFUL = {
 """For each tag, content that cbor2 on its own would accept."""
 
 
-def test_no_part_of_a_packet_is_beyond_the_rules():
+def test_cbor_restrictions_also_apply_inside_unknown_messages():
     assert packet_outcome(UNKNOWN + b"\x00") == "ok"
     tagged = [head(6, tag) + dumps(content) for tag, content in MEANINGFUL.items()]
     assert [loads(item) for item in tagged]
@@ -249,7 +249,7 @@ def test_a_depth_bomb_as_long_as_a_frame_does_not_reach_the_recursion_limit():
     [b"\x80", b"\xa0", b"\xe0", b"\x81\x80", b"\x81\xa0", b"\xa1\x00\x80", b"\xa1\xe0\xa0"],
     ids=bytes.hex,
 )
-def test_no_frame_makes_us_hold_more_than_120_times_its_bytes(unit):
+def test_decoding_a_frame_uses_less_than_120_times_its_size_in_memory(unit):
     count = (FRAME_BYTES_MAX - 8) // len(unit)
     body = b"\x83\x01\x11" + head(4, count, width=4) + unit * count
     assert len(body) <= FRAME_BYTES_MAX
@@ -263,7 +263,7 @@ def test_no_frame_makes_us_hold_more_than_120_times_its_bytes(unit):
     assert peak < 120 * FRAME_BYTES_MAX
 
 
-def test_the_decoder_takes_exactly_what_was_asked_for():
+def test_arrays_beyond_the_requested_count_are_rejected_as_trailing():
     for extra in (1, 2, 65_000):
         with pytest.raises(DecodeError, match="trailing"):
             load_arrays_untrusted(b"\x81\x00" * (1 + extra), 0, 1)
@@ -278,7 +278,7 @@ HEADS = st.sampled_from([0x00, 0x17, 0x18, 0x1A, 0x41, 0x57, 0x58, 0x61, 0x77, 0
 @pytest.mark.long
 @given(st.lists(PLAIN, max_size=26).map(dumps) | st.binary(min_size=1, max_size=40), st.data())
 @example(b"\x98\x01\x00", None)
-def test_the_short_way_never_reads_anything_else_than_cbor2(data, draw):
+def test_load_short_array_agrees_with_cbor2_or_falls_back(data, draw):
     damaged = [data, data + b"\x00"]
     if draw is not None:
         at = draw.draw(st.integers(0, len(data) - 1))
@@ -293,7 +293,7 @@ def test_the_short_way_never_reads_anything_else_than_cbor2(data, draw):
     [Ping(2**31, "a", "b", None, bytes(8)), Ack(2**31, summary=b"\x00"), Nack(2**31, 1)],
     ids=lambda message: type(message).__name__,
 )
-def test_probes_and_their_answers_take_the_short_way(message):
+def test_pings_acks_and_nacks_are_decoded_by_load_short_array(message):
     assert load_short_array(codec.encode(message), 0) is not None
 
 
@@ -305,14 +305,14 @@ AT_REST = [
 
 
 @pytest.mark.parametrize("message", AT_REST, ids=lambda message: type(message).__name__)
-def test_a_ping_and_an_ack_at_rest_take_the_shortest_way(message):
+def test_steady_state_pings_and_acks_take_the_fast_path(message):
     write = write_ping if type(message) is Ping else write_ack
     assert read_probe(write(message), 0) == message
 
 
 @pytest.mark.parametrize("number", [0, 2**16 - 1, 2**16, 2**32 - 1])
 @pytest.mark.parametrize("name", ["a", "b" * 24, "ü" * 127])
-def test_the_shortest_way_writes_what_cbor2_writes(number, name):
+def test_the_probe_fast_path_encodes_the_same_bytes_as_cbor2(number, name):
     ping = Ping(number, name, "me", None, bytes(range(8)))
     assert codec.encode(ping) == dumps([0, number, name, "me", None, ping.summary])
     for payload, summary in ((b"", b"\x00"), (b"", b"\x01"), (name.encode(), b"\x00")):
@@ -321,7 +321,7 @@ def test_the_shortest_way_writes_what_cbor2_writes(number, name):
 
 
 @pytest.mark.parametrize("message", AT_REST, ids=lambda message: type(message).__name__)
-def test_the_shortest_way_never_reads_anything_else_than_the_long_way(message):
+def test_the_probe_fast_path_agrees_with_the_general_decoder(message):
     good = codec.encode(message)
     damaged = [
         good[:at] + bytes((byte,)) + good[at + 1 :]
@@ -339,7 +339,7 @@ def test_the_shortest_way_never_reads_anything_else_than_the_long_way(message):
 
 @pytest.mark.parametrize("service", [0, 23, 24, 255])
 @pytest.mark.parametrize("size", [0, 23, 24, 255, 256])
-def test_service_news_has_the_bytes_of_cbor2_with_or_without_the_shortcut(service, size):
+def test_service_updates_encode_like_cbor2_with_or_without_the_fast_path(service, size):
     news = ServiceNews(service, bytes(size))
     part = codec.encode(news)
     assert part == dumps([14, service, news.payload])
@@ -347,7 +347,7 @@ def test_service_news_has_the_bytes_of_cbor2_with_or_without_the_shortcut(servic
     assert (read_updates(part, 0, 1) is not None) == (service < 24 <= size < 256)
 
 
-def test_the_shortcut_for_news_never_reads_anything_else_than_the_general_decoder():
+def test_the_update_fast_path_agrees_with_the_general_decoder():
     part = codec.encode(ServiceNews(2, bytes(range(24))))
     good = part + part
     heads = [*range(5), *range(len(part), len(part) + 5)]

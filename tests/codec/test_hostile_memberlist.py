@@ -63,7 +63,7 @@ def alive(**changes):
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", PACKETS)
-def test_packets_of_go_are_read_whatever_befalls_one_byte(name):
+def test_corrupted_or_truncated_go_packets_do_not_crash_the_decoder(name):
     packet = PACKETS[name]
     assert outcome(packet) == "ok"
     for at in range(len(packet)):
@@ -74,7 +74,7 @@ def test_packets_of_go_are_read_whatever_befalls_one_byte(name):
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", STREAMS)
-def test_streams_of_go_are_read_whatever_befalls_one_byte(name):
+def test_corrupted_or_truncated_go_streams_do_not_crash_the_decoder(name):
     stream = STREAMS[name]
     assert stream_outcome(stream) == "ok"
     for at in range(len(stream)):
@@ -83,7 +83,7 @@ def test_streams_of_go_are_read_whatever_befalls_one_byte(name):
         assert stream_outcome(stream[:at]) in ("ok", "partial")
 
 
-def test_a_member_as_it_should_be_is_read():
+def test_a_valid_alive_message_is_accepted():
     assert outcome(alive()) == "ok"
 
 
@@ -115,7 +115,7 @@ def test_a_member_as_it_should_be_is_read():
     ],
     ids=str,
 )
-def test_a_field_that_no_member_has_is_refused_alone(changes):
+def test_an_invalid_field_rejects_only_its_own_message(changes):
     assert outcome(alive(**changes)) == "field"
     packet = CODEC.pack([alive(**changes), CODEC.encode(Nack(1))])
     assert CODEC.unpack_untrusted(packet) == [Unknown(4), Nack(1)]
@@ -125,7 +125,7 @@ HEADS = b"\xdc\xdd\xde\xdf\xda\xdb\xc4\xc5\xc6\xc7\xc8\xc9"
 
 
 @pytest.mark.parametrize("item", [bytes((head,)) + b"\x7f\xff\xff\xff" for head in HEADS])
-def test_a_length_that_lies_costs_no_memory(item):
+def test_a_huge_declared_length_is_rejected_with_bounded_memory(item):
     tracemalloc.start()
     try:
         for data in (b"\4" + item, b"\4\x81\xa4Node" + item + bytes(100), b"\4\x81" + item):
@@ -150,7 +150,7 @@ def test_nested_heads_are_refused_however_deep_they_go(head):
     assert peak < 1_000_000
 
 
-def test_layers_in_each_other_have_an_end():
+def test_nesting_depth_and_part_count_of_a_packet_are_limited():
     nack = CODEC.encode(Nack(1))
     for wrap in (lambda data: b"\7\1" + len(data).to_bytes(2) + data, compressed):
         data = nack
@@ -163,12 +163,12 @@ def test_layers_in_each_other_have_an_end():
 
 
 @pytest.mark.long
-def test_a_packet_that_stands_for_too_much_is_refused():
+def test_a_decompression_bomb_is_rejected():
     assert outcome(compressed(b"\x08" + bytes(1400))) == "ok"
     assert outcome(compressed(b"\x08" + bytes(10**6))) == "compression"
 
 
-def test_a_compound_that_lies_loses_no_more_than_it_must():
+def test_a_truncated_compound_keeps_whole_parts_and_a_bad_header_is_rejected():
     good = CODEC.pack([CODEC.encode(Nack(1)), CODEC.encode(UserMessage("", b"hello"))])
     assert CODEC.unpack_untrusted(good[:-2]) == [Nack(1)]
     assert outcome(b"\7\xff" + good[2:]) == "shape"
@@ -176,7 +176,7 @@ def test_a_compound_that_lies_loses_no_more_than_it_must():
     assert outcome(b"") == "shape"
 
 
-def test_a_checksum_has_to_fit():
+def test_a_checksum_mismatch_is_rejected():
     data = CODEC.encode(Nack(1))
     good = b"\x0c" + zlib.crc32(data).to_bytes(4) + data
     assert CODEC.unpack_untrusted(good) == [Nack(1)]
@@ -184,7 +184,7 @@ def test_a_checksum_has_to_fit():
         assert outcome(good[:at] + bytes((good[at] ^ 1,)) + good[at + 1 :]) == "checksum"
 
 
-def test_no_packet_gets_more_parts_than_their_number_has_room_for():
+def test_a_compound_packet_is_limited_to_255_parts():
     room = CODEC.room(65_000)
     taken = 0
     while room.take(1):
@@ -192,7 +192,7 @@ def test_no_packet_gets_more_parts_than_their_number_has_room_for():
     assert taken == COMPOUND_PARTS_MAX == 255
 
 
-def test_a_stream_that_went_wrong_in_a_later_turn_wants_no_further_one():
+def test_a_stream_decoder_has_no_backlog_after_a_deferred_error():
     reader = CODEC.stream_decoder(accepted=True)
     opening = b"\x08\x81\xaaUserMsgLen\xce\0\xff\xff\xff"
     reader.feed_untrusted(compressed(opening + bytes(50_000))[:-3] + bytes(3))
@@ -203,7 +203,7 @@ def test_a_stream_that_went_wrong_in_a_later_turn_wants_no_further_one():
     assert reader.feed_untrusted(b"") == []
 
 
-def test_a_record_that_makes_no_sense_leaves_the_others():
+def test_an_invalid_record_is_skipped_and_the_others_are_kept():
     header = b"\6\x83\xa4Join\xc2\xa5Nodes\2\xacUserStateLen\0"
     good = {"Name": "b", "State": 0, **{key: ALIVE[key] for key in ALIVE if key != "Node"}}
     records = [msgpack.packb({**good, **odd}, use_bin_type=False) for odd in ({"Port": 0}, {})]

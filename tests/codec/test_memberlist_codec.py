@@ -50,11 +50,11 @@ def test_messages_are_written_and_read_as_in_go(message, told):
     assert CODEC.unpack_untrusted(bytes.fromhex(told)) == [message]
 
 
-def test_a_ping_that_names_nobody_is_for_us():
+def test_a_ping_without_a_target_is_for_the_local_member():
     assert CODEC.unpack_untrusted(bytes.fromhex("0081a55365714e6f2a")) == [Ping(42, "me", "")]
 
 
-def test_checksum_and_compression_are_taken_off():
+def test_checksummed_and_compressed_packets_are_unwrapped():
     packed = "0982a4416c676f00a3427566ac00c3081c48b0a0c183040302"  # "a" repeated 32 times
     assert CODEC.unpack_untrusted(bytes.fromhex(packed)) == [Unknown(ord("a"))]
     assert CODEC.unpack_untrusted(bytes.fromhex("0ca5cfa8170b81a55365714e6f2a")) == [Nack(42)]
@@ -62,20 +62,20 @@ def test_checksum_and_compression_are_taken_off():
         CODEC.unpack_untrusted(bytes.fromhex("0ca5cfa8160b81a55365714e6f2a"))
 
 
-def test_one_bad_message_spoils_no_other():
+def test_a_malformed_message_does_not_affect_the_rest_of_the_packet():
     bad = bytes.fromhex("0381ab496e6361726e6174696f6e00")
     packet = CODEC.pack([bad, CODEC.encode(Nack(1))])
     assert CODEC.unpack_untrusted(packet) == [Unknown(3), Nack(1)]
 
 
-def test_a_goodbye_asks_whether_it_was_heard():
+def test_a_leave_is_encoded_as_a_dead_message_and_a_ping():
     assert CODEC.unpack_untrusted(CODEC.encode(Leave(7, 3, "b"))) == [
         Dead(3, "b", "b"),
         Ping(7, "me", "b"),
     ]
 
 
-def test_an_address_goes_on_in_the_form_in_which_it_came():
+def test_an_ipv4_mapped_address_is_reencoded_in_its_original_form():
     long = Address("127.0.0.1", 7946)
     told = CODEC.encode(Alive(1, "a", long, b"", VERSIONS))
     mapped = told.replace(b"\xa4\x7f\0\0\1", b"\xb0" + bytes(10) + b"\xff\xff\x7f\0\0\1")
@@ -84,7 +84,7 @@ def test_an_address_goes_on_in_the_form_in_which_it_came():
     assert CODEC.encode(read) == mapped
 
 
-def test_a_table_can_be_cut_at_every_byte():
+def test_a_table_is_decoded_when_split_at_any_byte():
     records = [Record(f"m{number}", HERE, b"x", VERSIONS, 5, 0) for number in range(3)]
     frames = [SyncOpen("", HERE, joining=True, count=3), SyncMembers(records), SyncEnd(3)]
     data = b"".join(map(CODEC.encode_frame, frames))

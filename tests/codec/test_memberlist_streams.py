@@ -57,13 +57,13 @@ def read_all(data, size, codec=CODEC):
         (b"TOBEORNOTTOBEORTOBEORNOT".hex(), "00a93c1152e48914274fa80824687061c183090302"),
     ],
 )
-def test_lzw_is_that_of_go(plain, packed):
+def test_lzw_matches_the_go_implementation(plain, packed):
     assert compress(bytes.fromhex(plain)).hex() == packed
     assert expand(bytes.fromhex(packed), 100).hex() == plain
 
 
 @pytest.mark.parametrize("letters", [1, 2, 5, 256])
-def test_what_was_compressed_comes_back_however_it_is_cut(letters):
+def test_lzw_round_trips_when_fed_and_read_in_chunks(letters):
     rng = random.Random(letters)
     plain = bytes(rng.randrange(letters) for _ in range(30_000))
     packed = compress(plain)
@@ -80,7 +80,7 @@ def test_what_was_compressed_comes_back_however_it_is_cut(letters):
 
 @pytest.mark.long
 @pytest.mark.parametrize("size", [1, 1000, 10**6])
-def test_a_compressed_table_is_read_as_it_comes(size):
+def test_a_compressed_table_is_decoded_incrementally(size):
     records, data = table(3000)
     found, most = read_all(compressed(data), size)
     tables = [each.records for each in found if isinstance(each, SyncMembers)]
@@ -90,7 +90,7 @@ def test_a_compressed_table_is_read_as_it_comes(size):
 
 
 @pytest.mark.long
-def test_few_bytes_that_stand_for_many_take_no_room():
+def test_a_highly_compressed_message_is_decoded_in_bounded_memory():
     """A message of only zeros is valid, and decoding it must not need memory for its length."""
     size = 1_000_000
     data = compressed(CODEC.encode_frame(MessageOpen("", "me", size)) + bytes(size))
@@ -128,13 +128,13 @@ def test_few_bytes_that_stand_for_many_take_no_room():
         (b"\xf4\x04prod\x06", "sealed"),
     ],
 )
-def test_a_stream_that_makes_no_sense_is_refused_by_reason(data, reason):
+def test_a_malformed_stream_is_rejected_with_a_reason(data, reason):
     with pytest.raises(DecodeError) as error:
         read_all(data, 16_384)
     assert error.value.reason == reason
 
 
-def test_a_compressed_stream_that_goes_on_and_on_is_given_up(monkeypatch):
+def test_a_compressed_stream_over_the_expansion_limit_is_rejected(monkeypatch):
     monkeypatch.setattr(streams, "EXPANDED_MAX", 10 * SLICE_BYTES)
     opening = CODEC.encode_frame(MessageOpen("", "me", 2**32 - 1))
     with pytest.raises(DecodeError, match="compression"):

@@ -45,13 +45,13 @@ def title(value):
 
 
 @pytest.mark.parametrize(("message", "expected"), vectors.MESSAGES, ids=title)
-def test_a_message_has_exactly_these_bytes(message, expected):
+def test_a_message_matches_its_golden_bytes(message, expected):
     assert codec.pack([codec.encode(message)]).hex() == expected
     assert codec.unpack_untrusted(bytes.fromhex(expected)) == [message]
 
 
 @pytest.mark.parametrize(("frame", "expected"), vectors.FRAMES, ids=title)
-def test_a_frame_has_exactly_these_bytes(frame, expected):
+def test_a_frame_matches_its_golden_bytes(frame, expected):
     assert codec.encode_frame(frame).hex() == expected
     for accepted in (True, False):
         decoder = codec.stream_decoder(accepted=accepted)
@@ -59,7 +59,7 @@ def test_a_frame_has_exactly_these_bytes(frame, expected):
 
 
 @pytest.mark.parametrize(("address", "expected"), vectors.ADDRESSES, ids=str)
-def test_an_address_has_exactly_these_bytes(address, expected):
+def test_an_address_matches_its_golden_bytes(address, expected):
     packed = pack_address(address)
     assert dumps(packed).hex() == expected
     assert read_address(packed) == address
@@ -71,13 +71,13 @@ def test_two_messages_share_one_packet():
     assert codec.unpack_untrusted(bytes.fromhex(expected)) == messages
 
 
-def test_a_message_of_a_later_version_does_not_spoil_the_packet():
+def test_an_unknown_message_code_does_not_invalidate_the_packet():
     packet = bytes.fromhex(vectors.UNKNOWN_CODE)
     assert codec.unpack_untrusted(packet) == [Nack(1), Unknown(200)]
 
 
 @pytest.mark.parametrize("code", vectors.all_hex())
-def test_every_vector_stands_in_the_documentation(code):
+def test_every_vector_appears_in_the_documentation(code):
     # The page groups hex digits in pairs, one field per line. Comments follow two spaces.
     page = WIRE.read_text(encoding="utf-8")
     fields = (line.strip().partition("  ")[0] for line in page.splitlines())
@@ -101,7 +101,7 @@ def test_every_message_and_every_frame_has_a_code_a_vector_and_a_strategy():
 @pytest.mark.parametrize("kind", strategies.messages_by_type, ids=lambda kind: kind.__name__)
 @given(data=st.data())
 @settings(max_examples=60)
-def test_a_message_comes_back_as_it_was(kind, data):
+def test_a_message_round_trips(kind, data):
     message = data.draw(strategies.messages_by_type[kind])
     assert codec.unpack_untrusted(codec.pack([codec.encode(message)])) == [message]
 
@@ -110,7 +110,7 @@ def test_a_message_comes_back_as_it_was(kind, data):
 @pytest.mark.parametrize("kind", strategies.frames_by_type, ids=lambda kind: kind.__name__)
 @given(data=st.data())
 @settings(max_examples=60)
-def test_a_frame_comes_back_as_it_was(kind, data):
+def test_a_frame_round_trips(kind, data):
     frame = data.draw(strategies.frames_by_type[kind])
     decoder = FrameDecoder()
     assert decoder.feed_untrusted(codec.encode_frame(frame)) == [frame]
@@ -119,7 +119,7 @@ def test_a_frame_comes_back_as_it_was(kind, data):
 
 @given(strategies.full_chunks)
 @settings(max_examples=10)
-def test_as_many_members_as_a_frame_may_hold_fit_its_length(frame):
+def test_a_full_chunk_of_members_fits_the_frame_size_limit(frame):
     encoded = codec.encode_frame(frame)
     assert len(encoded) <= FRAME_BYTES_MAX
     assert FrameDecoder().feed_untrusted(encoded) == [frame]
@@ -127,11 +127,11 @@ def test_as_many_members_as_a_frame_may_hold_fit_its_length(frame):
 
 @pytest.mark.long
 @given(strategies.addresses)
-def test_an_address_comes_back_as_it_was(address):
+def test_an_address_round_trips(address):
     assert read_address(pack_address(address)) == address
 
 
-def test_what_a_thousand_members_say_of_themselves_is_read_once():
+def test_decoded_alive_claims_of_a_thousand_members_are_cached():
     def packets(incarnation):
         for number in range(1000):
             there = Address(f"10.0.{number >> 8}.{number & 255}", 7946)
@@ -147,7 +147,7 @@ def test_what_a_thousand_members_say_of_themselves_is_read_once():
 
 
 @pytest.mark.parametrize("incarnation", [True, 1.0, []], ids=repr)
-def test_a_claim_that_was_read_lets_none_in_that_only_looks_like_it(incarnation):
+def test_the_claim_cache_does_not_bypass_field_type_checks(incarnation):
     def packet(number):
         fields = [number, "worker", b"\x7f\0\0\1\x1f\x0a", b"", VERSIONS_DEFAULT, ""]
         return dumps([WIRE_VERSION, [Alive.code, *fields]])
@@ -157,7 +157,7 @@ def test_a_claim_that_was_read_lets_none_in_that_only_looks_like_it(incarnation)
         codec.unpack_untrusted(packet(incarnation))
 
 
-def test_an_address_is_told_in_one_spelling_and_without_what_means_nothing_to_another_host():
+def test_an_encoded_address_drops_ipv4_mapping_and_ipv6_zone():
     for told, heard in (("::ffff:10.0.0.1", "10.0.0.1"), ("fe80::1%eth0", "fe80::1")):
         assert read_address(pack_address(Address(told, 80))) == Address(heard, 80)
 
@@ -166,7 +166,7 @@ def test_an_address_is_told_in_one_spelling_and_without_what_means_nothing_to_an
 
 
 @pytest.mark.parametrize(("message", "packet"), vectors.MESSAGES, ids=title)
-def test_pings_and_answers_are_urgent_and_nothing_else(message, packet):
+def test_only_pings_ping_reqs_acks_and_nacks_are_urgent(message, packet):
     is_urgent = isinstance(message, Ping | IndirectPing | Ack | Nack)
     assert codec.is_urgent(bytes.fromhex(packet)) == is_urgent
 
@@ -178,7 +178,7 @@ def test_a_ping_makes_a_packet_urgent_only_when_it_comes_first(others):
     assert not codec.is_urgent(codec.pack([*rumours, ping]))
 
 
-def test_no_bytes_are_too_few_or_too_strange_to_be_looked_at():
+def test_is_urgent_handles_truncated_and_malformed_packets():
     whole = codec.pack([codec.encode(Ack(1, b""))])
     assert [codec.is_urgent(whole[:size]) for size in range(6)] == [False] * 4 + [True] * 2
     assert not codec.is_urgent(bytes([whole[0], 9]) + whole[2:]), "of another version"

@@ -42,7 +42,7 @@ def _fill(limit, parts):
     limit=st.integers(2, 2000),
     parts=st.lists(st.integers(2, 120).map(lambda size: b"p" * size), max_size=60),
 )
-def test_a_part_is_taken_exactly_when_it_fits(limit, parts):
+def test_a_part_is_accepted_exactly_when_it_fits(limit, parts):
     _fill(limit, parts)
 
 
@@ -52,7 +52,7 @@ def test_a_part_is_taken_exactly_when_it_fits(limit, parts):
     target=st.sampled_from([21, 22, 23, 24, 252, 253, 254, 255, 256]),
     slack=st.integers(-3, 3),
 )
-def test_the_account_is_exact_where_the_head_grows_and_where_it_ends(size, target, slack):
+def test_accounting_is_exact_at_header_growth_and_the_part_limit(size, target, slack):
     taken = _fill(2 + target * size + slack, [b"p" * size] * (target + 3))
     assert abs(len(taken) - min(target, PARTS_MAX)) <= 3
 
@@ -72,7 +72,7 @@ def test_no_packet_takes_more_messages_than_a_receiver_accepts():
 
 @pytest.mark.long
 @given(limit=st.integers(900, 1400), messages=st.lists(strategies.messages, max_size=40))
-def test_whatever_was_packed_within_the_limit_is_unpacked_in_order(limit, messages):
+def test_messages_packed_within_the_limit_are_unpacked_in_order(limit, messages):
     taken = _fill(limit, [codec.encode(message) for message in messages])
     if taken:
         assert [codec.encode(each) for each in codec.unpack_untrusted(codec.pack(taken))] == taken

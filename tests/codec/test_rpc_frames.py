@@ -12,7 +12,7 @@ from trio_gossip.codec.messages import Answer, Ask
 
 @pytest.mark.parametrize("size", [0, 23, 24, 255, 256, 65_535])
 @pytest.mark.parametrize("number", [1 << 16, (1 << 32) - 1])
-def test_ordinary_frames_take_it_and_have_the_same_bytes(number, size):
+def test_the_fast_path_matches_the_general_codec_for_ordinary_frames(number, size):
     payload = random.Random(size).randbytes(size)
     for frame in (
         Ask(number, "e", payload),

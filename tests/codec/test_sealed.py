@@ -48,7 +48,7 @@ def one_that_shows(label):
 
 
 @pytest.mark.parametrize("label", [b"", b"town"])
-def test_what_the_sealers_send_is_recognised(label):
+def test_encrypted_packets_and_notices_are_recognised(label):
     hello = NativeSealer(RING, label).seal(b"x", PLACE, 0.0)
     for data, _ in (*hello, *one_that_shows(label)):
         assert fault(data) == "sealed"
@@ -58,14 +58,14 @@ def test_what_the_sealers_send_is_recognised(label):
     assert [fault(data) for data in notices] == ["sealed"] * len(notices)
 
 
-def test_every_kind_of_packet_of_the_native_format_is_recognised():
+def test_every_native_encrypted_packet_type_is_recognised():
     for first in range(256):
         assert is_sealed_packet(bytes((first,)) + bytes(50)) is (first in {*range(0xE1, 0xE6), 1})
     assert not is_sealed_packet(b"\xe5" + bytes(4))
     assert not is_sealed_packet(b"")
 
 
-def test_plain_messages_of_memberlist_are_not_called_sealed():
+def test_plaintext_memberlist_packets_are_not_classed_as_encrypted():
     for map_header in (0x80, 0x8F, 0xDE, 0xDF):
         assert not is_sealed_packet(bytes((1, map_header)) + bytes(50))
     assert not is_sealed_packet(b"\x01" + bytes(27))
@@ -75,7 +75,7 @@ def test_plain_messages_of_memberlist_are_not_called_sealed():
     assert not is_sealed_packet(b"\xf4")
 
 
-def test_what_stream_sealers_begin_with_is_recognised():
+def test_the_start_of_an_encrypted_stream_is_recognised():
     assert stream_fault(StreamSealer(RING, b"", accepted=False).outgoing) == "sealed"
     assert stream_fault(MemberlistStreamSealer(RING, b"", accepted=False).seal(b"x")) == "sealed"
     for first in (0xE8, 0xE9, 0xEA, 0x0A):
@@ -86,7 +86,7 @@ def test_what_stream_sealers_begin_with_is_recognised():
     assert not is_sealed_stream(b"\xf4\x04town")
 
 
-def test_only_the_beginning_of_a_stream_is_looked_at():
+def test_encryption_is_detected_only_at_the_start_of_a_stream():
     decoder = FrameDecoder()
     assert decoder.feed_untrusted(codec.encode_frame(StreamAck(1))) == [StreamAck(1)]
     with pytest.raises(DecodeError, match="frame_length"):
@@ -96,13 +96,13 @@ def test_only_the_beginning_of_a_stream_is_looked_at():
         decoder.feed_untrusted(codec.encode_frame(StreamAck(1)) + b"\xe8\x00\x01\x02")
 
 
-def test_no_good_packet_looks_sealed():
+def test_no_valid_plaintext_packet_looks_encrypted():
     for message, _ in MESSAGES:
         assert not is_sealed_packet(codec.pack([codec.encode(message)]))
     assert not is_sealed_packet(bytes.fromhex(COMPOUND[1].replace(" ", "")))
 
 
 @given(st.binary(max_size=80))
-def test_garbage_has_a_reason_and_nothing_else_happens(data):
+def test_encryption_detection_never_raises_on_arbitrary_bytes(data):
     is_sealed_packet(data)
     is_sealed_stream(data)

@@ -100,7 +100,7 @@ async def test_a_change_that_is_not_confirmed_raises(make, options, monkeypatch)
 
 
 @on_asyncio
-async def test_a_full_channel_refuses_and_holds_up_no_other(make, monkeypatch, caplog):
+async def test_a_full_channel_rejects_messages_without_blocking_others(make, monkeypatch, caplog):
     layer = make(capacity=1, channel_capacity={"big.*": 3})
     small, big = await joined(layer, "g"), await layer.new_channel("big")
     await layer.group_add("g", big)
@@ -135,7 +135,7 @@ async def test_messages_expire_and_so_do_the_channels_of_ended_consumers(make, c
 
 
 @on_asyncio
-async def test_a_cancelled_receive_takes_nothing_and_closing_ends_a_waiting_one(make):
+async def test_a_cancelled_receive_loses_no_message_and_close_ends_a_pending_receive(make):
     layer = make()
     channel = await layer.new_channel()
     cancelled = asyncio.create_task(layer.receive(channel))

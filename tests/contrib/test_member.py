@@ -10,7 +10,7 @@ from trio_gossip.contrib import _member
 
 
 @pytest.mark.parametrize("extra", ["channels", "socketio"])
-def test_a_missing_extra_is_named(extra, monkeypatch):
+def test_the_import_error_names_the_missing_extra(extra, monkeypatch):
     for name in [name for name in sys.modules if name.startswith(f"{extra}.")]:
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, extra, None)

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.sockets
 
 
 @pytest.mark.long
-def test_a_server_gets_the_events_of_others_and_skips_malformed_ones(seed, options, caplog):
+def test_a_server_emits_remote_events_and_skips_malformed_ones(seed, options, caplog):
     manager = GossipManager(**options)
     server = socketio.Server(async_mode="threading", client_manager=manager)
     sent = Queue()

@@ -41,7 +41,7 @@ def packets(world, seconds):
     return sum(process.packets_sent for process in world.processes.values()) - before
 
 
-def test_two_members_told_different_addresses_of_a_third_do_not_answer_each_other_for_ever():
+def test_conflicting_forged_addresses_do_not_cause_a_packet_loop():
     """Two forged packets must not keep two healthy members busy indefinitely."""
     world = cluster("x", "y")
     forge(world, "x", alive("z", 7))
@@ -52,7 +52,7 @@ def test_two_members_told_different_addresses_of_a_third_do_not_answer_each_othe
     assert world.processes["x"].engine.member("w") is None, "our own address is ours"
 
 
-def test_two_processes_of_one_name_do_not_outbid_each_other_at_the_speed_of_the_network():
+def test_two_processes_with_one_name_do_not_cause_a_refutation_storm():
     world = cluster("x", "twin")
     one = world.processes.pop("twin")
     world.start("twin", address=Address("h-twin-2", 7946))
@@ -60,7 +60,7 @@ def test_two_processes_of_one_name_do_not_outbid_each_other_at_the_speed_of_the_
     assert packets(world, 10.0) < 500
 
 
-def test_a_member_outbids_whatever_others_could_be_made_to_believe_of_it():
+def test_a_member_refutes_forged_claims_at_the_largest_incarnation_jump():
     """An alive claim far ahead and a higher dead claim must not remove a member forever."""
     world = cluster("x", "y", "v")
     start = world.processes["v"].engine.local.incarnation
@@ -70,7 +70,7 @@ def test_a_member_outbids_whatever_others_could_be_made_to_believe_of_it():
     assert world.run_until(world.agree, 60.0)
 
 
-def test_a_forged_incarnation_bars_no_name_from_coming():
+def test_a_forged_incarnation_does_not_block_a_later_join_under_that_name():
     world = cluster("x", "y")
     for name in ("x", "y"):
         forge(world, name, alive("new", 2**40))
@@ -79,7 +79,7 @@ def test_a_forged_incarnation_bars_no_name_from_coming():
     assert world.run_until(world.agree, 60.0)
 
 
-def test_nobody_names_a_voucher_at_second_hand():
+def test_a_forged_voucher_does_not_take_over_a_live_members_name():
     """A forged voucher must not permanently take the name of a live member."""
     world = cluster("x", "y", "v")
     incarnation = world.processes["v"].engine.local.incarnation
@@ -105,7 +105,7 @@ def test_one_forged_broadcast_does_not_silence_a_member():
     assert heard == [b"first", b"second", b"its own"]
 
 
-def test_an_address_stays_known_when_another_name_claimed_it_for_a_while():
+def test_an_address_stays_known_after_other_names_claim_and_release_it():
     bench = Bench()
     bench.know("y", "x")
     shared = address_of("y")
@@ -127,7 +127,7 @@ def test_an_address_stays_known_when_another_name_claimed_it_for_a_while():
     assert not table.knows_address(shared)
 
 
-def test_a_packet_of_many_pings_is_answered_a_few_times_and_carries_news_once():
+def test_responses_to_one_packet_are_bounded_and_piggyback_updates_once():
     """Without a limit, one packet with a spoofed source causes 131 KB and 433 ms of work."""
     bench = Bench()
     for number in range(200):
@@ -144,7 +144,7 @@ def test_a_packet_of_many_pings_is_answered_a_few_times_and_carries_news_once():
     assert bench.engine.local.incarnation <= 10 + ANSWERS_MAX
 
 
-def test_due_work_is_done_in_slices():
+def test_many_due_timers_are_handled_over_several_turns():
     bench = Bench()
     for number in range(300):
         bench.receive("x", alive(f"n{number}"), Dead(1, f"n{number}", f"n{number}"))
@@ -169,7 +169,7 @@ def test_a_stream_of_tiny_frames_is_refused():
     assert bench.count("frame_frames_too_small") == 1
 
 
-def test_tables_of_peers_are_held_up_to_a_bound_and_name_each_member_once():
+def test_push_pull_bounds_buffered_tables_and_refuses_duplicate_members():
     bench = Bench(members_max=100)
     opening = SyncOpen("peer", address_of("peer"), False)
     chunk = SyncMembers([record(f"n{number}") for number in range(100)])
@@ -188,7 +188,7 @@ def test_tables_of_peers_are_held_up_to_a_bound_and_name_each_member_once():
     assert bench.engine._components.push_pull.responders == 0
 
 
-def test_invented_accusers_do_not_shorten_a_suspicion():
+def test_unknown_accusers_do_not_count_as_confirmations():
     bench = Bench()
     bench.know("a", "b", "c", "d")
     for accuser in ("ghost1", "ghost2", "ghost3", "ghost4"):
@@ -201,7 +201,7 @@ def test_invented_accusers_do_not_shorten_a_suspicion():
     assert set(event.accusers) == {"ghost1", "b", "me"}
 
 
-def test_a_claim_beyond_the_bound_at_first_hand_is_not_asked_for_again():
+def test_a_first_hand_claim_over_the_jump_limit_causes_no_request_loop():
     """Requests and responses must not loop at network speed."""
     world = cluster("x", "v")
     engine = world.processes["v"].engine
@@ -214,7 +214,7 @@ def test_a_claim_beyond_the_bound_at_first_hand_is_not_asked_for_again():
 
 
 @pytest.mark.parametrize("seed", first_quick(20, range(150)))
-def test_whatever_was_forged_members_come_to_rest(seed):
+def test_traffic_settles_after_random_forged_messages(seed):
     """Search at random for pairs of responses that trigger each other endlessly."""
     rng = random.Random(f"rest {seed}")
     names = ("x", "y", "v")
@@ -281,7 +281,7 @@ def outage(world, rng):
 
 
 @pytest.mark.parametrize("seed", first_quick(10, range(60)))
-def test_whatever_was_forged_a_member_that_lives_comes_back(seed):
+def test_a_live_member_recovers_from_random_forged_claims(seed):
     """This also holds if peers have only a tombstone for the member, or have forgotten it."""
     rng = random.Random(f"back {seed}")
     times = {"gossip_to_dead_time": 2.0, "reap_time": 20.0, "tombstone_time": 60.0}
@@ -291,7 +291,7 @@ def test_whatever_was_forged_a_member_that_lives_comes_back(seed):
     assert world.run_until(world.agree, 60.0)
 
 
-def test_a_flood_of_packets_from_strangers_is_dropped_unread_and_members_are_heard():
+def test_packets_from_unknown_peers_are_rate_limited_without_blocking_members():
     """Decoding such a packet can take up to 0.4 ms.
 
     At 20,000 packets a second that leaves no time for acks, and live members are suspected.
@@ -319,7 +319,7 @@ def heard(world, name):
 
 @pytest.mark.parametrize("refuted", [0, 3])
 @pytest.mark.parametrize("counter", [2, 1024, JUMP_MAX])
-def test_one_forged_broadcast_silences_nobody_for_good(counter, refuted):
+def test_a_forged_broadcast_does_not_block_the_origins_later_broadcasts(counter, refuted):
     """Otherwise peers drop the member's later broadcasts for their lower counter or epoch."""
     world = cluster("x", "y", "v")
     engine = world.processes["v"].engine
@@ -366,7 +366,7 @@ def speaker():
 
 
 @pytest.mark.parametrize("message", OURS.values(), ids=OURS.keys())
-def test_what_a_member_has_sent_itself_changes_nothing(message):
+def test_own_broadcast_numbers_already_used_or_of_other_epochs_are_ignored(message):
     bench = speaker()
     bench.receive("a", message)
     assert bench.engine.local.incarnation == 10
@@ -374,7 +374,7 @@ def test_what_a_member_has_sent_itself_changes_nothing(message):
 
 
 @pytest.mark.parametrize("message", OTHERS.values(), ids=OTHERS.keys())
-def test_a_number_that_it_has_not_reached_is_outbid(message):
+def test_an_own_broadcast_number_not_yet_used_starts_a_new_epoch(message):
     bench = speaker()
     bench.receive("a", message)
     assert bench.count("broadcast_outnumbered") == 1
@@ -385,7 +385,7 @@ def test_a_number_that_it_has_not_reached_is_outbid(message):
     assert later == (11, 3)
 
 
-def test_two_of_one_name_do_not_outbid_each_other_at_the_speed_of_the_network():
+def test_new_epochs_caused_by_foreign_broadcast_numbers_are_rate_limited():
     bench = speaker()
     for number in range(100):
         bench.receive("a", Broadcast("me", bench.engine.local.incarnation, 99 + number, b"x"))
@@ -394,7 +394,7 @@ def test_two_of_one_name_do_not_outbid_each_other_at_the_speed_of_the_network():
     assert 1 < bench.count("broadcast_outnumbered") <= rounds + 1
 
 
-def test_one_packet_does_not_make_it_outbid_without_end():
+def test_a_new_epoch_counts_toward_the_refutation_limit_per_packet():
     bench = speaker()
     accusations = [Dead(10 + number, "me", "a") for number in range(ANSWERS_MAX)]
     bench.receive("a", *accusations, Broadcast("me", 10, 99, b"x"))
@@ -403,7 +403,7 @@ def test_one_packet_does_not_make_it_outbid_without_end():
     assert bench.count("broadcast_outnumbered") == 1
 
 
-def test_who_leaves_is_not_brought_back_by_it():
+def test_a_forged_broadcast_does_not_revive_a_leaving_member():
     bench = speaker()
     bench.do("leave", token=1)
     bench.receive("a", Broadcast("me", 10, 99, b"x"))
@@ -414,7 +414,7 @@ def test_who_leaves_is_not_brought_back_by_it():
 
 
 @pytest.mark.parametrize("refuted", [0, 3])
-def test_an_announcement_of_what_nobody_has_silences_nobody_for_good(refuted):
+def test_a_forged_announcement_does_not_block_the_origins_later_broadcasts(refuted):
     """No peer relays such an announcement, so gossip alone never shows it to its alleged origin."""
     world = cluster("x", "y", "v")
     engine = world.processes["v"].engine

@@ -43,7 +43,7 @@ def batches(bench):
     return [list(run) for _, run in groupby(news, lambda sent: (sent.address, sent.at))]
 
 
-def test_a_backlog_goes_out_in_batches_and_each_message_as_often_as_ever():
+def test_a_backlog_is_sent_in_batches_with_the_usual_number_of_copies():
     bench = resting()
     payloads = queue_news(bench, 500)
     bench.wait(5.0)
@@ -64,7 +64,7 @@ def test_no_message_is_twice_in_one_batch():
         assert len(payloads) == len(set(payloads))
 
 
-def test_batches_keep_to_the_tokens_and_to_the_packets_of_a_round():
+def test_batches_respect_the_token_buckets_and_the_packet_limit_per_round():
     bench = resting(eager_burst=2, eager_rate=1.0, eager_full_burst=3, eager_full_rate=1.0)
     queue_news(bench, 500)
     bench.wait(0.01)
@@ -75,7 +75,7 @@ def test_batches_keep_to_the_tokens_and_to_the_packets_of_a_round():
     assert set(rounds.values()) == {bench.config.cold_packets}
 
 
-def test_news_is_not_batched_while_a_broadcast_competes_with_it():
+def test_updates_are_not_batched_while_a_broadcast_is_queued():
     bench = resting()
     queue_news(bench, 200)
     bench.do("broadcast", b"x")
@@ -91,7 +91,7 @@ def test_rounds_without_eager_copies_have_no_batches():
 
 
 @pytest.mark.parametrize("size", [50, 1000])
-def test_a_backlog_from_the_only_other_member_does_not_hold_up_our_news(size):
+def test_a_backlog_from_the_only_peer_does_not_block_local_updates(size):
     bench = resting(members=1)
     queue_news(bench, 20, size, source="n0")
     bench.engine._components.requests.enqueue_broadcast(SERVICE, "key", b"ours", is_ours=True)

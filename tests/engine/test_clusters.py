@@ -21,7 +21,7 @@ from trio_gossip.testing import Simulation
 
 
 @pytest.mark.parametrize("profile", ["lan", "wan", "local"])
-def test_a_nack_is_in_time_at_the_default_settings(profile):
+def test_nacks_arrive_in_time_with_each_presets_defaults(profile):
     world = Simulation(1)
     for name in ("a", "b", "c", "d", "e"):
         config = getattr(Config, profile)(name=name)
@@ -36,7 +36,7 @@ def test_a_nack_is_in_time_at_the_default_settings(profile):
         assert failed.health_score == 0, "all helpers answered in time: nobody is to blame here"
 
 
-def test_a_mass_restart_leaves_no_black_hole():
+def test_the_cluster_converges_after_a_mass_restart_with_lower_incarnations():
     """All members restart together, some below the incarnation at which they were declared dead."""
     names = [f"n{number}" for number in range(8)]
     world = cluster(*names)
@@ -50,7 +50,7 @@ def test_a_mass_restart_leaves_no_black_hole():
 
 
 @pytest.mark.parametrize("seed", first_quick(1, range(5)))
-def test_a_split_cluster_heals_without_any_action(seed):
+def test_a_split_cluster_heals_automatically(seed):
     names = [f"n{number}" for number in range(8)]
     world = cluster(*names, seed=seed)
     split(world, *names[:4])
@@ -63,7 +63,7 @@ def test_a_split_cluster_heals_without_any_action(seed):
     assert world.run_until(world.agree, 90.0)
 
 
-def test_lost_members_are_tried_at_a_low_and_bounded_rate():
+def test_rejoin_attempts_to_lost_members_have_a_low_bounded_rate():
     names = [f"n{number}" for number in range(6)]
     world = cluster(*names)
     world.crash("n5")
@@ -76,7 +76,7 @@ def test_lost_members_are_tried_at_a_low_and_bounded_rate():
 
 
 @pytest.mark.parametrize("loss", [0.0, 0.25])
-def test_a_leave_is_acknowledged_and_everybody_sees_it_as_a_leave(loss):
+def test_a_leave_is_acknowledged_and_all_members_see_it_as_a_leave(loss):
     names = [f"n{number}" for number in range(10)]
     world = cluster(*names)
     world.links.change(loss=loss)
@@ -128,7 +128,7 @@ def test_a_restarted_pod_at_a_new_address_is_taken_over_within_two_seconds(down)
             assert joined.reason is Reason.TAKEOVER or down > 0.2
 
 
-def test_a_live_member_keeps_its_name_and_both_sides_hear_of_the_conflict():
+def test_a_live_member_keeps_its_name_and_both_sides_report_the_conflict():
     world = cluster("a", "b", "c")
     holder = world.processes.pop("c")
     twin = world.start("c", address=Address("h-twin", 8001), incarnation=1_800_000_000)
@@ -142,7 +142,7 @@ def test_a_live_member_keeps_its_name_and_both_sides_hear_of_the_conflict():
 
 
 @pytest.mark.parametrize("seed", first_quick(3, range(20)))
-def test_no_restart_waits_for_the_next_push_pull_because_gossip_missed_somebody(seed):
+def test_a_restart_converges_without_waiting_for_the_next_push_pull(seed):
     """With 8 members, a retransmit limit of 4 made one restart in twenty wait up to 21 seconds."""
     world = cluster(*[f"n{number}" for number in range(8)], seed=seed)
     world.crash("n3")
@@ -153,7 +153,7 @@ def test_no_restart_waits_for_the_next_push_pull_because_gossip_missed_somebody(
 
 
 @pytest.mark.long
-def test_a_paused_process_declares_nobody_dead():
+def test_a_paused_process_declares_no_member_failed():
     world = cluster(*[f"n{number}" for number in range(6)])
     for seconds in (2.0, 5.0, 30.0):
         world.pause("n2")
@@ -165,7 +165,7 @@ def test_a_paused_process_declares_nobody_dead():
         assert world.run_until(world.agree, 30.0)
 
 
-def test_suspect_failed_left_and_reaped_differ_with_reason_and_accusers():
+def test_state_changes_are_distinct_and_report_reasons_and_accusers():
     world = cluster("a", "b", "c", "d", "e")
     world.crash("e")
     world.run(20.0)
@@ -186,7 +186,7 @@ def test_suspect_failed_left_and_reaped_differ_with_reason_and_accusers():
     assert observer.engine.member("e") is None
 
 
-def test_seeds_are_dialled_at_once_and_each_has_its_outcome():
+def test_a_join_to_several_seeds_reports_a_result_for_each():
     world = Simulation(1)
     world.start("seed")
     world.start("picky", admit=lambda member: member.name != "new")
@@ -201,7 +201,7 @@ def test_seeds_are_dialled_at_once_and_each_has_its_outcome():
 
 
 @pytest.mark.parametrize("comes_back", [False, True])
-def test_a_refusal_is_a_reason_to_look_at_a_member_unless_it_has_started_since(comes_back):
+def test_a_closed_port_triggers_a_probe_unless_the_member_has_restarted(comes_back):
     world = cluster("a", "b", "c", "d", seed=3)
     world.run(8.0)
     engine = world.processes["a"].engine
@@ -220,7 +220,7 @@ def test_a_refusal_is_a_reason_to_look_at_a_member_unless_it_has_started_since(c
 
 
 @pytest.mark.parametrize("down", [0.0, 0.005, 0.5, 3.0])
-def test_a_restart_is_a_failure_and_a_return_for_everybody(down):
+def test_all_members_see_a_restart_as_a_failure_and_then_a_join(down):
     world = cluster("a", "b", "c", "d", "e")
     world.run(5.0)
     lives = [world.processes["c"].engine.local.life]

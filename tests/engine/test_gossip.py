@@ -10,7 +10,7 @@ from trio_gossip.engine.membership._ring import SUCCESSORS_MAX, Successors
 from trio_gossip.testing import Observer, Simulation
 
 
-def test_two_members_with_nothing_to_tell_each_other_sleep():
+def test_the_gossip_timer_stops_when_the_only_update_is_about_the_only_peer():
     """An update about the only other member is never sent, and must not keep the timer running."""
     bench = Bench()
     bench.know("a")
@@ -39,7 +39,7 @@ def test_each_target_of_a_round_gets_a_packet_of_its_own():
     assert len({sent.address for sent in bench.sent}) == 3
 
 
-def test_news_goes_out_a_moment_after_it_came_and_half_of_the_copies_stay():
+def test_half_of_a_broadcasts_copies_are_sent_eagerly_after_a_short_delay():
     bench = Bench()
     bench.know(*(f"n{number}" for number in range(8)))
     bench.wait(20.0)
@@ -53,7 +53,7 @@ def test_news_goes_out_a_moment_after_it_came_and_half_of_the_copies_stay():
     assert len(bench.messages(Broadcast)) == 8
 
 
-def test_hot_packets_are_paced_and_full_ones_have_tokens_of_their_own():
+def test_eager_packets_are_rate_limited_with_separate_tokens_for_full_ones():
     bench = Bench(
         eager_burst=2, eager_rate=1.0, eager_full_burst=3, eager_full_rate=2.0, lazy_bytes=65536
     )
@@ -73,7 +73,7 @@ def test_hot_packets_are_paced_and_full_ones_have_tokens_of_their_own():
     assert all(told.count(bytes([number]) * 1200) == 8 for number in range(6))
 
 
-def test_a_member_that_was_late_leaves_its_news_to_the_rounds():
+def test_a_member_sends_no_eager_copies_after_a_stall():
     bench = Bench()
     bench.know(*(f"n{number}" for number in range(8)))
     bench.wait(20.0)
@@ -88,7 +88,7 @@ def test_a_member_that_was_late_leaves_its_news_to_the_rounds():
     assert len(bench.messages(Broadcast)) == 8
 
 
-def test_what_the_only_other_member_told_us_is_not_kept_for_others():
+def test_a_broadcast_from_the_only_peer_is_not_queued():
     """If such messages stayed queued, a new member would receive hundreds of old ones."""
     bench = Bench()
     bench.know("a")
@@ -96,7 +96,7 @@ def test_what_the_only_other_member_told_us_is_not_kept_for_others():
     assert bench.engine.statistics().user_queue == 0
 
 
-def test_only_members_that_left_are_not_told():
+def test_members_that_left_receive_no_gossip():
     bench = Bench()
     bench.know("a", "b")
     bench.receive("a", Dead(1, "a", "a"))
@@ -157,14 +157,14 @@ def quiet(*members, **changes):
     return bench
 
 
-def test_every_member_is_the_next_one_of_exactly_one_other():
+def test_every_member_is_the_successor_of_exactly_one_member():
     world = Simulation(1)
     processes = world.start_converged(list(MEMBERS))
     nexts = [names(following(process.engine, anybody))[0] for process in processes]
     assert sorted(nexts) == sorted(MEMBERS)
 
 
-def test_no_more_members_are_looked_at_than_are_asked_for():
+def test_the_successor_search_stops_at_the_requested_count():
     bench = quiet(*MEMBERS)
     looked = []
     found = following(bench.engine, lambda entry: not looked.append(entry), 2)
@@ -172,7 +172,7 @@ def test_no_more_members_are_looked_at_than_are_asked_for():
     assert looked == found
 
 
-def test_a_large_table_is_not_kept_a_second_time():
+def test_the_successor_list_of_a_large_table_is_bounded():
     many = [f"m{number}" for number in range(3 * SUCCESSORS_MAX)]
     bench = Bench()
     bench.know(*many)
@@ -180,7 +180,7 @@ def test_a_large_table_is_not_kept_a_second_time():
     assert names(found) == circle(bench, *many)[:SUCCESSORS_MAX]
 
 
-def test_a_newcomer_has_its_place_after_a_moment_and_who_is_gone_has_none():
+def test_successors_include_new_members_after_a_delay_and_drop_reaped_ones():
     bench = quiet(*MEMBERS)
     bench.receive("x", alive("another"))
     successors = Successors(bench.engine._context.table, "me")
@@ -196,7 +196,7 @@ def test_a_newcomer_has_its_place_after_a_moment_and_who_is_gone_has_none():
     assert "late" not in names(successors(bench.now, anybody))
 
 
-def test_amid_other_news_chance_says_who_hears_first():
+def test_first_copies_are_spread_over_several_members_under_load():
     """Under load, one member must not get all first copies, at a thousand packets a second."""
     bench = quiet(*MEMBERS, eager_burst=1, eager_rate=100.0)
     for number in range(60):
@@ -206,7 +206,7 @@ def test_amid_other_news_chance_says_who_hears_first():
     assert max(map(told.count, told)) < len(told) / 2
 
 
-def test_copies_that_are_not_hot_go_to_the_next_members_one_after_the_other():
+def test_non_eager_copies_go_to_successors_in_ring_order():
     bench = quiet(*MEMBERS, **UNPROBED)
     bench.do("broadcast", b"x")
     bench.wait(0.01)
@@ -216,7 +216,7 @@ def test_copies_that_are_not_hot_go_to_the_next_members_one_after_the_other():
     assert told == [address_of(name) for name in circle(bench, *MEMBERS)[1:5]]
 
 
-def test_news_that_the_next_member_told_goes_to_another_one_instead():
+def test_a_copy_goes_to_another_member_if_the_successor_was_its_source():
     bench = quiet(*MEMBERS, **UNPROBED)
     second = circle(bench, *MEMBERS)[1]
     bench.receive(second, Broadcast("n3", 1, 1, b"x"))
@@ -225,7 +225,7 @@ def test_news_that_the_next_member_told_goes_to_another_one_instead():
     assert not bench.messages(Broadcast, to=second)
 
 
-def test_a_round_has_no_more_packets_than_it_may_have():
+def test_a_round_sends_at_most_cold_packets_packets():
     bench = quiet(*MEMBERS, cold_packets=2, cold_gaps=(0.001,), transmit_floor=16)
     for number in range(4):
         bench.do("broadcast", b"%d" % number)
@@ -241,7 +241,7 @@ def test_a_round_has_no_more_packets_than_it_may_have():
     assert most == 2, "they were told differently often, so that each has its own next member"
 
 
-def test_a_pace_for_some_levels_holds_back_the_others_that_are_not_hot():
+def test_pace_only_blocks_the_non_eager_levels_that_are_not_selected():
     never = float("inf")
     pace = Pace(copies=8, eager=4, gaps=(0.05, 0.1), interval=0.05, packets=6).only(range(5, 8, 2))
     assert [pace.gap(sent) for sent in range(8)] == [0.0] * 4 + [never, 0.1, never, 0.1]
@@ -276,7 +276,7 @@ class Told(Observer):
 
 
 @pytest.mark.long
-def test_without_losses_every_broadcast_reaches_everybody():
+def test_without_packet_loss_every_broadcast_reaches_all_members():
     """With only random targets, one broadcast in a hundred missed a member."""
     world = Simulation(1, latency=(0.0005, 0.0015))
     members = [f"n{number:02}" for number in range(30)]

@@ -138,7 +138,7 @@ def test_random_bytes_are_counted_and_dropped(data):
 
 @pytest.mark.long
 @given(st.integers(0, 2**32), MESSAGES)
-def test_mutated_packets_do_no_harm(seed, message):
+def test_mutated_packets_keep_the_invariants(seed, message):
     rng = random.Random(seed)
     data = bytearray(CODEC.pack([CODEC.encode(message)]))
     for _ in range(rng.randint(1, 6)):
@@ -169,7 +169,7 @@ def test_mutated_packets_do_no_harm(seed, message):
     ),
     st.booleans(),
 )
-def test_any_bytes_on_a_stream_end_in_an_orderly_way(frames, dialled):
+def test_a_stream_is_cleaned_up_after_arbitrary_frames_and_bytes(frames, dialled):
     bench = Bench()
     bench.know("a")
     if dialled:

@@ -25,7 +25,7 @@ from trio_gossip.engine._turn.timers import Timers
     ("n", "limit"),
     [(0, 0), (1, 4), (9, 4), (10, 8), (99, 8), (100, 12), (999, 12), (1000, 16), (9999, 16)],
 )
-def test_the_retransmit_limit_is_memberlists(n, limit):
+def test_the_retransmit_limit_matches_memberlist(n, limit):
     assert retransmit_limit(4, n) == limit
 
 
@@ -41,7 +41,7 @@ def test_the_retransmit_limit_is_memberlists(n, limit):
         (10000, 16.0, 120.0),
     ],
 )
-def test_the_shortest_suspicion_is_memberlists(n, lan, wan):
+def test_the_minimum_suspicion_timeout_matches_memberlist(n, lan, wan):
     assert suspicion_minimum(4, n, 1.0) == pytest.approx(lan)
     assert suspicion_minimum(6, n, 5.0) == pytest.approx(wan)
 
@@ -50,7 +50,7 @@ def test_the_shortest_suspicion_is_memberlists(n, lan, wan):
     ("n", "scale"),
     [(1, 1), (32, 1), (33, 2), (64, 2), (65, 3), (128, 3), (129, 4), (1000, 6), (5000, 9)],
 )
-def test_the_push_pull_scale_is_memberlists(n, scale):
+def test_the_push_pull_scale_matches_memberlist(n, scale):
     assert push_pull_scale(n) == scale
 
 
@@ -84,7 +84,7 @@ def test_a_confirmation_from_the_same_accuser_counts_once():
     assert subject.confirmations == 1
 
 
-def test_confirmations_beyond_the_wanted_ones_are_no_news():
+def test_confirmations_beyond_the_expected_number_are_ignored():
     subject = suspicion(wanted=1)
     assert subject.confirm("a")
     assert not subject.confirm("b")
@@ -142,7 +142,7 @@ def test_timers_agree_with_a_simple_model(steps):
 
 
 @pytest.mark.parametrize("now", [9.999, math.inf, math.nan])
-def test_a_clock_that_runs_backwards_is_the_callers_fault(now):
+def test_a_backwards_or_non_finite_time_raises(now):
     clock = StallClock(0.1)
     clock.advance(10.0, math.inf)
     with pytest.raises(LocalProtocolError, match="backwards"):
@@ -159,7 +159,7 @@ def test_a_broadcast_older_than_the_window_is_not_new():
     assert seen.is_new("a", 1, 5 * WINDOW - 1)
 
 
-def test_a_restarted_origin_counts_anew_and_its_former_life_is_over():
+def test_a_new_epoch_resets_the_duplicate_filter_and_rejects_the_old_epoch():
     seen = DuplicateFilter()
     assert seen.is_new("a", 1, 100)
     assert seen.is_new("a", 2, 1)
@@ -169,7 +169,7 @@ def test_a_restarted_origin_counts_anew_and_its_former_life_is_over():
 
 @pytest.mark.long
 @given(st.integers(0, 2**32), st.integers(1, 400))
-def test_seen_agrees_with_a_set_inside_the_window(seed, size):
+def test_the_duplicate_filter_agrees_with_a_set_inside_the_window(seed, size):
     rng = random.Random(seed)
     seen, model = DuplicateFilter(), set()
     for _ in range(size):
@@ -188,7 +188,7 @@ def test_a_bucket_admits_a_burst_and_then_its_rate():
     assert sum(bucket.try_acquire(100.0) for _ in range(9)) == 3, "a long pause saves up no more"
 
 
-def test_a_bucket_gives_several_tokens_at_once_and_never_asks_for_more_than_a_burst():
+def test_a_bucket_grants_several_tokens_and_caps_the_cost_at_the_burst():
     bucket = TokenBucket(rate=2.0, burst=3.0)
     assert bucket.try_acquire(0.0, 2.5)
     assert not bucket.try_acquire(0.0, 1.0)
@@ -198,7 +198,7 @@ def test_a_bucket_gives_several_tokens_at_once_and_never_asks_for_more_than_a_bu
     assert bucket.ready_at(1.25) == 1.75
 
 
-def test_two_turns_at_one_moment_are_no_stall_however_late_the_first_was():
+def test_a_late_turn_with_no_elapsed_time_is_not_a_stall():
     clock = StallClock(0.1)
     clock.advance(10.0, math.inf)
     assert clock.advance(10.0, 5.0) == (10.0, 0.0)
@@ -206,7 +206,7 @@ def test_two_turns_at_one_moment_are_no_stall_however_late_the_first_was():
     assert clock.lateness_max == 5.0
 
 
-def test_a_stall_re_arms_the_deadlines_and_lowers_our_health():
+def test_a_stall_postpones_deadlines_and_worsens_the_health_score():
     bench = Bench()
     bench.know("a", "b")
     bench.receive("b", Suspect(1, "a", "b"))
@@ -226,7 +226,7 @@ def test_a_stall_re_arms_the_deadlines_and_lowers_our_health():
     assert not [e for e in bench.seen(MemberFailed) if e.member.name == "b"]
 
 
-def test_after_any_stall_a_deadline_is_not_served_before_its_time():
+def test_rounding_after_a_stall_never_fires_a_timer_early():
     """Rounding must not fire a timer early.
 
     The handler would find its deadline still ahead and set the timer again. That loops forever on a
@@ -244,7 +244,7 @@ def test_after_any_stall_a_deadline_is_not_served_before_its_time():
         assert context.now >= due
 
 
-def test_the_memory_of_origins_is_bounded():
+def test_the_duplicate_filter_tracks_a_bounded_number_of_origins():
     seen = DuplicateFilter()
     for number in range(ORIGINS_MAX + 10):
         assert seen.is_new(f"o{number}", 1, 1)

@@ -54,7 +54,7 @@ def test_fewest_transmissions_then_oldest_come_first():
     assert [part[:1] for part in fill(lane, 9)] == [b"e", b"a"]
 
 
-def test_a_message_is_hot_at_first_and_then_told_one_by_one_with_growing_gaps():
+def test_a_message_is_sent_eagerly_at_first_and_then_with_growing_gaps():
     """A member that is deaf for 300 ms must not lose half of all transmissions in one burst."""
     pace = Pace(copies=6, eager=2, gaps=(0.125, 0.25), interval=1.0, packets=1)
     lane = Lane(100, Drops())
@@ -70,7 +70,7 @@ def test_a_message_is_hot_at_first_and_then_told_one_by_one_with_growing_gaps():
     assert lane.next_due(pace) == math.inf
 
 
-def test_what_is_hot_goes_first_and_cold_messages_fill_the_rest():
+def test_eager_messages_go_first_and_other_due_messages_fill_the_packet():
     pace = Pace(copies=6, eager=1, gaps=(0.1,), interval=1.0, packets=1)
     lane = Lane(100, Drops())
     for key in "abc":
@@ -85,7 +85,7 @@ def test_what_is_hot_goes_first_and_cold_messages_fill_the_rest():
     assert lane.head_size(Pace(6, 0, (9.0,), 1.0, 1), 0.2) == 0
 
 
-def test_a_queue_full_of_what_the_receiver_told_us_costs_a_bounded_look():
+def test_fill_gives_up_on_a_lane_full_of_messages_from_the_recipient():
     lane = Lane(100_000, Drops())
     for number in range(10_000):
         lane.put(number, b"x" * 10, source="a")
@@ -103,7 +103,7 @@ def test_a_queue_full_of_what_the_receiver_told_us_costs_a_bounded_look():
     assert len(lane.fill(Counted(1400), always(4), 0.0, "b")) > 100
 
 
-def test_news_with_the_same_key_replaces_and_starts_again():
+def test_an_update_replaces_one_with_the_same_key_and_resets_its_count():
     lane = Lane(100, Drops())
     lane.put("a", b"old news")
     for _ in range(3):
@@ -134,7 +134,7 @@ def test_a_lane_can_be_emptied():
     assert (lane.hot_size(9), lane.next_due(always(9)), fill(lane, 9)) == (0, math.inf, [])
 
 
-def test_a_goodbye_goes_before_everything():
+def test_the_urgent_lane_is_sent_before_all_others():
     subject, _ = queue()
     subject.membership.put("m", b"m" * 40)
     subject.user.put("u", b"u" * 40)
@@ -143,7 +143,7 @@ def test_a_goodbye_goes_before_everything():
     assert len(subject) == 3
 
 
-def test_a_user_message_longer_than_its_share_waits_until_its_room_has_come_together():
+def test_a_user_message_larger_than_its_share_waits_for_enough_credit():
     subject, _ = queue(share=0.25)
     for number in range(300):
         subject.membership.put(number, b"m" * 100)
@@ -154,7 +154,7 @@ def test_a_user_message_longer_than_its_share_waits_until_its_room_has_come_toge
     assert all(any(part[:1] == b"m" for part in parts) for parts in packets)
 
 
-def test_answers_with_little_room_do_not_use_up_the_turns_of_a_long_user_message():
+def test_packets_with_little_room_do_not_starve_a_large_user_message():
     """A long user message must not starve when its turn always falls on a packet with a ping.
 
     Every second packet is reserved for the message, but the ping leaves too little room. The
@@ -215,7 +215,7 @@ def test_three_lanes_that_compete_each_get_their_share():
     st.floats(0.0, 0.45),
     st.floats(0.0, 0.45),
 )
-def test_three_lanes_are_all_told_to_the_end_within_the_budget(
+def test_three_lanes_send_all_copies_within_the_packet_budget(
     membership, service, user, budget, share, service_share
 ):
     subject, drops = queue(share=share, service_share=service_share)
@@ -236,7 +236,7 @@ def test_three_lanes_are_all_told_to_the_end_within_the_budget(
     assert not drops
 
 
-def test_news_beyond_the_bound_are_dropped_and_counted_by_their_own_name():
+def test_each_lane_counts_its_overflow_drops_under_its_own_counter():
     subject, drops = queue(user_max=1)
     for number in range(NEWS_QUEUE_MAX + 2):
         subject.service.put(number, b"news")
@@ -246,7 +246,7 @@ def test_news_beyond_the_bound_are_dropped_and_counted_by_their_own_name():
     assert drops == ["news_dropped"] * 2 + ["broadcast_dropped"]
 
 
-def test_a_full_lane_drops_the_oldest_when_all_was_told_equally_often():
+def test_a_full_lane_drops_the_oldest_of_equally_transmitted_messages():
     subject, drops = queue(user_max=2)
     subject.user.put("told", b"told")
     for _ in range(10):
@@ -258,7 +258,7 @@ def test_a_full_lane_drops_the_oldest_when_all_was_told_equally_often():
     assert fill(subject, 100) == [b"new 1", b"new 2"]
 
 
-def test_no_transmission_is_spent_on_the_member_that_the_news_is_about():
+def test_an_update_is_not_sent_to_its_subject():
     """With two transmissions in a cluster of three, the third member often received nothing."""
     subject, _ = queue()
     subject.membership.put("a", b"alive a", subject="a")
@@ -280,7 +280,7 @@ def test_user_messages_keep_their_share_when_membership_competes():
     assert sum(part[:1] == b"m" for part in parts) == 9
 
 
-def test_news_and_user_messages_without_membership_fill_the_packet():
+def test_service_and_user_messages_fill_a_packet_without_membership_updates():
     subject, _ = queue(share=0.25, service_share=0.25)
     for number in range(100):
         subject.service.put(number, b"n" * 100)

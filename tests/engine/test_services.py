@@ -147,7 +147,7 @@ def test_a_request_is_answered_by_the_service_of_the_other_member():
         (("a", "me", ECHO, b"bad"), RefusalReason.MALFORMED, "not that !"),
     ],
 )
-def test_a_request_that_is_not_for_the_service_is_refused_with_the_reason(frame, reason, text):
+def test_an_invalid_service_request_is_refused_with_the_reason(frame, reason, text):
     bench = ServiceBench()
     bench.receive("gone", Alive(1, "gone", address_of("gone"), b"", alive("x").versions))
     bench.receive("gone", Dead(1, "gone", "gone"))
@@ -167,7 +167,7 @@ def test_a_request_that_is_not_for_the_service_is_refused_with_the_reason(frame,
     assert bench.count(counters[reason]) == 1
 
 
-def test_a_request_in_a_name_that_the_transport_does_not_vouch_for_is_refused():
+def test_a_request_whose_sender_is_not_in_the_certificate_is_refused():
     bench = ServiceBench()
     exchange = bench.asked("a", "me", ECHO, b"", names=("b", "c"))
     assert refusal_of(bench, exchange).text == "your certificate does not name a"
@@ -176,7 +176,7 @@ def test_a_request_in_a_name_that_the_transport_does_not_vouch_for_is_refused():
     assert bench.echo.asked == [(b"", "a")]
 
 
-def test_another_frame_is_no_answer():
+def test_an_unexpected_response_frame_fails_the_request():
     bench = ServiceBench()
     exchange, answers = bench.ask()
     bench.frames(exchange, StreamAck(1))
@@ -185,7 +185,7 @@ def test_another_frame_is_no_answer():
 
 
 @pytest.mark.parametrize("name", ["ghost", "gone", "me"])
-def test_only_another_active_member_can_be_asked(name):
+def test_a_request_can_be_sent_only_to_an_active_peer(name):
     bench = ServiceBench()
     bench.know("gone")
     bench.receive("gone", Dead(1, "gone", "gone"))
@@ -195,7 +195,7 @@ def test_only_another_active_member_can_be_asked(name):
     assert not bench.opened()
 
 
-def test_a_request_has_a_largest_size():
+def test_a_request_over_the_size_limit_is_rejected():
     bench = ServiceBench()
     with pytest.raises(LocalProtocolError, match="262145 bytes is over the limit of 262144"):
         bench.ask(bytes(SERVICE_BYTES_MAX + 1))
@@ -205,7 +205,7 @@ def test_a_request_has_a_largest_size():
     assert answers == [b"ok"]
 
 
-def test_requests_under_way_are_bounded_and_each_end_makes_room():
+def test_pending_requests_are_bounded_and_every_outcome_frees_a_slot():
     bench = ServiceBench()
     asked = [bench_token(bench, token) for token in range(REQUESTS_MAX)]
     with pytest.raises(LocalProtocolError, match=r"too many requests in progress \(limit 256\)"):
@@ -233,7 +233,7 @@ def bench_token(bench, token):
     return bench.opened()[-1].exchange
 
 
-def test_a_service_hears_whom_a_join_met_and_in_which_mode():
+def test_a_service_is_notified_of_the_peer_and_mode_of_a_join():
     bench = ServiceBench()
     bench.frames(join(bench, "a"), *table(record("a"), source="a"))
     assert bench.echo.friends == [("a", "push-pull")]
@@ -242,7 +242,7 @@ def test_a_service_hears_whom_a_join_met_and_in_which_mode():
 # -- commands ---------------------------------------------------------------------------
 
 
-def test_an_abandoned_command_completes_no_more():
+def test_an_abandoned_command_produces_no_result_and_frees_its_token():
     bench = ServiceBench()
     tokens = []
     bench.call(lambda _, token: tokens.append(token), 5)
@@ -255,7 +255,7 @@ def test_an_abandoned_command_completes_no_more():
     assert bench.results[5].result == "again"
 
 
-def test_a_command_that_the_service_refuses_leaves_nothing_behind():
+def test_a_command_rejected_by_the_service_frees_its_token():
     bench = ServiceBench()
 
     def refuse(host, token):
@@ -266,14 +266,14 @@ def test_a_command_that_the_service_refuses_leaves_nothing_behind():
             bench.call(refuse, 5)
 
 
-def test_a_command_for_no_service_is_misuse():
+def test_a_command_for_an_unknown_service_raises():
     bench = ServiceBench()
     with pytest.raises(LocalProtocolError, match="this member has no service 8"):
         bench.engine.call_service(8, None, token=5, now=bench.now)
     bench.call(lambda host, token: host.complete(token), 5)
 
 
-def test_a_member_that_has_left_calls_no_service():
+def test_calling_a_service_after_leaving_raises():
     bench = ServiceBench()
     bench.do("leave", token=1)
     with pytest.raises(LocalProtocolError, match="left"):
@@ -305,7 +305,7 @@ def test_a_service_is_woken_at_its_deadline_and_only_then():
     assert len(bench.echo.woken) == 1
 
 
-def test_a_service_counts_in_the_statistics_and_has_the_engines_chance():
+def test_a_service_can_increment_counters_and_has_a_random_generator():
     bench = ServiceBench()
     host = bench.echo.host
     host.bump("echoed")
@@ -313,7 +313,7 @@ def test_a_service_counts_in_the_statistics_and_has_the_engines_chance():
     assert isinstance(host.rng, random.Random)
 
 
-def test_an_answer_that_is_too_long_is_not_sent_and_counted():
+def test_a_response_over_the_size_limit_is_counted_and_replaced_by_a_refusal():
     bench = ServiceBench()
     exchange = bench.asked("a", "me", ECHO, b"too much")
     refusal = refusal_of(bench, exchange)
@@ -333,7 +333,7 @@ def act(bench, does):
     bench.call(command)
 
 
-def test_news_of_a_service_are_gossiped_to_members_and_replaced_by_newer_ones():
+def test_service_updates_are_gossiped_and_replaced_by_key():
     bench = ServiceBench()
     act(bench, lambda host: host.tell("key", b"old"))
     act(bench, lambda host: host.tell("key", b"new"))
@@ -343,7 +343,7 @@ def test_news_of_a_service_are_gossiped_to_members_and_replaced_by_newer_ones():
     assert {m.service for m in bench.messages(ServiceNews)} == {ECHO}
 
 
-def test_news_to_one_member_go_at_once_and_to_nobody_else():
+def test_a_direct_update_is_sent_immediately_and_only_to_its_recipient():
     bench = ServiceBench()
     bench.know("b")
     bench.clear()
@@ -355,7 +355,7 @@ def test_news_to_one_member_go_at_once_and_to_nobody_else():
             act(bench, lambda host, name=name: host.send(name, b"you"))
 
 
-def test_news_that_fill_a_packet_are_sent_and_longer_ones_are_refused():
+def test_an_update_that_fills_a_packet_is_sent_and_a_larger_one_is_rejected():
     bench = ServiceBench()
     host = bench.echo.host
     payload = bytes(host.room)
@@ -377,7 +377,7 @@ def test_news_that_fill_a_packet_are_sent_and_longer_ones_are_refused():
             act(bench, call)
 
 
-def test_news_of_strangers_and_for_services_that_we_have_not_are_counted_and_dropped():
+def test_updates_from_unknown_peers_or_services_are_counted_and_dropped():
     bench = ServiceBench()
     bench.receive("stranger", ServiceNews(ECHO, b"hear"))
     bench.receive("a", ServiceNews(ECHO + 1, b"hear"))
@@ -386,7 +386,7 @@ def test_news_of_strangers_and_for_services_that_we_have_not_are_counted_and_dro
     assert bench.count("news_for_unknown_service") == 1
 
 
-def test_a_service_is_told_of_members_that_are_reaped():
+def test_a_service_is_notified_when_a_member_is_reaped():
     bench = ServiceBench()
     host = bench.echo.host
     assert host.is_known("a")
@@ -400,7 +400,7 @@ def test_a_service_is_told_of_members_that_are_reaped():
     assert not host.is_known("a")
 
 
-def test_a_service_is_told_who_is_active_and_who_is_so_no_more():
+def test_a_service_is_notified_when_a_member_becomes_active_or_inactive():
     bench = ServiceBench()
     bench.know("b")
     assert bench.echo.counts == [("a", True), ("b", True)]

@@ -32,7 +32,7 @@ from trio_gossip.engine._core import COMMANDS_MAX
 # -- outgoing streams ------------------------------------------------------------------------------
 
 
-def test_a_join_sends_our_table_and_merges_the_seeds():
+def test_a_join_sends_the_local_table_and_merges_the_seeds_table():
     bench = Bench()
     exchange = join(bench)
     sent = bench.frames_sent(exchange)
@@ -47,7 +47,7 @@ def test_a_join_sends_our_table_and_merges_the_seeds():
     assert closes(bench, exchange) == [CloseExchange(exchange)]
 
 
-def test_a_large_table_goes_in_chunks_one_for_each_turn():
+def test_a_large_table_is_sent_in_chunks():
     bench = Bench(sync_chunk_members=100)
     for number in range(250):
         bench.receive("x", alive(f"n{number}"))
@@ -83,7 +83,7 @@ def test_a_large_table_is_merged_in_slices():
         ("memberlist", MemberState.SUSPECT, {Reason.SYNCED}),
     ],
 )
-def test_the_states_of_a_table_become_claims(detector, state, reasons):
+def test_push_pull_applies_remote_states_but_never_declares_a_failure(detector, state, reasons):
     bench = Bench(detector=detector)
     bench.know("suspected", "failed", "left")
     bench.clear()
@@ -108,7 +108,7 @@ def test_the_states_of_a_table_become_claims(detector, state, reasons):
     assert len(bench.engine.members(all=True)) == 5
 
 
-def test_a_table_with_another_view_of_one_incarnation_reaches_the_member_itself():
+def test_a_conflicting_entry_at_the_same_incarnation_is_sent_to_its_member():
     bench = Bench()
     bench.know("a", "b")
     bench.clear()
@@ -120,7 +120,7 @@ def test_a_table_with_another_view_of_one_incarnation_reaches_the_member_itself(
 
 
 @pytest.mark.parametrize("failure", list(DialFailure))
-def test_a_join_that_cannot_be_dialled_says_why(failure):
+def test_a_join_that_cannot_connect_reports_the_reason(failure):
     bench = Bench()
     bench.do("join", address_of("peer"), token=1)
     exchange = bench.opened()[-1].exchange
@@ -131,7 +131,7 @@ def test_a_join_that_cannot_be_dialled_says_why(failure):
     assert bench.count(f"dial_{failure.value}") == 1
 
 
-def test_a_peer_that_we_do_not_admit_is_told():
+def test_a_seed_that_is_not_admitted_receives_a_refusal():
     bench = Bench(admit=lambda member: member.name != "peer")
     exchange = join(bench)
     bench.frames_sent(exchange)
@@ -142,7 +142,7 @@ def test_a_peer_that_we_do_not_admit_is_told():
     assert [member.name for member in bench.engine.members()] == ["me"]
 
 
-def test_a_seed_that_drips_does_not_hold_its_place_for_ever():
+def test_a_join_times_out_when_the_seed_trickles_frames():
     bench = Bench()
     exchange = join(bench)
     bench.frames(exchange, SyncOpen("peer", address_of("peer"), False))
@@ -152,7 +152,7 @@ def test_a_seed_that_drips_does_not_hold_its_place_for_ever():
     assert "timed out" in str(bench.results[1].error)
 
 
-def test_an_abandoned_join_closes_its_stream_and_tells_nobody():
+def test_an_abandoned_join_closes_its_stream_and_produces_no_result():
     bench = Bench()
     exchange = join(bench)
     bench.do("abandon", 1)
@@ -162,7 +162,7 @@ def test_an_abandoned_join_closes_its_stream_and_tells_nobody():
     assert not bench.results
 
 
-def test_tokens_are_used_once_at_a_time_and_bounded():
+def test_tokens_of_pending_commands_are_unique_and_bounded_in_number():
     bench = Bench()
     bench.do("join", address_of("a"), token=1)
     with pytest.raises(LocalProtocolError, match="in use"):
@@ -173,7 +173,7 @@ def test_tokens_are_used_once_at_a_time_and_bounded():
         bench.engine.join(address_of("a"), token=COMMANDS_MAX + 1, now=bench.now)
 
 
-def test_tables_are_exchanged_periodically_and_rarer_in_large_clusters():
+def test_push_pull_runs_periodically_and_less_often_in_large_clusters():
     bench = Bench(**UNPROBED, rejoin_interval=1e6)
     bench.know("a")
     bench.clear()
@@ -187,7 +187,7 @@ def test_tables_are_exchanged_periodically_and_rarer_in_large_clusters():
     assert len(bench.opened()) == 4, "every 90 seconds at 101 members"
 
 
-def test_an_exchange_with_ourselves_is_harmless():
+def test_joining_the_local_address_leaves_the_table_unchanged():
     bench = Bench()
     outgoing = join(bench, "me")
     answering = bench.accept("me")
@@ -197,7 +197,7 @@ def test_an_exchange_with_ourselves_is_harmless():
     assert bench.engine.members() == (Member("me", address_of("me"), MemberState.ALIVE, 10),)
 
 
-def test_a_join_that_succeeds_during_a_leave_introduces_nobody():
+def test_a_join_that_succeeds_during_a_leave_sends_no_own_alive_claim():
     bench = Bench()
     bench.know("a")
     exchange = join(bench)
@@ -209,7 +209,7 @@ def test_a_join_that_succeeds_during_a_leave_introduces_nobody():
     assert not [message for message in bench.messages(Alive) if message.name == "me"]
 
 
-def test_a_newcomer_tells_members_itself():
+def test_a_joining_member_sends_its_alive_claim_directly_to_members():
     bench = Bench()
     exchange = join(bench)
     bench.frames_sent(exchange)
@@ -223,7 +223,7 @@ def test_a_newcomer_tells_members_itself():
     assert told == {address_of("peer"), address_of("a"), address_of("b")}
 
 
-def test_a_dialled_peer_that_seals_its_stream_is_told_apart_from_one_that_sends_garbage():
+def test_an_encrypted_response_to_a_plaintext_join_is_recognized():
     bench = Bench()
     bench.do("join", Address("h-seed", 9), token=1)
     [opened] = bench.opened()
@@ -236,7 +236,7 @@ def test_a_dialled_peer_that_seals_its_stream_is_told_apart_from_one_that_sends_
     assert bench.engine.take_sealed_peer() is None
 
 
-def test_a_join_that_is_refused_says_why():
+def test_a_refused_join_reports_the_reason():
     bench = Bench()
     exchange = join(bench)
     bench.frames(exchange, Refusal(RefusalReason.BUSY, "come back later"))
@@ -249,7 +249,7 @@ def test_a_join_that_is_refused_says_why():
 # -- incoming streams ------------------------------------------------------------------------------
 
 
-def test_an_answer_holds_what_was_known_before_the_merge():
+def test_a_push_pull_response_contains_the_table_from_before_the_merge():
     bench = Bench()
     bench.know("a")
     exchange = bench.accept()
@@ -261,7 +261,7 @@ def test_an_answer_holds_what_was_known_before_the_merge():
     assert closes(bench, exchange) == [CloseExchange(exchange)]
 
 
-def test_who_left_is_told_as_one_that_left_and_who_failed_as_failed():
+def test_a_push_pull_response_distinguishes_left_from_failed_members():
     bench = Bench()
     bench.know("left", "failed")
     bench.receive("left", Dead(1, "left", "left"))
@@ -272,7 +272,7 @@ def test_who_left_is_told_as_one_that_left_and_who_failed_as_failed():
     assert states == {"me": 0, "failed": 2, "left": 3}
 
 
-def test_a_table_that_was_read_is_merged_even_when_the_peer_does_not_wait_for_ours():
+def test_a_received_table_is_merged_even_if_the_peer_resets_the_stream():
     bench = Bench()
     exchange = bench.accept()
     bench.frames(exchange, *table(record("peer"), record("b")))
@@ -281,7 +281,7 @@ def test_a_table_that_was_read_is_merged_even_when_the_peer_does_not_wait_for_ou
     assert bench.engine.member("b") is not None
 
 
-def test_a_member_that_is_not_admitted_does_not_get_in_with_the_next_exchange():
+def test_the_admit_hook_also_applies_to_periodic_push_pull_and_gossip():
     """Unlike memberlist, which calls its merge delegate only for joins."""
     bench = Bench(admit=lambda member: member.name != "intruder")
     bench.know("a")
@@ -294,7 +294,7 @@ def test_a_member_that_is_not_admitted_does_not_get_in_with_the_next_exchange():
     assert bench.count("refused_by_hook") == 2
 
 
-def test_an_incompatible_peer_is_refused_with_both_versions():
+def test_a_peer_with_an_incompatible_protocol_or_user_version_is_refused():
     bench = Bench(versions=Versions(1, 2, 2, 3, 5, 4))
     exchange = bench.accept()
     bench.frames(exchange, *table(record("peer", versions=bytes((1, 1, 1, 3, 5, 4)))))
@@ -329,7 +329,7 @@ def test_a_table_that_is_too_large_is_refused():
     assert refusal_of(bench, exchange).reason == RefusalReason.TOO_LARGE
 
 
-def test_exchanges_beyond_the_limit_are_refused_as_busy_and_others_free_their_place():
+def test_push_pulls_over_the_limit_are_refused_and_ended_ones_free_a_slot():
     bench = Bench(sync_concurrent_max=2)
     opening = SyncOpen("peer", address_of("peer"), True)
     first, second, third = bench.accept(), bench.accept(), bench.accept()
@@ -370,7 +370,7 @@ def test_frames_after_the_end_are_counted():
     assert bench.count("frame_after_end") == 1
 
 
-def test_a_stream_ping_for_us_is_answered_and_for_another_refused():
+def test_a_stream_ping_is_acked_unless_it_names_another_member():
     bench = Bench()
     exchange = bench.accept()
     bench.frames(exchange, StreamPing(5, "me", "peer"))
@@ -406,7 +406,7 @@ def test_frames_after_the_end_of_a_table_are_refused():
     assert bench.engine._components.push_pull.responders == 0
 
 
-def test_tables_that_wait_to_be_merged_keep_their_place():
+def test_a_table_waiting_to_be_merged_keeps_its_push_pull_slot():
     bench = Bench(sync_concurrent_max=1, members_max=1000)
     exchange = bench.accept()
     names = ["peer", *(f"n{number}" for number in range(400))]
@@ -450,7 +450,7 @@ def connect(bench, exchange):
     bench.do("exchange_connected", exchange)
 
 
-def test_a_taken_connection_is_no_progress():
+def test_an_accepted_connection_does_not_extend_the_connect_timeout():
     """An unanswered handshake times out at the original dial deadline."""
     bench, exchange, _ = pinging()
     bench.wait(0.15)
@@ -479,7 +479,7 @@ def test_a_ping_without_an_answer_aborts_its_stream(opened):
     assert closes(bench, exchange) == [CloseExchange(exchange, abort=True)]
 
 
-def test_a_connection_that_is_taken_too_late_is_ignored():
+def test_a_connection_accepted_after_the_timeout_is_ignored():
     bench, exchange, _ = pinging()
     bench.wait(0.3)
     bench.clear()

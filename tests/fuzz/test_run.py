@@ -16,13 +16,13 @@ stat::peak_rss_mb:              65
 """
 
 
-def test_the_last_figures_count():
+def test_read_log_returns_the_final_statistics():
     outcome = run.read_log("packet", WORDS)
     assert (outcome.runs, outcome.edges, outcome.features) == (2000, 205, 452)
     assert (outcome.corpus, outcome.peak_mb) == (72, 65)
 
 
-def test_each_kind_of_finding_is_one(tmp_path):
+def test_crash_timeout_and_oom_files_count_as_findings(tmp_path):
     for name in ("crash-1", "timeout-2", "oom-3", "log.txt", "slow-unit-4"):
         (tmp_path / name).touch()
     assert sorted(path.name for path in run.broken(tmp_path)) == ["crash-1", "oom-3", "timeout-2"]
@@ -37,7 +37,9 @@ def test_each_kind_of_finding_is_one(tmp_path):
         ("", {"over": [], "grown_kb": run.GROWTH_KB + 1}, False),
     ],
 )
-def test_a_run_is_good_without_crash_slow_call_and_growth(crash, again, is_good, capsys):
+def test_a_run_passes_only_without_crashes_slow_calls_or_memory_growth(
+    crash, again, is_good, capsys
+):
     outcome = run.Outcome("packet", runs=1, seconds=1.0, crash=crash, replay=again)
     assert outcome.is_good == is_good
     run.print_table([outcome])
@@ -54,7 +56,7 @@ def test_a_replay_times_every_input_and_names_the_slow_ones(tmp_path, monkeypatc
     assert found["slowest_ms"] == 2.0
 
 
-def test_the_meter_keeps_the_longest_call_and_lets_errors_through(monkeypatch):
+def test_the_meter_records_the_longest_call_and_propagates_errors(monkeypatch):
     times = iter([0, 5, 5, 12, 20, 21])
     monkeypatch.setattr("time.process_time_ns", lambda: next(times))
     meter = Meter()
@@ -67,7 +69,7 @@ def test_the_meter_keeps_the_longest_call_and_lets_errors_through(monkeypatch):
 
 
 @pytest.mark.parametrize("target", TARGETS)
-def test_every_target_goes_through_the_meter_and_into_the_library(target):
+def test_every_target_is_timed_and_executes_library_code(target):
     timed.read()
     assert steps_of(target, b"\x01\x01\x00\x03abc")
     assert timed.read() > 0

@@ -16,7 +16,7 @@ FILE_BYTES_MAX = 1024
 
 
 @pytest.mark.parametrize("target", TARGETS)
-def test_every_input_of_the_corpus_does_no_harm(target):
+def test_every_corpus_input_passes_its_target(target):
     inputs = corpus_of(target)
     assert inputs, f"there is no corpus for {target}; see tests/fuzz/seeds.py"
     for path in inputs:
@@ -28,7 +28,7 @@ def test_every_input_of_the_corpus_does_no_harm(target):
 
 
 @pytest.mark.parametrize("target", TARGETS)
-def test_the_corpus_has_what_the_messages_of_today_look_like(target):
+def test_the_corpus_seeds_match_the_current_wire_format(target):
     """Run ``python -m tests.fuzz.seeds`` after changing the wire format."""
     for name, data in seeds_of(target).items():
         assert (CORPUS / target / name).read_bytes() == data, name
@@ -45,7 +45,7 @@ def test_the_corpus_stays_small():
 
 
 @pytest.mark.parametrize("target", TARGETS)
-def test_an_input_does_the_same_each_time(target, monkeypatch):
+def test_targets_do_not_use_os_urandom(target, monkeypatch):
     """Findings must be reproducible, so no target uses the system's randomness."""
 
     def refuse(_):
@@ -86,7 +86,7 @@ def _wound(data, wounds):
 @pytest.mark.parametrize("target", TARGETS)
 @SLOW
 @given(st.data())
-def test_a_good_input_gone_wrong_does_no_harm(target, data):
+def test_mutated_corpus_inputs_pass_their_target(target, data):
     TARGETS[target](data.draw(wounded(target)))
 
 
@@ -94,7 +94,7 @@ def test_a_good_input_gone_wrong_does_no_harm(target, data):
 @pytest.mark.parametrize("target", TARGETS)
 @SLOW
 @given(st.binary(max_size=1) | st.binary(max_size=400), st.lists(STEPS, max_size=8))
-def test_any_bytes_and_any_steps_do_no_harm(target, first, steps):
+def test_arbitrary_bytes_and_steps_pass_every_target(target, first, steps):
     TARGETS[target](first + b"".join(steps))
 
 
@@ -104,7 +104,7 @@ def test_steps_are_read_as_they_were_written(steps):
     assert list(read_steps(b"".join(step(op, chunk) for op, chunk in steps))) == steps
 
 
-def test_a_length_beyond_the_end_means_the_rest():
+def test_a_step_length_beyond_the_input_is_truncated():
     assert list(read_steps(b"\x07\xff\xffabc")) == [(7, b"abc")]
     assert list(read_steps(b"\x07\xff")) == [(7, b"")]
     assert len(list(read_steps(b"\0" * 3000))) == STEPS_MAX

@@ -39,7 +39,7 @@ from trio_gossip._model.addresses import (
         ("h" * HOST_BYTES_MAX, Address("h" * HOST_BYTES_MAX, 7946)),
     ],
 )
-def test_every_usual_spelling_is_read(text, expected):
+def test_common_address_formats_are_parsed(text, expected):
     assert parse_address(text) == expected
     assert type(parse_address(text).port) is int
 
@@ -80,7 +80,7 @@ def test_every_usual_spelling_is_read(text, expected):
     ],
     ids=lambda text: ascii(text)[:40],
 )
-def test_what_is_no_address_gets_one_line_that_says_why(text, message):
+def test_an_invalid_address_gives_a_one_line_error_with_the_reason(text, message):
     with pytest.raises(ValueError, match=message) as caught:
         parse_address(text)
     assert "\n" not in str(caught.value)
@@ -97,13 +97,13 @@ def test_any_text_is_an_address_or_a_value_error(text):
         assert canonical_host(address.host) == address.host
 
 
-def test_a_port_behind_zeros_is_checked_whole():
+def test_an_out_of_range_port_with_leading_zeros_is_rejected():
     with pytest.raises(ValueError, match="no valid port"):
         parse_address("host:000000000999999")
 
 
 @pytest.mark.parametrize("port", [0, 1, 65535])
-def test_the_default_port_is_the_callers_to_choose(port):
+def test_default_port_applies_only_when_the_address_has_no_port(port):
     assert parse_address("host", default_port=port).port == port
     assert parse_address("host:80", default_port=port).port == 80
     assert parse_address("host").port == PORT_DEFAULT
@@ -111,7 +111,7 @@ def test_the_default_port_is_the_callers_to_choose(port):
 
 @pytest.mark.long
 @given(strategies.addresses)
-def test_what_an_address_prints_is_read_back(address):
+def test_an_address_round_trips_through_str_and_parse_address(address):
     # Not a DNS name; only the in-memory network accepts it.
     assume(not address.host.startswith("["))
     assert parse_address(str(address)) == address
@@ -123,19 +123,19 @@ def test_an_ipv6_address_is_printed_in_brackets():
     assert f"{Address('host', 80)}" == "host:80"
 
 
-def test_an_address_is_a_tuple_as_sockets_want_it():
+def test_an_address_compares_and_hashes_as_a_host_port_tuple():
     address = Address("10.0.0.1", 80)
     assert address == ("10.0.0.1", 80)
     assert hash(address) == hash(("10.0.0.1", 80))
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", ""])
-def test_a_wildcard_can_be_listened_on_and_not_told(host):
+def test_unspecified_hosts_are_wildcards(host):
     assert Address(host, 80).is_wildcard
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1", "host", "0.0.0.1"])
-def test_other_hosts_are_no_wildcards(host):
+def test_specific_hosts_are_not_wildcards(host):
     assert not Address(host, 80).is_wildcard
 
 
@@ -153,6 +153,6 @@ def test_other_hosts_are_no_wildcards(host):
         ("", ""),
     ],
 )
-def test_an_ip_address_has_one_spelling(host, expected):
+def test_canonical_host_normalizes_ip_addresses(host, expected):
     assert canonical_host(host) == expected
     assert canonical_host(expected) == expected

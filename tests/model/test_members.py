@@ -24,14 +24,14 @@ from trio_gossip.codec._native import fields
 MEMBER = Member("a", Address("10.0.0.1", 7946), MemberState.ALIVE, 1)
 
 
-def test_of_four_states_alive_and_suspect_are_active():
+def test_only_alive_and_suspect_states_are_active():
     assert list(MemberState) == ["alive", "suspect", "failed", "left"]
     for state, active in zip(MemberState, (True, True, False, False), strict=True):
         assert state.is_active is active
         assert attrs.evolve(MEMBER, state=state).is_active is active
 
 
-def test_a_member_is_a_value_that_cannot_be_changed():
+def test_a_member_is_an_immutable_hashable_value():
     with pytest.raises(attrs.exceptions.FrozenInstanceError):
         MEMBER.incarnation = 2
     assert {MEMBER, attrs.evolve(MEMBER)} == {MEMBER}
@@ -52,7 +52,7 @@ def test_limits_are_those_of_memberlist():
     assert (NAME_BYTES_MAX, META_BYTES_MAX) == (255, 512)
 
 
-def test_plausible_incarnations_leave_room_above_them():
+def test_incarnation_limits_leave_headroom_for_refutation():
     # A refutation is one above an accepted accusation, and both must remain plausible.
     assert INCARNATION_JUMP_MAX > 2**32, "seconds since 1970, for another eighty years"
     assert INCARNATION_MAX + INCARNATION_JUMP_MAX < 2**63
@@ -74,13 +74,13 @@ def test_plausible_incarnations_leave_room_above_them():
     ],
     ids=ascii,
 )
-def test_what_is_no_name_gets_a_few_words(name, fault):
+def test_name_error_describes_why_a_name_is_invalid(name, fault):
     assert name_error(name) == fault
 
 
 @pytest.mark.long
 @given(strategies.names | st.text(max_size=300))
-def test_a_member_may_have_exactly_the_names_that_others_accept(name):
+def test_local_name_validation_agrees_with_the_decoder(name):
     # Text with a lone surrogate never reaches the field check, because its CBOR is rejected.
     try:
         accepted = fields.name(name) == name

@@ -56,24 +56,24 @@ def collect_quick_tests(files: set[str]) -> set[str]:
     return set(collected.stdout.splitlines())
 
 
-def test_there_are_many_bugs_and_each_has_a_name_of_its_own() -> None:
+def test_the_catalogue_has_enough_mutants_with_unique_names() -> None:
     assert len(CATALOGUE) >= 75
     assert len(BY_NAME) == len(CATALOGUE)
 
 
-def test_every_theme_and_every_mended_point_has_bugs() -> None:
+def test_every_theme_and_every_memberlist_fix_has_a_mutant() -> None:
     assert {mutant.theme for mutant in CATALOGUE} == set(THEMES.split())
     assert {mutant.point for mutant in CATALOGUE} - {None} == set(POINTS)
 
 
-def test_every_bug_says_what_it_is_and_where_it_comes_from() -> None:
+def test_every_mutant_has_a_valid_name_a_description_and_a_reason() -> None:
     for mutant in CATALOGUE:
         assert KEBAB.fullmatch(mutant.name), mutant.name
         assert mutant.description.endswith("."), mutant.name
         assert mutant.why, mutant.name
 
 
-def test_every_bug_is_noticed_by_a_quick_test(request: pytest.FixtureRequest) -> None:
+def test_every_mutant_is_killed_by_a_quick_test(request: pytest.FixtureRequest) -> None:
     noticed = json.loads(NOTICED.read_text())
     assert noticed.keys() == BY_NAME.keys(), "run `make mutants`"
     missing = set(noticed.values()) - {
@@ -86,12 +86,12 @@ def test_every_bug_is_noticed_by_a_quick_test(request: pytest.FixtureRequest) ->
     assert not missing, "remove the mark from these tests, or run `make mutants`"
 
 
-def test_bugs_are_tried_against_the_tests_that_make_test_selects() -> None:
+def test_mutants_run_against_the_tests_that_make_test_selects() -> None:
     recipe = (ROOT / "Makefile").read_text().partition("\ntest:")[2].partition("\n\n")[0]
     assert f'-m "{QUICK}"' in recipe
 
 
-def test_every_bug_can_be_planted_and_leaves_nothing_behind() -> None:
+def test_every_mutant_can_be_applied_and_fully_reverted() -> None:
     before = inventory()
     for mutant in CATALOGUE:
         with mutant.applied() as patch:
@@ -101,14 +101,14 @@ def test_every_bug_can_be_planted_and_leaves_nothing_behind() -> None:
     assert [key for key in before if after[key] is not before[key]] == []
 
 
-def test_what_is_planted_is_there_as_long_as_its_context() -> None:
+def test_a_mutant_is_applied_inside_its_context() -> None:
     before = inventory()
     with BY_NAME["failure-is-taken-for-health"].applied():
         planted = inventory()
     assert [key for key in before if planted[key] is not before[key]]
 
 
-def test_bugs_that_are_planted_together_go_one_after_the_other() -> None:
+def test_nested_mutants_are_reverted_in_reverse_order() -> None:
     bug = BY_NAME["failure-is-taken-for-health"]
     original = vars(Awareness)["apply"]
     with bug.applied():
@@ -119,7 +119,7 @@ def test_bugs_that_are_planted_together_go_one_after_the_other() -> None:
     assert vars(Awareness)["apply"] is original
 
 
-def test_a_bug_that_cannot_be_planted_whole_is_not_planted_at_all() -> None:
+def test_a_mutant_that_fails_to_apply_is_rolled_back() -> None:
     original = vars(Awareness)["apply"]
 
     def plant(patch: Patch) -> None:
@@ -142,12 +142,12 @@ def test_a_bug_that_cannot_be_planted_whole_is_not_planted_at_all() -> None:
         (codec, "PARTS_MAX", lambda original: None, "is no function"),
     ],
 )
-def test_a_patch_of_what_is_not_there_or_looks_otherwise_fails(owner, name, wrapper, text) -> None:
+def test_wrapping_a_missing_or_mismatched_attribute_raises(owner, name, wrapper, text) -> None:
     with pytest.raises(PatchError, match=text):
         Patch().wrap(owner, name, wrapper)
 
 
-def test_an_inherited_attribute_is_not_patched_where_it_is_only_inherited() -> None:
+def test_patching_an_inherited_attribute_on_a_subclass_raises() -> None:
     class Table(Membership):
         pass
 
@@ -155,12 +155,12 @@ def test_an_inherited_attribute_is_not_patched_where_it_is_only_inherited() -> N
         Patch().wrap(Table, "get", lambda original, self, name: None)
 
 
-def test_an_entry_that_a_table_lacks_is_not_patched() -> None:
+def test_patching_a_missing_dict_key_raises() -> None:
     with pytest.raises(PatchError, match="no 99"):
         Patch().item({1: 2}, 99, 3)
 
 
-def test_properties_and_static_methods_are_patched_as_what_they_are() -> None:
+def test_patched_properties_and_static_methods_keep_their_kind() -> None:
     patch = Patch()
     patch.wrap(Suspicion, "confirmations", lambda original, self: 7 + original(self))
     patch.wrap(Takeover, "_is_elsewhere", lambda original, pending, entry: 5)

@@ -11,7 +11,7 @@ from trio_gossip import Config, MessageReceived, open_member
 pytestmark = [pytest.mark.peers, needs_alertmanager]
 
 
-async def test_they_show_us_and_we_hear_of_silences(tmp_path):
+async def test_alertmanagers_list_a_python_member_and_it_receives_silences(tmp_path):
     async with (
         alertmanager("a1", tmp_path) as one,
         alertmanager("a2", tmp_path, join=one.address) as two,

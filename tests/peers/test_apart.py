@@ -26,7 +26,7 @@ MEMBERLIST = Config.lan(name="py", wire="memberlist")
 
 
 @needs_serf
-async def test_an_agent_of_this_host_is_not_merged_with_the_cluster_that_was_named(tmp_path):
+async def test_a_serf_agent_on_the_same_host_is_not_merged_into_the_joined_cluster(tmp_path):
     assert PORT in ports.NEXT_PORTS, "the agent has to listen where neighbours are looked for"
     async with (
         serf("here", tmp_path) as here,
@@ -53,7 +53,7 @@ async def test_workers_of_two_clusters_share_a_host(tmp_path):
 
 
 @needs_serf
-async def test_an_agent_that_dials_the_port_of_a_former_worker_is_refused(tmp_path, monkeypatch):
+async def test_a_join_from_an_agent_of_another_serf_cluster_is_refused(tmp_path, monkeypatch):
     monkeypatch.setattr(ports, "NEXT_PORTS", [PORT + 1])
     async with (
         serf("staging", tmp_path) as staging,
@@ -78,7 +78,7 @@ async def test_a_member_with_a_label_stays_out_of_a_cluster_without_one(tmp_path
 
 
 @needs_alertmanager
-async def test_only_its_label_leads_into_a_labelled_alertmanager(tmp_path):
+async def test_only_a_member_with_the_same_label_joins_a_labelled_alertmanager(tmp_path):
     command = ["prometheus-alertmanager", "--help"]
     usage = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
     if b"cluster.label" not in usage.stdout + usage.stderr:

@@ -26,7 +26,7 @@ def user_event(name):
     return b"\x03" + write(dict(sorted(told.items())))
 
 
-async def test_members_see_each_other_change_and_speak(tmp_path):
+async def test_python_and_serf_members_exchange_tags_messages_and_leaves(tmp_path):
     async with serf("s1", tmp_path) as one, serf("s2", tmp_path, join=one.address) as two:
         where = f"{new_host()}:{PORT}"
         settings = config("py", tags={"in": "python"})
@@ -54,7 +54,7 @@ async def test_members_see_each_other_change_and_speak(tmp_path):
         assert [*one.complaints(), *two.complaints()] == []
 
 
-async def test_who_is_killed_is_found_and_comes_back(tmp_path):
+async def test_a_killed_member_is_detected_as_failed_and_can_rejoin(tmp_path):
     async with serf("s1", tmp_path) as one, serf("s2", tmp_path, join=one.address) as two:
         where = f"{new_host()}:{PORT}"
         command = [sys.executable, "-m", "trio_gossip", "agent", "--name=py", f"--bind={where}"]
@@ -107,7 +107,7 @@ class Deaf:
         self.transport.receive_packets = receive_packets
 
 
-async def test_helpers_ask_for_each_other(tmp_path):
+async def test_indirect_probes_work_through_a_serf_intermediary(tmp_path):
     """Datagrams between us and one agent are dropped. It would warn if indirect probes failed."""
     async with (
         serf("s1", tmp_path) as one,
@@ -127,7 +127,7 @@ async def test_helpers_ask_for_each_other(tmp_path):
             assert two.complaints("Refuting") == []
 
 
-async def test_a_sealed_cluster_joins_through_us(tmp_path):
+async def test_encrypted_serf_agents_join_through_a_python_member(tmp_path):
     key = os.urandom(32)
     ring = Keyring([Key(key)])
     where = f"{new_host()}:{PORT}"

@@ -27,7 +27,7 @@ def ask(agent, command, *words):
     return trio.to_thread.run_sync(lambda: agent.ask(command, *words))
 
 
-async def test_a_member_comes_leaves_and_comes_back(tmp_path):
+async def test_serf_agents_see_a_member_join_leave_and_rejoin(tmp_path):
     async with serf("s1", tmp_path) as one, serf("s2", tmp_path, join=one.address) as two:
         for _ in range(2):
             async with opened(one):
@@ -37,7 +37,7 @@ async def test_a_member_comes_leaves_and_comes_back(tmp_path):
         assert [*one.complaints(), *two.complaints()] == []
 
 
-async def test_events_and_questions_go_both_ways(tmp_path):
+async def test_user_events_and_queries_work_in_both_directions(tmp_path):
     async with (
         serf("s1", tmp_path, ANSWER) as one,
         serf("s2", tmp_path, ANSWER, join=one.address) as two,
@@ -75,7 +75,7 @@ async def test_events_and_questions_go_both_ways(tmp_path):
         assert [*one.complaints(), *two.complaints()] == []
 
 
-async def test_keys_are_changed_from_both_sides(tmp_path):
+async def test_keys_can_be_rotated_from_serf_and_from_python(tmp_path):
     first, second, third = (Key(os.urandom(32)) for _ in range(3))
     ring = Keyring([first])
     text = base64.b64encode(second.secret).decode()

@@ -28,7 +28,7 @@ def test_the_summary_shows_how_to_call_a_function(signature):
     assert f"``{signature}``" in (DOCS / "api.rst").read_text().splitlines()
 
 
-def test_the_summary_tells_open_member_from_start_member():
+def test_the_summary_shows_async_with_for_open_member_but_not_start_member():
     page = (DOCS / "api.rst").read_text()
     assert "``async with open_member(name, bind, *, join," in page
     assert "``start_member(name, bind, *, join," in page

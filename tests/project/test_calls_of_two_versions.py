@@ -67,7 +67,7 @@ def test_large_payloads_pass_between_versions(start, ours, theirs, requests):
     assert result(caller) == {"worker1": responses}
 
 
-def test_an_old_caller_goes_elsewhere_while_a_member_drains(start):
+def test_an_old_caller_fails_over_while_a_member_drains(start):
     caller = start("caller", "old")
     leaving = start("worker1", "new")
     start("worker2", "new")

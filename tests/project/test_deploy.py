@@ -127,7 +127,7 @@ def check_agent(monkeypatch, variables: dict[str, str], folder: Path, *options: 
 
 
 @pytest.mark.parametrize("address", ["10.0.0.7", "fd20::d8a6:5f4e:f5b2:1240"])
-def test_the_agent_takes_the_options_of_the_pod(monkeypatch, secrets, address):
+def test_the_agent_accepts_the_kubernetes_pod_options(monkeypatch, secrets, address):
     (container,) = pod()["containers"]
     assert container["args"] == ["agent"]
     (mount,) = container["volumeMounts"]
@@ -139,13 +139,13 @@ def test_the_agent_takes_the_options_of_the_pod(monkeypatch, secrets, address):
 
 
 @pytest.mark.parametrize("name", ["a", "b", "c"])
-def test_the_agent_takes_the_options_of_the_composed_members(monkeypatch, tmp_path, name):
+def test_the_agent_accepts_the_compose_service_options(monkeypatch, tmp_path, name):
     variables = variables_of_compose(name)
     check_agent(monkeypatch, variables, tmp_path)
     assert f"{name}:7946" in variables["TRIO_GOSSIP_JOIN"].split()
 
 
-def test_the_agent_takes_the_options_of_the_unit(monkeypatch, secrets):
+def test_the_agent_accepts_the_systemd_unit_options(monkeypatch, secrets):
     unit = dict(re.findall(r"^(\w+)=(.+)$", text("trio-gossip.service"), re.MULTILINE))
     _, *start = shlex.split(unit["ExecStart"])
     _, *again = shlex.split(unit["ExecReload"])
@@ -172,7 +172,7 @@ def told_commands() -> list[str]:
     return found
 
 
-def test_every_command_that_is_told_can_be_read():
+def test_every_documented_command_line_parses():
     found = told_commands()
     assert len(found) > 8
     for line in found:
@@ -187,7 +187,7 @@ def test_every_command_that_is_told_can_be_read():
 # -- consistency between the files ---------------------------------------------------------------
 
 
-def test_ports_agree():
+def test_ports_are_consistent_across_deployment_files():
     ports = {("7946", "TCP"), ("7946", "UDP"), ("7980", "TCP")}
     for name in ("Dockerfile", "program/Dockerfile"):
         shown = re.search(r"^EXPOSE (.+)$", text(name), re.MULTILINE)[1].upper().split()
@@ -225,7 +225,7 @@ def test_ports_agree():
         ("../shutdown.rst", "--graceful-timeout "),
     ],
 )
-def test_grace_periods_cover_a_drain_and_a_goodbye(name, setting, profile):
+def test_grace_periods_cover_the_drain_and_leave_timeouts(name, setting, profile):
     config, guide = profile(name="a"), text("../shutdown.rst")
     (seconds,) = re.findall(rf"{setting}(\d+)", text(name))
     (requests,) = re.findall(r"--timeout-graceful-shutdown (\d+)", guide)
@@ -234,7 +234,7 @@ def test_grace_periods_cover_a_drain_and_a_goodbye(name, setting, profile):
     assert setting + seconds in guide
 
 
-def test_names_agree():
+def test_names_are_consistent_across_deployment_files():
     service, members = kubernetes()["Service"], kubernetes()["StatefulSet"]
     name = service["metadata"]["name"]
     assert members["spec"]["serviceName"] == name
@@ -270,7 +270,7 @@ def read(address: str, token: str = "") -> str:
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_the_agent_answers_the_probes_without_a_token(monkeypatch, tmp_path):
+async def test_the_agent_serves_health_checks_without_a_token(monkeypatch, tmp_path):
     monkeypatch.setenv(TOKEN, SECRET)
     control = str(tmp_path / "a.sock")
     async with agent("a", "--http", "127.0.0.1:0", "--control", control):
@@ -342,7 +342,7 @@ async def of_a_member_with_jobs():
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_an_agent_has_the_metrics_and_labels_that_are_asked_for(tmp_path, secrets):
+async def test_an_agent_exposes_the_metrics_used_by_the_alerts_and_dashboard(tmp_path, secrets):
     control = str(tmp_path / "a.sock")
     options = ["--http", "127.0.0.1:0", "--control", control, "--keyring", "cluster.keys"]
     options += ["--tls-cert", "member.pem", "--tls-key", "member.key", "--tls-ca", "ca.pem"]
@@ -368,7 +368,7 @@ async def test_an_agent_has_the_metrics_and_labels_that_are_asked_for(tmp_path, 
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_the_health_check_asks_no_proxy(tmp_path):
+async def test_the_health_check_ignores_the_http_proxy(tmp_path):
     control = str(tmp_path / "a.sock")
     kind, program, *rest = yaml.safe_load(text("compose.yaml"))["x-member"]["healthcheck"]["test"]
     assert (kind, program) == ("CMD", "python")
@@ -385,7 +385,7 @@ async def test_the_health_check_asks_no_proxy(tmp_path):
 @pytest.mark.long
 @needs("openssl")
 @pytest.mark.sockets
-async def test_members_with_certificates_of_the_script_are_a_cluster(tmp_path):
+async def test_agents_form_a_cluster_with_certificates_from_the_script(tmp_path):
     certificates(tmp_path, "a.example")
     certificates(tmp_path, "b.example")  # later, by the same CA
     assert not any(path.stat().st_mode & 0o077 for path in tmp_path.iterdir())
@@ -438,7 +438,7 @@ def unused_address() -> str:
 @pytest.mark.long
 @pytest.mark.sockets
 @pytest.mark.parametrize("recipe", ["compose", "kubernetes"])
-async def test_the_program_joins_answers_the_probes_and_leaves_when_it_is_stopped(recipe, secrets):
+async def test_the_program_joins_serves_health_checks_and_leaves_on_sigterm(recipe, secrets):
     is_pod = recipe == "kubernetes"
     given = variables_of_the_pod() if is_pod else variables_of_compose("a")
     given = {key: value.replace("/etc/trio-gossip", str(secrets)) for key, value in given.items()}
@@ -500,7 +500,7 @@ async def test_each_uvicorn_worker_joins_and_leaves_when_the_server_is_stopped(s
 
 
 @needs("systemd-analyze")
-def test_systemd_takes_the_unit(tmp_path):
+def test_systemd_accepts_the_unit_file(tmp_path):
     unit = tmp_path / "trio-gossip.service"
     program = "/opt/trio-gossip/bin/trio-gossip"
     assert program in text(unit.name)
@@ -509,7 +509,7 @@ def test_systemd_takes_the_unit(tmp_path):
 
 
 @needs("promtool")
-def test_prometheus_takes_its_settings_and_the_alerts():
+def test_promtool_accepts_the_config_and_the_alert_rules():
     tool("promtool", "check", "config", "--syntax-only", FILES / "prometheus.yaml")
     tool("promtool", "check", "rules", FILES / "alerts.yaml")
 
@@ -522,12 +522,12 @@ def has_compose() -> bool:
 
 
 @pytest.mark.skipif(not has_compose(), reason="docker compose is not installed")
-def test_compose_takes_its_file():
+def test_docker_compose_accepts_the_compose_file():
     variables = os.environ | {TOKEN: SECRET}
     tool("docker", "compose", "-f", FILES / "compose.yaml", "config", "--quiet", env=variables)
 
 
-def test_shells_take_the_scripts():
+def test_shell_scripts_have_valid_syntax_and_are_executable():
     for script in project_files(FILES, ".sh"):
         tool("sh", "-n", script)
         assert os.access(script, os.X_OK)

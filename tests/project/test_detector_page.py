@@ -120,7 +120,7 @@ def test_a_crash_takes_longer_among_distant_members():
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-def test_two_members(profile):
+def test_detection_times_with_two_members_match_the_docs(profile):
     crash, low, high = TWO_MEMBERS[profile]
     assert {round(seconds, 1) for seconds in detection_times(profile, 2)} == {crash}
     for seconds in detection_times(profile, 2, host=True):
@@ -135,7 +135,7 @@ def test_two_members_declare_each_other_failed_when_their_link_is_cut():
 
 
 @pytest.mark.parametrize(("victims", "size", "failure"), JOINT_FAILURES)
-def test_many_members_fail_together(victims, size, failure):
+def test_detection_times_of_simultaneous_failures_match_the_docs(victims, size, failure):
     low, high = JOINT_FAILURES[victims, size, failure]
     for seconds in detection_times("lan", size, victims=victims, host=failure == "hosts vanish"):
         assert low <= seconds <= high

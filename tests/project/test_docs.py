@@ -69,7 +69,7 @@ def test_every_make_command_that_a_page_names_exists(path: Path):
     assert wanted <= targets()
 
 
-def test_every_target_of_the_make_file_is_phony_and_in_its_help_or_said_to_contributors():
+def test_every_make_target_is_phony_and_documented():
     makefile = (ROOT / "Makefile").read_text()
     phony = set(re.search(r"^\.PHONY: (.+)$", makefile, re.MULTILINE)[1].split())
     assert phony == targets()
@@ -78,7 +78,7 @@ def test_every_target_of_the_make_file_is_phony_and_in_its_help_or_said_to_contr
         assert f"make {target}" in told, target
 
 
-def test_the_first_screen_says_what_it_is_what_it_is_not_and_two_commands():
+def test_the_readme_opens_with_features_non_goals_and_make_commands():
     first_screen = "\n".join((ROOT / "README.md").read_text().splitlines()[:22])
     for term in ("membership", "failure detection", "RPC", "pub/sub", "leader election"):
         assert term in first_screen
@@ -97,15 +97,15 @@ def test_the_index_has_its_sections_in_order():
     ]
 
 
-def test_the_continuous_integration_lints_and_then_calls_the_command_of_the_readme():
+def test_ci_runs_make_lint_and_then_make_test():
     assert "\nmake lint\nmake test\n" in (ROOT / ".ci" / "run").read_text()
 
 
-def test_the_continuous_integration_goes_on_with_the_long_tests_and_the_peers():
+def test_ci_runs_the_long_tests_and_make_peers_after_make_test():
     assert "\nmake test\nmake test-long\nmake peers" in (ROOT / ".ci" / "run").read_text()
 
 
-def test_nobody_is_told_to_install_the_project_from_an_index_where_it_is_not():
+def test_install_instructions_use_a_git_url_not_a_package_index():
     package = project_files(ROOT / "trio_gossip", ".py")
     for path in (*FILES, ROOT / "CHANGELOG.rst", *PAGES, *package):
         for command in re.findall(r"pip install .*", path.read_text()):
@@ -113,7 +113,7 @@ def test_nobody_is_told_to_install_the_project_from_an_index_where_it_is_not():
 
 
 @pytest.mark.parametrize("path", [*FILES, *PAGES], ids=lambda path: path.name)
-def test_every_file_that_a_page_leads_to_exists(path: Path):
+def test_every_file_that_a_page_links_or_includes_exists(path: Path):
     text = path.read_text()
     links = re.findall(r"\]\((?!https?://)([^)#]+)\)", text)
     links += re.findall(r"(?:literalinclude|include):: (\S+)", text)
@@ -192,7 +192,7 @@ def test_the_commands_in_the_pages_have_names_and_options_that_exist(monkeypatch
     assert tried > 25
 
 
-async def test_the_example_in_memory_tells_how_a_member_died(autojump_clock):
+async def test_the_in_memory_example_reports_a_failure_as_documented(autojump_clock):
     example = load("examples", "first_cluster")
     story = await example.main()
     assert [line.split()[4] for line in story] == ["joined:", "suspected:", "failed:"]
@@ -225,7 +225,7 @@ def test_every_public_name_is_documented(package: ModuleType):
     assert set(package.__all__) <= described
 
 
-def test_the_architecture_names_every_theme_of_the_engine_and_nothing_that_is_not_there():
+def test_architecture_md_names_every_engine_part_and_only_existing_files():
     text = (ROOT / "ARCHITECTURE.md").read_text()
     engine = ROOT / "trio_gossip" / "engine"
     inside = project_files(engine, ".py")
@@ -244,7 +244,7 @@ def test_the_classes_and_functions_that_the_architecture_points_to_exist():
         assert attrgetter(name)(module)
 
 
-def test_signatures_showed_where_attrs_keeps_default_values_and_not_the_values():
+def test_documented_signatures_show_the_default_values_of_attrs_fields():
     @attrs.frozen
     class Settings:
         _size: float = 4.0
@@ -270,19 +270,19 @@ def shown_limits(page: str) -> list[str]:
 
 
 @pytest.mark.long
-def test_every_bound_in_the_code_stands_once_in_the_page_of_limits():
+def test_every_limit_in_the_code_is_listed_once_on_the_limits_page():
     modules = shown_limits("limits.rst")
     for name in bounds.limits():
         assert sum(name.startswith(f"{module}.") for module in modules) == 1, name
 
 
-def test_every_bound_in_the_code_has_a_value_and_says_what_it_is():
+def test_every_limit_in_the_code_has_a_value_and_a_description():
     for name, meaning in bounds.limits().items():
         assert bounds.bound(name)[1]
         assert meaning, name
 
 
-def test_every_kind_of_bound_is_known_as_one():
+def test_max_settings_constants_and_caches_are_recognized_as_limits():
     known = bounds.limits()
     fields = [field.name for field in trio_gossip.Config.__attrs_attrs__]
     assert {f"Config.{name}" for name in fields if name.endswith("_max")} <= set(known)
@@ -294,7 +294,7 @@ def test_every_kind_of_bound_is_known_as_one():
     assert caches <= set(known)
 
 
-def test_the_limits_that_users_meet_exist_and_say_what_they_are():
+def test_the_limits_on_the_config_page_exist_and_have_descriptions():
     names = shown_limits("config.rst")
     assert len(names) == len(set(names)) == 15
     for name in names:
@@ -302,14 +302,14 @@ def test_the_limits_that_users_meet_exist_and_say_what_they_are():
         assert bounds.documented()[name]
 
 
-def test_every_bound_in_the_pages_exists_in_the_code():
+def test_every_limit_in_the_pages_exists_in_the_code():
     for path in PAGES:
         for name in re.findall(r":bound:`~?([^`]+)`", path.read_text()):
             assert bounds.bound(name)
 
 
 @pytest.mark.long
-def test_a_bound_that_is_gone_is_noticed():
+def test_lookup_of_an_unknown_limit_or_counter_fails():
     with pytest.raises(LookupError):
         bounds.bound("trio_gossip.engine._detector.responder.NO_SUCH_MAX")
     with pytest.raises(LookupError):
@@ -331,14 +331,14 @@ def test_every_counter_in_the_pages_exists_in_the_code():
         assert bounds.is_counter(name), name
 
 
-def test_every_counter_of_the_engine_has_a_meaning_and_is_shown():
+def test_every_engine_counter_is_described_on_the_limits_page():
     plain = {name for name in bounds.counters() if "{}" not in name}
     assert plain, "none found"
     assert plain <= set(counters_with_a_meaning())
     assert set(re.findall(r"counters-table:: (\w+)", LIMITS)) == set(bounds.meanings())
 
 
-def test_every_counter_that_is_built_from_a_reason_has_a_meaning():
+def test_every_counter_named_after_a_failure_reason_has_a_description():
     codec = bounds.decode_reasons()
     of_packets = codec - {"frame_length", "unknown_frame", "frames_too_small", "dead"}
     of_frames = codec - {"oversized"}
@@ -351,7 +351,7 @@ def test_every_counter_that_is_built_from_a_reason_has_a_meaning():
     assert expected <= set(counters_with_a_meaning())
 
 
-def test_every_bound_that_the_meaning_of_a_counter_names_exists_once():
+def test_limits_named_in_counter_descriptions_exist_and_are_unambiguous():
     for counter, meaning in counters_with_a_meaning().items():
         for named in re.findall(r"``((?:\w+\.)*[A-Z_]+)``", meaning):
             found = [name for name in bounds.limits() if f".{name}".endswith(f".{named}")]
@@ -361,7 +361,7 @@ def test_every_bound_that_the_meaning_of_a_counter_names_exists_once():
 # -- concepts ---------------------------------------------------------------------------
 
 
-def test_every_word_of_the_table_of_claims_is_explained():
+def test_every_term_in_the_claim_precedence_table_is_explained():
     page = (DOCS / "gossip_rules.rst").read_text()
     cells = {
         word
@@ -374,7 +374,7 @@ def test_every_word_of_the_table_of_claims_is_explained():
         assert f"*{word}*" in page, word
 
 
-def test_the_timeline_of_a_probe_by_memberlists_rules_is_that_of_the_engine():
+def test_the_engine_follows_the_documented_memberlist_probe_timeline():
     codec = NativeCodec()
     here = {name: Address(f"10.0.0.{number}", 7946) for number, name in enumerate("abcde", 1)}
     engine = Engine(

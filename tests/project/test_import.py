@@ -37,7 +37,7 @@ def _loaded(statement: str) -> set[str]:
     return {name.partition(".")[0] for name in done.stdout.split()}
 
 
-def test_the_package_alone_loads_nothing_of_anybody() -> None:
+def test_importing_the_package_loads_no_dependency_or_heavy_module() -> None:
     assert _loaded("import trio_gossip").isdisjoint({*HEAVY, "trio", "asyncio", "attrs", "cbor2"})
 
 
@@ -56,7 +56,7 @@ def test_opening_a_cluster_loads_no_asyncio_that_trio_does_not_load() -> None:
     )
 
 
-def test_a_member_in_plain_loads_nothing_for_certificates_and_no_cryptography() -> None:
+def test_importing_open_member_loads_no_certificate_or_cryptography_module() -> None:
     """Certificate parsing imports ``email``."""
     loaded = _loaded("from trio_gossip import open_member")
     assert loaded.isdisjoint({"email", "cryptography"})
@@ -75,16 +75,16 @@ for name in it.__all__:
 
 
 @pytest.mark.long
-def test_each_name_of_the_transports_is_there_when_no_other_was_wanted() -> None:
+def test_each_name_of_the_transports_package_can_be_imported_first() -> None:
     assert "trio_gossip_transports" in _loaded(EACH_ALONE)
 
 
-def test_every_public_name_loads_no_more_than_a_cluster_does() -> None:
+def test_a_star_import_loads_no_cli_dependency_and_no_cryptography() -> None:
     assert _loaded("from trio_gossip import *").isdisjoint({"click", "rich", "cryptography"})
 
 
 @pytest.mark.parametrize("name", trio_gossip.__all__)
-def test_a_public_name_can_be_imported_and_says_what_it_is(name: str) -> None:
+def test_a_public_name_can_be_imported_and_has_a_docstring(name: str) -> None:
     value = getattr(trio_gossip, name)
     if inspect.isclass(value) or inspect.isroutine(value):
         assert inspect.getdoc(value)
@@ -95,13 +95,13 @@ def test_a_public_name_can_be_imported_and_says_what_it_is(name: str) -> None:
         assert '"""' in source.partition(f"\n{name}: TypeAlias")[2].partition("\n\n")[0]
 
 
-def test_the_list_of_names_and_the_table_of_their_modules_agree() -> None:
+def test_the_lazy_import_table_matches_dunder_all_and_is_sorted() -> None:
     table = [name for names in trio_gossip._MODULES.values() for name in names]
     assert sorted(table) == sorted(set(table)) == trio_gossip.__all__
     assert list(trio_gossip._MODULES) == sorted(trio_gossip._MODULES)
 
 
-def test_a_name_is_the_one_of_the_module_that_the_table_says() -> None:
+def test_each_name_resolves_to_its_module_in_the_lazy_import_table() -> None:
     for module, names in trio_gossip._MODULES.items():
         home = importlib.import_module(f"trio_gossip.{module}")
         for name in names:

@@ -89,7 +89,7 @@ def test_pickles_of_a_released_version_load(released):
 
 
 @pytest.mark.parametrize("old", [old for old, new in MOVED.items() if new])
-def test_an_old_path_is_an_alias_of_todays_module(old):
+def test_an_old_import_path_is_an_alias_of_the_current_module(old):
     module = importlib.import_module(old)
     assert module is importlib.import_module(MOVED[old])
     assert module.__spec__.name == MOVED[old]
@@ -114,7 +114,7 @@ def test_a_renamed_public_constant_keeps_its_released_name():
     assert pkgutil.resolve_name("trio_gossip.codec.messages:PARCEL_BYTES_MAX") == 64 * 1024
 
 
-def test_members_are_still_opened_from_the_transports_package():
+def test_the_transports_package_exports_open_member_and_start_member():
     assert trio_gossip_transports.open_member is trio_gossip.open_member
     assert trio_gossip_transports.start_member is trio_gossip.start_member
 

@@ -83,7 +83,7 @@ def test_the_wheel_holds_two_packages_and_nothing_beside_them(built: Built):
 
 
 @pytest.mark.long
-def test_both_packages_say_that_they_are_typed(built: Built):
+def test_both_packages_ship_a_py_typed_marker(built: Built):
     assert {"trio_gossip/py.typed", "trio_gossip_transports/py.typed"} <= set(names(built))
 
 
@@ -105,7 +105,7 @@ def test_the_wheel_holds_every_module_and_no_test_or_cache(built: Built):
 
 
 @pytest.mark.long
-def test_the_wheel_carries_the_licence_in_its_modern_form(built: Built):
+def test_the_wheel_has_a_licence_expression_and_the_licence_file(built: Built):
     about = metadata(built)
     assert about["License-Expression"] == "MIT OR Apache-2.0"
     assert about["License-File"] == "LICENSE"
@@ -152,7 +152,7 @@ def test_the_packages_can_be_imported_out_of_the_wheel(built: Built):
 
 
 @pytest.mark.long
-def test_the_source_archive_holds_what_is_needed_to_test_and_to_build_the_pages(built: Built):
+def test_the_sdist_contains_the_files_needed_for_tests_and_docs(built: Built):
     for name in ("Makefile", "constraints.txt", "README.md", "LICENSE", "CHANGELOG.rst"):
         assert (built.unpacked / name).is_file(), name
     for path in (*project_files(ROOT / "tests", ".py"), *project_files(ROOT / "docs", ".rst")):
@@ -188,7 +188,7 @@ def test_every_dependency_is_pinned_to_a_version_that_its_bound_allows():
         assert numbers[0] >= numbers[1], f"{name} is pinned to {version}, below {bound}"
 
 
-def test_the_pins_name_no_index_and_no_address():
+def test_the_constraints_file_has_no_urls_or_pip_options():
     text = (ROOT / "constraints.txt").read_text()
     assert "://" not in text
     assert not re.search(r"^\s*-", text, re.MULTILINE), "an option in a list of pins"
@@ -196,6 +196,6 @@ def test_the_pins_name_no_index_and_no_address():
 
 
 @pytest.mark.long
-def test_the_wheel_needs_the_python_that_the_make_file_asks_for(built: Built):
+def test_the_wheel_and_the_makefile_require_the_same_python_version(built: Built):
     assert metadata(built)["Requires-Python"] == ">=3.11"
     assert "sys.version_info < (3, 11)" in (ROOT / "Makefile").read_text()

@@ -53,13 +53,13 @@ def takes(thing: object, arguments: str) -> bool:
     return True
 
 
-def test_an_agent_answers_at_the_same_paths():
+def test_the_web_routes_of_earlier_versions_still_exist():
     known = {each.path for each in Site(None, "").app.routes}
     assert {*OF_AGENTS.removeprefix("GET: ").split("; ")} <= known
 
 
 @pytest.mark.parametrize("line", OF_COMMANDS)
-def test_each_command_takes_the_same_options(line: str):
+def test_each_command_keeps_the_options_of_earlier_versions(line: str):
     name, _, told = line.partition(": ")
     command = commands
     for word in name.split()[1:]:
@@ -75,7 +75,7 @@ def test_each_command_takes_the_same_options(line: str):
 @pytest.mark.parametrize(
     "line", LINES[len(OF_COMMANDS) :], ids=lambda line: re.split("[(:]", line)[0]
 )
-def test_what_was_documented_is_still_there(line: str):
+def test_documented_names_of_earlier_versions_keep_compatible_signatures(line: str):
     told, _, members = line.partition(": ")
     name, is_call, arguments = told.removesuffix(")").partition("(")
     thing = pkgutil.resolve_name(name)

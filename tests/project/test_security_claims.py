@@ -210,7 +210,9 @@ async def send_both_ways(transport: Transport, what: bytes) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("mode", MODES)
-async def test_the_table_says_what_each_can_do(mode, autojump_clock: trio.testing.MockClock):
+async def test_the_threat_table_matches_the_outcome_of_each_attack(
+    mode, autojump_clock: trio.testing.MockClock
+):
     on_path, off_path, _, key_thief, certificate_thief = CELLS[mode]
     async with trio.open_nursery() as nursery:
         pair = Pair(nursery)
@@ -238,5 +240,5 @@ async def test_the_table_says_what_each_can_do(mode, autojump_clock: trio.testin
         assert set().union(*by_certificate) == expected[certificate_thief.partition(";")[0]]
 
 
-def test_the_table_has_every_mode():
+def test_the_threat_table_lists_every_security_mode():
     assert list(CELLS) == ["mode", *MODES]

@@ -36,13 +36,13 @@ def cluster(members):
     return members
 
 
-def test_members_that_join_through_the_other_version_find_everybody(cluster):
+def test_members_that_join_through_the_other_version_see_all_members(cluster):
     assert cluster.names == ["old-1", "old-2", "old-3", "new-1", "new-2", "new-3"]
     cluster.all_count_each_other()
 
 
 @of_each_version
-def test_pings_are_answered_to_both_versions(cluster, version):
+def test_a_member_acks_pings_from_both_versions(cluster, version):
     """Missing acks trigger fallback probes, so a false failure might only appear after this
     test.
     """
@@ -71,7 +71,7 @@ def test_a_shared_value_reaches_both_versions(cluster, version, size):
 
 @pytest.mark.long
 @of_each_version
-def test_who_says_goodbye_has_left_for_everybody(cluster, version):
+def test_all_members_see_a_graceful_leave_and_a_rejoin(cluster, version):
     gone = cluster.leave(f"{version}-2")
     cluster.wait_all_report("MemberLeft", gone)
     again = cluster.start(f"{version}-2")
@@ -80,7 +80,7 @@ def test_who_says_goodbye_has_left_for_everybody(cluster, version):
 
 @pytest.mark.long
 @of_each_version
-def test_who_is_killed_has_failed_for_everybody_until_it_is_back(cluster, version):
+def test_all_members_see_a_killed_member_fail_and_rejoin(cluster, version):
     dead = cluster.kill(f"{version}-2")
     cluster.wait_all_report("MemberFailed", dead)
     again = cluster.start(f"{version}-2")
@@ -90,7 +90,7 @@ def test_who_is_killed_has_failed_for_everybody_until_it_is_back(cluster, versio
 
 @pytest.mark.long
 @of_each_version
-def test_who_is_restarted_at_once_is_counted_by_everybody(cluster, version):
+def test_all_members_list_a_member_that_restarts_immediately(cluster, version):
     """Some members may declare it failed before it is back; others list it throughout."""
     cluster.kill(f"{version}-3")
     cluster.start(f"{version}-3")
@@ -98,7 +98,7 @@ def test_who_is_restarted_at_once_is_counted_by_everybody(cluster, version):
 
 
 @pytest.mark.long
-def test_a_member_that_knows_no_questions_says_so(tmp_path_factory):
+def test_a_version_without_rpc_refuses_calls_with_a_reason(tmp_path_factory):
     versions = {"between": unpack(BETWEEN, tmp_path_factory.mktemp("between")), "new": ROOT}
     with closing(MixedCluster(versions, size=1)) as cluster:
         cluster.complete()
@@ -109,7 +109,7 @@ def test_a_member_that_knows_no_questions_says_so(tmp_path_factory):
 
 
 @pytest.mark.long
-def test_all_state_is_the_same_when_a_rolling_update_is_over(tmp_path_factory):
+def test_state_converges_after_a_rolling_update(tmp_path_factory):
     """Each version writes, changes and deletes keys, including keys that another version wrote."""
     versions = {"new": ROOT}
     for name, commit in (("old", OLD), ("between", BETWEEN)):

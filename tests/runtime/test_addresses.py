@@ -30,7 +30,7 @@ class Anywhere(WrappedTransport):
         return self.own
 
 
-async def test_a_host_that_gets_another_address_is_there_within_ten_seconds(world):
+async def test_a_changed_host_address_is_advertised_within_ten_seconds(world):
     await world.start("a")
     transport = Anywhere(world.network.transport("10.0.0.2"), address_of("b"))
     b = await world.start("b", transport=transport)
@@ -44,7 +44,7 @@ async def test_a_host_that_gets_another_address_is_there_within_ten_seconds(worl
     assert b.local.address == transport.own
 
 
-async def test_a_host_without_an_address_tells_others_none_of_its_own(world, caplog):
+async def test_a_loopback_only_host_warns_and_later_advertises_its_real_address(world, caplog):
     """At boot, a program may start before the network is up."""
     a = await world.start("a")
     transport = Anywhere(world.network.transport("10.0.0.2"), Address("127.0.0.1", 7946))
@@ -60,7 +60,7 @@ async def test_a_host_without_an_address_tells_others_none_of_its_own(world, cap
 
 
 @pytest.mark.long
-async def test_a_member_at_which_nobody_answers_is_not_alive_again_and_again(world, caplog):
+async def test_a_member_with_an_unreachable_advertised_address_does_not_flap(world, caplog):
     """The member's packets arrive, but it advertises an address on another network."""
     a = await world.start("a")
     b = await world.start("b", advertise=Address("10.9.9.9", 7946))
@@ -74,9 +74,7 @@ async def test_a_member_at_which_nobody_answers_is_not_alive_again_and_again(wor
 
 
 @pytest.mark.long
-async def test_a_process_that_stood_still_is_told_so_and_not_that_its_address_is_wrong(
-    gossip_network, caplog
-):
+async def test_a_paused_member_logs_the_pause_as_the_cause_of_its_failure(gossip_network, caplog):
     async with gossip_network.clusters("a", "b", "c") as (a, _, _):
         with gossip_network.pause("b"):
             await gossip_network.run_for(15)
@@ -96,14 +94,14 @@ ROUTES = {"10.1.0.5": "10.1.0.2", "10.2.0.5": "10.2.0.2", "10.1.0.2": "10.1.0.2"
         ([], False, "10.1.0.2"),
     ],
 )
-def test_the_interface_that_leads_to_the_seeds_is_told(monkeypatch, peers, keep, found):
+def test_the_interface_that_routes_to_the_seeds_is_advertised(monkeypatch, peers, keep, found):
     monkeypatch.setattr(advertising, "_source_towards", lambda host, _: ROUTES.get(host))
     told, places = Address("10.1.0.2", 7946), [Address(host, 1) for host in peers]
     families = {advertising.socket.AF_INET}
     assert advertising.refresh_advertised(told, places, families, keep=keep) == Address(found, 7946)
 
 
-def test_a_process_without_files_keeps_its_address():
+def test_the_advertised_address_is_kept_when_file_descriptors_run_out():
     told, families = Address("127.0.0.1", 7946), {advertising.socket.AF_INET}
     with no_files_left():
         assert advertising.refresh_advertised(told, [], families, keep=False) == told

@@ -37,7 +37,7 @@ def _collect_garbage():
 
 
 @pytest.mark.long
-def test_an_undisturbed_life_ends_well():
+def test_an_uninterrupted_run_ends_without_an_error():
     for how in ("open", "serve"):
         outcome = run(how=how)
         assert outcome.error is None
@@ -49,7 +49,7 @@ def test_an_undisturbed_life_ends_well():
 @pytest.mark.long
 @pytest.mark.parametrize("part", range(SLICES))
 @pytest.mark.parametrize("how", ["open", "serve"])
-def test_a_life_that_is_cancelled_at_any_step_leaves_nothing(how, part):
+def test_a_run_cancelled_at_any_step_leaks_nothing(how, part):
     step, cancelled = part + 1, 0
     while True:
         outcome = run(step, how=how)
@@ -63,7 +63,7 @@ def test_a_life_that_is_cancelled_at_any_step_leaves_nothing(how, part):
 
 @pytest.mark.long
 @pytest.mark.parametrize("part", range(SLICES))
-def test_a_peer_that_is_killed_at_any_step_is_told_by_the_right_error(part):
+def test_killing_the_peer_at_any_step_raises_only_expected_errors(part):
     step, errors = part + 1, set()
     while True:
         outcome = run(step, action="kill")
@@ -88,7 +88,7 @@ ALLOWED = (
 @pytest.mark.long
 @pytest.mark.parametrize("part", range(SLICES))
 @pytest.mark.parametrize("how", ["open", "serve"])
-def test_a_transport_that_dies_at_any_call_ends_the_life_with_its_own_error(how, part):
+def test_a_transport_error_at_any_call_propagates_and_ends_the_run(how, part):
     last = run(how=how).calls
     assert last > 20
     for call in range(part + 1, last + 1, SLICES):
@@ -106,7 +106,7 @@ def leaves(error):
 
 
 @pytest.mark.long
-def test_a_hook_that_raises_at_any_time_ends_the_life_with_its_own_error():
+def test_a_hook_error_at_any_call_propagates_and_ends_the_run():
     for kind in (KeyError, OSError, trio.BrokenResourceError, trio.ClosedResourceError):
         times = 0
         while True:
@@ -121,7 +121,7 @@ def test_a_hook_that_raises_at_any_time_ends_the_life_with_its_own_error():
 
 
 @pytest.mark.parametrize("step", first_quick(1, range(0, 40, 3)))
-async def test_an_error_raised_in_the_block_after_any_step_arrives_as_itself(world, step):
+async def test_an_error_in_the_with_block_at_any_step_propagates_unwrapped(world, step):
     b = await world.start("b")
     error = KeyError(step)
     async with world.network.transport("10.0.0.1") as transport:

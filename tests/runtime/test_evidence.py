@@ -37,7 +37,7 @@ def spy(cluster, *names):
 STEPS = ("exchange_connected", "exchange_opened", "exchange_failed")
 
 
-async def test_a_stream_is_connected_before_a_handshake_that_nobody_answers(world):
+async def test_a_stream_with_a_stalled_handshake_is_connected_but_not_opened(world):
     ring = Keyring([Key.generate()])
     sealed = EncryptedTransport(world.network.transport(host_of("a")), ring, b"test")
     a = await world.start("a", transport=sealed)
@@ -49,7 +49,7 @@ async def test_a_stream_is_connected_before_a_handshake_that_nobody_answers(worl
     assert "exchange_opened" not in calls
 
 
-async def test_a_stream_that_is_refused_was_never_connected(world):
+async def test_a_stream_to_a_closed_port_is_never_reported_as_connected(world):
     a = await world.start("a")
     calls = spy(a, *STEPS)
     with pytest.raises(JoinError):
@@ -64,7 +64,7 @@ async def test_a_stream_without_a_handshake_is_connected_and_open_at_once(world)
     assert calls[:2] == ["exchange_connected", "exchange_opened"]
 
 
-async def test_probes_by_stream_are_aborted_and_no_error_for_who_answers(world, monkeypatch):
+async def test_probe_streams_are_aborted_and_the_responder_counts_no_error(world, monkeypatch):
     aborted = []
 
     async def abort(stream):
@@ -87,7 +87,7 @@ async def test_probes_by_stream_are_aborted_and_no_error_for_who_answers(world, 
 
 
 @pytest.mark.parametrize("wanted", [True, False])
-async def test_refusals_reach_the_engine_unless_the_kernel_is_not_asked(world, wanted):
+async def test_port_closed_errors_reach_the_engine_only_with_kernel_evidence(world, wanted):
     a, _ = await world.cluster_of("ab", kernel_evidence=wanted)
     await world.kill("b")
     await trio.sleep(5)
@@ -96,7 +96,7 @@ async def test_refusals_reach_the_engine_unless_the_kernel_is_not_asked(world, w
     assert world.lives["a"].transport.refusals_nowait() == [], "fetched in any case"
 
 
-async def test_a_refusal_is_told_at_once_and_not_with_the_next_packet_or_timer(world):
+async def test_a_port_closed_error_reaches_the_engine_immediately(world):
     a = await world.start("a")
     calls = spy(a, "packet_refused")
     await trio.sleep(0.5)
@@ -116,7 +116,7 @@ class Refusing(WrappedTransport):
         return [*self.inner.refusals_nowait(), *made_up]
 
 
-async def test_a_flood_of_refusals_is_bounded_and_counted(world):
+async def test_a_flood_of_port_closed_errors_is_rate_limited_and_counted(world):
     transport = Refusing(world.network.transport(host_of("a")))
     a = await world.start("a", transport=transport)
     number = int(3 * REFUSALS_PER_SECOND)
@@ -140,7 +140,7 @@ class Hands:
         return self.now
 
 
-async def test_a_loop_that_is_blocked_between_two_deadlines_has_a_lag(world):
+async def test_blocking_the_loop_between_two_deadlines_is_measured_as_lag(world):
     a = await world.start("a")
     hands = Hands()
     a._driver.lag._meter._clock = hands
@@ -162,7 +162,7 @@ async def test_a_loop_that_is_blocked_between_two_deadlines_has_a_lag(world):
     assert 0.0 < lag.smoothed < 0.001
 
 
-def test_a_process_that_was_stopped_while_it_waited_has_a_lag():
+def test_a_process_pause_during_an_io_wait_is_measured_as_lag():
     hands = Hands()
     meter = LagMeter(hands)
     meter.readers.append(reader := Lag())
@@ -180,7 +180,7 @@ def test_a_process_that_was_stopped_while_it_waited_has_a_lag():
     assert reader.longest == 2.125
 
 
-def test_a_meter_that_begins_while_trio_waits_knows_no_lateness():
+def test_a_meter_started_during_an_io_wait_reports_no_lag():
     hands = Hands()
     meter = LagMeter(hands)
     meter.after_io_wait(5.0)
@@ -188,7 +188,7 @@ def test_a_meter_that_begins_while_trio_waits_knows_no_lateness():
     assert (meter.last, meter.passes) == (0.0, 1)
 
 
-async def test_clusters_of_one_loop_share_a_meter_and_each_knows_its_own_longest_lag(world):
+async def test_clusters_on_one_loop_share_a_meter_but_not_their_longest_lag(world):
     a = await world.start("a")
     meter = a._driver.lag._meter
     hands = Hands()
@@ -209,7 +209,7 @@ async def test_clusters_of_one_loop_share_a_meter_and_each_knows_its_own_longest
     assert b.statistics().loop_lag.passes > passes, "the other one still measures"
 
 
-async def test_the_meter_is_gone_with_the_cluster(world):
+async def test_the_lag_meter_stops_with_the_cluster(world):
     a = await world.start("a")
     await trio.sleep(1)
     await world.kill("a")

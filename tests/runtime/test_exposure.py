@@ -40,18 +40,18 @@ async def warnings_of(transport, caplog):
 @pytest.mark.parametrize(
     "host", ["192.0.2.1", "10.0.0.1", "0.0.0.0", "::", "2001:db8::1", "fe80::1%eth0"]
 )
-async def test_an_address_for_others_without_encryption_is_warned_of_once(host, caplog):
+async def test_an_exposed_address_without_encryption_logs_one_warning(host, caplog):
     [text] = await warnings_of(Placed(host), caplog)
     assert f"listening on {Address(host, 7946)} without encryption" in text
     assert "keyring=" in text
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.3.4.5", "::1", "::ffff:127.0.0.1", "a-name"])
-async def test_what_only_this_host_can_reach_is_not(host, caplog):
+async def test_a_loopback_address_or_host_name_logs_no_warning(host, caplog):
     assert await warnings_of(Placed(host), caplog) == []
 
 
-async def test_what_is_encrypted_or_never_leaves_the_process_is_not(caplog):
+async def test_fully_encrypted_and_in_memory_transports_log_no_warning(caplog):
     sealed = EncryptedTransport(Placed("192.0.2.1"), RING)
     assert await warnings_of(sealed, caplog) == []
     assert await warnings_of(MemoryNetwork().transport("192.0.2.1"), caplog) == []
@@ -74,7 +74,7 @@ async def plain_and_sealed(sealing="native", label=b""):
 
 @pytest.mark.parametrize("sealing", ["native", "memberlist"])
 @pytest.mark.parametrize("label", [b"", b"town"])
-async def test_a_plain_member_says_that_a_peer_seals(sealing, label, caplog):
+async def test_an_unencrypted_member_logs_encrypted_joins_with_throttling(sealing, label, caplog):
     async with plain_and_sealed(sealing, label) as (a, b):
         for _ in range(3):
             with pytest.raises(JoinError):
@@ -92,7 +92,7 @@ async def test_a_plain_member_says_that_a_peer_seals(sealing, label, caplog):
         assert len(texts) == 2
 
 
-async def test_a_plain_member_that_dials_one_that_seals_says_so_too(caplog):
+async def test_joining_an_encrypted_seed_without_keys_reports_the_mismatch(caplog):
     async with plain_and_sealed() as (a, b):
         with pytest.raises(JoinError) as caught:
             await soon(a.join, ["b:7946"])
@@ -102,7 +102,7 @@ async def test_a_plain_member_that_dials_one_that_seals_says_so_too(caplog):
         assert "b:7946 encrypts its traffic" in caplog.text
 
 
-async def test_sealed_packets_are_counted_and_their_sender_is_told_of(caplog):
+async def test_encrypted_packets_are_counted_and_their_sender_is_logged_once(caplog):
     network = MemoryNetwork()
     async with (
         network.transport("a") as plain,
@@ -117,7 +117,7 @@ async def test_sealed_packets_are_counted_and_their_sender_is_told_of(caplog):
         assert len(told) == 1
 
 
-async def test_a_join_that_failed_on_keys_said_handshake_and_not_what_was_wrong():
+async def test_a_join_with_the_wrong_key_reports_the_key_mismatch():
     network = MemoryNetwork()
     async with (
         EncryptedTransport(network.transport("a"), RING) as one,

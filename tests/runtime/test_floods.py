@@ -65,7 +65,7 @@ async def test_draining_a_flood_does_not_itself_make_timers_late(world, seconds)
 
 
 @pytest.mark.long
-async def test_names_that_a_stranger_makes_up_fill_the_table_to_its_bound_and_accuse_nobody(world):
+async def test_a_flood_of_fake_members_is_capped_and_no_real_member_is_suspected(world):
     clusters = await world.cluster_of("abc", members_max=64)
     alarms = world.listen(clusters, MemberSuspected, MemberFailed)
     stranger = await world.stranger()
@@ -90,7 +90,7 @@ async def test_names_that_a_stranger_makes_up_fill_the_table_to_its_bound_and_ac
 
 
 @pytest.mark.long
-async def test_everything_at_once_from_several_hosts_accuses_nobody(world):
+async def test_a_combined_flood_from_several_hosts_causes_no_false_suspicion(world):
     """Flood a member with junk, joins and streams at the same time.
 
     Two hosts must not be able to occupy all stream slots and keep peers from reaching the member.

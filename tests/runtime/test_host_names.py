@@ -69,7 +69,7 @@ async def test_every_address_of_a_name_is_tried(world):
     assert names_of(a) == ["a", "c"]
 
 
-async def test_a_name_joins_all_that_it_stands_for(world):
+async def test_a_seed_name_joins_the_members_at_all_its_addresses(world):
     use_names(gossip=["10.0.0.2", "10.0.0.3"])
     await world.start("b")
     await world.start("c")
@@ -112,7 +112,7 @@ async def refuse():
     ("dead", "fail", "most"),
     [(0, refuse, 3), (2, refuse, 5), (3, trio.sleep_forever, 15), (999, refuse, 1000)],
 )
-async def test_of_a_name_with_a_thousand_addresses_a_few_are_dialled(world, dead, fail, most):
+async def test_a_join_connects_to_only_a_few_live_addresses_of_a_thousand(world, dead, fail, most):
     """A start must not request the whole table from every member of the cluster."""
     await world.start("b")
     transport = Thousand(world.network.transport("10.0.0.1"), dead, fail)
@@ -123,7 +123,7 @@ async def test_of_a_name_with_a_thousand_addresses_a_few_are_dialled(world, dead
 
 
 @pytest.mark.long
-async def test_members_dial_different_addresses_of_a_name(world):
+async def test_members_connect_to_different_addresses_of_a_name(world):
     """Otherwise all would dial the same few, and two halves of a cluster might never meet."""
     await world.start("b")
     dialled = set()
@@ -135,7 +135,7 @@ async def test_members_dial_different_addresses_of_a_name(world):
 
 
 @pytest.mark.long
-async def test_a_name_with_a_thousand_addresses_is_not_the_only_seed_that_is_remembered(world):
+async def test_a_name_with_a_thousand_addresses_does_not_evict_other_seeds(world):
     transport = Thousand(world.network.transport("10.0.0.1"), 10**6, refuse)
     a = await world.start("a", transport=transport)
     with pytest.raises(JoinError):
@@ -173,7 +173,7 @@ async def test_a_name_that_cannot_be_resolved_for_a_while_stays_remembered(world
         await a.wait_member("b")
 
 
-async def test_pods_that_a_service_names_later_form_one_cluster(world):
+async def test_addresses_added_to_dns_later_merge_two_clusters(world):
     """Each pod saw a different half of the DNS response when it started."""
     names = use_names(gossip=["10.0.0.2"])
     a = await start_a(world)
@@ -188,7 +188,7 @@ async def test_pods_that_a_service_names_later_form_one_cluster(world):
 
 
 @pytest.mark.long
-async def test_an_address_that_has_left_the_answer_is_no_seed_any_more(world):
+async def test_an_address_removed_from_dns_is_no_longer_a_seed(world):
     names = use_names(gossip=["10.0.0.77"])
     a = await start_a(world)
     with pytest.raises(JoinError):
@@ -201,7 +201,7 @@ async def test_an_address_that_has_left_the_answer_is_no_seed_any_more(world):
 
 
 @pytest.mark.parametrize("hosts", [{}, {"gossip": ["10.0.0.77"]}], ids=["unknown", "elsewhere"])
-async def test_a_name_that_led_nowhere_at_first_is_found_when_it_appears(world, hosts):
+async def test_a_failed_seed_name_is_joined_once_it_resolves_to_a_member(world, hosts):
     """A seed host that starts after us must be retried soon.
 
     So seeds are remembered even if they have never been resolved.
@@ -216,7 +216,7 @@ async def test_a_name_that_led_nowhere_at_first_is_found_when_it_appears(world, 
         await a.wait_member("b")
 
 
-async def test_a_seed_that_was_down_is_found_when_it_comes(world):
+async def test_a_seed_that_was_down_is_joined_when_it_starts(world):
     a = await world.start("a")
     with pytest.raises(JoinError):
         await a.join([seed_of("b")])
@@ -226,7 +226,7 @@ async def test_a_seed_that_was_down_is_found_when_it_comes(world):
 
 
 @pytest.mark.parametrize("host", ["a..b", "x" * 64 + ".example", "-.-", "\u2488com", "xn--a"])
-async def test_a_name_that_no_resolver_can_even_spell_is_an_unknown_host(world, host):
+async def test_a_malformed_host_name_fails_the_join_without_a_unicode_error(world, host):
     """The UnicodeError from encoding the host name must not escape from ``join``."""
     use_names()
     a = await start_a(world)
@@ -234,14 +234,14 @@ async def test_a_name_that_no_resolver_can_even_spell_is_an_unknown_host(world, 
         await a.join([f"{host}:7946"])
 
 
-async def test_a_name_that_stands_for_nothing_is_an_unknown_host(world):
+async def test_a_name_without_addresses_raises_join_error(world):
     use_names(empty=[])
     a = await start_a(world)
     with pytest.raises(JoinError, match="none of 1 seeds"):
         await a.join(["empty:7946"])
 
 
-async def test_a_resolver_that_hangs_is_left_by_cancelling(world):
+async def test_a_join_can_be_cancelled_while_the_resolver_hangs(world):
     names = use_names(slow=["10.0.0.2"])
     names.before = trio.sleep_forever
     a = await start_a(world)
@@ -269,7 +269,7 @@ async def test_a_name_that_was_not_resolved_in_time_stays_remembered(world, pati
         await a.wait_member("b")
 
 
-async def test_no_thread_to_look_up_a_name_does_not_end_the_cluster(world):
+async def test_failure_to_start_a_resolver_thread_does_not_stop_the_member(world):
     """A host that briefly hits its thread limit must not stop the member.
 
     Names are resolved repeatedly, and each lookup needs a new thread.
@@ -293,7 +293,7 @@ async def test_no_thread_to_look_up_a_name_does_not_end_the_cluster(world):
         await a.wait_member("b")
 
 
-async def test_an_advertised_name_is_told_as_the_address_that_it_stands_for(world):
+async def test_an_advertised_name_is_resolved_to_an_ip_address(world):
     """Peers cannot send datagrams to a name, so the live member would get no broadcasts."""
     use_names(node=["2001:db8::1", "10.0.0.1"])
     transport = ByResolver(world.network.transport("10.0.0.1"))
@@ -301,7 +301,7 @@ async def test_an_advertised_name_is_told_as_the_address_that_it_stands_for(worl
     assert a.local.address == address_of("a")
 
 
-async def test_who_says_what_to_advertise_needs_no_transport_that_knows(world):
+async def test_an_explicit_advertise_address_needs_no_address_from_the_transport(world):
     class Homeless(WrappedTransport):
         @property
         def advertise_address(self):
@@ -313,7 +313,7 @@ async def test_who_says_what_to_advertise_needs_no_transport_that_knows(world):
 
 
 @pytest.mark.parametrize("hangs", [False, True])
-async def test_an_advertised_name_that_is_not_known_yet_is_told_later(world, hangs, caplog):
+async def test_an_unresolved_advertised_name_is_logged_and_resolved_later(world, hangs, caplog):
     names = use_names()
     if hangs:
         names.before = trio.sleep_forever
@@ -328,7 +328,7 @@ async def test_an_advertised_name_that_is_not_known_yet_is_told_later(world, han
     assert a.local.address == Address("192.0.2.9", 7000)
 
 
-async def test_ipv6_numbers_are_seeds(world):
+async def test_ipv6_literals_are_accepted_as_seeds(world):
     a = await world.start("a")
     with pytest.raises(JoinError) as caught:
         await a.join(["[2001:db8::1]:7946", "2001:DB8::2"])
@@ -338,7 +338,7 @@ async def test_ipv6_numbers_are_seeds(world):
     ]
 
 
-async def test_a_join_that_fails_tells_the_cause_of_each_seed(world):
+async def test_a_failed_join_reports_the_cause_for_each_seed(world):
     use_names()
     a = await start_a(world)
     await world.start("b")

@@ -30,7 +30,7 @@ async def test_each_seed_has_its_result_in_the_order_given(world):
     assert names_of(a) == ["a", "b", "c"]
 
 
-async def test_more_members_than_a_seed_has_room_for_join_at_once(world):
+async def test_concurrent_joins_beyond_the_limit_of_a_seed_all_succeed(world):
     seed = await world.start("a", sync_concurrent_max=1)
     others = [await world.start(name) for name in "bcdefg"]
     async with trio.open_nursery() as nursery:
@@ -47,13 +47,13 @@ async def test_a_seed_given_twice_has_two_results(world):
     assert [result.joined for result in results] == [True, True]
 
 
-async def test_no_seeds_are_nothing_to_do(world):
+async def test_joining_no_seeds_returns_an_empty_list_and_checkpoints(world):
     a = await world.start("a")
     with trio.testing.assert_checkpoints():
         assert await a.join([]) == []
 
 
-async def test_a_member_that_left_comes_back_without_seeds(world):
+async def test_a_member_that_left_can_rejoin_without_seeds(world):
     """The first member of a cluster has no seeds, but must be able to rejoin."""
     a, b = await world.cluster_of("ab")
     await a.leave()
@@ -66,7 +66,7 @@ async def test_a_member_that_left_comes_back_without_seeds(world):
     "bad",
     ["", ":7946", "host:port", "host:-1", "host:65536", "[::1", "b,host:x", "::1:x", "h" * 256],
 )
-async def test_a_seed_that_cannot_be_read_is_told_before_anything_is_dialled(world, bad):
+async def test_a_malformed_seed_is_rejected_before_any_connection_is_opened(world, bad):
     await world.start("b")
     a = await world.start("a")
     with pytest.raises(LocalProtocolError):
@@ -79,7 +79,7 @@ async def test_a_seed_that_cannot_be_read_is_told_before_anything_is_dialled(wor
     "several",
     ["{b},{c}", "{b} {c}", "{b};{c}", "{b}, {c},", "{b} , {c}", "\"{b}\" '{c}'", "\n{b}\n{c}\n"],
 )
-async def test_seeds_may_stand_in_one_text(world, several):
+async def test_one_string_may_contain_several_seeds(world, several):
     await world.start("b")
     await world.start("c")
     a = await world.start("a")
@@ -88,14 +88,14 @@ async def test_seeds_may_stand_in_one_text(world, several):
     assert names_of(a) == ["a", "b", "c"]
 
 
-async def test_one_text_is_no_list_of_seeds(world):
+async def test_seeds_of_the_wrong_type_raise_type_error(world):
     a = await world.start("a")
     for wrong in ("10.0.0.2:7946", parse_address("10.0.0.2:7946"), None, [b"10.0.0.2:7946"]):
         with pytest.raises(TypeError):
             await a.join(wrong)
 
 
-async def test_seeds_may_be_addresses_and_come_out_of_a_generator(world):
+async def test_seeds_may_be_address_objects_and_come_from_a_generator(world):
     """Iterating a generator twice would hide every failure."""
     a = await world.start("a")
     b = await world.start("b")
@@ -105,7 +105,7 @@ async def test_seeds_may_be_addresses_and_come_out_of_a_generator(world):
         await a.join(text for text in ["10.0.0.77:7946"])
 
 
-async def test_an_address_that_nobody_can_dial_is_misuse(world):
+async def test_a_seed_with_port_zero_or_a_wildcard_host_is_rejected(world):
     a = await world.start("a")
     for wrong in ("10.0.0.2:0", "0.0.0.0:7946"):
         with pytest.raises(LocalProtocolError, match="not an address that can be dialled"):
@@ -126,7 +126,7 @@ async def test_joining_oneself_is_harmless(world):
     assert a.local.address == address_of("a")
 
 
-async def test_more_seeds_than_are_dialled_at_once_are_all_tried(world, monkeypatch):
+async def test_seeds_beyond_the_concurrent_connection_limit_are_all_tried(world, monkeypatch):
     monkeypatch.setattr("trio_gossip._runtime.join.CONCURRENT_DIALS_MAX", 4)
     a = await world.start("a")
     await world.start("b")
@@ -137,7 +137,7 @@ async def test_more_seeds_than_are_dialled_at_once_are_all_tried(world, monkeypa
 
 @pytest.mark.long
 @pytest.mark.parametrize("remember", [True, False])
-async def test_a_seed_that_is_not_to_be_remembered_is_tried_once(world, remember):
+async def test_a_failed_seed_is_retried_only_with_remember_true(world, remember):
     a = await world.start("a")
     with pytest.raises(JoinError):
         await a.join([seed_of("b")], remember=remember)
@@ -158,7 +158,7 @@ async def test_the_text_of_a_join_error_names_each_seed_with_its_reason(world):
         await a.join(seeds)
 
 
-async def test_joins_at_the_same_time_do_not_mix(world):
+async def test_concurrent_joins_each_get_their_own_result(world):
     await world.cluster_of("bcd")
     a = await world.start("a")
     outcomes = {}
@@ -178,7 +178,7 @@ async def test_joins_at_the_same_time_do_not_mix(world):
     assert outcomes == {seed: seed for seed in seeds[:3]} | {"10.0.0.77:1": "10.0.0.77:1: refused"}
 
 
-async def test_all_join_all_at_once(world):
+async def test_members_that_all_join_each_other_concurrently_converge(world):
     clusters = [await world.start(name) for name in "abcdef"]
     everybody = [seed_of(name) for name in "abcdef"]
     async with trio.open_nursery() as nursery:
@@ -188,7 +188,7 @@ async def test_all_join_all_at_once(world):
     assert [names_of(cluster) for cluster in clusters] == [list("abcdef")] * 6
 
 
-async def test_a_join_that_is_given_up_leaves_no_stream_and_no_command(world):
+async def test_a_cancelled_join_leaves_no_stream_or_exchange_open(world):
     a = await world.start("a")
     await world.cluster_of("bc")
     world.network.partition("10.0.0.1", ["10.0.0.2", "10.0.0.3"])
@@ -204,7 +204,7 @@ async def test_a_join_that_is_given_up_leaves_no_stream_and_no_command(world):
 
 
 @pytest.mark.long
-async def test_what_the_cluster_holds_is_there_when_join_returns(world):
+async def test_replicated_state_is_available_when_join_returns(world):
     """If state arrived just after the join, a default could overwrite a real value."""
     a = await world.start("a")
     b = await world.start("b")
@@ -222,7 +222,7 @@ async def test_what_the_cluster_holds_is_there_when_join_returns(world):
     assert c.state.get("key 299", "a") == b"x" * 500
 
 
-async def test_a_seed_that_hangs_costs_no_patience_when_another_one_answers(world):
+async def test_a_hanging_seed_is_abandoned_soon_after_another_seed_is_joined(world):
     """One unreachable host must not delay every start by ten seconds."""
     a = await world.start("a")
     await world.start("b")
@@ -236,7 +236,7 @@ async def test_a_seed_that_hangs_costs_no_patience_when_another_one_answers(worl
     assert a.statistics().streams == 0
 
 
-async def test_that_we_join_ourselves_is_no_reason_to_hurry(world):
+async def test_joining_oneself_does_not_shorten_the_timeout_for_other_seeds(world):
     a = await world.start("a")
     await world.start("b")
     world.network.partition("10.0.0.1", "10.0.0.2")
@@ -245,7 +245,7 @@ async def test_that_we_join_ourselves_is_no_reason_to_hurry(world):
     assert trio.current_time() - start == pytest.approx(10.0, abs=0.01)
 
 
-async def test_who_leaves_while_a_join_waits_for_another_seed_has_joined(world):
+async def test_leaving_during_a_join_still_returns_the_successful_seed(world):
     """The join must not raise because the member has left, and so hide the successful seed."""
     a = await world.start("a")
     await world.start("b")

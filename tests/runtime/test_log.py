@@ -15,7 +15,7 @@ def lines(caplog):
     return [text.partition(" (")[0] for text in caplog.messages if "without encryption" not in text]
 
 
-async def test_joins_failures_and_leaves_have_a_line_each(world, caplog):
+async def test_failures_and_leaves_are_logged(world, caplog):
     caplog.set_level(logging.INFO, "trio_gossip")
     a = await world.start("a")
     caplog.clear()
@@ -34,7 +34,7 @@ async def test_joins_failures_and_leaves_have_a_line_each(world, caplog):
     assert "c left" in lines(caplog)
 
 
-async def test_of_many_changes_the_log_has_the_number(world, caplog, monkeypatch):
+async def test_changes_beyond_the_rate_limit_are_logged_as_a_count(world, caplog, monkeypatch):
     caplog.set_level(logging.INFO, "trio_gossip")
     monkeypatch.setattr("trio_gossip._runtime.driver.LINES_BURST", 1.0)
     a = await world.start("a")
@@ -52,7 +52,7 @@ async def test_of_many_changes_the_log_has_the_number(world, caplog, monkeypatch
     assert LINES_BURST > 100
 
 
-async def test_what_goes_on_is_told_less_and_less_often(world, caplog, monkeypatch):
+async def test_a_repeated_remark_is_logged_with_exponential_backoff(world, caplog, monkeypatch):
     """A member with a wrong address must not log a line every minute for as long as it runs."""
     monkeypatch.setattr("trio_gossip._runtime.driver.REMARK_SECONDS", 1.0)
     monkeypatch.setattr("trio_gossip._runtime.driver.REMARK_SECONDS_MAX", 60.0)

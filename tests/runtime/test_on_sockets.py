@@ -70,7 +70,7 @@ def descriptors():
     )
 
 
-async def test_two_members_meet_exchange_messages_and_part():
+async def test_two_members_join_exchange_messages_and_leave():
     with trio.fail_after(PATIENCE):
         async with member("a") as a:
             async with member("b") as b:
@@ -90,7 +90,7 @@ async def test_two_members_meet_exchange_messages_and_part():
             assert a.member("b").state == "left"
 
 
-async def test_a_host_name_is_a_seed():
+async def test_a_host_name_is_accepted_as_a_seed():
     with trio.fail_after(PATIENCE):
         async with member("a") as a, member("b") as b:
             # The name may also resolve to ::1, where nothing listens. Every address is tried.
@@ -98,7 +98,7 @@ async def test_a_host_name_is_a_seed():
             assert result.address == a.local.address
 
 
-async def test_a_seed_where_nobody_listens_refuses():
+async def test_joining_a_closed_port_reports_a_refused_connection():
     with trio.fail_after(PATIENCE):
         async with await open_socket_transport(HOST, 0) as gone:
             address = gone.local_address
@@ -108,7 +108,7 @@ async def test_a_seed_where_nobody_listens_refuses():
             assert str(caught.value.exceptions[0]) == f"{address}: refused"
 
 
-async def test_the_same_port_serves_the_next_life_at_once():
+async def test_a_restarted_member_can_reuse_its_port_immediately():
     with trio.fail_after(PATIENCE):
         async with member("a") as a:
             port = 0
@@ -143,7 +143,7 @@ def life_cut_at(step):
 
 @pytest.mark.long
 @pytest.mark.parametrize("part", range(2))
-def test_a_life_that_is_cancelled_at_any_step_leaves_no_socket(part):
+def test_a_run_cancelled_at_any_step_leaks_no_file_descriptor(part):
     before = descriptors()
     with warnings.catch_warnings():
         warnings.simplefilter("error")
@@ -156,7 +156,7 @@ def test_a_life_that_is_cancelled_at_any_step_leaves_no_socket(part):
 
 
 @pytest.mark.long
-async def test_strangers_that_open_lifelines_in_the_names_of_members_change_nothing():
+async def test_spoofed_lifelines_are_limited_and_cause_no_false_failure():
     """Impostors look like members on the same host, but their lifelines must have no effect."""
     async with AsyncExitStack() as stack:
         stack.enter_context(trio.fail_after(PATIENCE))
@@ -290,7 +290,7 @@ async def reporting_on_failure(cluster, process, caplog):
 
 
 @pytest.mark.long
-async def test_a_process_that_was_stopped_for_a_while_blames_nobody(caplog):
+async def test_a_process_resumed_after_sigstop_does_not_suspect_its_peer(caplog):
     """This needs a separate process, which pauses alone and wakes up to expired probes."""
     caplog.set_level(logging.DEBUG)
     with trio.fail_after(2 * PATIENCE):
@@ -411,7 +411,7 @@ async def three_agents(folder, options_of):
 
 @pytest.mark.long
 @pytest.mark.parametrize("mode", ["plain", "sealed", "tls"])
-async def test_a_killed_process_has_ended_and_a_goodbye_is_no_failure(mode, tmp_path):
+async def test_sigkill_is_reported_as_a_failure_and_sigterm_as_a_leave(mode, tmp_path):
     async with three_agents(tmp_path, lambda name: (security(mode, tmp_path, name), {})) as started:
         (a, b, c), _ = started
         c.process.kill()
@@ -428,9 +428,7 @@ async def test_a_killed_process_has_ended_and_a_goodbye_is_no_failure(mode, tmp_
 
 
 @pytest.mark.slow
-async def test_a_firewall_that_drops_all_streams_again_and_again_fails_nobody(
-    tmp_path, monkeypatch
-):
+async def test_repeatedly_dropping_all_tcp_traffic_causes_no_false_failure(tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(str(ROOT / "benchmarks"))
     namespaces = importlib.import_module("detection.namespaces")
     try:

@@ -67,7 +67,7 @@ def test_a_descriptor_that_is_always_readable_starves_neither_timers_nor_other_s
     run(test)
 
 
-def test_a_deadline_that_a_callback_sets_is_kept():
+def test_a_deadline_set_by_a_callback_takes_effect():
     async def test(poller, pair):
         ours, theirs = pair()
         theirs.send(b"a")
@@ -139,7 +139,7 @@ async def pumping(reasons):
     ("end", "reason"),
     [("close", "ended"), ("reset", "reset"), ("bad", f"{PROTOCOL_ERROR} (shape)")],
 )
-def test_a_pump_reports_an_end_that_the_poller_finds(end, reason):
+def test_a_pump_reports_a_close_or_error_that_the_poller_detects(end, reason):
     async def test(poller, pair):
         reasons = []
         async with pumping(reasons) as (_, theirs, _):
@@ -168,7 +168,7 @@ def test_a_pump_stops_reading_while_too_many_frames_are_unsent():
 
 
 @pytest.mark.parametrize("is_forged", [False, True])
-def test_sealed_records_are_read_in_bounded_parts_and_a_forged_one_ends_the_stream(is_forged):
+def test_encrypted_records_are_read_in_chunks_and_a_forgery_ends_the_stream(is_forged):
     async def test(poller, pair):
         channel, troubles, reasons = Recorder(), [], []
         inner = [trio.SocketStream(trio.socket.from_stdlib_socket(each)) for each in pair()]

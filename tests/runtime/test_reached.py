@@ -33,7 +33,9 @@ def events(network, since, kind):
     ],
     ids=["udp", "tcp", "deaf"],
 )
-async def test_closed_ports_make_nobody_flap(gossip_network, caplog, closed, reached, cure):
+async def test_blocked_ports_are_logged_once_and_cause_no_flapping(
+    gossip_network, caplog, closed, reached, cure
+):
     async with gossip_network.clusters("a", "b") as (a, _), gossip_network.cluster("c") as c:
         gossip_network.firewall(**closed)
         await c.join(["a"])
@@ -49,7 +51,7 @@ async def test_closed_ports_make_nobody_flap(gossip_network, caplog, closed, rea
 
 
 @pytest.mark.long
-async def test_a_member_that_nobody_answers_does_not_say_that_it_is_reached(gossip_network):
+async def test_an_isolated_member_reports_its_reachability_as_unknown(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, _, _):
         await gossip_network.run_for(SETTLED)
         assert a.reached == "yes"
@@ -63,7 +65,7 @@ async def test_a_member_that_nobody_answers_does_not_say_that_it_is_reached(goss
 
 @pytest.mark.long
 @pytest.mark.parametrize("closed", [{"streams": True}, {"target": "d"}], ids=["udp", "deaf"])
-async def test_a_member_that_is_gone_is_missed_where_no_helper_can_answer(gossip_network, closed):
+async def test_a_crash_is_detected_when_intermediary_replies_are_blocked(gossip_network, closed):
     """Intermediaries reply by datagram, which must not revive dead members endlessly."""
     async with gossip_network.clusters("a", "b", "c", "d", "e") as (a, b, c, d, _):
         gossip_network.firewall(**closed)
@@ -77,7 +79,7 @@ async def test_a_member_that_is_gone_is_missed_where_no_helper_can_answer(gossip
 
 
 @pytest.mark.long
-async def test_where_only_streams_pass_a_member_that_soon_failed_is_back_as_soon(gossip_network):
+async def test_without_udp_a_member_that_failed_just_after_joining_recovers_quickly(gossip_network):
     """The member must ack first, so peers must not ping it only by datagram."""
     gossip_network.firewall(streams=True)
     async with (
@@ -93,7 +95,7 @@ async def test_where_only_streams_pass_a_member_that_soon_failed_is_back_as_soon
 
 
 @pytest.mark.long
-async def test_where_only_streams_pass_halves_that_forgot_each_other_heal(gossip_network):
+async def test_without_udp_a_long_partition_heals(gossip_network):
     """A seed that never receives the accusation against it would stay excluded."""
     gossip_network.firewall(streams=True)
     async with gossip_network.clusters("a", "b", "c", "d") as members:
@@ -105,9 +107,7 @@ async def test_where_only_streams_pass_halves_that_forgot_each_other_heal(gossip
 
 @pytest.mark.long
 @pytest.mark.parametrize("moves", [False, True], ids=["always", "while they run"])
-async def test_a_host_that_is_gone_fails_as_fast_where_packets_come_from_elsewhere(
-    gossip_network, moves
-):
+async def test_a_different_source_address_does_not_slow_failure_detection(gossip_network, moves):
     """Intermediaries identify the requester by name, so they can trust its requests."""
     seconds = {}
     for elsewhere in (False, True):
@@ -153,7 +153,7 @@ async def telling(network, addresses):
     [("172.17.0.2", "cd", "d"), ("127.0.1.1", "abcd", "d"), ("127.0.1.1", "abcd", "a")],
     ids=["two have it", "name for loopback", "that of the seed"],
 )
-async def test_a_member_that_tells_an_address_of_others_is_told_its_own(
+async def test_a_member_that_advertises_a_shared_address_logs_its_source_address(
     gossip_network, caplog, address, owners, wrong
 ):
     """Vagrant and Docker give many hosts one address, and Debian maps host names to 127.0.1.1."""
@@ -171,7 +171,7 @@ async def test_a_member_that_tells_an_address_of_others_is_told_its_own(
 
 
 @pytest.mark.long
-async def test_members_that_nobody_reaches_are_done_with_each_other(gossip_network):
+async def test_unreachable_members_stop_suspecting_each_other(gossip_network):
     """This is the case of containers without a published port.
 
     If the intermediaries' nacks also went to the wrong address, these members would suspect each
@@ -184,7 +184,7 @@ async def test_members_that_nobody_reaches_are_done_with_each_other(gossip_netwo
         assert not events(gossip_network, calm, "MemberSuspected")
 
 
-async def test_members_that_all_tell_one_address_hear_so_when_they_join(gossip_network):
+async def test_a_join_fails_when_both_members_advertise_the_same_address(gossip_network):
     """Containers do this by default: every Docker host has a 172.17.0.2."""
     for name in "ab":
         gossip_network.second_address(name, "172.17.0.2")

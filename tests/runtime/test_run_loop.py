@@ -31,7 +31,7 @@ class OnlyWhenAsked(WrappedTransport):
 
 
 @pytest.mark.long
-async def test_an_answer_that_waits_in_the_socket_counts_before_the_question_times_out(world):
+async def test_an_ack_waiting_in_the_socket_is_read_before_the_probe_times_out(world):
     transport = OnlyWhenAsked(world.network.transport("10.0.0.1"))
     a = await world.start("a", transport=transport)
     b = await world.start("b")
@@ -73,7 +73,7 @@ class PlainPairs(WrappedTransport):
         return [(data, source) for data, source in self.inner.receive_packets_nowait()]
 
 
-async def test_a_transport_may_give_plain_pairs_of_data_and_source(world):
+async def test_a_transport_may_return_plain_tuples_instead_of_packets(world):
     """The first datagram must not stop the cluster with an AttributeError."""
     a = await world.start("a", transport=PlainPairs(world.network.transport("10.0.0.1")))
     b = await world.start("b")
@@ -123,7 +123,7 @@ async def stuffed(world):
 
 
 @pytest.mark.long
-async def test_a_ping_behind_two_thousand_rumours_is_answered_before_they_are_read(world):
+async def test_a_ping_queued_behind_two_thousand_broadcasts_is_acked_first(world):
     a, transport = await stuffed(world)
     rumours = [packet_of(Broadcast("b", 5, number, b"x")) for number in range(1, 2001)]
     with a.events(limit=5000) as events:
@@ -135,7 +135,7 @@ async def test_a_ping_behind_two_thousand_rumours_is_answered_before_they_are_re
     assert transport.handled.count("Ack") == 1
 
 
-async def test_a_flood_of_pings_does_not_keep_rumours_out(world):
+async def test_a_flood_of_pings_does_not_starve_broadcasts(world):
     a, transport = await stuffed(world)
     flood = [packet_of(Ping(number, "a", "b")) for number in range(1000)]
     with a.events() as events:
@@ -145,7 +145,7 @@ async def test_a_flood_of_pings_does_not_keep_rumours_out(world):
         assert transport.handled.count("Ack") < 100
 
 
-async def test_a_call_wakes_a_loop_that_sleeps_for_long(world):
+async def test_a_broadcast_wakes_a_sleeping_run_loop(world):
     quiet = {"scan_interval": 50.0, "ring_interval": None}
     a, b = await world.cluster_of("ab", **quiet)
     await trio.sleep(20)
@@ -159,7 +159,7 @@ async def test_a_call_wakes_a_loop_that_sleeps_for_long(world):
 
 @pytest.mark.long
 @pytest.mark.parametrize("pause", [1.0, 30.0, 3600.0])
-async def test_a_process_that_was_paused_declares_nobody_failed(world, pause):
+async def test_a_process_pause_causes_no_suspicion_or_failure(world, pause):
     clusters = await world.cluster_of("abcd")
     clock = trio.lowlevel.current_clock()
     suspicions = world.listen(clusters, MemberSuspected, MemberFailed)
@@ -172,7 +172,7 @@ async def test_a_process_that_was_paused_declares_nobody_failed(world, pause):
     assert [cluster.health_score for cluster in clusters] == [0] * 4
 
 
-async def test_a_pause_is_no_evidence_against_one_who_is_suspected_already(world):
+async def test_a_local_pause_does_not_count_towards_a_suspicion_timeout(world):
     a, _ = await world.cluster_of("ab")
     clock = trio.lowlevel.current_clock()
     await world.kill("b")
@@ -183,7 +183,7 @@ async def test_a_pause_is_no_evidence_against_one_who_is_suspected_already(world
     await soon(a.wait_member, "b", state="failed")
 
 
-async def test_a_silly_packet_is_counted_and_changes_nothing(world):
+async def test_a_malformed_packet_is_counted_and_ignored(world):
     a = await world.start("a")
     stranger = await world.stranger()
     for data in (b"", b"\xff" * 1400, b"\x82\x01\x80", b"\x81\x01"):
@@ -198,7 +198,7 @@ async def test_a_silly_packet_is_counted_and_changes_nothing(world):
 @pytest.mark.parametrize(
     ("state", "before", "seconds"), [("failed", MemberSuspected, 1.0), ("reaped", MemberFailed, 30)]
 )
-async def test_a_change_that_was_dropped_in_a_flood_is_not_waited_for_for_ever(
+async def test_wait_member_returns_even_if_its_event_was_dropped_in_a_flood(
     nursery, state, before, seconds
 ):
     """The change comes in the same turn as more messages than the wait's subscription holds."""

@@ -35,7 +35,7 @@ AT_A = address_of("a")
 # -- incoming streams ------------------------------------------------------------------------------
 
 
-async def test_a_stream_on_which_nothing_comes_is_closed_after_the_timeout(world):
+async def test_a_silent_incoming_stream_is_closed_after_the_timeout(world):
     a = await world.start("a")
     stranger = await world.stranger()
     start = trio.current_time()
@@ -54,7 +54,7 @@ async def test_a_stream_on_which_nothing_comes_is_closed_after_the_timeout(world
     ],
     ids=["a byte at a time is no progress", "a little progress is ended by the lifetime"],
 )
-async def test_who_sends_ever_so_little_does_not_hold_a_stream_for_ever(world, pieces, seconds):
+async def test_a_peer_that_trickles_data_cannot_hold_a_stream_open_forever(world, pieces, seconds):
     a = await world.start("a")
     stranger = await world.stranger()
     start = trio.current_time()
@@ -73,7 +73,7 @@ async def test_who_sends_ever_so_little_does_not_hold_a_stream_for_ever(world, p
 
 
 @pytest.mark.long
-async def test_beyond_the_cap_silent_streams_make_room_and_are_counted(world):
+async def test_silent_streams_beyond_the_per_host_limit_are_evicted_and_counted(world):
     a = await world.start("a")
     stranger = await world.stranger()
     closed = []
@@ -122,7 +122,7 @@ GARBAGE = {
 
 @pytest.mark.parametrize("garbage", GARBAGE.values(), ids=GARBAGE.keys())
 @pytest.mark.parametrize("rest", [0, 1_000_000])
-async def test_garbage_gets_a_refusal_that_says_so(world, garbage, rest):
+async def test_garbage_on_a_stream_is_refused_as_malformed(world, garbage, rest):
     a = await world.start("a")
     stranger = await world.stranger()
     async with await stranger.open_stream(AT_A) as stream, trio.open_nursery() as nursery:
@@ -149,7 +149,7 @@ CONVERSATIONS = {
 
 @pytest.mark.parametrize("cut", ["closes", "resets"])
 @pytest.mark.parametrize("name", CONVERSATIONS)
-async def test_a_peer_that_ends_at_any_byte_leaves_nothing_behind(world, name, cut):
+async def test_a_peer_that_disconnects_at_any_byte_leaves_no_state_behind(world, name, cut):
     a = await world.start("a")
     data = encoded(CONVERSATIONS[name])
     for size in range(len(data) + 1):
@@ -169,7 +169,7 @@ async def test_a_peer_that_ends_at_any_byte_leaves_nothing_behind(world, name, c
     await b.join([seed_of("a")])
 
 
-async def test_a_peer_that_says_the_end_early_is_answered_all_the_same(world):
+async def test_a_complete_push_pull_request_gets_a_full_response(world):
     """A peer may half-close the stream after its last frame, as some programs do."""
     await world.start("a")
     stranger = await world.stranger()
@@ -182,7 +182,7 @@ async def test_a_peer_that_says_the_end_early_is_answered_all_the_same(world):
 @pytest.mark.parametrize(
     "answer", [b"", CODEC.encode_frame(StreamAck(7))], ids=["silence", "the wrong frame"]
 )
-async def test_a_stream_ping_of_another_member_is_refused(world, answer):
+async def test_a_stream_ping_addressed_to_another_member_is_refused(world, answer):
     await world.start("a")
     stranger = await world.stranger()
     async with await stranger.open_stream(AT_A) as stream:
@@ -209,7 +209,7 @@ QUIET = {"stream_pings": False, "rejoin_interval": 3600.0, "push_pull_interval":
 """Settings with which a member opens no streams of its own."""
 
 
-async def test_a_message_that_is_refused_while_it_waits_for_a_reader_is_let_go(world):
+async def test_a_message_refused_while_waiting_for_a_reader_is_discarded(world):
     """Refused messages must not stay in memory beyond the limit."""
     a = await world.start("a")
     stranger = await world.stranger()
@@ -230,7 +230,7 @@ async def test_a_message_that_is_refused_while_it_waits_for_a_reader_is_let_go(w
 
 
 @pytest.mark.long
-async def test_a_peer_that_does_not_read_the_middle_of_our_answer_is_dropped(world):
+async def test_a_peer_that_stops_reading_mid_response_is_disconnected(world):
     a = await world.start("a", **QUIET)
     await fill_table(world)
     stranger = await world.stranger()
@@ -256,7 +256,7 @@ async def fill_table(world):
 
 
 @pytest.mark.long
-async def test_a_peer_that_does_not_read_our_last_frame_is_dropped_as_well(world):
+async def test_a_peer_that_does_not_read_the_last_frame_is_disconnected(world):
     """256 peers that do not read the last frame must not block all incoming streams.
 
     The engine considers an exchange finished once its last frame is queued, so that write needs its
@@ -305,13 +305,13 @@ GOOD = encoded(table(record("x"), joining=False))
 
 
 @pytest.mark.parametrize("size", range(0, len(GOOD), 3))
-async def test_a_seed_that_ends_early_was_no_seed(world, nursery, size):
+async def test_a_seed_that_closes_early_is_reported_as_unreachable(world, nursery, size):
     error = await error_of_join(world, nursery, GOOD[:size])
     assert isinstance(error, PeerUnreachableError)
     assert str(error).startswith(f"{FAR}: ended")
 
 
-async def test_a_seed_that_hangs_up_may_want_tls(world, nursery):
+async def test_the_error_suggests_tls_when_a_seed_closes_without_responding(world, nursery):
     assert "whether it requires TLS" in str(await error_of_join(world, nursery, b""))
 
 
@@ -326,7 +326,9 @@ async def test_a_seed_that_falls_silent_times_out(world, nursery, size):
 @pytest.mark.parametrize(
     ("reason", "words"), [(1, "busy"), (3, "not admitted"), (255, "unknown"), (77, "unknown")]
 )
-async def test_a_seed_that_refuses_is_quoted(world, nursery, reason, words):
+async def test_the_join_error_includes_the_refusal_reason_of_the_seed(
+    world, nursery, reason, words
+):
     refusal = encoded([Refusal(reason, "come back later")])
     error = await error_of_join(world, nursery, refusal)
     assert isinstance(error, RemoteProtocolError)
@@ -336,6 +338,8 @@ async def test_a_seed_that_refuses_is_quoted(world, nursery, reason, words):
 @pytest.mark.parametrize(
     "garbage", [b"HTTP/1.1 400 Bad Request\r\n\r\n", encoded([StreamAck(1)]), b"\0\0\0\2\xff\xff"]
 )
-async def test_a_seed_that_sends_nonsense_was_no_seed(world, nursery, garbage):
+async def test_a_seed_that_sends_garbage_is_reported_as_not_a_cluster_member(
+    world, nursery, garbage
+):
     error = await error_of_join(world, nursery, garbage)
     assert str(error).startswith(f"{FAR}: the peer is not responding as a cluster member")

@@ -137,7 +137,7 @@ def test_workers_finish_their_calls_and_leave_at_sigterm(server, command, worker
     "command",
     [pytest.param((*UVICORN, "--reload"), id="uvicorn"), pytest.param(DJANGO, id="django")],
 )
-def test_a_worker_leaves_when_a_program_is_loaded_again_and_at_ctrl_c(server, command):
+def test_a_worker_leaves_on_reload_and_at_ctrl_c(server, command):
     ask = command is DJANGO
     with server.run(*command) as process:
         server.wait_members(1, ask=ask)
@@ -147,7 +147,7 @@ def test_a_worker_leaves_when_a_program_is_loaded_again_and_at_ctrl_c(server, co
     assert server.see_ends({first, second}) == {first: MemberLeft, second: MemberLeft}
 
 
-def test_a_worker_of_celery_leaves_at_sigterm(server):
+def test_a_celery_worker_leaves_at_sigterm(server):
     for name in ("queue", "control"):
         (server.folder / name).mkdir()
     with server.run(*CELERY) as process:
@@ -158,7 +158,7 @@ def test_a_worker_of_celery_leaves_at_sigterm(server):
     assert server.see_ends(names) == dict.fromkeys(names, MemberLeft)
 
 
-def test_a_cell_of_a_notebook_runs_twice_and_is_changed(server, monkeypatch):
+def test_a_notebook_cell_can_be_rerun_and_changed_settings_restart_the_member(server, monkeypatch):
     jupyter = pytest.importorskip("jupyter_client")
     start = "import programs; from trio_gossip import start_member; "
     start += "a = start_member(**programs.arguments()"

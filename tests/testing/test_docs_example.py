@@ -34,22 +34,22 @@ def shown(name: str) -> str:
     return (ROOT / "docs" / "testing" / "output" / f"{name}.txt").read_text()
 
 
-def test_the_api_at_a_glance_is_that_of_the_code():
+def test_the_api_overview_page_matches_the_code():
     assert outputs.PAGE.read_text() == outputs.overview(), AGAIN
 
 
 @pytest.mark.long
-def test_the_mended_program_passes_all_of_its_tests():
+def test_the_fixed_example_passes_all_of_its_tests():
     assert "5 passed" in outputs.tests("CAREFUL").splitlines()
 
 
 @pytest.mark.slow
-def test_the_mended_program_passes_with_a_hundred_seeds():
+def test_the_fixed_example_passes_with_a_hundred_seeds():
     assert "500 passed" in outputs.tests("CAREFUL", "--gossip-seeds=100").splitlines()
 
 
 @pytest.mark.long
-def test_a_majority_mends_the_lasting_partition():
+def test_the_majority_version_of_the_example_passes_the_partition_test():
     told = outputs.tests("MAJORITY", "-k", "in_a_partition")
     assert "1 passed, 4 deselected" in told.splitlines()
 
@@ -65,18 +65,18 @@ def test_some_seeds_show_the_race_and_the_page_replays_one_of_them():
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", outputs.PROGRAMS)
-def test_the_pages_show_what_the_programs_print(name: str):
+def test_the_documented_program_output_is_current(name: str):
     assert shown(name) == outputs.program(name), AGAIN
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", outputs.TESTS)
-def test_the_pages_show_what_pytest_says(name: str):
+def test_the_documented_pytest_output_is_current(name: str):
     version, *arguments = outputs.TESTS[name]
     assert shown(name) == outputs.tests(version, *arguments), AGAIN
 
 
-def test_every_output_that_is_kept_is_shown_in_a_page():
+def test_every_stored_output_is_included_in_a_page():
     folder = ROOT / "docs" / "testing"
     pages = "".join(path.read_text() for path in project_files(folder, ".rst"))
     kept = {path.stem for path in project_files(folder / "output")}
@@ -84,7 +84,7 @@ def test_every_output_that_is_kept_is_shown_in_a_page():
     assert kept == set(re.findall(r"output/(\w+)\.txt", pages))
 
 
-def test_what_differs_from_run_to_run_is_not_shown():
+def test_durations_and_object_addresses_are_stripped_from_output():
     text = "1 passed in 0.51s\n<X object at 0x7f0a>  \n2 failed in 61.20s (0:01:01)\n"
     assert outputs.plain(text) == "1 passed\n<X object>\n2 failed\n"
 

@@ -97,7 +97,7 @@ def run(pytester, monkeypatch):
     ],
     ids=["strict with one loop", "auto alone", "anyio with trio", "anyio alone"],
 )
-def test_other_plugins_run_the_test_and_its_fixtures(pytester, run, plugins, head, ini):
+def test_the_fixture_works_under_pytest_asyncio_and_anyio(pytester, run, plugins, head, ini):
     pytester.makeini(f"[pytest]\nfilterwarnings = error\n{ini}")
     pytester.makepyfile(TESTS.format(head=head))
     run(plugins).assert_outcomes(passed=3 + (ON_TRIO in head), xfailed=int(FAILING_FIXTURE in head))
@@ -138,9 +138,9 @@ def test_a_wrong_mark_is_explained(pytester, run):
     )
 
 
-def test_the_rolling_deploy_of_the_guide(run):
+def test_the_rolling_deploy_example_passes_its_test(run):
     run("asyncio", ROOT / "docs" / "examples" / "rolling_deploy").assert_outcomes(passed=1)
 
 
-def test_the_chat_and_the_cache_of_the_guide(run):
+def test_the_chat_and_cache_examples_pass_their_tests(run):
     run("asyncio", ROOT / "docs" / "examples" / "chat").assert_outcomes(passed=6)

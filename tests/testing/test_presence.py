@@ -86,7 +86,7 @@ async def test_a_member_that_joins_is_sent_the_entries(gossip_network):
 
 
 @pytest.mark.long
-async def test_entries_return_after_a_failure_that_their_member_never_saw(gossip_network):
+async def test_entries_return_after_a_paused_member_was_declared_failed(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, _):
         with a.presence.enter("lobby", "ann"):
             await trio.sleep(0.1)
@@ -180,13 +180,13 @@ async def test_one_entry_over_the_limit_raises(gossip_network, monkeypatch):
 
 
 @pytest.mark.parametrize("wire", ["memberlist", "serf"])
-async def test_go_wires_have_no_presence(gossip_network, wire):
+async def test_the_memberlist_and_serf_wires_reject_presence(gossip_network, wire):
     async with gossip_network.clusters("a", wire=wire) as (a,):
         with pytest.raises(LocalProtocolError, match="wire has no presence"):
             a.presence.list("lobby")
 
 
-def test_presence_works_in_the_kit_for_asyncio(gossip_seed):
+def test_presence_works_on_the_asyncio_network(gossip_seed):
     network = AsyncioNetwork(gossip_seed)
 
     async def main():

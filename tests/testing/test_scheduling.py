@@ -35,7 +35,7 @@ def order() -> list[int]:
     return seen
 
 
-def test_the_same_seed_gives_the_same_order_and_another_one_another() -> None:
+def test_the_task_order_is_determined_by_the_seed() -> None:
     orders = []
     for seed in (1, 1, 2):
         with repeatable_scheduling(seed) as is_repeatable:
@@ -45,7 +45,9 @@ def test_the_same_seed_gives_the_same_order_and_another_one_another() -> None:
 
 
 @pytest.mark.parametrize("flag", [True, False])
-def test_trio_is_left_as_it_was_found(monkeypatch: pytest.MonkeyPatch, flag: bool) -> None:
+def test_trio_scheduler_state_is_restored_after_an_exception(
+    monkeypatch: pytest.MonkeyPatch, flag: bool
+) -> None:
     module = scheduling._hook()
     monkeypatch.setattr(module, "_ALLOW_DETERMINISTIC_SCHEDULING", flag)
     state = module._r.getstate()
@@ -62,7 +64,7 @@ def test_trio_is_left_as_it_was_found(monkeypatch: pytest.MonkeyPatch, flag: boo
     assert module._r.getstate() == state
 
 
-def test_without_a_block_it_stays() -> None:
+def test_make_scheduling_repeatable_seeds_the_order_without_a_with_block() -> None:
     with repeatable_scheduling(0):
         assert make_scheduling_repeatable(5)
         first = order()
@@ -80,7 +82,7 @@ def test_without_a_block_it_stays() -> None:
         None,
     ],
 )
-def test_a_trio_without_the_hook_is_told_in_one_line_and_left_alone(
+def test_a_missing_trio_hook_gives_a_one_line_warning_and_changes_nothing(
     monkeypatch: pytest.MonkeyPatch, module: types.SimpleNamespace | None
 ) -> None:
     def imported(name: str) -> types.SimpleNamespace:
@@ -101,7 +103,7 @@ def test_a_trio_without_the_hook_is_told_in_one_line_and_left_alone(
     assert module is None or vars(module) == before
 
 
-def test_with_the_hook_nothing_is_said() -> None:
+def test_no_warning_is_issued_when_trio_has_the_hook() -> None:
     with warnings.catch_warnings(record=True) as caught, repeatable_scheduling(1):
         pass
     assert not caught

@@ -35,7 +35,7 @@ class Plain(ClusterMachine):
 
 
 @pytest.mark.long
-def test_a_sound_library_survives_whatever_hypothesis_does() -> None:
+def test_the_state_machine_finds_no_violation_in_the_unmodified_library() -> None:
     run_state_machine_as_test(Plain, settings=FEW)
 
 
@@ -48,7 +48,7 @@ class Narrow(ClusterMachine):
 
 
 @pytest.mark.long
-def test_a_planted_bug_is_found_shrunk_and_told_as_a_scenario(
+def test_a_planted_bug_is_found_shrunk_and_reported_as_a_scenario(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def with_meta_alone(self: Lifecycle, meta: bytes) -> Member:
@@ -108,7 +108,7 @@ class Followed(ClusterMachine):
 
 
 @pytest.mark.long
-def test_a_machine_follows_its_members_from_birth_to_death() -> None:
+def test_machine_hooks_track_the_start_events_and_end_of_each_member() -> None:
     Followed.runs.clear()
     run_state_machine_as_test(Followed, settings=settings(FEW, max_examples=15))
     assert len(Followed.runs) >= 10
@@ -116,7 +116,7 @@ def test_a_machine_follows_its_members_from_birth_to_death() -> None:
 
 
 @pytest.mark.long
-def test_what_may_happen_can_be_restricted_to_mild_things() -> None:
+def test_a_machine_can_be_restricted_to_gentle_step_kinds() -> None:
     class Mild(ClusterMachine):
         kinds = GENTLE
 
@@ -154,7 +154,7 @@ class FailsAtTheEnd(Failing):
 
 @pytest.mark.long
 @pytest.mark.parametrize("machine", [FailsBetween, FailsAtTheEnd])
-def test_whatever_fails_the_report_has_the_steps_and_the_scenario(
+def test_a_failure_in_user_code_is_reported_with_the_steps_and_the_scenario(
     machine: type[ClusterMachine],
 ) -> None:
     try:
@@ -186,7 +186,7 @@ except ModuleNotFoundError as error:
 
 
 @pytest.mark.long
-def test_without_hypothesis_all_else_can_be_imported_and_the_machine_says_what_it_needs() -> None:
+def test_without_hypothesis_only_cluster_machine_fails_with_an_install_hint() -> None:
     done = subprocess.run(
         [sys.executable, "-c", WITHOUT_HYPOTHESIS],
         capture_output=True,
@@ -199,7 +199,7 @@ def test_without_hypothesis_all_else_can_be_imported_and_the_machine_says_what_i
 
 
 @pytest.mark.long
-def test_a_kind_that_nobody_knows_is_named() -> None:
+def test_an_unknown_step_kind_is_named_in_the_error() -> None:
     class Odd(ClusterMachine):
         kinds = ("crash", "earthquake")
 

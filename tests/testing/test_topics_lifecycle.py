@@ -26,7 +26,7 @@ async def test_by_default_a_gap_is_counted_and_logged_but_not_yielded(gossip_net
 
 
 @pytest.mark.long
-async def test_a_handler_publishes_during_the_drain(gossip_network):
+async def test_messages_published_by_a_handler_during_the_drain_are_delivered(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
 
         @a.answers("work")
@@ -77,7 +77,7 @@ async def test_a_member_publishes_again_after_it_has_rejoined(gossip_network):
 
 
 @pytest.mark.long
-async def test_a_drain_waits_briefly_for_a_stopped_subscriber_and_not_for_others(gossip_network):
+async def test_a_drain_waits_briefly_for_a_paused_subscriber_and_not_for_others(gossip_network):
     async with gossip_network.clusters("a", "b", "c", "d") as (a, b, c, d):
         with b.subscribe("t", gaps=True) as messages:
             await trio.sleep(0.1)
@@ -103,7 +103,9 @@ async def test_a_member_that_never_published_leaves_without_a_gap(gossip_network
             assert await read(messages, 15) == []
 
 
-async def test_a_member_without_the_capability_is_never_dialled(gossip_network, monkeypatch):
+async def test_a_member_without_the_capability_gets_no_connection_until_upgraded(
+    gossip_network, monkeypatch
+):
     async with gossip_network.clusters("new") as (new,):
         monkeypatch.setattr(driver, "TOPICS_CAPABILITY", 0)
         with new.subscribe("t", gaps=True) as messages:
@@ -116,14 +118,14 @@ async def test_a_member_without_the_capability_is_never_dialled(gossip_network, 
                 assert await read(messages, 5) == [b"updated"]
 
 
-async def test_members_that_use_no_topic_load_nothing(gossip_network):
+async def test_a_member_that_uses_no_topics_does_not_load_the_service(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         a.publish("t", b"nobody listens")
         await a.leave()
         assert b._driver.topics.hub is None
 
 
-async def test_a_dropped_subscription_closes_itself(gossip_network):
+async def test_a_garbage_collected_subscription_is_closed(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         a.subscribe("t")
         gc.collect(0)
@@ -152,7 +154,7 @@ async def test_bad_input_raises_and_leaves_nothing_behind(gossip_network):
 
 
 @pytest.mark.parametrize("wire", ["memberlist", "serf"])
-async def test_the_wires_of_go_raise_one_clear_error(gossip_network, wire):
+async def test_the_memberlist_and_serf_wires_reject_publish_and_subscribe(gossip_network, wire):
     async with gossip_network.clusters("a", wire=wire) as (a,):
         for use in (lambda: a.publish("t", b""), lambda: a.subscribe("t")):
             with pytest.raises(LocalProtocolError, match=f"wire='{wire}' does not support topics"):
@@ -171,7 +173,7 @@ async def test_each_crashed_publisher_has_its_own_gap(gossip_network):
 
 
 @pytest.mark.long
-def test_topics_work_in_the_kit_for_asyncio():
+def test_topics_work_on_the_asyncio_network():
     network = AsyncioNetwork()
 
     async def main():

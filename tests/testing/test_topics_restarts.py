@@ -15,7 +15,9 @@ from trio_gossip.services._topics.subscriber import Subscriber
 
 @pytest.mark.long
 @pytest.mark.parametrize("has_third_run", [False, True])
-async def test_a_run_that_a_paused_subscriber_never_read_is_a_gap(gossip_network, has_third_run):
+async def test_a_publisher_process_missed_by_a_paused_subscriber_yields_a_gap(
+    gossip_network, has_third_run
+):
     net = gossip_network
     async with net.clusters("seed", "reader", "script") as (_, reader, script):
         with reader.subscribe("t", gaps=True) as messages:
@@ -32,7 +34,7 @@ async def test_a_run_that_a_paused_subscriber_never_read_is_a_gap(gossip_network
 
 @pytest.mark.long
 @pytest.mark.parametrize("latency", [0.001, 0.05])
-async def test_a_drained_restart_is_no_gap_even_without_its_goodbye(gossip_network, latency):
+async def test_a_restart_after_a_drain_yields_no_gap_even_without_a_leave(gossip_network, latency):
     async with gossip_network.clusters("a", "b") as (a, b):
         gossip_network.set_faults(latency=latency)
         with b.subscribe("t", gaps=True) as messages:
@@ -54,7 +56,7 @@ async def test_a_crash_after_a_graceful_restart_is_a_gap(gossip_network):
 
 
 @pytest.mark.parametrize("is_unfollowed", [False, True])
-def test_a_process_that_returns_after_its_substitute_repeats_nothing(is_unfollowed):
+def test_a_publisher_that_returns_after_a_replacement_causes_no_duplicates(is_unfollowed):
     subscriber = Subscriber("b", lambda: 1.0, Mock())
     queue = subscriber.open(1000, yields_gaps=False)
     subscriber.add(queue, "t")

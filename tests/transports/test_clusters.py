@@ -68,7 +68,7 @@ async def send_each_kind(made):
 @pytest.mark.parametrize(
     "wrap", [sealed, memberlist, tls, sealed_over_tls, tls_over_sealed, *PACKETS_OVER_TLS]
 )
-async def test_a_cluster_lives_and_notices_who_dies_and_who_is_back(
+async def test_a_cluster_delivers_messages_and_detects_a_crash_and_a_restart(
     wrap, monkeypatch, autojump_clock
 ):
     monkeypatch.setattr(pool, "LIFE_SECONDS", 10.0)
@@ -103,7 +103,7 @@ async def test_a_cluster_lives_and_notices_who_dies_and_who_is_back(
 @pytest.mark.long
 @pytest.mark.sockets
 @pytest.mark.parametrize("wrap", [tls, over])
-async def test_a_cluster_lives_on_sockets_and_notices_who_dies(wrap):
+async def test_a_cluster_on_sockets_delivers_messages_and_detects_a_crash(wrap):
     async with town() as made:
         inner = [await open_socket_transport(LOOPBACK, 0) for _ in range(3)]
         for name, each in zip("abc", inner, strict=True):
@@ -139,7 +139,9 @@ async def reaches(left, right):
 
 
 @pytest.mark.parametrize("wrap", [sealed_over_tls, tls_over_sealed])
-async def test_together_with_sealing_both_must_be_right(wrap, autojump_clock):
+async def test_tls_with_encryption_requires_both_a_valid_certificate_and_the_key(
+    wrap, autojump_clock
+):
     network = MemoryNetwork()
     other_ca = contexts("x", ca=OTHER_CA)
     strangers = [
@@ -158,7 +160,7 @@ async def test_together_with_sealing_both_must_be_right(wrap, autojump_clock):
 
 
 @pytest.mark.long
-async def test_who_has_no_certificate_of_the_ca_does_not_join(autojump_clock):
+async def test_a_peer_with_a_certificate_from_another_ca_cannot_join(autojump_clock):
     network = MemoryNetwork()
     async with (
         tls(network.transport("host-1"), "a") as good,
@@ -174,7 +176,9 @@ async def test_who_has_no_certificate_of_the_ca_does_not_join(autojump_clock):
 
 
 @pytest.mark.parametrize("wrap", [tls, sealed_over_tls, tls_over_sealed])
-async def test_who_uses_the_name_of_another_neither_joins_nor_is_joined(wrap, autojump_clock):
+async def test_joins_fail_both_ways_if_the_certificate_does_not_name_the_member(
+    wrap, autojump_clock
+):
     network = MemoryNetwork()
     asked = []
 
@@ -204,7 +208,7 @@ async def test_who_uses_the_name_of_another_neither_joins_nor_is_joined(wrap, au
 
 
 @pytest.mark.long
-async def test_encryption_is_rolled_in_member_by_member_without_a_suspicion(autojump_clock):
+async def test_a_rolling_upgrade_to_encryption_causes_no_suspicion(autojump_clock):
     async with town() as made:
         for name in "abc":
             await made.start(name, made.network.transport(name))
@@ -257,7 +261,7 @@ async def test_keys_are_rotated_in_a_running_cluster_without_a_suspicion(autojum
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_cut_off", [False, True], ids=["left", "cut off"])
-async def test_a_member_that_was_away_during_a_rotation_comes_back(is_cut_off, autojump_clock):
+async def test_a_member_that_missed_a_key_rotation_rejoins(is_cut_off, autojump_clock):
     async with town() as made:
         rings = await rings_of_three(made)
         if is_cut_off:

@@ -35,11 +35,11 @@ def broken(cause):
     ],
     ids=repr,
 )
-def test_each_error_has_its_reason(error, failure):
+def test_each_exception_maps_to_its_dial_failure(error, failure):
     assert classify_dial_error(error) is failure
 
 
-def test_a_dial_error_says_why_in_words_as_well():
+def test_dial_error_is_an_os_error_that_includes_its_message():
     error = DialError(DialFailure.HANDSHAKE, "wrong certificate")
     assert isinstance(error, OSError)
     assert "wrong certificate" in str(error)

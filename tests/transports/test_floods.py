@@ -49,7 +49,7 @@ async def sealed_town():
 
 
 @pytest.mark.long
-async def test_junk_of_every_kind_is_counted_and_accuses_nobody(autojump_clock):
+async def test_junk_floods_are_counted_and_cause_no_suspicion(autojump_clock):
     async with sealed_town() as (made, stranger):
         chance = random.Random(6)
         for number in range(300):
@@ -92,7 +92,7 @@ async def test_junk_of_every_kind_is_counted_and_accuses_nobody(autojump_clock):
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_slow", [False, True], ids=["silent", "a byte a second"])
-async def test_streams_that_never_shake_hands_hold_their_places_for_the_timeout_only(
+async def test_streams_without_a_handshake_hold_their_slots_only_until_the_timeout(
     autojump_clock, is_slow
 ):
     async with sealed_town() as (made, stranger), trio.open_nursery() as nursery:
@@ -128,7 +128,7 @@ async def test_streams_that_never_shake_hands_hold_their_places_for_the_timeout_
 
 
 @pytest.mark.long
-async def test_joins_without_a_key_make_nobody_known(autojump_clock):
+async def test_joins_without_a_key_add_no_members(autojump_clock):
     async with sealed_town() as (made, stranger):
         a = made.clusters["a"]
         for number in range(200):

@@ -32,7 +32,7 @@ def shake_hands(server, client):
                 side.do_handshake()
 
 
-def test_a_cluster_ca_below_that_of_a_company_is_trusted_alone(tmp_path):
+def test_trusting_an_intermediate_ca_does_not_trust_its_sibling(tmp_path):
     company = trustme.CA()
     ours, theirs = company.create_child_ca(), company.create_child_ca()
 
@@ -51,13 +51,13 @@ def test_a_cluster_ca_below_that_of_a_company_is_trusted_alone(tmp_path):
         shake_hands(server, stranger)
 
 
-def test_a_common_name_beside_dns_names_gives_no_name():
+def test_the_common_name_is_ignored_if_there_are_dns_names():
     subject = ((("commonName", "victim"),),)
     assert names_of({"subject": subject}) == ("victim",)
     assert names_of({"subject": subject, "subjectAltName": (("DNS", "b"),)}) == ("b",)
 
 
-async def test_a_connection_whose_peer_was_gone_before_its_turn_ends_nothing(monkeypatch):
+async def test_an_accepted_connection_without_a_peer_address_is_skipped(monkeypatch):
     """macOS returns an empty address for such a connection, which Python turns into ``None``."""
     async with (
         await open_socket_transport("127.0.0.1", 0) as server,
@@ -88,7 +88,7 @@ def _readable(sock):
     return lambda each: wait(sock if hasattr(each, "accept") else each)
 
 
-async def test_a_receive_buffer_that_no_system_knows_is_refused_with_its_range():
+async def test_an_oversized_receive_buffer_is_rejected_with_the_valid_range():
     with pytest.raises(ValueError, match="from 1 to 2147483647"):
         await open_socket_transport("127.0.0.1", 0, receive_buffer=2**31)
 
@@ -118,7 +118,7 @@ def test_comments_survive_a_rotation(tmp_path):
 @pytest.mark.parametrize(
     ("mode", "owner", "is_read"), [(0o440, 0, True), (0o460, 0, False), (0o444, 0, False)]
 )
-def test_a_secret_that_kubernetes_gives_to_our_group_is_read(
+def test_a_root_owned_kubernetes_secret_is_read_if_only_group_readable(
     tmp_path, monkeypatch, mode, owner, is_read
 ):
     path = tmp_path / "keys"
@@ -160,7 +160,7 @@ def test_keys_that_could_not_be_written_are_written_later(tmp_path, monkeypatch,
     assert new in read_key_file(path).keys
 
 
-def test_a_folder_that_cannot_be_synced_does_not_make_the_file_unwritten(tmp_path, monkeypatch):
+def test_saving_succeeds_if_the_directory_cannot_be_synced(tmp_path, monkeypatch):
     real = os.open
 
     def refuse(path, flags, *arguments):

@@ -32,7 +32,7 @@ from trio_gossip_transports._tls.packets import pool
 from trio_gossip_transports._tls.packets.link import frame
 
 
-async def test_in_plain_a_stranger_joins_and_reads_the_table(autojump_clock):
+async def test_without_encryption_any_peer_can_join_and_read_the_member_table(autojump_clock):
     network = MemoryNetwork()
     async with trio.open_nursery() as nursery:
         config = Config.lan(name="a", meta=b"rack 7")
@@ -47,7 +47,7 @@ async def test_in_plain_a_stranger_joins_and_reads_the_table(autojump_clock):
 # -- native packets ---------------------------------------------------------------------
 
 
-def test_packets_that_are_held_back_open_at_any_time_and_in_any_order():
+def test_delayed_packets_are_accepted_in_any_order_within_the_replay_window():
     _, a, b = session()
     late = 86_400.0 * 365
     held = [sealed(a, "b", b"%d" % number) for number in range(WINDOW + 1)]
@@ -69,7 +69,7 @@ def test_an_authentic_packet_may_come_from_another_address_once():
     assert b.open(data, A, 0.0).packets == []
 
 
-def test_who_leads_a_handshake_astray_chooses_which_member_opens_what_follows():
+def test_redirecting_a_handshake_makes_another_member_accept_the_packets():
     a, b, c = sealer(), sealer(), sealer()
     [(hello, _)] = a.seal(b"for b", B, 0.0)
     [(welcome, _)] = c.open(hello, A, 0.0).outgoing  # it was sent to b
@@ -79,7 +79,7 @@ def test_who_leads_a_handshake_astray_chooses_which_member_opens_what_follows():
     assert b.open(data, A, 0.0).packets == [], "and at that one alone"
 
 
-def test_ids_of_keys_and_boots_are_in_the_clear_and_the_label_is_not():
+def test_the_key_id_is_sent_in_the_clear_and_the_label_is_not():
     wire = Wire(a=sealer(label=b"production"), b=sealer(label=b"production"))
     wire.send("a", "b", b"one")
     wire.send("a", "b", b"two")
@@ -88,7 +88,7 @@ def test_ids_of_keys_and_boots_are_in_the_clear_and_the_label_is_not():
     assert not any(b"production" in data for data in datagrams)
 
 
-def test_the_figures_of_limits_in_messages():
+def test_the_documented_counter_boot_id_and_nonce_limits_are_correct():
     year = 365.25 * 86_400
     assert 3.4 < COUNTER_MAX / 10_000 / year < 3.6
     starts = 1 << 20
@@ -121,7 +121,7 @@ async def dialled(ours, theirs, **options):
         nursery.cancel_scope.cancel()
 
 
-async def test_who_has_a_key_makes_who_dials_it_believe_in_keys_of_its_own(autojump_clock):
+async def test_a_key_holder_can_push_its_own_keys_to_a_connecting_member(autojump_clock):
     member = Keyring([K1])
     async with dialled(member, Keyring([K3, K1])):
         assert member.list() == (Key(K3), Key(K1))
@@ -139,7 +139,7 @@ async def test_a_stream_that_is_open_when_its_key_is_removed_stays_open(autojump
         assert b"".join(heard) == b"beforeafter"
 
 
-async def test_in_the_memberlist_format_nobody_is_brought_up(autojump_clock):
+async def test_the_memberlist_format_sends_no_keys_after_a_missed_rotation(autojump_clock):
     away, members = Keyring([K1]), rotated(Keyring([K1]))
     async with dialled(away, members, sealing="memberlist") as (stream, heard):
         await stream.send_all(b"I was away")
@@ -152,7 +152,7 @@ async def test_in_the_memberlist_format_nobody_is_brought_up(autojump_clock):
 # -- TLS --------------------------------------------------------------------------------
 
 
-async def test_a_connection_for_packets_that_its_maker_keeps_ends_with_its_hour(autojump_clock):
+async def test_a_packet_connection_kept_open_by_the_peer_ends_after_its_lifetime(autojump_clock):
     async with Street() as street:
         b = street.member("b")
         stream = await connection(street, "b", "z")
@@ -168,7 +168,7 @@ async def test_a_connection_for_packets_that_its_maker_keeps_ends_with_its_hour(
 
 
 @pytest.mark.parametrize("sender", ["b", "z"])
-def test_a_message_by_stream_is_taken_in_the_name_of_the_certificate_alone(sender):
+def test_a_stream_message_is_accepted_only_if_the_certificate_names_its_sender(sender):
     bench = Bench()
     bench.know("b", "z")
     exchange = bench.engine.new_exchange()

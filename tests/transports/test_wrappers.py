@@ -52,7 +52,7 @@ async def test_a_refusal_wakes_the_receiver_once(wrapper, autojump_clock):
         assert transport.refusals_nowait() == [Refused(nobody)]
 
 
-async def test_the_wrapper_of_the_pages_neither_hears_nor_reaches_a_blocked_host(autojump_clock):
+async def test_the_example_wrapper_drops_traffic_to_and_from_a_blocked_host(autojump_clock):
     network = MemoryNetwork()
     bad, good = network.transport("bad"), network.transport("good")
     ours = BlocklistTransport(network.transport("ours"), {"bad"})

@@ -20,7 +20,7 @@ def test_urgent_packets_come_first_and_each_kind_keeps_its_order():
         inbox.pop()
 
 
-def test_a_flood_of_urgent_packets_does_not_silence_the_others():
+def test_a_flood_of_urgent_packets_does_not_starve_normal_packets():
     inbox = filled(b"1", b"2", *[b"!"] * (3 * URGENT_IN_TURN))
     order = [inbox.pop() for _ in range(len(inbox))]
     assert order.index(b"1") == URGENT_IN_TURN
@@ -28,7 +28,7 @@ def test_a_flood_of_urgent_packets_does_not_silence_the_others():
     assert order[-1] == b"!"
 
 
-def test_an_inbox_is_full_of_packets_or_of_bytes():
+def test_the_inbox_is_full_at_its_packet_limit_or_its_byte_limit():
     inbox = filled(*[b""] * (INBOX_PACKETS_MAX - 1))
     assert not inbox.is_full
     inbox.put(b"!", b"!")

@@ -29,7 +29,7 @@ async def with_a_job_in_each_state(network, nursery, worker):
     await network.run_for(8)
 
 
-async def test_a_member_without_jobs_reports_those_of_the_others(gossip_network):
+async def test_a_member_without_jobs_reports_the_jobs_of_other_members(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
         await with_a_job_in_each_state(gossip_network, nursery, b)
         jobs = json.loads((await ask(Site(a, "").app, "/jobs"))[2])["jobs"]

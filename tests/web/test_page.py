@@ -49,7 +49,7 @@ async def ask(app, path, *, headers=HERE):
     return start["status"], found, b"".join(part.get("body", b"") for part in rest).decode()
 
 
-async def test_it_tells_what_the_member_knows(gossip_network):
+async def test_the_api_serves_members_state_explanations_and_metrics(gossip_network):
     async with gossip_network.clusters("a", "b", "c", tags={"role": "<b>"}) as (a, _, _):
         app = Guard(Site(a, "shop").app, "", 7980)
         a.state.set("load", b"1")
@@ -91,7 +91,7 @@ async def test_a_member_that_is_cut_off_is_alive_and_not_ready(gossip_network):
         assert (await ask(app, "/readyz"))[::2] == (503, "this member has left\n")
 
 
-async def test_pages_of_other_sites_read_nothing(gossip_network):
+async def test_cross_origin_and_dns_rebinding_requests_are_rejected(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         app = Guard(Site(a, "").app, "", 7980)
         for host in ("127.0.0.1:1", "[::1]:7980", "localhost"):
@@ -125,7 +125,7 @@ async def test_other_machines_need_the_token(gossip_network):
         assert await status(authorization=f"Basic {TOKEN}") == 401
 
 
-async def test_a_link_with_the_token_leads_to_the_page_and_leaves_no_token_behind(gossip_network):
+async def test_a_token_link_sets_a_cookie_and_redirects_without_the_token(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         there = {"host": "10.0.0.1:7980"}
 
@@ -157,7 +157,7 @@ async def test_a_link_with_the_token_leads_to_the_page_and_leaves_no_token_behin
         assert (await enter(7980, TOKEN, "/explain"))[2] == "./explain?name=b+c"
 
 
-async def test_the_stream_tells_events_and_changes_of_state(gossip_network):
+async def test_the_event_stream_sends_member_events_and_state_changes(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         site = Site(a, "")
         told, heard = trio.open_memory_channel(100)
@@ -199,14 +199,14 @@ async def test_the_stream_tells_events_and_changes_of_state(gossip_network):
         ("somewhere:0", "use the IP address of an interface, not a host name"),
     ],
 )
-def test_nothing_is_opened_to_other_machines_by_mistake(address, text):
+def test_the_agent_rejects_a_host_name_or_a_public_address_without_a_token(address, text):
     result = run("agent", "--bind", "127.0.0.1:0", "--no-control", "--http", address)
     assert (result.exit_code, result.stderr.count("\n")) == (2, 1)
     assert text in result.stderr
 
 
 @pytest.mark.sockets
-def test_all_addresses_of_a_host_are_those_of_both_families(monkeypatch):
+def test_the_ipv6_wildcard_address_listens_on_both_families(monkeypatch):
     monkeypatch.setenv("TRIO_GOSSIP_HTTP_TOKEN", TOKEN)
     web = Web(Address("::", 0))
     web.listen()
@@ -238,7 +238,7 @@ def shows(browser, text, selector="main"):
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_a_person_sees_who_comes_who_dies_and_whether_the_agent_answers(browser):
+async def test_the_page_shows_joins_failures_and_agent_outages(browser):
     hostile = "<img src=x onerror=alert(1)>"
     async with agent("a", "--no-control", "--http", "127.0.0.1:0", "--cluster", "shop") as (a, at):
         page = json.loads(a.lines[0])["http"]
@@ -278,7 +278,7 @@ async def test_a_person_sees_who_comes_who_dies_and_whether_the_agent_answers(br
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_a_person_on_call_sees_who_died_and_that_the_member_is_cut_off(browser, monkeypatch):
+async def test_the_page_shows_left_members_tag_filters_and_isolation(browser, monkeypatch):
     pod = "payments-checkout-service-production-eu-west-1-7d9f8b6c5d-"
     network = MemoryNetwork()
 

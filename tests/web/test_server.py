@@ -81,7 +81,9 @@ async def rest(stream):
         (GET % (b"a" * 200_000), b"431", b"malformed HTTP/1.1 request\n"),
     ],
 )
-async def test_each_client_gets_an_answer(said, status, body, monkeypatch, caplog):
+async def test_each_request_gets_a_response_and_the_connection_closes(
+    said, status, body, monkeypatch, caplog
+):
     # The response must end without a timeout.
     for seconds in ("LINGER_SECONDS", "CLIENT_TIMEOUT_SECONDS"):
         monkeypatch.setattr(server, seconds, math.inf)
@@ -92,7 +94,7 @@ async def test_each_client_gets_an_answer(said, status, body, monkeypatch, caplo
     assert not caplog.records
 
 
-async def test_an_error_ends_its_own_connection_and_is_told_once(caplog):
+async def test_an_app_error_closes_only_its_connection_and_is_logged_once(caplog):
     async with serving() as connect:
         watching = await connect(GET % b"watch")
         for _ in range(3):
@@ -103,7 +105,7 @@ async def test_an_error_ends_its_own_connection_and_is_told_once(caplog):
         assert (await rest(watching)).endswith(b"5\r\nhello\r\n")
 
 
-async def test_after_an_error_of_its_own_it_goes_on(monkeypatch, caplog):
+async def test_the_server_keeps_serving_after_accept_errors(monkeypatch, caplog):
     faults, accept = [RuntimeError("our own"), OSError(24, "none left")], trio.SocketListener.accept
 
     async def faulty(listener):
@@ -119,7 +121,7 @@ async def test_after_an_error_of_its_own_it_goes_on(monkeypatch, caplog):
 
 
 @pytest.mark.long
-async def test_a_crowd_of_idle_clients_is_in_nobodys_way(monkeypatch, caplog):
+async def test_idle_clients_are_evicted_and_do_not_block_active_clients(monkeypatch, caplog):
     monkeypatch.setattr(server, "CLIENT_TIMEOUT_SECONDS", math.inf)
     async with serving() as connect:
         crowd = [await connect(b"") for _ in range(3 * CONNECTIONS_MAX)]
@@ -142,7 +144,7 @@ async def test_clients_that_stop_writing_or_reading_are_disconnected(autojump_cl
         assert len(await rest(deaf)) < 10**8  # only the data in the kernel's buffers
 
 
-async def test_a_client_that_does_not_read_keeps_nobody_from_ending():
+async def test_a_client_that_does_not_read_does_not_block_shutdown():
     with trio.fail_after(60):
         async with serving() as connect:
             deaf = await connect(GET % b"endless")

@@ -27,7 +27,7 @@ async def read(page, path):
 
 
 @pytest.mark.sockets
-async def test_who_finds_the_address_taken_serves_the_page_once_it_is_free(gossip_network, caplog):
+async def test_serve_page_retries_until_the_address_is_free(gossip_network, caplog):
     taken = socket.create_server(("127.0.0.1", 0))
     http = "{}:{}".format(*taken.getsockname())
     async with gossip_network.clusters("a", cluster="shop") as (a,), serve_page(a, http) as page:
@@ -49,7 +49,7 @@ def page(caplog):
 
 
 @pytest.mark.sockets
-async def test_a_member_in_one_call_has_it_too(page):
+async def test_open_member_serves_the_page_until_it_exits(page):
     async with open_member("a", HERE, http=HERE):
         assert (await read(page(), "members"))["local"] == "a"
     with pytest.raises(OSError, match="connect"):
@@ -57,7 +57,7 @@ async def test_a_member_in_one_call_has_it_too(page):
 
 
 @pytest.mark.sockets
-def test_threads_have_it_too(page):
+def test_start_member_serves_the_page(page):
     with start_member("a", HERE, http=HERE) as a:
         assert trio.run(read, page(), "members")["local"] == "a"
         with pytest.raises(TypeError, match="pass http="):
@@ -65,7 +65,7 @@ def test_threads_have_it_too(page):
 
 
 @pytest.mark.sockets
-def test_asyncio_has_it_too(page):
+def test_open_member_serves_the_page_under_asyncio(page):
     async def main():
         async with open_member("a", HERE, http=HERE):
             assert (await asyncio.to_thread(trio.run, read, page(), "members"))["local"] == "a"
@@ -82,7 +82,7 @@ def test_asyncio_has_it_too(page):
         ("[::1%none]:0", OSError, "::1%none"),
     ],
 )
-async def test_what_cannot_be_served_is_an_error_of_the_call(http, error, text, gossip_network):
+async def test_serve_page_raises_for_an_unusable_address(http, error, text, gossip_network):
     async with gossip_network.clusters("a") as (a,):
         with pytest.raises(error, match=text):
             async with serve_page(a, http):

@@ -44,7 +44,7 @@ def under_asyncio(function):
 
 @pytest.mark.long
 @under_asyncio
-async def test_the_cluster_is_the_same_and_what_waits_can_be_cancelled(a):
+async def test_the_cluster_api_works_on_asyncio_and_its_waits_can_be_cancelled(a):
     async with open_member("b", HERE, join=[a.local.address]) as b:
         assert (await b.wait_member("a")).name == "a"
         with b.events() as events:
@@ -62,7 +62,7 @@ async def test_the_cluster_is_the_same_and_what_waits_can_be_cancelled(a):
 
 
 @under_asyncio
-async def test_a_name_that_is_taken_is_an_error(a):
+async def test_joining_with_a_taken_name_raises_join_error(a):
     with pytest.raises(JoinError, match="the name a is taken"):
         async with open_member("a", HERE, join=[a.local.address]):
             raise AssertionError("it went on")
@@ -83,7 +83,7 @@ async def test_a_start_can_be_cancelled(a, caplog):
 
 @pytest.mark.long
 @under_asyncio
-async def test_functions_answer_in_the_loop_of_the_program(a):
+async def test_handlers_run_in_the_applications_event_loop(a):
     loop, begun, cancelled = asyncio.get_running_loop(), asyncio.Event(), asyncio.Event()
     async with open_member("b", HERE, join=[a.local.address]) as b:
 
@@ -140,7 +140,7 @@ async def test_a_job_is_cancelled_when_it_belongs_to_another_member(a):
 
 
 @under_asyncio
-async def test_a_member_that_dies_cancels_the_block_and_raises_why(a):
+async def test_a_member_that_dies_cancels_the_block_and_raises_the_cause(a):
     async def wait_in_vain(swallowed):
         async with open_member("b", HERE) as b:
             b._thread.start(b._inside._driver.transport.aclose)
@@ -153,7 +153,7 @@ async def test_a_member_that_dies_cancels_the_block_and_raises_why(a):
         assert not asyncio.current_task().cancelling()
 
 
-def test_a_member_may_end_after_the_loop_of_its_program(caplog):
+def test_a_member_that_outlives_its_event_loop_logs_nothing(caplog):
     threads, closed = [], threading.Event()
 
     async def main():
@@ -174,7 +174,7 @@ def test_a_member_may_end_after_the_loop_of_its_program(caplog):
 
 @pytest.mark.long
 @under_asyncio
-async def test_a_periodic_job_knows_its_run_in_a_thread_and_is_told_to_stop_there():
+async def test_a_periodic_job_in_a_thread_sees_current_job_and_its_stop_signal():
     loop, runs, told = asyncio.get_running_loop(), asyncio.Queue(), asyncio.Queue()
 
     def poll():

@@ -134,7 +134,7 @@ def test_cancellation_reaches_the_handler_and_logs_nothing(times):
 
 
 @pytest.mark.long
-def test_a_member_whose_loop_is_blocked_answers_pings_and_says_that_it_is_busy():
+def test_a_member_with_a_blocked_loop_acks_pings_and_rejects_calls_as_busy():
     started, release = threading.Event(), threading.Event()
 
     def ask(a):
@@ -222,7 +222,7 @@ def register(cluster, handler):
 
 
 @pytest.mark.parametrize("library", ["trio", "asyncio"])
-def test_handlers_and_jobs_see_the_context_variables_of_the_code_that_gave_them(library):
+def test_handlers_and_jobs_see_the_context_variables_of_their_registration(library):
     async def function(*_):
         return swap_tenant()
 
@@ -235,7 +235,7 @@ def test_handlers_and_jobs_see_the_context_variables_of_the_code_that_gave_them(
     trio.run(main) if library == "trio" else run(main)
 
 
-def test_so_do_those_in_threads():
+def test_handlers_and_jobs_in_threads_see_the_context_of_their_registration():
     def main():
         with start_member("a", HERE) as a:
             register(a, swap_tenant)

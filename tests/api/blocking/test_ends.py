@@ -195,7 +195,7 @@ sys.exit(-child.exitcode)
 
 
 @pytest.mark.long
-def test_how_processes_end_and_what_the_others_see():
+def test_each_kind_of_process_exit_gives_the_expected_event_and_exit_code():
     ends = {}
     with start_member("a", HERE) as a, a.events() as events:
         started = {

@@ -53,7 +53,7 @@ def names(a):
 
 @pytest.mark.long  # only the long tier installs fastapi
 @pytest.mark.parametrize("commit", ["today", "c5995c5"])
-def test_a_worker_of_fastapi_is_a_member_while_it_serves(run):
+def test_a_fastapi_worker_is_a_member_while_it_serves(run):
     pytest.importorskip("fastapi")
     a, run_example = run
 
@@ -70,7 +70,7 @@ def test_a_worker_of_fastapi_is_a_member_while_it_serves(run):
 
 
 @pytest.mark.long  # only the long tier installs flask
-def test_a_worker_of_flask_is_a_member_from_its_first_request_on(run):
+def test_a_flask_worker_is_a_member_once_started(run):
     pytest.importorskip("flask")
     a, run_example = run
     example = run_example("web_flask.py")
@@ -83,7 +83,7 @@ def test_a_worker_of_flask_is_a_member_from_its_first_request_on(run):
 
 
 @pytest.mark.long
-def test_a_script_with_threads_does_all_that_it_says(run, capsys):
+def test_the_threads_example_prints_the_expected_output(run, capsys):
     _, run_example = run
     run_example("script_threads.py")
     printed = capsys.readouterr().out.splitlines()

@@ -296,7 +296,7 @@ PATCHES = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("patch", PATCHES)
-def test_a_patched_clock_reaches_neither_timers_nor_incarnations(patch):
+def test_a_patched_clock_affects_neither_timers_nor_incarnations(patch):
     with ExitStack() as stack:
         a = stack.enter_context(start_member("a", HERE, config=QUICK))
         a.answers("echo")(lambda question: question.payload)
@@ -343,7 +343,7 @@ def use_under_asyncio(name):
 
 @pytest.mark.long
 @pytest.mark.parametrize("use", [use_with_threads, use_under_asyncio])
-def test_closed_members_keep_no_memory_descriptors_or_threads(use):
+def test_closed_members_leak_no_memory_descriptors_or_threads(use):
     def count():
         gc.collect()
         threads = [each for each in threading.enumerate() if each.name == "trio-gossip"]

@@ -43,33 +43,33 @@ def at_once(question):
         (lambda a: asyncio.run(a.ask_all("", "x").__aenter__()), "needs a plain 'with'"),
     ],
 )
-def test_threads_are_told_what_is_wrong(a, call, text):
+def test_misuse_of_the_blocking_api_raises_a_clear_error(a, call, text):
     with pytest.raises((TypeError, TimeoutError, LocalProtocolError), match=text):
         call(a)
 
 
-def test_a_block_of_a_member_that_has_ended_does_not_begin():
+def test_entering_the_block_of_a_stopped_member_raises():
     with start_member("b", HERE) as b:
         pass
     with pytest.raises(LocalProtocolError, match="has stopped"), b:
         raise AssertionError("it began")
 
 
-def test_what_memberlists_wire_has_no_room_for_raises_at_the_attribute():
+def test_features_unsupported_on_memberlists_wire_raise_on_attribute_access():
     with start_member("b", HERE, config=Config.lan(name="b", wire="memberlist")) as b:
         for name in ("state", "shared", "keys"):
             with pytest.raises(LocalProtocolError, match="memberlist's wire has no"):
                 getattr(b, name)
 
 
-def test_gevent_is_named_where_it_has_replaced_threads(monkeypatch):
+def test_starting_under_gevent_patching_raises_an_error_that_names_gevent(monkeypatch):
     for name in ("epoll", "kqueue"):  # as its monkey.patch_all does
         monkeypatch.delattr(select, name, raising=False)
     with pytest.raises(RuntimeError, match="gevent"):
         start_member("b", HERE)
 
 
-def test_programs_on_asyncio_are_told_what_is_wrong():
+def test_misuse_of_the_asyncio_api_raises_a_clear_error():
     async def main():
         async with open_member("b", HERE) as b:
             with pytest.raises(TypeError, match="needs 'async for'"):
@@ -91,7 +91,7 @@ def test_programs_on_asyncio_are_told_what_is_wrong():
     asyncio.run(asyncio.wait_for(main(), SOON))
 
 
-async def test_a_cluster_of_trio_refuses_other_threads_and_lives_on():
+async def test_a_trio_cluster_rejects_calls_from_other_threads_and_keeps_running():
     async with open_member("b", HERE) as b:
         events = b.events()
         calls = [

@@ -12,14 +12,14 @@ pytestmark = [pytest.mark.sockets, pytest.mark.long]
 HERE = "127.0.0.1:0"
 
 
-def test_a_handler_in_a_thread_passes_its_depth_on():
+def test_a_handler_in_a_thread_propagates_its_nesting_depth():
     with start_member("a", HERE) as member:
         member.answers("inner")(lambda _: bytes([NESTING.get()]))
         member.answers("outer")(lambda _: member.ask("a", "inner"))
         assert (member.ask("a", "outer"), member.ask("a", "inner")) == (b"\2", b"\1")
 
 
-def test_a_handler_on_asyncio_passes_its_depth_on():
+def test_a_handler_on_asyncio_propagates_its_nesting_depth():
     async def main():
         async with open_member("a", HERE) as member:
 

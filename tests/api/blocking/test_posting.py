@@ -49,7 +49,7 @@ def payloads(events, count):
     return [next(messages).payload for _ in range(count)]
 
 
-def test_messages_and_rate_errors_need_no_turn_of_the_members_thread():
+def test_sends_and_rate_errors_do_not_wait_for_the_members_thread():
     settings = {"broadcast_rate": 1, "broadcast_burst": 300, "broadcasts_in_order": True}
     sent = [bytes([number]) * 60_000 for number in range(5)]  # 60 tokens each
     with pair(**settings) as (a, b), b.events() as events:
@@ -66,7 +66,7 @@ def test_messages_and_rate_errors_need_no_turn_of_the_members_thread():
         assert payloads(events, 6) == [b"datagram", *sent]
 
 
-def test_the_rate_refills_while_the_members_thread_is_behind():
+def test_broadcast_tokens_refill_while_the_members_thread_is_busy():
     config = Config(name="a", broadcast_rate=1e6, broadcast_burst=10)
     with start_member("a", HERE, config=config) as a:
         with held(a):
@@ -75,7 +75,7 @@ def test_the_rate_refills_while_the_members_thread_is_behind():
         assert "broadcast_refused" not in a.statistics().engine.counters
 
 
-def test_mistakes_are_raised_at_the_call():
+def test_invalid_sends_and_broadcasts_raise_in_the_caller():
     with start_member("a", HERE) as a:
         for call, error, text in [
             (lambda: a.broadcast("text"), TypeError, "payload must be bytes"),

@@ -15,7 +15,7 @@ from trio_gossip_transports import Keyring
 pytestmark = pytest.mark.sockets
 
 
-def test_under_asyncio_a_block_needs_no_await_and_changes_end_with_the_member():
+def test_on_asyncio_enter_needs_no_await_and_changes_end_with_the_member():
     async def main():
         async with (
             asyncio.timeout(60),
@@ -38,7 +38,7 @@ def test_under_asyncio_a_block_needs_no_await_and_changes_end_with_the_member():
     asyncio.run(main())
 
 
-def test_with_threads_a_block_may_outlive_its_member():
+def test_with_threads_a_presence_block_may_outlive_its_member():
     with start_member("a", "127.0.0.1:0") as a, a.within(60).presence.changes("lobby") as lists:
         assert next(lists) == ()
         b = start_member("b", "127.0.0.1:0", join=[a.local.address])
@@ -50,7 +50,7 @@ def test_with_threads_a_block_may_outlive_its_member():
             pass
 
 
-def test_a_block_does_not_wait_for_a_busy_member_and_the_next_list_shows_it():
+def test_enter_does_not_wait_for_a_busy_member_and_list_then_shows_the_entry():
     with start_member("a", "127.0.0.1:0") as a, ExitStack() as blocks:
         block, released = a.presence.enter("lobby", "ann"), threading.Event()
         a._thread.soon(lambda: released.wait(60))

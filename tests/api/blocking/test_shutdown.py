@@ -84,7 +84,7 @@ PROGRAMS = {
 """For each case: the code, whether the block is still open in the handler, and the exit code."""
 
 
-def test_every_end_of_a_process_finishes_its_call_and_delivers_its_writes():
+def test_an_exiting_process_finishes_its_call_and_delivers_its_writes():
     """Each member is called as soon as it is discovered, before it has registered its handler."""
 
     def run(name):
@@ -100,7 +100,7 @@ def test_every_end_of_a_process_finishes_its_call_and_delivers_its_writes():
     assert ends == {name: (response, code, 20) for name, (_, response, code) in PROGRAMS.items()}
 
 
-def test_an_agent_finishes_its_answer_at_sigterm():
+def test_an_agent_finishes_a_call_in_progress_on_sigterm():
     answer = "--answer=work=sh -c 'kill $PPID; sleep 1; printf done'"
     with start_member("a", HERE) as member:
         a = member.within(SOON)
@@ -117,7 +117,7 @@ def test_an_agent_finishes_its_answer_at_sigterm():
 
 @pytest.mark.parametrize("method", ["leave", "close"])
 @pytest.mark.parametrize("caller", ["handler", "job"])
-def test_a_thread_that_stops_its_member_is_not_waited_for(caller, method, caplog):
+def test_the_drain_does_not_wait_for_the_thread_that_stops_the_member(caller, method, caplog):
     stopped = threading.Event()
 
     def stop(*_):

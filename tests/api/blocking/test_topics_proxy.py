@@ -12,7 +12,7 @@ pytestmark = pytest.mark.sockets
 
 
 @pytest.mark.long
-def test_under_asyncio_all_comes_in_order_and_a_cancelled_reader_has_taken_nothing():
+def test_on_asyncio_messages_arrive_in_order_and_a_cancelled_read_loses_none():
     async def main():
         async with (
             open_member("a", "127.0.0.1:0") as a,
@@ -52,7 +52,7 @@ def test_threads_read_with_timeouts_and_in_any_event_loop():
 
 @pytest.mark.long
 @pytest.mark.parametrize("security", ["plain", "keys", "tls"])
-def test_a_script_joins_publishes_and_exits(security, tmp_path):
+def test_a_script_that_publishes_and_exits_loses_no_message(security, tmp_path):
     key = Key.generate()
 
     def start(name, **options):

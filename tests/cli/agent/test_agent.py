@@ -30,7 +30,7 @@ async def pair(*options, **more):
         yield ann, bob
 
 
-async def test_two_agents_meet_and_one_says_goodbye():
+async def test_two_agents_print_start_join_and_graceful_leave_events():
     async with (
         agent("ann", "--meta", "räck 1") as (ann, address),
         agent("bob", "--join", address, stdin=subprocess.DEVNULL) as (bob, _),
@@ -57,7 +57,7 @@ async def test_two_agents_meet_and_one_says_goodbye():
 
 
 @pytest.mark.long
-async def test_a_line_of_standard_input_reaches_the_others_once():
+async def test_a_line_of_standard_input_is_delivered_to_peers_once():
     async with pair() as (ann, bob):
         await bob.type(b"one\n\nto be contin")
         await bob.type(b"ued\nlast\n")
@@ -70,7 +70,7 @@ async def test_a_line_of_standard_input_reaches_the_others_once():
 
 
 @pytest.mark.long
-async def test_a_long_line_arrives_and_one_that_is_too_long_is_named_and_passed_over():
+async def test_a_long_line_is_delivered_and_an_oversized_one_is_reported_and_skipped():
     async with pair() as (ann, bob):
         await bob.type(b"x" * 3000 + b"\n" + b"y" * 70_000 + b"\nshort\n")
         found = [(await ann.event("message_received"))["payload"] for _ in range(2)]
@@ -82,7 +82,7 @@ async def test_a_long_line_arrives_and_one_that_is_too_long_is_named_and_passed_
 
 @pytest.mark.long
 @pytest.mark.parametrize("options", [(), ("--leave-at-eof",)], ids=["stays", "leaves"])
-async def test_the_end_of_standard_input_ends_the_agent_only_where_it_is_said(options):
+async def test_end_of_input_stops_the_agent_only_with_leave_at_eof(options):
     async with pair(*options) as (ann, bob):
         await bob.type(b"last words")
         await bob.process.stdin.aclose()
@@ -115,7 +115,7 @@ async def test_a_file_as_standard_input_is_broadcast_whole(lines):
 
 
 @pytest.mark.long
-async def test_a_long_file_as_the_input_of_an_agent_alone_is_read_to_its_end(lines):
+async def test_an_agent_without_peers_reads_a_long_input_file_to_the_end(lines):
     """An agent without peers must not wait for a recipient of its first 256 lines."""
     async with agent("ann", "--leave-at-eof", stdin=lines) as (ann, _):
         await ann.event("left")
@@ -139,7 +139,7 @@ async def test_a_terminal_as_standard_input_works_like_a_pipe():
 
 
 @pytest.mark.long
-async def test_a_seed_that_refuses_is_a_warning_and_the_agent_goes_on():
+async def test_an_unreachable_seed_is_a_warning_and_the_agent_keeps_running():
     async with agent("ann") as (_, address):
         pass  # the listener is already closed
     async with agent("bob", "--join", address) as (bob, _):
@@ -170,7 +170,7 @@ async def test_a_second_signal_stops_at_once():
 
 
 @pytest.mark.long
-async def test_a_reader_that_goes_away_is_told_what_it_missed_when_it_is_back(tmp_path):
+async def test_a_reconnected_output_reader_gets_a_lagged_event(tmp_path):
     path = tmp_path / "pipe"
     os.mkfifo(path)
     reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
@@ -206,7 +206,7 @@ CLOSED = [(0,), (1,), (2,), (0, 1, 2)]
 
 @pytest.mark.long
 @pytest.mark.parametrize("closed", CLOSED, ids=["<&-", ">&-", "2>&-", "all"])
-async def test_standard_streams_that_are_closed_are_no_trouble(closed, tmp_path):
+async def test_an_agent_runs_with_closed_standard_streams(closed, tmp_path):
     def close() -> None:
         for descriptor in closed:
             os.close(descriptor)
@@ -228,7 +228,7 @@ async def test_standard_streams_that_are_closed_are_no_trouble(closed, tmp_path)
 
 
 @pytest.mark.long
-async def test_nothing_that_is_printed_stops_an_agent_whose_standard_error_nobody_reads():
+async def test_a_full_standard_error_pipe_does_not_block_the_agent():
     """Log lines and a command with endless output fill the pipe without blocking the agent."""
     reader, writer = os.pipe()
     fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, 4096)
@@ -250,7 +250,7 @@ async def test_nothing_that_is_printed_stops_an_agent_whose_standard_error_nobod
 
 @pytest.mark.long
 @pytest.mark.parametrize("usual", [signal.SIG_DFL, signal.SIG_IGN], ids=["plain", "nohup"])
-async def test_a_terminal_that_closes_is_a_goodbye_but_not_after_nohup(usual):
+async def test_sighup_causes_a_graceful_leave_except_under_nohup(usual):
     async with pair(preexec_fn=lambda: signal.signal(signal.SIGHUP, usual)) as (ann, bob):
         bob.process.send_signal(signal.SIGHUP)
         if usual is signal.SIG_DFL:
@@ -262,7 +262,7 @@ async def test_a_terminal_that_closes_is_a_goodbye_but_not_after_nohup(usual):
 
 
 @pytest.mark.long
-async def test_an_agent_whose_output_nobody_reads_still_leaves_gracefully():
+async def test_an_agent_with_a_full_output_pipe_still_leaves_gracefully():
     """A write to a full pipe from the trio thread would block the protocol and signal handling."""
     async with pair() as (ann, bob):
         fcntl.fcntl(bob.process.stdout.fileno(), fcntl.F_SETPIPE_SZ, 4096)
@@ -276,7 +276,7 @@ async def test_an_agent_whose_output_nobody_reads_still_leaves_gracefully():
 
 
 @pytest.mark.long
-async def test_without_json_the_lines_are_for_people():
+async def test_output_is_human_readable_without_json():
     options = ["agent", "--name", "ann", "--bind", "127.0.0.1:0", "--leave-at-eof"]
     async with running(*options) as ann:
         line = await ann.line()

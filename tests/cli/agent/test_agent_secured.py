@@ -93,7 +93,7 @@ async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(tmp_path)
 
 
 @pytest.mark.long
-async def test_certificates_are_reloaded_and_a_goodbye_is_asked_for(tmp_path):
+async def test_info_reload_and_leave_commands_work_on_a_tls_agent(tmp_path):
     files = write_member(tmp_path, "a")
     tls = ["--tls-cert", files.certificate, "--tls-key", files.key, "--tls-ca", files.ca]
     path = tmp_path / "a.sock"
@@ -112,7 +112,7 @@ async def test_certificates_are_reloaded_and_a_goodbye_is_asked_for(tmp_path):
 
 
 @pytest.mark.long
-async def test_a_cluster_lives_without_udp(tmp_path):
+async def test_a_cluster_with_tls_packets_works_without_udp(tmp_path):
     options = {}
     for name in "ab":
         files = write_member(tmp_path, name)
@@ -132,7 +132,7 @@ async def test_a_cluster_lives_without_udp(tmp_path):
 
 
 @pytest.mark.long
-async def test_the_socket_goes_with_the_agent_and_a_dead_one_s_is_replaced(tmp_path):
+async def test_a_stale_control_socket_is_replaced_and_removed_on_exit(tmp_path):
     path = tmp_path / "a.sock"
     async with agent("a", "--control", str(path)) as (a, _):
         a.process.kill()
@@ -146,7 +146,7 @@ async def test_the_socket_goes_with_the_agent_and_a_dead_one_s_is_replaced(tmp_p
 
 
 @pytest.mark.long
-async def test_an_agent_with_another_key_cannot_join_and_says_why(tmp_path):
+async def test_an_agent_with_another_key_cannot_join_and_logs_why(tmp_path):
     for name in "ab":
         assert run("keygen", "--out", tmp_path / name).exit_code == 0
     async with agent("a", "--keyring", str(tmp_path / "a")) as (a, address):

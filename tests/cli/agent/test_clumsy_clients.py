@@ -96,7 +96,7 @@ async def bother(openers, gossip, chance, held):
 
 
 @pytest.mark.long
-async def test_clumsy_clients_are_nobodys_trouble(tmp_path):
+async def test_misbehaving_clients_do_not_disrupt_an_agent(tmp_path):
     path = tmp_path / "a.sock"
     async with (
         AsyncExitStack() as held,

@@ -39,7 +39,7 @@ def given(tmp_path):
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
-def test_a_file_is_read_as_it_was_saved(given, encoding, end):
+def test_a_config_file_may_be_utf_8_or_utf_16_with_either_line_ending(given, encoding, end):
     assert given(GOOD.replace("\n", end), encoding=encoding) == ("the configuration is valid\n", 0)
 
 
@@ -76,28 +76,26 @@ def test_a_file_is_read_as_it_was_saved(given, encoding, end):
         ('config = "other.toml"', "FILE:1: unknown option 'config'"),
     ],
 )
-def test_a_mistake_is_named_with_its_line(given, text, said):
+def test_a_config_error_is_reported_with_its_line_number(given, text, said):
     output, code = given(text)
     assert (code, output.count("\n")) == (2, 1)
     assert said in output
 
 
-def test_each_mistake_is_named(given):
+def test_all_errors_in_a_config_file_are_reported(given):
     output, code = given('bnd = "x"\njoin = "::1:2:"\n')
     assert code == 2
     assert ["FILE:1" in line or "FILE:2" in line for line in output.splitlines()] == [True, True]
 
 
-def test_a_file_in_another_encoding_says_so(given):
+def test_a_latin_1_config_file_is_reported_as_invalid_utf_8(given):
     assert (
         "FILE:3: not valid UTF-8"
         in given(GOOD.lstrip("\n").replace("#", "#\n\n#", 1), encoding="latin-1")[0]
     )
 
 
-def test_what_is_typed_counts_more_than_the_environment_and_that_more_than_a_file(
-    tmp_path, monkeypatch
-):
+def test_options_override_the_environment_which_overrides_the_file(tmp_path, monkeypatch):
     file = tmp_path / "agent.toml"
     file.write_text('name = "file"\nbind = "127.0.0.1:1"\nprofile = "wan"\n')
     monkeypatch.setenv("TRIO_GOSSIP_NAME", "environment")
@@ -112,7 +110,7 @@ def test_what_is_typed_counts_more_than_the_environment_and_that_more_than_a_fil
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_a_command_is_run_for_each_event_in_order(tmp_path):
+async def test_on_event_passes_the_event_to_a_command_and_logs_its_exit_code(tmp_path):
     heard = tmp_path / "heard"
     handler = tmp_path / "handler"
     handler.write_text(f"#!/bin/sh\ncat >> {heard}\necho noise\nexit 3\n")
@@ -129,7 +127,7 @@ async def test_a_command_is_run_for_each_event_in_order(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_systemd_hears_that_an_agent_is_ready_and_that_it_stops(tmp_path, monkeypatch):
+async def test_systemd_is_notified_when_an_agent_is_ready_and_when_it_stops(tmp_path, monkeypatch):
     with trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_DGRAM) as listening:
         await listening.bind(str(tmp_path / "notify"))
         monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
@@ -170,7 +168,7 @@ def test_settings_of_the_file_are_overridden_one_by_one(started, monkeypatch):
     assert (config.summaries, config.floor_stalled) == (False, 20.0)
 
 
-def test_each_setting_of_config_can_be_written(started):
+def test_every_plain_config_field_can_be_set_in_the_set_table(started):
     wanted = Config(name="a", allowed_networks=("10.0.0.0/8", "::1/128"), seed=7, exchange="pull")
     values = attrs.asdict(wanted, recurse=False)
     plain = [name for name in values if name not in (*OPTIONS, "admit", "stream_ping_filter")]
@@ -180,12 +178,12 @@ def test_each_setting_of_config_can_be_written(started):
     assert started("[set]\n" + "\n".join(lines), "--name", "a")[0] == attrs.evolve(wanted, tags={})
 
 
-def test_the_level_of_the_log_stands_in_the_file_and_the_command_line_overrides_it(started):
+def test_the_command_line_overrides_the_log_level_of_the_file(started):
     assert started('log-level = "INFO"')[1] == "INFO"
     assert started('log-level = "info"', "--log-level", "error")[1] == "ERROR"
     assert started('log-level = "info"', before=("--log-level", "warning"))[1] == "WARNING"
 
 
-def test_each_mistake_in_a_table_is_told_with_its_own_line(given):
+def test_each_error_in_a_table_is_reported_with_its_own_line_number(given):
     said, _ = given("[set]\nquiet = 1\nhelpers = 'x'\n\nnothing = 1")
     assert [line.split(": ")[1] for line in said.splitlines()] == ["FILE:3", "FILE:5"]

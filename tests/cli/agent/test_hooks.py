@@ -49,7 +49,7 @@ async def test_a_command_gets_each_event_and_prints_to_standard_error(capsys):
     assert [json.loads(line) for line in lines] == records
 
 
-async def test_a_command_that_leaves_something_in_the_background_is_not_waited_for(capsys):
+async def test_a_background_process_of_a_command_is_not_waited_for(capsys):
     """The background process may keep writing output."""
     await run(["sh", "-c", "sleep 600 & echo $!"], {"event": "one"}, {"event": "two"})
     left = [int(line) for line in capsys.readouterr().err.splitlines()]
@@ -72,12 +72,12 @@ async def test_a_command_that_hangs_is_killed(caplog, monkeypatch):
         (["sh", "-c", "exit 3"], "sh exited with code 3 (one)"),
     ],
 )
-async def test_a_command_that_cannot_run_is_a_line_in_the_log(command, why, caplog):
+async def test_a_failing_event_command_is_logged_for_each_event(command, why, caplog):
     await run(command, {"event": "one"}, {"event": "one"})
     assert caplog.text.count(why) == 2
 
 
-async def test_an_answer_is_all_that_a_command_prints(capsys):
+async def test_a_handler_command_responds_with_its_standard_output(capsys):
     """The command receives the caller and the request, and may leave a background process."""
     told = "echo $TRIO_GOSSIP_ASKER $TRIO_GOSSIP_QUESTION; cat; echo noise >&2; sleep 600 & echo $!"
     found = await answer("sh", "-c", told, payload=b"\xff /\n", sender="änn")
@@ -87,7 +87,7 @@ async def test_an_answer_is_all_that_a_command_prints(capsys):
     assert capsys.readouterr().err == "noise\n"
 
 
-async def test_an_answer_may_be_as_long_as_a_message():
+async def test_a_handler_command_may_print_up_to_the_size_limit():
     payload = bytes(300_000)
     assert await answer("cat", payload=payload, bytes_max=300_000) == payload
 
@@ -101,13 +101,13 @@ async def test_an_answer_may_be_as_long_as_a_message():
         (["sh", "-c", "echo half; exit 3"], "sh exited with code 3"),
     ],
 )
-async def test_who_asks_a_command_that_fails_reads_why(command, why):
+async def test_a_failing_handler_command_raises_with_the_reason(command, why):
     with pytest.raises(ChildProcessError, match=f"^{why}$"):
         await answer(*command)
 
 
 @pytest.mark.long
-async def test_a_command_that_hangs_ends_with_all_that_it_has_started(monkeypatch, tmp_path):
+async def test_a_timed_out_command_is_killed_with_its_child_processes(monkeypatch, tmp_path):
     monkeypatch.setattr(hooks, "HANDLER_SECONDS", 0.5)
     os.mkfifo(pipe := tmp_path / "pipe")
     reading = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
@@ -118,7 +118,7 @@ async def test_a_command_that_hangs_ends_with_all_that_it_has_started(monkeypatc
             assert await held.receive_some() == b""  # no process holds it open any more
 
 
-def test_an_agent_without_files_cannot_tell_systemd_and_goes_on(monkeypatch, caplog):
+def test_running_out_of_file_descriptors_in_notify_systemd_is_only_logged(monkeypatch, caplog):
     monkeypatch.setenv("NOTIFY_SOCKET", "/no/such/socket")
     with no_files_left():
         notify_systemd(stopping=1)

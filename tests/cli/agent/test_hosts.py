@@ -84,7 +84,7 @@ def agent_on(host, name, *options, listen="0.0.0.0:7946"):
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_an_agent_is_where_its_host_is_also_after_that_has_moved():
+async def test_the_advertised_address_follows_changes_of_the_host_address():
     with hosts(2) as (first, second):
         first.move("10.9.0.1")
         async with agent_on(first, "a") as a:
@@ -105,7 +105,7 @@ async def test_an_agent_is_where_its_host_is_also_after_that_has_moved():
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_a_killed_member_is_missed_also_when_its_packets_come_from_another_address():
+async def test_a_killed_member_is_declared_failed_after_source_addresses_change():
     """Hosts get a new temporary IPv6 address each day, and keep answering at the previous one."""
     with hosts(3, "fd00::{}/64 nodad") as found:
         async with AsyncExitStack() as stack:
@@ -129,7 +129,7 @@ async def test_a_killed_member_is_missed_also_when_its_packets_come_from_another
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_a_member_behind_a_firewall_is_told_what_to_open():
+async def test_a_member_behind_a_firewall_logs_which_port_to_open():
     """Its outbound datagrams keep the firewall open for replies, so its peers see it alive."""
     with hosts(3, "10.9.0.{}/24") as found:
         found[2].raise_firewall()
@@ -146,7 +146,7 @@ async def test_a_member_behind_a_firewall_is_told_what_to_open():
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_virtual_machines_that_all_have_one_address_tell_another():
+async def test_vms_with_the_same_nat_address_advertise_a_reachable_address():
     """Every Vagrant VM has the NAT address 10.0.2.15, which reaches none of the other VMs."""
     with hosts(2, "10.9.0.{}/24") as (first, second):
         for host in (first, second):

@@ -49,7 +49,7 @@ def load_keyring(path):
 @pytest.mark.parametrize(
     ("options", "size"), [((), 32), (("--bits", 128), 16), (("--bits", 192), 24)]
 )
-def test_a_key_is_one_line_of_base64(options, size):
+def test_keygen_prints_a_random_key_as_one_line_of_base64(options, size):
     first, second = run("keygen", *options), run("keygen", *options)
     for result in (first, second):
         assert result.exit_code == 0
@@ -60,7 +60,7 @@ def test_a_key_is_one_line_of_base64(options, size):
 
 
 @pytest.mark.parametrize("umask", [0o000, 0o777])
-def test_out_makes_a_keyring_that_an_agent_can_load(tmp_path, umask):
+def test_keygen_out_writes_a_loadable_keyring_with_mode_600(tmp_path, umask):
     path = tmp_path / "new.keys"
     before = os.umask(umask)
     try:
@@ -75,7 +75,7 @@ def test_out_makes_a_keyring_that_an_agent_can_load(tmp_path, umask):
 
 
 @pytest.mark.parametrize("kind", ["file", "link"])
-def test_out_overwrites_nothing(tmp_path, kind):
+def test_keygen_out_does_not_overwrite_a_file_or_follow_a_link(tmp_path, kind):
     path, target = tmp_path / "new.keys", tmp_path / "target"
     if kind == "file":
         path.write_text("precious")
@@ -86,7 +86,7 @@ def test_out_overwrites_nothing(tmp_path, kind):
     assert not target.exists()
 
 
-def test_a_full_disk_leaves_no_half_of_a_key(tmp_path, monkeypatch):
+def test_keygen_leaves_no_partial_file_on_a_full_disk(tmp_path, monkeypatch):
     def full(_):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
@@ -131,7 +131,9 @@ def test_a_key_is_read_from_a_file_or_standard_input(tmp_path, monkeypatch, key)
     ],
 )
 @pytest.mark.parametrize("source", ["file", "-"])
-def test_what_is_not_one_key_is_one_line_without_it(tmp_path, monkeypatch, key, source, text, part):
+def test_an_invalid_key_gives_a_one_line_error_that_omits_the_key(
+    tmp_path, monkeypatch, key, source, text, part
+):
     data = text.replace("{key}", key.text).encode()
     if source == "-":
         type_in(monkeypatch, data)
@@ -147,7 +149,7 @@ def test_what_is_not_one_key_is_one_line_without_it(tmp_path, monkeypatch, key, 
     assert key.text not in str(caught.value)
 
 
-def test_a_key_in_place_of_its_file_was_repeated_in_the_error(key):
+def test_a_key_given_as_a_path_is_omitted_from_the_error(key):
     for load in (read_key, load_keyring):
         with refused("(a key was given instead of a path): no such file") as caught:
             load(key.text)
@@ -165,7 +167,7 @@ def keyring(tmp_path):
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o660, 0o666])
-def test_a_keyring_that_others_can_get_at_is_refused(keyring, mode):
+def test_a_keyring_accessible_to_other_users_is_rejected(keyring, mode):
     keyring.chmod(mode)
     with refused(
         f"--keyring {keyring}: other users can access the file (mode {mode:04o}); run: chmod"
@@ -194,7 +196,7 @@ def load(files, name="a", **changes):
     return load_certificates(attrs.evolve(files, **changes), name)
 
 
-def test_files_that_go_together_are_taken_also_with_a_ca_between(tmp_path, files):
+def test_matching_tls_files_load_with_or_without_an_intermediate_ca(tmp_path, files):
     found = load(files)
     assert found.names == ("a", "a.example")
     assert found.until == load(files, name="a.example").until
@@ -231,7 +233,7 @@ def test_a_key_of_another_certificate_is_refused(tmp_path, files):
         load(files, key=other.key)
 
 
-def test_a_key_with_a_password_is_refused_and_nobody_is_asked_for_it(files):
+def test_a_password_protected_key_is_rejected_without_a_prompt(files):
     key = load_pem_private_key(Path(files.key).read_bytes(), None)
     locked = key.private_bytes(
         Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(b"password")
@@ -251,7 +253,7 @@ def test_a_key_with_a_password_is_refused_and_nobody_is_asked_for_it(files):
         b"-----BEGIN PRIVATE KEY-----\nnonsense\n-----END PRIVATE KEY-----\n",
     ],
 )
-def test_a_file_of_something_else_is_refused_by_its_option(files, field, content):
+def test_an_invalid_pem_file_is_rejected_with_the_name_of_its_option(files, field, content):
     path = getattr(files, field)
     Path(path).write_bytes(content)
     option = {"certificate": "--tls-cert", "key": "--tls-key", "ca": "--tls-ca"}[field]
@@ -286,7 +288,7 @@ def test_a_file_that_cannot_be_read_is_refused_at_once(tmp_path, files, kind, pa
         load_keyring(path)
 
 
-def test_a_private_key_that_everybody_can_read_is_one_warning(files, caplog):
+def test_a_world_readable_private_key_logs_one_warning(files, caplog):
     Path(files.key).chmod(0o640)  # group access to certificates is common
     load(files)
     assert caplog.messages == []
@@ -300,7 +302,7 @@ def test_a_private_key_that_everybody_can_read_is_one_warning(files, caplog):
 # -- the resulting transport ------------------------------------------------------------
 
 
-async def test_tls_is_put_below_sealing(files, keyring):
+async def test_the_encrypted_transport_wraps_the_tls_transport(files, keyring):
     settings = SecuritySettings(
         keyring=str(keyring), label=b"prod", accept_plain=True, send_plain=True, tls=files
     )
@@ -312,7 +314,7 @@ async def test_tls_is_put_below_sealing(files, keyring):
         assert transport._label == b"prod"
 
 
-def test_what_openssl_alone_finds_wrong_is_one_line_too(files, monkeypatch):
+def test_an_openssl_error_is_reported_in_one_line(files, monkeypatch):
     def refuse(*_):
         raise ssl.SSLError(1, "[SSL: EE_KEY_TOO_SMALL] ee key too small")
 

@@ -48,7 +48,7 @@ async def restarted(network, file, **changes):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-async def test_members_are_found_however_the_file_was_saved(gossip_network, file, encoding):
+async def test_members_are_found_from_a_utf_8_or_utf_16_snapshot(gossip_network, file, encoding):
     async with gossip_network.clusters("a", "köln") as (_, b):
         dead = "".join(f"10.8.0.{n}:7946 gone {n}\r\n" for n in range(1, 41))
         text = f"# für später\r\n\r\n{dead}  {b.local.address}\tköln  # the seed \r\n"
@@ -60,7 +60,7 @@ async def test_members_are_found_however_the_file_was_saved(gossip_network, file
             assert len(names_in(file)) == 42
 
 
-async def test_a_stranger_that_has_the_address_by_now_is_not_joined(gossip_network, file):
+async def test_a_different_member_at_a_saved_address_is_not_joined(gossip_network, file):
     async with gossip_network.clusters("stranger") as (stranger,):
         file.write_text(f"{HEAD}\n{stranger.local.address} a\n")
         async with restarted(gossip_network, file) as me:
@@ -70,7 +70,7 @@ async def test_a_stranger_that_has_the_address_by_now_is_not_joined(gossip_netwo
 
 
 @pytest.mark.long
-async def test_it_looks_until_somebody_answers_and_keeps_those_that_fail(gossip_network, file):
+async def test_saved_members_are_retried_and_failed_members_stay_saved(gossip_network, file):
     async with gossip_network.clusters("a", "b") as (a, _):
         file.write_text(f"{a.local.address} a\n")
         fault = gossip_network.isolate("a")
@@ -85,7 +85,9 @@ async def test_it_looks_until_somebody_answers_and_keeps_those_that_fail(gossip_
 
 @pytest.mark.long
 @pytest.mark.parametrize("wire", ["native", "memberlist"])
-async def test_halves_that_boot_apart_become_one(gossip_network, file, wire):
+async def test_partitions_that_start_separately_merge_through_the_snapshot(
+    gossip_network, file, wire
+):
     async with (
         gossip_network.clusters("a", wire=wire) as (a,),
         gossip_network.clusters("c", "d", wire=wire) as (c, d),
@@ -104,7 +106,7 @@ async def test_halves_that_boot_apart_become_one(gossip_network, file, wire):
 
 
 @pytest.mark.long
-async def test_the_search_ends_in_time_and_a_restart_does_not_reset_it(gossip_network, file):
+async def test_a_missing_member_expires_after_rejoin_memory_across_restarts(gossip_network, file):
     async with gossip_network.clusters("a") as (a,):
         file.write_text(f"{a.local.address} a\n10.8.0.1:7946 far\n")
         async with restarted(gossip_network, file, rejoin_memory=240.0):
@@ -115,7 +117,7 @@ async def test_the_search_ends_in_time_and_a_restart_does_not_reset_it(gossip_ne
         assert names_in(file) == ["a"]
 
 
-async def test_time_alone_does_not_count(gossip_network, file):
+async def test_saved_members_do_not_expire_while_the_agent_has_no_peers(gossip_network, file):
     file.write_text("10.8.0.1:7946 far\n")
     async with restarted(gossip_network, file, rejoin_memory=10.0):
         await gossip_network.run_for(100)
@@ -151,7 +153,7 @@ async def test_members_that_are_stopped_together_stay_in_the_file(gossip_network
             assert names_in(file) == ["a"]
 
 
-async def test_members_that_are_here_have_room_before_missing_ones(
+async def test_live_members_displace_missing_ones_in_a_full_snapshot(
     gossip_network, file, monkeypatch
 ):
     monkeypatch.setattr("trio_gossip._bootstrap.snapshot.MEMBERS_MAX", 2)
@@ -162,9 +164,7 @@ async def test_members_that_are_here_have_room_before_missing_ones(
             assert sorted(names_in(file)) == ["a", "b"]
 
 
-async def test_a_file_that_cannot_be_written_is_told_once_and_written_later(
-    gossip_network, tmp_path, caplog
-):
+async def test_a_failed_snapshot_write_is_logged_once_and_retried(gossip_network, tmp_path, caplog):
     file = tmp_path / "folder" / "members"
     file.parent.mkdir()
     async with gossip_network.clusters("a") as (a,), restarted(gossip_network, file) as me:
@@ -193,12 +193,12 @@ async def test_a_seed_that_is_in_the_snapshot_too_stays_a_seed(gossip_network, f
 
 
 @pytest.mark.parametrize("name", [" ", "a ", "#1", "a #1", '"a"', '"', "a#1", "a b", "a\\"])
-def test_each_name_is_read_as_it_was_written(file, name):
+def test_unusual_member_names_round_trip_through_the_snapshot(file, name):
     file.write_text(f"10.0.0.1:7946 {_format_name(name)}\n")
     assert list(Snapshot(str(file))._known) == [name]
 
 
-def test_what_is_no_snapshot_is_refused_and_left_alone(file, tmp_path):
+def test_an_invalid_snapshot_file_is_rejected_and_not_modified(file, tmp_path):
     def said(path):
         return refusal("agent", "--bind", "127.0.0.1:0", "--snapshot", path, "--check-config")
 
@@ -213,7 +213,7 @@ def test_what_is_no_snapshot_is_refused_and_left_alone(file, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_an_agent_comes_back_while_its_seed_is_gone(file):
+async def test_an_agent_rejoins_from_its_snapshot_while_its_seed_is_down(file):
     async with agent("seed", "--no-control") as (seed, at):
         options = ("--no-control", "--join", at)
         async with agent("b", *options) as (b, _):

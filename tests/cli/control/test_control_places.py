@@ -71,7 +71,9 @@ def refusal():
         ({"XDG_RUNTIME_DIR": LONG}, {"TMPDIR": LONG}),
     ],
 )
-def test_an_agent_is_found_with_other_variables(machine, of_agent, of_command, lost):
+def test_an_agent_is_found_despite_different_environment_variables(
+    machine, of_agent, of_command, lost
+):
     if lost != "nothing":
         shutil.rmtree(machine.root / lost)
     machine.environment(**of_agent)
@@ -81,7 +83,7 @@ def test_an_agent_is_found_with_other_variables(machine, of_agent, of_command, l
     assert "no control socket found for " in refusal()
 
 
-def test_commands_of_older_versions_find_it_after_a_login(machine):
+def test_a_login_adds_a_socket_in_the_session_directory_for_older_commands(machine):
     with open_locations(None, "a") as places:
         folder = machine.log_in() / "trio-gossip"
         for place in places:
@@ -89,14 +91,14 @@ def test_commands_of_older_versions_find_it_after_a_login(machine):
         assert [each.name for each in folder.iterdir()] == ["a.sock"]
 
 
-def test_two_agents_of_one_name_can_be_told_apart(machine):
+def test_two_agents_with_the_same_name_get_distinct_socket_names(machine):
     with open_locations(None, "a"), open_locations(None, "a"):
         assert (
             "2 members are running on this host (a, a-2); choose one with --control " in refusal()
         )
 
 
-def test_an_agent_takes_the_place_of_one_that_was_killed(machine):
+def test_an_agent_reuses_the_socket_path_of_a_killed_agent(machine):
     folder = machine.root / "shm" / f"trio-gossip-{os.geteuid()}"
     folder.mkdir(mode=0o700)
     with socket.socket(socket.AF_UNIX) as killed:
@@ -106,7 +108,7 @@ def test_an_agent_takes_the_place_of_one_that_was_killed(machine):
         assert find() == str(folder / "a.sock")
 
 
-def test_sockets_of_agents_that_were_killed_do_not_pile_up(machine):
+def test_old_sockets_of_killed_agents_are_removed(machine):
     """A job may use a different member name on each run."""
     with open_locations(None, "lives"):
         folder = Path(find()).parent
@@ -132,7 +134,7 @@ def test_a_folder_that_others_can_write_to_is_not_used(machine):
     assert f"; skipped {folder}: writable by other users" in refusal()
 
 
-def test_root_with_the_variables_of_another_user_is_not_in_their_way(machine, monkeypatch):
+def test_nothing_is_created_in_the_runtime_directory_of_another_user(machine, monkeypatch):
     """After "sudo -E", a directory owned by root would be unusable for the user's next agent."""
     folder = machine.log_in()
     machine.environment(XDG_RUNTIME_DIR=folder)
@@ -144,7 +146,7 @@ def test_root_with_the_variables_of_another_user_is_not_in_their_way(machine, mo
     assert os.listdir(folder) == []
 
 
-def test_root_is_told_where_the_agent_of_another_user_listens(machine):
+def test_the_error_suggests_the_socket_of_another_users_agent(machine):
     folder = machine.root / "tmp" / "trio-gossip-4711"
     folder.mkdir()
     (folder / f"{LONG}.sock").touch()
@@ -152,7 +154,7 @@ def test_root_is_told_where_the_agent_of_another_user_listens(machine):
         assert f"or pass --control {folder}/a.sock" in refusal()
 
 
-async def test_an_agent_listens_anew_when_its_file_is_gone(tmp_path, autojump_clock, caplog):
+async def test_a_deleted_control_socket_is_recreated(tmp_path, autojump_clock, caplog):
     folder = tmp_path / "run"
     folder.mkdir()
     path = folder / "a.sock"

@@ -39,7 +39,7 @@ async def test_a_request_is_answered(path):
 
 
 @pytest.mark.parametrize("size", [1, 1000])
-async def test_a_connection_may_ask_again_in_pieces_or_at_once(path, size):
+async def test_pipelined_requests_are_served_in_any_chunk_size(path, size):
     data = pack("one") + pack("two")
     async with serving(path), await connect(path) as stream:
         for start in range(0, len(data), size):
@@ -53,7 +53,7 @@ async def test_a_connection_may_ask_again_in_pieces_or_at_once(path, size):
         ]
 
 
-async def test_a_long_answer_comes_whole_and_lets_others_run(path):
+async def test_a_long_response_is_complete_and_yields_to_other_tasks(path):
     turns = 0
 
     async def many(_, __):
@@ -81,7 +81,7 @@ async def test_a_refused_request_has_its_rows_and_its_reason(path):
         assert await ask_it(path, "keys") == Response((["b", 1],), "it cannot be done")
 
 
-async def test_a_bug_in_an_answer_is_logged_and_the_agent_lives(path, caplog):
+async def test_a_handler_exception_is_logged_and_the_server_keeps_running(path, caplog):
     async def fail(_, __):
         raise ZeroDivisionError
 
@@ -93,7 +93,7 @@ async def test_a_bug_in_an_answer_is_logged_and_the_agent_lives(path, caplog):
     assert "the control request info\\x1b failed" in caplog.text
 
 
-async def test_a_bug_in_the_middle_of_an_answer_is_too(path, caplog):
+async def test_an_exception_during_a_response_is_logged_and_closes_the_connection(path, caplog):
     async def fail(_, __):
         return (1 // each for each in (1, 0))
 
@@ -113,7 +113,7 @@ async def test_a_bug_in_the_middle_of_an_answer_is_too(path, caplog):
         (pack(7), "the command is missing"),
     ],
 )
-async def test_garbage_is_answered_with_one_line_and_the_end(path, data, part):
+async def test_a_malformed_request_gets_an_error_and_the_connection_closes(path, data, part):
     async with serving(path) as server, await connect(path) as stream:
         await stream.send_all(data)
         ((version, kind, text),) = await read_all(stream)
@@ -124,7 +124,7 @@ async def test_garbage_is_answered_with_one_line_and_the_end(path, data, part):
         assert server.statistics == ControlStatistics(control_garbage=1)
 
 
-async def test_a_request_of_another_version_is_told_which_one_this_is(path):
+async def test_a_version_mismatch_error_names_both_versions(path):
     async with serving(path) as server, await connect(path) as stream:
         await stream.send_all(pack(7).replace(b"\x82\x01", b"\x82\x02"))
         await stream.send_eof()
@@ -147,7 +147,7 @@ async def test_one_byte_a_second_does_not_keep_a_connection_open(path, autojump_
         assert server.statistics.control_timed_out == 1
 
 
-async def test_a_reader_that_does_not_read_is_given_up(path, autojump_clock):
+async def test_a_client_that_does_not_read_times_out(path, autojump_clock):
     async def endless(_, __):
         return iter(lambda: ("x" * 500,), None)
 
@@ -165,7 +165,7 @@ async def wait_until_timed_out(server):
 
 
 @pytest.mark.long
-async def test_hundreds_that_say_or_read_nothing_are_in_nobodys_way(path):
+async def test_hundreds_of_stalled_clients_do_not_block_a_new_request(path):
     async def endless(command, _):
         await trio.lowlevel.checkpoint()
         return [("fine",)] if command == "short" else iter(lambda: ("x" * 500,), None)
@@ -184,7 +184,7 @@ async def test_hundreds_that_say_or_read_nothing_are_in_nobodys_way(path):
         assert server.statistics.control_failed == server.statistics.control_garbage == 0
 
 
-async def test_who_waits_for_the_agent_is_not_put_out_for_others(path):
+async def test_a_connection_with_a_running_request_is_not_evicted(path):
     asked, finish = trio.Event(), trio.Event()
     count = 0
 
@@ -211,7 +211,7 @@ async def test_who_waits_for_the_agent_is_not_put_out_for_others(path):
         assert server.statistics.control_refused_busy == 0
 
 
-async def test_another_user_is_turned_away(path, monkeypatch):
+async def test_a_client_of_another_user_is_rejected(path, monkeypatch):
     uids = [None, 0, 4712, 4711]  # unknown, root, our own user, another user
     monkeypatch.setattr(module, "peer_uid", lambda _: uids.pop())
     monkeypatch.setattr(module.os, "geteuid", lambda: 4712)
@@ -227,7 +227,7 @@ async def test_another_user_is_turned_away(path, monkeypatch):
         assert server.statistics.control_refused_user == 1
 
 
-async def test_a_peer_that_goes_away_is_no_trouble(path):
+async def test_a_client_disconnect_is_not_counted_as_a_failure(path):
     begun = trio.Event()
 
     async def slow(_, __):
@@ -261,7 +261,7 @@ async def test_an_accept_that_fails_is_tried_again(path, monkeypatch, autojump_c
         assert server.statistics.control_accept_errors == 2
 
 
-async def test_the_end_closes_what_is_idle_and_finishes_what_is_asked(path):
+async def test_shutdown_closes_idle_connections_and_finishes_running_requests(path):
     asked, finish = trio.Event(), trio.Event()
 
     async def slow(command, arguments):
@@ -280,7 +280,7 @@ async def test_the_end_closes_what_is_idle_and_finishes_what_is_asked(path):
         await busy.aclose()
 
 
-async def test_the_end_does_not_wait_for_an_answer_that_takes_long(path, autojump_clock):
+async def test_shutdown_abandons_a_slow_request_after_its_timeout(path, autojump_clock):
     async def never(_, __):
         await trio.sleep_forever()
 
@@ -293,7 +293,7 @@ async def test_the_end_does_not_wait_for_an_answer_that_takes_long(path, autojum
         assert trio.current_time() - start == pytest.approx(module.SHUTDOWN_SECONDS)
 
 
-async def test_nothing_is_logged_of_what_is_asked(path, caplog):
+async def test_request_arguments_are_not_logged(path, caplog):
     caplog.set_level(logging.DEBUG)
     async with serving(path):
         await ask_it(path, "keys", "install", b"very secret")

@@ -57,14 +57,14 @@ def assert_refused(path: Path | str, part: str) -> None:
     assert "\n" not in str(caught.value)
 
 
-def test_only_its_owner_may_open_it_whatever_the_umask(path, umask):
+def test_the_socket_has_mode_600_whatever_the_umask(path, umask):
     with closing(listen(str(path))):
         assert stat.S_ISSOCK(path.lstat().st_mode)
         assert mode_of(path) == 0o600
         assert connects(path) == 0
 
 
-def test_where_a_socket_has_no_mode_of_its_own_nobody_connects_too_early(path, monkeypatch, umask):
+def test_without_fchmod_the_socket_refuses_connections_until_chmod(path, monkeypatch, umask):
     """With fchmod and chmod in the opposite order, the socket would briefly be open to all."""
     seen = []
     chmod = Path.chmod
@@ -84,7 +84,7 @@ def test_where_a_socket_has_no_mode_of_its_own_nobody_connects_too_early(path, m
     assert seen == [(0o777 & ~umask, errno.ECONNREFUSED)]
 
 
-def test_it_is_gone_after_the_block_also_after_an_error(path, tmp_path):
+def test_the_socket_file_is_removed_on_close_even_after_an_error(path, tmp_path):
     with pytest.raises(ZeroDivisionError), closing(listen(str(path))):
         raise ZeroDivisionError
     assert not path.exists()
@@ -100,13 +100,13 @@ def test_the_file_of_an_agent_that_died_is_replaced(path):
         assert mode_of(path) == 0o600
 
 
-def test_a_living_agent_keeps_its_socket(path):
+def test_a_socket_in_use_is_not_replaced(path):
     with closing(listen(str(path))):
         assert_refused(path, "already in use by another process")
         assert connects(path) == 0
 
 
-def test_an_agent_that_is_too_busy_to_accept_is_alive(path):
+def test_a_socket_with_a_full_backlog_counts_as_in_use(path):
     with socket.socket(socket.AF_UNIX) as busy, socket.socket(socket.AF_UNIX) as first:
         busy.bind(str(path))
         busy.listen(0)
@@ -116,7 +116,7 @@ def test_an_agent_that_is_too_busy_to_accept_is_alive(path):
 
 
 @pytest.mark.parametrize("kind", ["file", "folder", "link", "pipe"])
-def test_what_is_no_socket_is_left_alone(path, tmp_path, kind):
+def test_a_path_that_is_not_a_socket_is_rejected_and_not_modified(path, tmp_path, kind):
     if kind == "file":
         path.write_text("precious")
     elif kind == "folder":
@@ -143,17 +143,17 @@ def test_what_is_no_socket_is_left_alone(path, tmp_path, kind):
         ("", ""),
     ],
 )
-def test_a_path_that_cannot_be_is_one_line(tmp_path, name, part):
+def test_an_invalid_socket_path_gives_a_one_line_error(tmp_path, name, part):
     assert_refused(f"{tmp_path}/{name}", part)
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may write everywhere")
-def test_a_folder_without_permission_is_one_line(tmp_path, path):
+def test_an_unwritable_directory_gives_a_one_line_error(tmp_path, path):
     tmp_path.chmod(0o500)
     assert_refused(path, "permission denied")
 
 
-def test_the_socket_of_somebody_who_has_replaced_ours_is_not_removed(path):
+def test_close_does_not_remove_a_socket_that_replaced_ours(path):
     with socket.socket(socket.AF_UNIX) as other:
         with closing(listen(str(path))):
             path.unlink()
@@ -162,7 +162,7 @@ def test_the_socket_of_somebody_who_has_replaced_ours_is_not_removed(path):
         assert connects(path) == 0
 
 
-def test_a_socket_that_comes_to_life_while_it_is_looked_at_is_not_removed(path, monkeypatch):
+def test_a_socket_replaced_during_the_staleness_check_is_not_removed(path, monkeypatch):
     leave_a_stale_socket(path)
     identities = iter([(1, 1), (2, 2)])
     monkeypatch.setattr(module, "_identity", lambda _: next(identities))
@@ -170,7 +170,7 @@ def test_a_socket_that_comes_to_life_while_it_is_looked_at_is_not_removed(path, 
     assert path.exists()
 
 
-def test_the_user_at_the_other_end_is_known_where_the_system_tells(monkeypatch):
+def test_peer_uid_returns_the_peers_user_or_none_if_unavailable(monkeypatch):
     left, right = socket.socketpair(socket.AF_UNIX)
     with left, right:
         assert peer_uid(left) == os.geteuid()

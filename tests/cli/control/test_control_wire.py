@@ -46,14 +46,14 @@ def framed(body: bytes) -> bytes:
 
 @pytest.mark.long
 @given(st.lists(st.lists(PLAIN, max_size=22), max_size=5))
-def test_what_is_packed_is_read_again(arrays):
+def test_packed_arrays_round_trip(arrays):
     data = b"".join(pack(*items) for items in arrays)
     assert all_of(data) == [[VERSION, *items] for items in arrays]
 
 
 @pytest.mark.long
 @given(st.lists(PLAIN, max_size=22), st.integers(1, 7))
-def test_pieces_of_any_size_make_the_same_array(items, size):
+def test_chunks_of_any_size_decode_to_the_same_array(items, size):
     frames, data, found = Frames(), pack(*items), []
     for start in range(0, len(data), size):
         assert found == []
@@ -71,7 +71,7 @@ ALTERED = st.tuples(st.integers(0, len(WHOLE) - 1), st.binary(min_size=1, max_si
 
 
 @given(st.one_of(st.binary(max_size=200), st.binary(max_size=100).map(framed), ALTERED))
-def test_random_bytes_are_flat_arrays_or_one_kind_of_error(data):
+def test_random_bytes_decode_to_flat_arrays_or_raise_control_wire_error(data):
     with suppress(ControlWireError):
         for items in all_of(data):
             assert type(items[0]) is int
@@ -94,18 +94,18 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("data", "part"), REFUSED)
-def test_what_is_no_flat_array_with_a_version_is_refused(data, part):
+def test_a_frame_that_is_not_a_flat_versioned_array_is_rejected(data, part):
     with pytest.raises(ControlWireError) as caught:
         all_of(data)
     assert part in str(caught.value)
 
 
-def test_the_longest_answer_fits_a_frame():
+def test_long_texts_are_truncated_so_the_largest_row_fits_a_frame():
     ((_, *items),) = all_of(pack(*["\U0001f600" * 5000] * 22))
     assert items == ["\U0001f600" * TEXT_CHARACTERS_MAX] * 22
 
 
-def test_odd_values_are_told_all_the_same():
+def test_surrogates_and_oversized_integers_are_packed_as_text():
     ((_, *items),) = all_of(pack("path \udcff", 2**64, -(2**64), 2**64 - 1, b"m" * 512))
     assert items == ["path \\udcff", str(2**64), -(2**64), 2**64 - 1, b"m" * 512]
 
@@ -148,7 +148,7 @@ TREES = st.recursive(
 
 @pytest.mark.long
 @given(TREES)
-def test_a_tree_survives_its_rows(tree):
+def test_a_tree_round_trips_through_rows(tree):
     data = b"".join(pack(*row) for row in rows_of(tree))
     assert tree_from(items[1:] for items in all_of(data)) == tree
 
@@ -161,7 +161,7 @@ def test_a_long_list_is_cut_and_not_an_error():
 
 @pytest.mark.long
 @given(st.lists(st.lists(st.one_of(PLAIN, st.sampled_from(["value", "list", "tree", "a", 1, 2])))))
-def test_rows_of_another_program_are_a_tree_or_one_kind_of_error(rows):
+def test_arbitrary_rows_give_a_tree_or_raise_control_wire_error(rows):
     with suppress(ControlWireError):
         tree_from(rows)
 
@@ -181,6 +181,6 @@ def test_rows_of_another_program_are_a_tree_or_one_kind_of_error(rows):
         [[]],
     ],
 )
-def test_rows_that_are_no_tree_are_refused(rows):
+def test_rows_that_do_not_form_a_tree_are_rejected(rows):
     with pytest.raises(ControlWireError):
         tree_from(rows)

@@ -58,13 +58,13 @@ def test_names_of_pods_fit_a_terminal_and_can_be_told_apart():
     assert lines[-1] == "2 of 3 members active; 1 failed"
 
 
-def test_in_a_pipe_each_member_has_one_line_and_its_whole_name():
+def test_piped_output_has_one_line_per_member_with_its_full_name():
     _, line, _, _ = member_lines({"members": [member(POD + "a", "failed")]})
     assert line.startswith(f"{POD}a  ")
     assert line.endswith(WHY)
 
 
-def test_names_that_differ_only_in_the_middle_stay_different():
+def test_shortened_names_that_differ_only_in_the_middle_stay_distinct():
     near = [f"shop-payments-{zone}-{POD}0" for zone in "ab"]
     assert {len(each) for each in set(shortened(near, 28).values())} == {28}
     assert len(set(shortened(near, 28).values())) == 2
@@ -88,7 +88,7 @@ def test_members_are_grouped_by_a_tag():
     ]
 
 
-def test_of_many_that_left_the_latest_are_shown_and_none_is_missed():
+def test_only_the_latest_members_that_left_are_listed_and_all_are_counted():
     left = [member(f"p{age}", "left", age=age) for age in range(LEFT_SHOWN + 3)]
     lines = list(member_lines({"members": [member("a"), *left]}))
     assert [line.split()[0] for line in lines[2:-3]] == [f"p{n}" for n in range(LEFT_SHOWN)][::-1]
@@ -96,7 +96,7 @@ def test_of_many_that_left_the_latest_are_shown_and_none_is_missed():
     assert lines[-1].startswith("3 that left earlier are not shown")
 
 
-def test_cut_off_is_the_first_thing_that_is_said():
+def test_the_cut_off_warning_is_printed_first():
     trouble = {"trouble": {"kind": "cut off", "text": "nobody answers"}}
     for lines in (member_lines({"members": [member("a")], **trouble}), info_lines(trouble)):
         first, *rest = lines
@@ -108,7 +108,7 @@ def test_cut_off_is_the_first_thing_that_is_said():
 
 
 @pytest.mark.sockets
-async def test_an_agent_of_an_earlier_version_is_listed_too(tmp_path):
+async def test_members_works_with_an_agent_of_an_earlier_version(tmp_path):
     async def earlier(request, arguments):
         await trio.lowlevel.checkpoint()
         if arguments:
@@ -121,7 +121,7 @@ async def test_an_agent_of_an_earlier_version_is_listed_too(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_a_death_is_seen_explained_and_forgotten():
+async def test_a_failed_member_is_listed_explained_and_forgotten():
     a, b, c = (POD + each for each in "abc")
     reaping = ("--set", "reap_time=0.1", "--set", "gossip-to-dead-time=0.1")
     async with agent(a, *reaping) as (first, at), agent(b) as (second, _):
@@ -175,7 +175,7 @@ async def test_monitor_prints_the_events_of_an_agent_until_it_ends():
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_monitors_leave_room_for_other_commands(folder):
+async def test_the_monitor_limit_leaves_slots_for_other_commands(folder):
     async with agent("a"):
         streams = [await connect(f"{folder}/trio-gossip/a.sock") for _ in range(MONITORS_MAX)]
         for stream in streams:

@@ -77,7 +77,7 @@ def answer(cluster):
 
 
 @pytest.mark.long
-async def test_the_answer_of_one_member_is_exact_for_another_program(asked):
+async def test_a_single_response_is_piped_byte_for_byte(asked):
     result = await asked("web-1", "echo", "-", given="\x1b[2J\r\n" * 20_000)
     assert result.exit_code == 2
     result = await asked("web-1", "echo", "-", given="\x1b[2J\r\n" * 9_000)
@@ -85,7 +85,7 @@ async def test_the_answer_of_one_member_is_exact_for_another_program(asked):
 
 
 @pytest.mark.long
-async def test_all_with_a_tag_answer_line_by_line_and_none_can_act_on_a_terminal(asked):
+async def test_responses_by_tag_are_prefixed_per_line_and_escaped(asked):
     result = await asked("--tag", "role=web", "echo", "one\x1b[2J\n\ttwo\rweb-3: false")
     lines = ["one\\x1b[2J", "        two", "web-3: false"]
     assert sorted(result.stdout.splitlines()) == sorted(
@@ -95,7 +95,7 @@ async def test_all_with_a_tag_answer_line_by_line_and_none_can_act_on_a_terminal
 
 
 @pytest.mark.long
-async def test_who_did_not_answer_is_told_at_last(asked):
+async def test_failed_calls_are_reported_on_standard_error_with_exit_code_1(asked):
     why = "trio-gossip: web-2: ValueError: no \\x1b way\n"
     result = await asked("--tag", "role=web", "fail on 2")
     assert (result.exit_code, result.stdout, result.stderr) == (1, "web-1: fine\n", why)
@@ -104,7 +104,7 @@ async def test_who_did_not_answer_is_told_at_last(asked):
 
 
 @pytest.mark.parametrize("whom", [(True, "role=db"), (False, "db")])
-async def test_nobody_is_waited_for_longer_than_wanted(cluster, autojump_clock, whom):
+async def test_a_call_to_a_hung_handler_ends_at_the_given_timeout(cluster, autojump_clock, whom):
     told = []
 
     async def record_row(row):
@@ -118,7 +118,7 @@ async def test_nobody_is_waited_for_longer_than_wanted(cluster, autojump_clock, 
 
 
 @pytest.mark.long
-async def test_json_has_whole_answers_and_reasons(asked):
+async def test_json_output_has_unescaped_responses_and_errors(asked):
     result = await asked("--tag", "role=web", "fail on 2", "--json")
     found = [json.loads(line) for line in result.stdout.splitlines()]
     assert found == [
@@ -138,17 +138,17 @@ async def test_json_has_whole_answers_and_reasons(asked):
         (["web-1", "what"], "web-1: no handler named 'what'"),
     ],
 )
-async def test_a_question_that_nobody_can_answer_is_one_line(asked, options, why):
+async def test_an_unknown_member_tag_or_handler_gives_a_one_line_error(asked, options, why):
     result = await asked(*options)
     assert (result.exit_code, result.stdout, result.stderr.count("\n")) == (1, "", 1)
     assert why in result.stderr
 
 
-def test_too_few_words_are_refused():
+def test_ask_with_too_few_arguments_is_rejected():
     assert "ask NAME QUESTION" in refusal("ask", "web-1", "--control", "/nowhere")
 
 
-async def test_a_client_that_hangs_up_withdraws_its_question(tmp_path):
+async def test_a_client_disconnect_cancels_its_call(tmp_path):
     begun, ended = trio.Event(), trio.Event()
 
     async def stream_rows(_):

@@ -80,7 +80,7 @@ async def test_messages_and_gaps_travel_between_an_agent_and_a_program(path, tmp
 
 
 @pytest.mark.parametrize("size", [0, 98_304, 98_305, LONG_ARGUMENT_BYTES_MAX])
-async def test_standard_input_is_one_exact_message(path, size):
+async def test_publish_sends_standard_input_unchanged_as_one_message(path, size):
     payload = random.Random(size).randbytes(size)
     async with program(path) as web:
         with web.subscribe("t") as messages, trio.fail_after(PATIENCE):
@@ -104,7 +104,7 @@ async def test_bad_input_is_refused_in_one_line(path):
 
 
 @pytest.mark.parametrize("words", [("publish", "t", "x"), ("subscribe", "t")])
-async def test_members_without_topics_say_so(path, words):
+async def test_topic_commands_fail_on_a_member_without_topic_support(path, words):
     async def old_agent(name, _arguments):
         raise RequestError(f"this agent knows no request {name!r} of this form")
 
@@ -117,7 +117,7 @@ async def test_members_without_topics_say_so(path, words):
 
 
 @pytest.mark.long
-async def test_a_stalled_reader_gets_a_gap_and_delays_nobody(path):
+async def test_a_stalled_subscriber_gets_a_gap_and_does_not_delay_others(path):
     payload = bytes(60_000)
     async with program(path) as web, subscribed(path, "t") as read:
         with web.subscribe("t") as messages, trio.fail_after(PATIENCE):
@@ -149,14 +149,14 @@ async def test_subscribers_are_limited_and_free_their_slots(path):
             pass
 
 
-async def test_a_program_names_its_arguments_in_errors(path):
+async def test_errors_of_a_program_name_its_arguments_instead_of_cli_options(path):
     async with program(path):
         error = (await ask_it(path, "reload")).error
         assert error == "this member was started without tls_cert: nothing to reload"
 
 
 @pytest.mark.parametrize("argument", ["control", "tls_cert", "tls_key", "tls_ca"])
-async def test_an_empty_path_is_not_the_working_directory(argument):
+async def test_an_empty_path_argument_raises_config_error(argument):
     with pytest.raises(ConfigError, match=f"{argument} is an empty string"):
         async with open_member("web", "127.0.0.1:0", **{argument: ""}):
             pass

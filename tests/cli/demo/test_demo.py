@@ -109,7 +109,7 @@ def line(observer: str, event: str, subject: str | None = None, life: int | None
     return matches
 
 
-async def test_a_demo_in_which_all_is_seen_passes(autojump_clock):
+async def test_the_demo_passes_when_all_expected_events_are_observed(autojump_clock):
     play = Play()
     found = await steps(play)
     assert play.calls == [
@@ -154,7 +154,7 @@ async def test_a_demo_in_which_one_line_is_missing_fails_and_names_it(
     assert trio.current_time() <= 60  # virtual seconds; the clock starts at 0
 
 
-async def test_a_returned_member_that_does_not_see_the_others_fails(autojump_clock):
+async def test_the_demo_fails_if_the_restarted_member_does_not_see_its_peers(autojump_clock):
     sees = line("node-2", "member_joined", "node-3")
     play = Play(lambda seen: sees(seen) and ("kill", "node-2") in play.calls)
     assert (await steps(play))["problem"] == ["not observed within 9 s: node-2 sees node-3"]
@@ -178,7 +178,9 @@ async def test_a_returned_member_that_does_not_see_the_others_fails(autojump_clo
         ("terminate", ("node-3", ENDED), {"code": 1}, "node-3 exited with code 1 instead of 0"),
     ],
 )
-async def test_what_must_not_be_fails_the_demo(autojump_clock, call, said, fields, problem):
+async def test_a_false_failure_or_a_bad_exit_code_fails_the_demo(
+    autojump_clock, call, said, fields, problem
+):
     play = Play()
     usual = getattr(play, call)
 
@@ -204,14 +206,14 @@ async def test_an_agent_that_ends_by_itself_fails_the_demo_at_once(autojump_cloc
     assert trio.current_time() < LIMITS["lan"].gather
 
 
-def test_news_of_the_first_life_is_not_the_return():
+def test_an_event_of_the_old_incarnation_does_not_count_as_a_rejoin():
     phase = Return("b", ["a"], incarnation=5)
     old = {"event": "member_joined", "member": {"name": "b", "incarnation": 5}}
     assert phase.handle(Seen("a", 1.0, old)) is None
     assert "a sees b rejoin" in phase.missing
 
 
-def test_the_words_of_the_killed_process_do_not_count():
+def test_events_printed_by_the_killed_process_are_ignored():
     phase = Detection("b", ["a", "c"])
     event = {"event": "member_failed", "member": {"name": "b"}, "accusers": ["b", "x"]}
     phase.handle(Seen("b", 1.0, event))
@@ -219,7 +221,7 @@ def test_the_words_of_the_killed_process_do_not_count():
     assert phase.probed == {}
 
 
-def test_the_limits_of_the_lan_profile_are_a_minute_together():
+def test_the_lan_phase_timeouts_total_at_most_a_minute():
     limits = LIMITS["lan"]
     assert limits.gather + limits.detect + limits.come_back + limits.leave <= 60
 
@@ -248,7 +250,7 @@ async def test_without_a_terminal_there_is_no_colour_and_every_line_is_whole(
 # -- suspicions, confirmations, and suspicions learned by gossip -------------------------
 
 
-async def test_a_suspicion_that_nobody_shares_is_shown_as_it_is(autojump_clock):
+async def test_an_unconfirmed_suspicion_is_shown_with_its_single_accuser(autojump_clock):
     """With three agents, the suspicion may expire before the other survivor's probe fails."""
 
     class Alone(Play):
@@ -266,7 +268,7 @@ async def test_a_suspicion_that_nobody_shares_is_shown_as_it_is(autojump_clock):
     ]
 
 
-async def test_what_was_only_heard_is_no_confirmation(autojump_clock):
+async def test_a_gossiped_suspicion_is_not_shown_as_a_confirmation(autojump_clock):
     """An agent that only repeats node-1's suspicion is not shown as suspecting node-2 too."""
     found = await steps(Play())
     assert found["suspected"] == [
@@ -293,7 +295,7 @@ async def test_a_second_probe_that_fails_is_a_confirmation(autojump_clock):
     assert measured["kill until a second one's probe failed"] == pytest.approx(2)
 
 
-async def test_lines_are_shown_in_the_order_of_their_own_times(autojump_clock):
+async def test_lines_are_shown_in_timestamp_order(autojump_clock):
     """The order of pipe reads must not show a gossiped suspicion before the original."""
 
     class Late(Play):
@@ -319,7 +321,7 @@ async def lines(monkeypatch):
     return InOrder()
 
 
-async def test_what_happened_first_comes_out_first_whoever_is_read_first(autojump_clock, lines):
+async def test_an_earlier_event_that_arrives_late_is_delivered_first(autojump_clock, lines):
     await trio.sleep(0.05)
     lines.add("late", {"time": 1000.05})
     async with trio.open_nursery() as nursery:
@@ -333,7 +335,7 @@ async def arrive_later(lines):
     lines.add("early", {"time": 1000.01})
 
 
-async def test_lines_of_one_moment_keep_the_order_of_their_arrival(autojump_clock, lines):
+async def test_lines_with_equal_timestamps_keep_their_arrival_order(autojump_clock, lines):
     for name in "cab":
         lines.add(name, {"time": 1000.0})
     assert "".join([(await lines.receive()).observer for _ in range(3)]) == "cab"
@@ -347,12 +349,12 @@ async def test_a_receive_that_is_cancelled_loses_no_line(autojump_clock, lines):
     assert (await lines.receive()).observer == "a"
 
 
-async def test_without_a_hold_a_line_comes_out_at_once(mock_clock, lines):
+async def test_a_line_is_delivered_immediately_with_zero_hold_time(mock_clock, lines):
     lines.add("a", {})
     assert (await lines.receive(0.0)).observer == "a"
 
 
-async def test_the_own_time_of_an_event_counts_within_reason(mock_clock, lines):
+async def test_event_timestamps_are_clamped_when_the_clock_jumps(mock_clock, lines):
     mock_clock.jump(5.0)
     for observer, event, at in [
         ("a", {"time": 1003.0}, 3.0),

@@ -44,7 +44,7 @@ def test_the_demo_really_works_and_leaves_nothing_running():
     assert all(is_gone(pid) for pid in pids)
 
 
-async def test_an_agent_that_is_killed_does_not_end_by_itself():
+async def test_a_deliberate_kill_is_not_reported_as_an_agent_exit():
     told = []
     async with trio.open_nursery() as nursery:
         children = Children(nursery, "local", lambda _, event: told.append(event["event"]))
@@ -116,7 +116,7 @@ async def test_a_demo_whose_reader_goes_away_ends_quietly():
 
 
 @pytest.mark.long
-def test_agents_that_cannot_start_fail_the_demo_with_their_own_words(tmp_path):
+def test_agents_that_cannot_start_fail_the_demo_and_their_error_is_shown(tmp_path):
     """The agents import a broken package, as after an interrupted installation."""
     broken = tmp_path / "sitecustomize.py"
     broken.write_text(

@@ -44,7 +44,7 @@ def test_the_digest_is_the_same_in_two_processes_under_two_hash_seeds():
 
 
 @pytest.mark.long
-def test_recording_and_slices_of_time_do_not_change_the_run(monkeypatch):
+def test_recording_and_time_slice_length_do_not_change_the_digest(monkeypatch):
     plain = Scene(PLAN).play()
     kept = Scene(PLAN, Trace(), lambda phase, share: None).play()
     assert plain.digest == kept.digest
@@ -55,7 +55,7 @@ def test_recording_and_slices_of_time_do_not_change_the_run(monkeypatch):
 
 
 @pytest.mark.long
-def test_another_seed_is_another_run_in_which_others_die():
+def test_different_seeds_give_different_digests_and_victims():
     runs = [Scene(attrs.evolve(PLAN, seed=seed, kill=1)).play() for seed in range(4)]
     assert len({outcome.digest for outcome in runs}) == 4
     assert len({rumour.subject for outcome in runs for rumour in outcome.deaths}) > 1
@@ -65,7 +65,7 @@ def test_another_seed_is_another_run_in_which_others_die():
 
 
 @pytest.mark.long
-def test_the_figures_are_those_of_the_events():
+def test_reported_figures_match_the_delivered_events():
     """Each figure matches the events delivered to the applications, and is stated plainly."""
     scene = Scene(PLAN)
     outcome = scene.play()
@@ -111,7 +111,7 @@ def test_the_figures_are_those_of_the_events():
 
 
 @pytest.mark.long
-def test_traffic_is_that_of_the_trace():
+def test_reported_traffic_matches_the_trace():
     trace = Trace()
     outcome = Scene(PLAN, trace).play()
     sent = [len(data) for _, kind, _, _, data in trace if kind == "send"]
@@ -122,7 +122,7 @@ def test_traffic_is_that_of_the_trace():
 
 
 @pytest.mark.long
-def test_text_and_json_say_the_same():
+def test_text_and_json_reports_have_the_same_figures():
     outcome = Scene(PLAN).play()
     told = summarize_plan(outcome)
     text, record = "\n".join(told.lines()), told.record
@@ -150,7 +150,7 @@ def test_text_and_json_say_the_same():
         (("--nodes", 6), 3, "all survivors list exactly the 3 running members"),
     ],
 )
-def test_three_die_unless_it_is_said_or_all_but_one(options, killed, verdict):
+def test_kill_defaults_to_three_and_leaves_at_least_one_survivor(options, killed, verdict):
     result = simulate(*options, "--no-check")
     assert result.exit_code == 0, result.output
     assert f"kill {killed}," in result.stdout
@@ -188,7 +188,7 @@ def test_json_is_one_object_with_the_digest_and_no_real_time():
 # -- files ------------------------------------------------------------------------------
 
 
-def test_a_file_that_was_only_tried_is_not_left_behind(tmp_path: Path):
+def test_a_rejected_run_neither_creates_nor_overwrites_the_html_file(tmp_path: Path):
     page = tmp_path / "out.html"
     assert simulate("--kill", 200, "--html", page).exit_code == 2
     assert not page.exists()
@@ -198,7 +198,7 @@ def test_a_file_that_was_only_tried_is_not_left_behind(tmp_path: Path):
 
 
 @pytest.mark.parametrize("option", ["--html", "--trace"])
-def test_a_full_disk_costs_the_file_and_not_the_report(option):
+def test_the_report_is_printed_even_if_the_output_file_hits_a_full_disk(option):
     result = simulate(*SMALL, option, "/dev/full")
     assert result.exit_code == 2
     assert result.stdout.splitlines()[-1].startswith("digest: ")
@@ -208,7 +208,7 @@ def test_a_full_disk_costs_the_file_and_not_the_report(option):
 @pytest.mark.long
 @pytest.mark.sockets
 @pytest.mark.parametrize("options", [(), ("--trace", "-"), ("--json",)])
-def test_a_full_standard_output_is_named(options):
+def test_a_full_disk_on_standard_output_gives_a_one_line_error(options):
     with Path("/dev/full").open("wb") as full:
         streams = {"capture_output": False, "stdout": full, "stderr": subprocess.PIPE}
         done = run_to_end("simulate", *SMALL, *options, **streams)
@@ -216,13 +216,13 @@ def test_a_full_standard_output_is_named(options):
     assert done.stderr == "trio-gossip: cannot write standard output: no space left on device\n"
 
 
-def test_records_that_were_not_kept_are_told(monkeypatch):
+def test_dropped_trace_records_are_reported(monkeypatch):
     monkeypatch.setattr("trio_gossip.testing.trace.RECORDS_MAX", 100)
     result = simulate(*SMALL, "--trace", "-")
     assert re.search(r"the first \d+ records of the trace were not kept", result.stderr)
 
 
-def test_a_bar_is_drawn_on_a_terminal_only(monkeypatch, capsys):
+def test_the_progress_bar_is_drawn_only_on_a_terminal(monkeypatch, capsys):
     monkeypatch.setattr(module.sys.stderr, "isatty", lambda: True, raising=False)
     with module._progress_bar() as progress:
         progress("joining", 0.5)
@@ -234,7 +234,7 @@ def test_a_bar_is_drawn_on_a_terminal_only(monkeypatch, capsys):
 
 
 @pytest.mark.long
-def test_the_sample_in_the_pages_is_what_is_printed():
+def test_the_sample_in_the_docs_matches_the_real_output():
     """The sample is machine-independent: rules, members and digest depend only on the version."""
     page = (Path(__file__).parents[3] / "docs" / "cli.rst").read_text()
     shown = page.partition(f"$ trio-gossip {SAMPLE}\n")[2].partition("\n\n``--nodes")[0]

@@ -60,7 +60,7 @@ def complainers(monkeypatch):
 
 
 @pytest.mark.long
-def test_a_replay_is_the_same_run_and_can_be_watched(file, tmp_path):
+def test_a_replay_reproduces_the_digest_and_writes_html_and_trace(file, tmp_path):
     page, trace = tmp_path / "out.html", tmp_path / "out.trace"
     result = simulate("--replay", file, "--html", page, "--trace", trace)
     assert result.exit_code == 0, result.output
@@ -94,7 +94,7 @@ def test_a_scenario_with_faults_is_the_same_under_two_hash_seeds(tmp_path):
     assert 0 < done <= len(scenario.steps)
 
 
-def test_a_member_that_the_page_has_no_room_for_is_one_line(file, tmp_path, monkeypatch):
+def test_exceeding_the_html_member_limit_during_a_run_is_an_error(file, tmp_path, monkeypatch):
     """A scenario may start additional members during the run."""
     monkeypatch.setattr("trio_gossip.testing.page.document.NODES_MAX", 4)
     storm = Step(at=1.0, kind="join-storm", names=("n00",), amount=2.0, seconds=1.0)
@@ -118,14 +118,14 @@ BAD_FILES = [
 
 
 @pytest.mark.parametrize(("text", "part"), BAD_FILES)
-def test_a_bad_file_is_one_line(tmp_path, text, part):
+def test_an_invalid_scenario_file_gives_a_one_line_error(tmp_path, text, part):
     path = tmp_path / "scenario.json"
     path.write_text(text)
     assert part in refused(path)
 
 
 @pytest.mark.parametrize("path", ["/nowhere.json", "/", "a\0b", "\x1b[2J"])
-def test_a_file_that_cannot_be_read_is_one_line(path):
+def test_an_unreadable_scenario_file_gives_a_one_line_error(path):
     assert "--replay" in refused(path)
 
 
@@ -133,11 +133,11 @@ def test_a_file_that_cannot_be_read_is_one_line(path):
     "options",
     [("--nodes", "3"), ("--kill", "3"), ("--loss", "0"), ("--seed", "0"), ("--seconds", "9")],
 )
-def test_what_the_file_says_cannot_be_said_beside_it(file, options):
+def test_scenario_options_cannot_be_combined_with_replay(file, options):
     assert f"{options[0]} cannot be combined with --replay" in refused(file, *options)
 
 
-def test_a_page_is_refused_before_a_large_scenario_is_played(tmp_path):
+def test_html_is_rejected_before_a_large_scenario_is_played(tmp_path):
     path = tmp_path / "scenario.json"
     Scenario(seed=1, nodes=301).save(path)
     found = refused(path, "--html", tmp_path / "out.html")
@@ -147,7 +147,7 @@ def test_a_page_is_refused_before_a_large_scenario_is_played(tmp_path):
 # -- checkers ---------------------------------------------------------------------------
 
 
-def test_a_plan_is_checked_which_changes_nothing_and_idle_checkers_are_named():
+def test_checking_does_not_change_the_digest_and_idle_checkers_are_listed():
     result = simulate(*SMALL)
     assert result.exit_code == 0
     assert re.search(r"^rules +\d\d checked, no violations$", result.stdout, re.MULTILINE)
@@ -161,7 +161,7 @@ def test_a_plan_is_checked_which_changes_nothing_and_idle_checkers_are_named():
 
 
 @pytest.mark.usefixtures("complainers")
-def test_a_violation_is_exit_code_1_and_is_told():
+def test_a_violation_is_reported_with_exit_code_1():
     result = simulate(*SMALL)
     assert result.exit_code == 1
     assert "failed: all survivors agree, but a rule was broken" in result.stdout
@@ -173,7 +173,7 @@ def test_a_violation_is_exit_code_1_and_is_told():
 
 
 @pytest.mark.usefixtures("complainers")
-def test_a_replay_without_checks_claims_nothing(file):
+def test_a_replay_without_checks_does_not_report_a_pass(file):
     result = simulate("--replay", file, "--no-check")
     assert result.exit_code == 0
     assert re.search(r"^rules +not checked$", result.stdout, re.MULTILINE)
@@ -184,7 +184,7 @@ def test_a_replay_without_checks_claims_nothing(file):
     assert record["violations"] == [], "what the run itself looks at"
 
 
-def test_a_replay_without_checks_tells_what_went_wrong_by_itself(file, monkeypatch):
+def test_a_replay_without_checks_still_fails_if_the_cluster_never_forms(file, monkeypatch):
     monkeypatch.setattr("trio_gossip.testing.simulation.simulation.Simulation.agree", never)
     monkeypatch.setattr("trio_gossip.testing.scenarios.player.FORM_SECONDS", 1.0)
     monkeypatch.setattr(Scenario, "patience", lambda self: 1.0)
@@ -200,7 +200,9 @@ def never(*_, **__) -> bool:
 
 @pytest.mark.usefixtures("complainers")
 @pytest.mark.parametrize("replayed", [True, False])
-def test_report_and_page_say_what_it_is_about_and_what_was_broken(file, tmp_path, replayed):
+def test_violations_appear_in_the_report_and_with_the_description_in_the_html(
+    file, tmp_path, replayed
+):
     page = tmp_path / "out.html"
     options = ("--replay", file) if replayed else SMALL
     result = simulate(*options, "--html", page)

@@ -62,7 +62,7 @@ def answered(made, *changed):
 # -- the responder ---------------------------------------------------------------------------------
 
 
-def test_many_rows_come_in_several_packets_with_whole_buckets():
+def test_many_entries_are_split_into_packets_of_whole_buckets():
     made = settled("a")
     names = [f"n{number}" for number in range(400)]
     made.know(*names)
@@ -78,7 +78,7 @@ def test_many_rows_come_in_several_packets_with_whole_buckets():
 
 
 @pytest.mark.parametrize("most", [1, 8])
-def test_when_there_is_too_much_whole_tables_are_asked_for(most, monkeypatch):
+def test_an_oversized_difference_requests_a_full_push_pull(most, monkeypatch):
     monkeypatch.setattr(buckets, "ROW_PACKETS_MAX", most)
     if most > 1:  # put all entries in one bucket, which then exceeds a packet
         monkeypatch.setattr(buckets, "bucket_of", lambda mark: bucket_of(mark_of("a")))
@@ -88,7 +88,7 @@ def test_when_there_is_too_much_whole_tables_are_asked_for(most, monkeypatch):
     assert answered(made, *names) == [BucketRows(1, "me", ALL_BUCKETS, b"")]
 
 
-def test_only_peers_are_answered_and_not_too_often():
+def test_comparisons_are_limited_to_members_and_rate_limited():
     made = settled("a", "b")
     sums = sums_of(made, b=1)
     made.receive("stranger", BucketSums(1, "stranger", sums))
@@ -107,7 +107,7 @@ def wants(made, wanted=b"", told=b"", sequence=1):
     return [message for sent in made.sent for message in sent.messages]
 
 
-def test_who_is_wanted_is_told_of_and_whose_end_is_not_known_as_well():
+def test_the_responder_sends_wanted_entries_and_missed_departures():
     made = settled("a", "b", "c", "d", "e")
     made.receive("d", Leave(1, 1, "d"))
     made.receive("a", Dead(1, "e", "a"))
@@ -120,7 +120,7 @@ def test_who_is_wanted_is_told_of_and_whose_end_is_not_known_as_well():
     assert made.count("repair_refused") == 1
 
 
-def test_an_end_is_remembered_as_long_as_the_tombstone():
+def test_the_leave_of_a_reaped_member_is_sent_from_its_tombstone():
     made = settled("a", "b")
     made.receive("b", Leave(1, 1, "b"))
     made.answer("a")
@@ -130,7 +130,7 @@ def test_an_end_is_remembered_as_long_as_the_tombstone():
     assert wants(made, told=ids("b")) == [Dead(1, "b", "b")]
 
 
-def test_each_packet_of_rows_may_be_followed_by_wants():
+def test_each_packet_of_entries_allows_one_request_for_claims():
     made = settled("a")
     names = [f"n{number}" for number in range(400)]
     made.know(*names)
@@ -140,7 +140,7 @@ def test_each_packet_of_rows_may_be_followed_by_wants():
     assert wants(made, ids(*names)) == []
 
 
-def test_wants_that_follow_no_rows_are_refused(monkeypatch):
+def test_a_request_for_claims_without_a_comparison_is_rejected(monkeypatch):
     monkeypatch.setattr(buckets, "COMPARISONS_MAX", 1)
     made = settled("a", "b")
     assert wants(made, ids("b")) == []
@@ -156,7 +156,7 @@ def test_wants_that_follow_no_rows_are_refused(monkeypatch):
 # -- the initiator ---------------------------------------------------------------------------------
 
 
-def test_rows_are_compared_and_both_hear_what_they_lack():
+def test_the_initiator_sends_newer_entries_and_requests_missing_ones():
     made = Bench()
     for name, incarnation in (("a", 1), ("b", 5), ("c", 5), ("d", 5)):
         made.know(name, incarnation=incarnation)
@@ -181,7 +181,7 @@ def test_incarnations_are_compared_as_serial_numbers():
     assert (want.wanted, want.told[:3]) == (b"", ids("a"))
 
 
-def test_nothing_found_is_said_so():
+def test_a_comparison_without_differences_reports_false():
     made = settled("a")
     sequence, ended = start_comparison(made)
     made.receive("a", BucketRows(sequence, "a", 0, b""))
@@ -189,7 +189,7 @@ def test_nothing_found_is_said_so():
     assert not made.sent
 
 
-def test_so_much_that_a_stream_is_better_goes_over_a_stream():
+def test_an_oversized_difference_falls_back_to_push_pull():
     made = settled("a")
     sequence, ended = start_comparison(made)
     made.receive("a", BucketRows(sequence, "a", ALL_BUCKETS, b""))
@@ -200,7 +200,7 @@ def test_so_much_that_a_stream_is_better_goes_over_a_stream():
     assert isinstance(made.frames_sent(opened.exchange)[0], SyncOpen)
 
 
-def test_rows_of_others_or_too_many_are_refused(monkeypatch):
+def test_unsolicited_or_excess_entry_packets_are_rejected(monkeypatch):
     monkeypatch.setattr(buckets, "COMPARISONS_MAX", 1)
     made = settled("a", "b")
     start_comparison(made)

@@ -62,7 +62,7 @@ def answered(bench, *names, mode):
     return bench.frames_sent(exchange)
 
 
-def test_a_push_brings_the_whole_table_at_first_and_then_what_changed():
+def test_a_push_sends_the_whole_table_first_and_then_only_changes():
     bench = bench_in("push", "a", "b")
     first = next_exchange(bench, mode=PUSH)
     assert first[0].mode == PUSH
@@ -76,7 +76,7 @@ def test_a_push_brings_the_whole_table_at_first_and_then_what_changed():
     assert names_in(next_exchange(bench, mode=PUSH)) == ["me", "a", "c"]
 
 
-def test_a_change_is_pushed_in_as_many_rounds_as_it_needs_to_reach_all():
+def test_a_change_is_pushed_for_the_computed_number_of_rounds():
     bench = bench_in("push", "a", "b")
     for _ in range(FULL_PUSH_EVERY):
         next_exchange(bench, mode=PUSH)
@@ -87,7 +87,7 @@ def test_a_change_is_pushed_in_as_many_rounds_as_it_needs_to_reach_all():
     assert pushed == 4 + 1
 
 
-def test_a_pull_tells_only_who_asks_and_brings_the_table_of_the_other():
+def test_a_pull_sends_only_the_local_entry_and_merges_the_peer_table():
     bench = bench_in("pull", "a", "b")
     sent = next_exchange(bench, "x", mode=PULL)
     assert sent[0].mode == PULL
@@ -95,7 +95,7 @@ def test_a_pull_tells_only_who_asks_and_brings_the_table_of_the_other():
     assert bench.state("x") is MemberState.ALIVE
 
 
-def test_a_push_is_answered_by_who_we_are_alone_and_is_believed():
+def test_a_push_is_merged_and_answered_with_only_the_local_entry():
     bench = bench_in("push-pull", "a", "b")
     answer = answered(bench, "b", "x", mode=PUSH)
     assert answer[0] == SyncOpen("me", bench.engine._context.me.member.address, False, PUSH)
@@ -104,7 +104,7 @@ def test_a_push_is_answered_by_who_we_are_alone_and_is_believed():
 
 
 @pytest.mark.parametrize("mode", EXCHANGE_MODES)
-def test_who_joins_and_who_looks_for_lost_members_does_both(mode):
+def test_a_join_uses_push_pull_in_every_mode(mode):
     bench = bench_in(mode, "a", "b")
     exchange = join(bench, "seed")
     sent = bench.frames_sent(exchange)
@@ -112,7 +112,7 @@ def test_who_joins_and_who_looks_for_lost_members_does_both(mode):
     assert sorted(names_in(sent)) == ["a", "b", "me"]
 
 
-def test_an_answer_in_another_mode_is_refused():
+def test_a_response_in_another_mode_is_rejected():
     bench = bench_in("pull", "a")
     next_exchange(bench, "x", mode=PUSH)
     exchange = bench.opened()[-1].exchange
@@ -122,7 +122,7 @@ def test_an_answer_in_another_mode_is_refused():
 
 
 @pytest.mark.parametrize("mode", [0, 3, -1, 2**40, "1", None, 1.0])
-def test_a_mode_that_nobody_knows_ends_the_stream(mode):
+def test_an_unknown_mode_is_a_decode_error(mode):
     def decoded(mode):
         body = cbor2.dumps([WIRE_VERSION, SyncOpen.code, "b", b"\n\0\0\2\x1f\n", mode])
         return CODEC.stream_decoder(accepted=True).feed_untrusted(frame_header(len(body)) + body)
@@ -132,7 +132,7 @@ def test_a_mode_that_nobody_knows_ends_the_stream(mode):
         decoded(mode)
 
 
-def test_the_mode_takes_no_byte_more_and_comes_through():
+def test_the_mode_round_trips_without_changing_the_frame_size():
     sizes = set()
     for mode in (PUSH_PULL, PUSH, PULL):
         data = CODEC.encode_frame(SyncOpen("b", alive("b").address, False, mode))
@@ -141,7 +141,7 @@ def test_the_mode_takes_no_byte_more_and_comes_through():
     assert len(sizes) == 1
 
 
-def test_changes_to_push_are_bounded_and_the_oldest_goes():
+def test_the_change_set_is_bounded_and_evicts_the_oldest():
     changes = Changes(2)
     assert [changes.record(name, 1) for name in ("a", "b", "a", "c")] == [True, True, True, False]
     assert len(changes) == 2
@@ -150,14 +150,14 @@ def test_changes_to_push_are_bounded_and_the_oldest_goes():
 
 
 @pytest.mark.parametrize("mode", ["", "both", 1, None, ["push"]])
-def test_other_modes_are_no_setting(mode):
+def test_an_invalid_exchange_mode_is_a_config_error(mode):
     with pytest.raises(ConfigError, match="exchange"):
         Config.lan(name="a", exchange=mode)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("mode", EXCHANGE_MODES)
-def test_exchanges_alone_bring_a_change_to_everybody(mode):
+def test_exchanges_alone_spread_a_change_to_all_members(mode):
     world = Simulation(3, loss=1.0)
     names = [f"n{number:02}" for number in range(30)]
     world.start_converged(names, exchange=mode, push_pull_interval=1.0, **QUIET)
@@ -174,7 +174,7 @@ def test_exchanges_alone_bring_a_change_to_everybody(mode):
 
 @pytest.mark.long
 @pytest.mark.parametrize("mode", EXCHANGE_MODES)
-def test_without_summaries_state_follows_the_exchanges_of_tables(mode, monkeypatch):
+def test_without_digests_state_spreads_with_table_exchanges(mode, monkeypatch):
     monkeypatch.setattr(Paths, "answered", lambda *_, **__: None)  # or gossip would use streams
     world = Simulation(4, loss=1.0)
     names = [f"n{number:02}" for number in range(30)]
@@ -193,7 +193,7 @@ def test_without_summaries_state_follows_the_exchanges_of_tables(mode, monkeypat
 
 @pytest.mark.parametrize("holder", ["seed", "newcomer"])
 @pytest.mark.parametrize("scopes", [(), (Scope.STATE,), (Scope.SHARED,), tuple(Scope)])
-def test_a_join_compares_only_state_that_one_of_the_two_has(holder, scopes):
+def test_a_join_exchanges_only_non_empty_state_scopes(holder, scopes):
     world = Simulation(1)
     members = [world.start(name) for name in ("seed", "newcomer")]
     for scope in scopes:
@@ -231,7 +231,7 @@ def agrees(bench):
     return bench.engine._components.anti_entropy.agrees()
 
 
-def test_some_equal_sums_in_a_row_are_agreement_and_one_difference_ends_it():
+def test_consecutive_equal_digests_mean_agreement_until_one_differs():
     bench = bench_of("a", "b", "c")
     different = pack_sums(OLD, {0: 12345})
     for summary in (different, EXPLAINED):
@@ -245,7 +245,7 @@ def test_some_equal_sums_in_a_row_are_agreement_and_one_difference_ends_it():
         assert not agrees(bench)
 
 
-def test_while_sums_agree_most_exchanges_are_left_out_and_now_and_then_one_is_not():
+def test_most_but_not_all_exchanges_are_skipped_while_digests_agree():
     bench = bench_of("a", "b", "c")
     while not agrees(bench):
         probe(bench, EQUAL)
@@ -259,7 +259,7 @@ def test_while_sums_agree_most_exchanges_are_left_out_and_now_and_then_one_is_no
 
 
 @pytest.mark.long
-def test_a_cluster_at_rest_hardly_exchanges_tables():
+def test_an_idle_cluster_rarely_exchanges_tables():
     world = Simulation(1)
     world.start_converged(["a", "b", "c"])
     world.run(1200.0)

@@ -18,7 +18,7 @@ def learn(made, number):
     return len(made.engine._context.queue.membership)
 
 
-def test_a_few_are_told_and_a_crowd_is_left_to_comparing():
+def test_a_mass_join_gossips_a_few_members_and_starts_a_comparison():
     made = settled("a", "b")
     told = len(made.engine._context.queue.membership)
     assert learn(made, 40) == told + ANNOUNCED_IN_A_ROW
@@ -33,13 +33,13 @@ def test_a_few_are_told_and_a_crowd_is_left_to_comparing():
 
 
 @pytest.mark.parametrize("setting", [{"summaries": False}, {"exchange": "push"}])
-def test_where_comparing_does_not_bring_them_all_are_told(setting):
+def test_every_join_is_gossiped_when_comparisons_are_disabled(setting):
     made = settled("a", "b", **setting)
     told = len(made.engine._context.queue.membership)
     assert learn(made, 40) == told + 40
 
 
-def test_whom_no_datagrams_reach_is_told_by_stream():
+def test_a_batch_uses_a_stream_when_datagrams_reach_no_peer():
     made = settled("a")
     learn(made, 40)
     for entry in made.engine._context.table:
@@ -51,7 +51,7 @@ def test_whom_no_datagrams_reach_is_told_by_stream():
     assert any(isinstance(output, OpenExchange) for output in made.outputs)
 
 
-def test_a_process_that_is_late_compares_later():
+def test_a_lagging_process_postpones_the_comparison():
     made = settled("a")
     learn(made, 40)
     made.engine._context.eager_not_before = made.now + 2.0
@@ -64,7 +64,7 @@ def test_a_process_that_is_late_compares_later():
 
 @pytest.mark.long
 @pytest.mark.parametrize("loss", [0.0, 0.1])
-def test_all_start_at_once_and_hear_of_each_other_about_once(loss):
+def test_a_simultaneous_start_converges_with_few_redundant_updates(loss):
     names = [f"n{number}" for number in range(100)]
     world = Simulation(1, loss=loss)
     for name in names:

@@ -59,7 +59,7 @@ def tries(bench, seconds):
 # -- members ----------------------------------------------------------------------------
 
 
-def test_a_lost_member_hears_what_is_held_against_it_and_tables_are_exchanged_when_it_answers():
+def test_a_lost_member_is_sent_its_dead_claim_and_its_ack_starts_a_push_pull():
     bench = buried("a", sought=True)
     bench.wait(60.0)
     assert asked(bench)[-1].messages[0] == Dead(1, "a", "me")
@@ -71,7 +71,7 @@ def test_a_lost_member_hears_what_is_held_against_it_and_tables_are_exchanged_wh
     assert [each.address for each in bench.opened()[already:]] == [address_of("a")]
 
 
-def test_a_lost_member_is_found_wherever_its_answer_comes_from():
+def test_a_lost_member_may_ack_from_any_source_address():
     bench = buried("a", sought=True)
     bench.wait(60.0)
     bench.clear()
@@ -82,13 +82,13 @@ def test_a_lost_member_is_found_wherever_its_answer_comes_from():
     assert [each.address for each in bench.opened()[already:]] == [address_of("a")]
 
 
-def test_of_two_members_one_looks_for_the_other_at_once_when_it_has_failed():
+def test_a_newly_failed_member_is_retried_frequently():
     """Most failed members are being restarted, and those without seeds wait to be contacted."""
     assert tries(lonely("c"), 15.0) >= 5
 
 
 @pytest.mark.long
-def test_all_members_together_look_as_often_whatever_their_number():
+def test_the_cluster_wide_retry_rate_is_independent_of_cluster_size():
     counts = []
     for size in (2, 20):
         others = [f"n{number}" for number in range(size - 2)]
@@ -97,40 +97,40 @@ def test_all_members_together_look_as_often_whatever_their_number():
     assert counts == [pytest.approx(48.3, rel=0.2)] * 2, "(sqrt(60) - sqrt(0.25)) / 0.15"
 
 
-def test_in_the_end_they_look_once_in_each_interval():
+def test_retries_slow_to_one_per_interval_across_the_cluster():
     bench = lonely("c", rejoin_interval=5.0)
     bench.wait(3600.0)
     assert tries(bench, 3600.0) == pytest.approx(3600 / 2 / 5.0, rel=0.2)
 
 
 @pytest.mark.long
-def test_with_many_lost_ones_each_is_asked_more_rarely():
+def test_each_lost_member_is_retried_less_often_when_many_are_lost():
     names = [f"n{number}" for number in range(3 * rejoin.SLOWDOWN_SCALE)]
     bench = lonely(*names, rejoin_interval=5.0)
     bench.wait(3600.0)
     assert tries(bench, 600.0) == pytest.approx(len(names) * 600 / 2 / 10.0, rel=0.2)
 
 
-def test_a_member_is_forgotten_after_a_time():
+def test_retries_stop_after_rejoin_memory():
     bench = lonely("c", rejoin_memory=100.0)
     bench.wait(200.0)
     assert not tries(bench, 1000.0)
 
 
-def test_who_has_returned_or_left_is_not_looked_for():
+def test_a_member_that_returned_or_left_is_not_retried():
     for claim in (alive("c", 2), Dead(1, "c", "c")):
         bench = lonely("c")
         bench.receive("c", claim)
         assert not tries(bench, 10.0)
 
 
-def test_nobody_is_looked_for_where_a_live_member_is():
+def test_an_address_reused_by_a_live_member_is_not_retried():
     bench = lonely("c")
     bench.receive("c", alive("successor", address=address_of("c")))
     assert not tries(bench, 10.0)
 
 
-def test_no_more_are_looked_for_than_there_is_room_for(monkeypatch):
+def test_the_lost_member_limit_evicts_the_oldest(monkeypatch):
     monkeypatch.setattr(rejoin, "LOST_MAX", 3)
     bench = lonely("c", "d", "e", "f")
     bench.wait(60.0)
@@ -138,14 +138,14 @@ def test_no_more_are_looked_for_than_there_is_room_for(monkeypatch):
     assert all(asked(bench, name) for name in "def")
 
 
-def test_of_members_that_were_restarted_together_none_waits_for_another():
+def test_the_return_of_one_lost_member_does_not_delay_other_retries():
     bench = lonely("c", "d")
     bench.receive("c", alive("c", 2))
     bench.wait(5.0)
     assert asked(bench, "d")
 
 
-def test_where_packets_are_blocked_a_stream_finds_it():
+def test_some_retries_use_a_stream_in_case_packets_are_blocked():
     bench = lonely("c")
     bench.wait(600.0)
     streams, packets = len(bench.opened()), len(asked(bench, "c"))
@@ -155,7 +155,7 @@ def test_where_packets_are_blocked_a_stream_finds_it():
 # -- seeds ------------------------------------------------------------------------------
 
 
-def test_who_was_started_before_its_seed_tries_again_at_once():
+def test_an_unreachable_seed_is_retried_promptly_and_then_with_backoff():
     """Otherwise processes started together would stay isolated for long if the seed starts last."""
     times = dials(joining("a"), 600.0)
     assert times[0] < 1.0
@@ -163,7 +163,7 @@ def test_who_was_started_before_its_seed_tries_again_at_once():
     assert sum(time > 300.0 for time in times) == pytest.approx(300 / 13.0, abs=10)
 
 
-def test_who_follows_where_a_seed_led_to_a_lost_member_is_found_at_once():
+def test_a_seed_is_retried_promptly_after_the_member_behind_it_leaves():
     """A host name or a loopback address leads to members that advertise a different address."""
     bench = joining()
     bench.frames(join(bench, "door"), *table(record("a"), source="a"))
@@ -174,7 +174,7 @@ def test_who_follows_where_a_seed_led_to_a_lost_member_is_found_at_once():
     assert len(dials(bench, 15.0)) >= 5
 
 
-def test_many_seeds_cost_no_more_than_a_few():
+def test_the_retry_rate_does_not_grow_with_the_number_of_seeds():
     """A single host name may resolve to all of them."""
     many = [f"seed-{number}" for number in range(rejoin.SEEDS_MAX)]
     counts = [len(dials(joining(*seeds), 600.0)) for seeds in ("abc", many)]
@@ -190,7 +190,7 @@ def test_a_silent_address_never_has_two_streams():
     assert ended[-len(started) + 1 :] == started[:-1]
 
 
-def test_an_exchange_that_has_begun_is_not_disturbed():
+def test_a_connected_seed_exchange_is_not_interrupted_by_retries():
     bench = joining("a")
     bench.wait(1.0)
     opened = bench.opened()[-1]
@@ -204,7 +204,7 @@ def test_an_exchange_that_has_begun_is_not_disturbed():
     assert len(bench.opened()) > already
 
 
-def test_a_seed_that_the_application_still_dials_is_not_dialled_beside_it():
+def test_a_seed_is_not_retried_while_a_join_to_it_is_pending():
     bench = joining("a")
     bench.do("join", address_of("b"), token=7)
     bench.clear()
@@ -212,13 +212,13 @@ def test_a_seed_that_the_application_still_dials_is_not_dialled_beside_it():
     assert {each.address for each in bench.opened()} == {address_of("a")}
 
 
-def test_the_own_address_among_the_seeds_is_no_reason_to_wake_up():
+def test_the_local_address_as_a_seed_sets_no_rejoin_timer():
     bench = joining()
     bench.do("remember_seeds", [address_of("me")])
     assert ("rejoin", 0) not in bench.engine._context.timers
 
 
-def test_who_leaves_looks_for_nobody_until_it_is_back():
+def test_seed_retries_stop_on_leave_and_resume_on_join():
     bench = joining("a")
     bench.do("leave", token=9)
     assert not dials(bench, 5.0)
@@ -237,7 +237,7 @@ def test_remembered_seeds_are_bounded_and_the_latest_are_kept(monkeypatch):
     assert {each.address for each in bench.opened()} == set(seeds[1:])
 
 
-def test_seeds_that_are_none_any_more_are_left_alone():
+def test_removed_seeds_are_not_retried():
     """The address of a deleted pod may later belong to another cluster."""
     bench = joining("a")
     bench.do("remember_seeds", [address_of("c")])

@@ -97,17 +97,17 @@ def with_state(made):
 # -- incoming pings -------------------------------------------------------------------------------
 
 
-def test_who_knows_the_same_gets_one_byte():
+def test_an_equal_digest_is_acked_with_the_equal_marker():
     assert ask(settled("a", "b"), "a", 0) == [Ack(7, b"", EQUAL)]
 
 
-def test_who_has_missed_somebody_hears_of_him_with_the_ack():
+def test_a_missed_join_is_piggybacked_on_the_ack():
     made = settled("a", "b")
     assert ask(made, "a", term(made, "b")) == [Ack(7, b"", EXPLAINED), alive("b")]
     assert made.count("repair_explained") == made.count("repair_told") == 1
 
 
-def test_who_has_missed_a_failure_a_goodbye_or_a_suspicion_hears_of_it():
+def test_a_missed_leave_failure_or_suspicion_is_piggybacked_on_the_ack():
     made = settled("a", "b", "c", "d")
     lost = term(made, "b")
     made.receive("b", Leave(1, 1, "b"))
@@ -121,7 +121,7 @@ def test_who_has_missed_a_failure_a_goodbye_or_a_suspicion_hears_of_it():
     assert told == [Ack(7, b"", EXPLAINED), Suspect(2, "d", "a")]
 
 
-def test_a_failure_of_some_time_ago_is_told_as_a_suspicion():
+def test_an_old_failure_is_sent_as_a_suspicion():
     # The peer may have been on the same side of a partition as that member.
     made = settled("a", "b")
     lost = term(made, "b")
@@ -137,7 +137,7 @@ def test_a_failure_of_some_time_ago_is_told_as_a_suspicion():
     assert ask(made, "a", -lost)[1] == Suspect(1, "b", "me")
 
 
-def test_of_who_is_forgotten_altogether_nothing_is_told():
+def test_no_update_is_sent_after_the_tombstone_expires():
     made = settled("a", "b", tombstone_time=30.0)
     lost = term(made, "b")
     made.receive("a", Dead(1, "b", "a"))
@@ -146,7 +146,7 @@ def test_of_who_is_forgotten_altogether_nothing_is_told():
     assert [type(message) for message in ask(made, "a", -lost)] == [Ack]
 
 
-def test_what_no_log_explains_is_answered_with_the_sums_and_their_age():
+def test_an_unexplained_difference_is_acked_with_digests_and_their_age():
     made = settled("a", "b")
     (ack,) = ask(made, "a", ODD)
     age, sums = unpack_sums(ack.summary)
@@ -169,7 +169,7 @@ def test_many_records_take_several_packets():
     assert max(sent.size for sent in made.sent) <= 1400
 
 
-def test_a_record_that_fits_no_packet_of_ours_is_not_told():
+def test_a_record_over_the_packet_limit_is_not_sent():
     made = settled("a", packet_limit=900)
     name = "n" * 250
     where = Address("h" * 250, 1)
@@ -183,7 +183,7 @@ def test_a_record_that_fits_no_packet_of_ours_is_not_told():
     assert made.count("message_too_large") - before >= 2
 
 
-def test_strangers_and_the_dead_and_others_elsewhere_are_told_nothing():
+def test_unknown_failed_or_misaddressed_senders_get_no_repair():
     made = settled("a", "b")
     difference = term(made, "b")
     summary = pack_sum((digest(made) - difference) & SUM_MASK)
@@ -206,7 +206,7 @@ def test_strangers_and_the_dead_and_others_elsewhere_are_told_nothing():
     assert told("a", "a") == [b""]
 
 
-def test_who_leaves_repairs_nothing():
+def test_a_leaving_member_acks_without_a_digest():
     made = settled("a", "b")
     made.do("leave", token=1)
     (ack,) = [each for each in ask(made, "a", ODD) if isinstance(each, Ack)]
@@ -216,14 +216,14 @@ def test_who_leaves_repairs_nothing():
 # -- outgoing pings -------------------------------------------------------------------------------
 
 
-def test_a_probe_says_all_that_we_know_in_eight_bytes():
+def test_a_ping_carries_the_combined_digest_of_all_planes():
     made = settled("a")
     with_state(made)
     _, ping = made.wait_for(Ping)
     assert ping.summary == pack_sum((digest(made) + 99) & SUM_MASK)
 
 
-def test_who_answers_to_a_helper_hears_from_it_what_it_lacks():
+def test_an_intermediary_sends_missing_updates_to_the_target():
     """The intermediary may be the only member that can reach the target."""
     made = settled("a", "b", "c")
     made.receive("a", IndirectPing(5, "b", address_of("b"), "a", 500))
@@ -236,7 +236,7 @@ def test_who_answers_to_a_helper_hears_from_it_what_it_lacks():
     assert [claim.name for claim in made.messages(Alive, to="b")] == ["c"]
 
 
-def test_a_quiet_difference_is_looked_into_at_once():
+def test_a_difference_between_stable_tables_starts_a_comparison_at_once():
     made = settled("a")
     probe(made, ODD)
     (sums,) = made.messages(BucketSums)
@@ -245,7 +245,7 @@ def test_a_quiet_difference_is_looked_into_at_once():
 
 
 @pytest.mark.parametrize("mine", [True, False])
-def test_while_something_changes_on_either_side_gossip_has_its_time(mine):
+def test_a_recent_change_on_either_side_delays_the_comparison(mine):
     made = settled("a")
     for count in range(1, 4):
         if mine:
@@ -256,7 +256,7 @@ def test_while_something_changes_on_either_side_gossip_has_its_time(mine):
         assert len(made.messages(BucketSums)) == (count == 3)
 
 
-def test_an_equal_answer_ends_the_suspicion():
+def test_an_equal_digest_resets_the_count_of_differences():
     made = settled("a")
     for less in (ODD, ODD, 0, ODD, ODD):
         probe(made, less, YOUNG)
@@ -276,7 +276,7 @@ def test_comparisons_begin_at_most_once_a_second():
         assert 0.75 <= other - one <= 1.25 + 0.6
 
 
-def test_comparisons_in_vain_become_rare_until_one_finds_something():
+def test_comparisons_back_off_until_one_finds_a_difference():
     made = settled("a", awareness_max=1)
     for wait in (2.0, 4.0, 8.0, 16.0, 30.0, 30.0):
         while not made.messages(BucketSums):
@@ -292,7 +292,7 @@ def test_comparisons_in_vain_become_rare_until_one_finds_something():
     assert made.engine._components.anti_entropy._backoff == 1.0
 
 
-def test_a_record_that_a_peer_refuses_is_not_told_it_for_ever():
+def test_a_record_that_a_peer_rejects_is_resent_with_backoff():
     made = settled("a", "b")
     refused = term(made, "b")
     for _ in range(TRIES):
@@ -309,7 +309,7 @@ def test_a_record_that_a_peer_refuses_is_not_told_it_for_ever():
         assert len(ask(made, "a", refused)) == 2
 
 
-def test_a_difference_that_stays_after_comparing_is_let_be_for_a_while():
+def test_a_persistent_difference_suspends_comparisons():
     made = settled("a")
     for _ in range(10):
         probe(made, ODD)
@@ -317,7 +317,7 @@ def test_a_difference_that_stays_after_comparing_is_let_be_for_a_while():
     assert made.count("repair_held") > 0
 
 
-def test_answers_that_nobody_waits_for_begin_nothing():
+def test_unexpected_acks_and_acks_without_digests_start_no_repair():
     made = settled("a")
     odd = pack_sums(OLD, {0: ODD})
     made.receive("a", Ack(12345, b"", odd))
@@ -330,7 +330,7 @@ def test_answers_that_nobody_waits_for_begin_nothing():
 # -- planes ---------------------------------------------------------------------------------------
 
 
-def test_each_plane_is_compared_with_its_own_kind():
+def test_each_plane_is_compared_and_repaired_separately():
     made = settled("a", "b")
     state = with_state(made)
     state.known[7] = UserMessage("me", b"record")
@@ -350,7 +350,7 @@ def test_each_plane_is_compared_with_its_own_kind():
     assert not made.messages(BucketSums)
 
 
-def test_planes_that_only_one_side_has_make_no_difference():
+def test_planes_that_only_one_side_has_are_ignored():
     made = settled("a")
     for sums in ({0: digest(made), 9: 5}, {9: 5}):
         probe(made, 1, summary=pack_sums(OLD, sums))
@@ -371,7 +371,7 @@ def probed(made):
     return made.messages(Alive, to=sent.address)
 
 
-def test_who_does_not_know_us_hears_of_us_now_and_then():
+def test_acks_without_a_digest_trigger_rate_limited_introductions():
     """The peer may simply have summaries disabled, so the introductions are rate-limited."""
     made = Bench()
     made.know("a")
@@ -384,13 +384,13 @@ def test_who_does_not_know_us_hears_of_us_now_and_then():
     assert most - 1 <= len(introductions) <= most
 
 
-def test_without_summaries_an_answer_that_says_nothing_is_none_of_a_stranger():
+def test_no_introduction_is_sent_when_digests_are_disabled():
     made = Bench(summaries=False)
     made.know("a")
     assert probed(made) == []
 
 
-def test_who_answers_for_another_one_knows_us():
+def test_a_forwarded_ack_triggers_no_introduction():
     """A forwarded ack has no summary, even if the intermediary knows us."""
     made = watching("x", *OTHERS, summaries=True)
     ping = look(made)
@@ -399,7 +399,7 @@ def test_who_answers_for_another_one_knows_us():
     assert not made.messages(Alive, to=helper)
 
 
-def test_a_suspect_that_came_back_and_knows_nobody_can_refute():
+def test_a_restarted_suspect_with_an_empty_table_can_refute():
     accuser = accusing(summaries=True, scan_interval=1.0)
     reborn = Bench(name="x", meta=b"longer than what a stranger is answered" * 5)
     while not accuser.messages(Alive, to="x"):

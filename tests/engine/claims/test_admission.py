@@ -39,7 +39,7 @@ def dial(bench, *names):
     return exchange
 
 
-def test_a_peer_that_dialled_is_known_by_all_names_of_its_certificate():
+def test_the_hook_gets_all_certificate_names_of_an_incoming_peer():
     asked = Asked()
     bench = Bench(admit=asked)
     exchange = accept(bench, "peer", "peer.example")
@@ -51,7 +51,7 @@ def test_a_peer_that_dialled_is_known_by_all_names_of_its_certificate():
     assert asked.names == [vouched, vouched, ("b", ())]
 
 
-def test_the_certificate_of_one_member_says_nothing_of_another():
+def test_certificate_names_do_not_apply_to_second_hand_entries():
     asked = Asked()
     bench = Bench(admit=asked)
     bench.know("b")
@@ -61,7 +61,7 @@ def test_the_certificate_of_one_member_says_nothing_of_another():
     assert bench.member("b").meta == b"new"
 
 
-def test_a_seed_that_uses_the_name_of_another_is_refused():
+def test_a_seed_whose_certificate_lacks_its_name_is_rejected():
     bench = Bench()
     exchange = dial(bench, "mallory")
     bench.frames(exchange, *table(record("peer"), record("b")))
@@ -74,7 +74,7 @@ def test_a_seed_that_uses_the_name_of_another_is_refused():
     assert [member.name for member in bench.engine.members()] == ["me"]
 
 
-def test_a_seed_of_a_name_that_is_too_long_for_the_refusal_is_refused_all_the_same():
+def test_the_refusal_text_is_truncated_for_a_long_seed_name():
     bench = Bench()
     name = "x" * 240
     exchange = dial(bench, "mallory")
@@ -84,7 +84,7 @@ def test_a_seed_of_a_name_that_is_too_long_for_the_refusal_is_refused_all_the_sa
     assert len(refusal.text) == 200
 
 
-def test_a_hook_that_wants_names_lets_a_joiner_in_and_keeps_hearsay_out():
+def test_a_hook_requiring_certificate_names_rejects_second_hand_entries():
     bench = Bench(admit=lambda candidate: "peer.ops" in candidate.authenticated_names)
     exchange = accept(bench, "peer", "peer.ops")
     bench.frames(exchange, *table(record("peer"), record("b")))
@@ -97,7 +97,7 @@ def test_a_hook_that_wants_names_lets_a_joiner_in_and_keeps_hearsay_out():
 
 
 @pytest.mark.parametrize("later", [False, True])
-def test_a_name_that_moves_is_asked_about_with_the_names_of_who_said_so(later):
+def test_the_hook_gets_certificate_names_for_an_address_change(later):
     asked = Asked()
     bench = Bench(admit=asked)
     bench.know("peer", "b")
@@ -129,7 +129,7 @@ def test_a_network_outside_the_allowed_ones_is_refused():
     assert bench.count("refused_network") == 2
 
 
-def test_a_member_that_speaks_another_version_is_not_learned_and_blocks_nobody():
+def test_an_incompatible_member_is_rejected_without_affecting_others():
     bench = Bench()
     bench.receive("x", alive("old", versions=bytes((2, 3, 2, 0, 0, 0))), alive("good"))
     assert {member.name for member in bench.engine.members()} == {"me", "good"}
@@ -137,14 +137,14 @@ def test_a_member_that_speaks_another_version_is_not_learned_and_blocks_nobody()
 
 
 @pytest.mark.parametrize("verdict", [None, 1, "yes"])
-def test_a_hook_that_answers_neither_yes_nor_no_is_told_so(verdict):
+def test_a_hook_that_returns_a_non_bool_raises_type_error(verdict):
     """A coroutine is truthy, so an ``async def`` hook would admit every member."""
     bench = Bench(admit=lambda _: verdict)
     with pytest.raises(TypeError, match="must return True or False"):
         bench.receive("a", alive("a"))
 
 
-def test_a_group_of_hosts_is_no_member():
+def test_multicast_and_broadcast_addresses_are_rejected():
     bench = Bench()
     for number, host in enumerate(("224.0.0.1", "255.255.255.255", "ff02::1")):
         bench.receive("x", alive(f"n{number}", address=Address(host, 1)))

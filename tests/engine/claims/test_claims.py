@@ -27,7 +27,7 @@ def bench_with(*names, **changes):
     return bench
 
 
-def test_an_unknown_member_joins_and_is_told_on():
+def test_an_unknown_member_is_added_and_gossiped():
     bench = Bench()
     bench.receive("a", alive("a", 5, meta=b"m"))
     [event] = bench.seen(MemberJoined)[1:]
@@ -38,7 +38,7 @@ def test_an_unknown_member_joins_and_is_told_on():
     assert bench.messages(Alive, to="b")
 
 
-def test_the_same_alive_again_changes_nothing():
+def test_a_duplicate_alive_claim_changes_nothing():
     bench = bench_with("a")
     bench.receive("a", alive("a"))
     assert not bench.events
@@ -48,7 +48,7 @@ def test_the_same_alive_again_changes_nothing():
 @pytest.mark.parametrize(
     "other", [{"address": Address("elsewhere", 7946)}, {"meta": b"other"}], ids=["address", "meta"]
 )
-def test_two_views_of_one_incarnation_are_brought_before_the_member_itself(other):
+def test_conflicting_claims_at_one_incarnation_are_sent_to_their_subject(other):
     # If two members have different addresses for a third at the same incarnation, neither claim can
     # win without this rule.
     bench = bench_with("a", "b")
@@ -65,7 +65,7 @@ def test_two_views_of_one_incarnation_are_brought_before_the_member_itself(other
 @pytest.mark.parametrize(
     "changes", [{}, {"meta": b"new"}, {"versions": bytes((1, 2, 1, 0, 0, 0))}], ids=str
 )
-def test_a_higher_incarnation_is_an_update_only_where_something_has_changed(changes):
+def test_a_higher_incarnation_emits_an_update_only_if_a_field_changed(changes):
     bench = bench_with("a")
     bench.receive("a", alive("a", 2, **changes))
     assert bench.member("a").incarnation == 2
@@ -94,7 +94,7 @@ def test_an_accusation_of_an_unknown_member_is_counted_and_dropped():
     assert (bench.count("suspect_unknown"), bench.count("dead_unknown")) == (1, 1)
 
 
-def test_an_old_accusation_is_ignored_and_the_accuser_told():
+def test_a_stale_accusation_is_ignored_and_answered_with_the_alive_claim():
     bench = bench_with("b")
     bench.know("a", incarnation=7)
     bench.clear()
@@ -106,7 +106,7 @@ def test_an_old_accusation_is_ignored_and_the_accuser_told():
     assert bench.count("accusation_stale") == 2
 
 
-def test_an_old_accusation_passed_on_by_another_is_not_answered():
+def test_a_stale_accusation_relayed_by_a_third_member_is_not_answered():
     bench = bench_with("b", "c")
     bench.know("a", incarnation=7)
     bench.clear()
@@ -116,14 +116,14 @@ def test_an_old_accusation_passed_on_by_another_is_not_answered():
     assert not bench.sent
 
 
-def test_a_member_that_accuses_itself_is_no_accuser():
+def test_a_self_accusation_is_counted_and_ignored():
     bench = bench_with("a")
     bench.receive("a", Suspect(1, "a", "a"))
     assert bench.state("a") is MemberState.ALIVE
     assert bench.count("suspect_of_itself") == 1
 
 
-def test_dead_twice_does_not_renew_the_time_of_death():
+def test_a_repeated_dead_claim_does_not_delay_reaping():
     bench = bench_with("a", "b")
     bench.receive("b", Dead(1, "a", "b"))
     bench.wait(20.0)
@@ -146,7 +146,7 @@ def test_a_dead_member_returns_with_a_higher_incarnation():
 
 
 @pytest.mark.parametrize("first", ["failed", "left"])
-def test_only_the_member_itself_says_that_it_left(first):
+def test_a_leave_overrides_a_failure_in_either_order(first):
     """This differs from memberlist, where the first message to arrive wins."""
     bench = bench_with("a", "b")
     goodbye, death = Dead(1, "a", "a"), Dead(1, "a", "b")
@@ -180,7 +180,7 @@ def test_an_accusation_at_a_higher_incarnation_starts_the_suspicion_anew():
     assert bench.state("a") is MemberState.FAILED
 
 
-def test_a_claim_far_above_what_is_known_counts_for_a_part_of_it():
+def test_a_large_incarnation_jump_is_capped():
     far = 7 * INCARNATION_JUMP_MAX
     bench = bench_with("a", "b")
     bench.receive("b", Suspect(far, "a", "b"))
@@ -197,7 +197,7 @@ def test_a_claim_far_above_what_is_known_counts_for_a_part_of_it():
     assert bench.count("incarnation_far") == 4
 
 
-def test_a_reaped_member_is_not_brought_back_by_old_news():
+def test_a_reaped_member_is_not_revived_by_a_stale_update():
     """Zombies: alive entries circulate for hours among members that missed the failure."""
     bench = bench_with("a", "b")
     bench.receive("b", Dead(5, "a", "b"))
@@ -213,7 +213,7 @@ def test_a_reaped_member_is_not_brought_back_by_old_news():
     assert bench.state("a") is MemberState.ALIVE
 
 
-def test_a_reaped_member_that_had_left_is_told_that_it_left():
+def test_a_stale_claim_from_a_reaped_member_is_answered_with_its_leave():
     bench = bench_with("a", "b")
     bench.receive("a", Dead(5, "a", "a"))
     bench.wait(bench.config.reap_time + 0.1)
@@ -231,7 +231,7 @@ def test_a_reaped_member_that_had_left_is_told_that_it_left():
         ([Alive(3, "a", Address("h-o", 7946), b"", b"\1\1\1\0\0\0", "b")], Alive),
     ],
 )
-def test_a_restarted_member_hears_what_is_held_against_it(claims, kind):
+def test_a_restarted_member_is_sent_the_claim_it_must_refute(claims, kind):
     """After a mass restart, dead@100 must reach a member that restarted at incarnation 1."""
     bench = bench_with("a", "b")
     bench.receive("b", *claims)
@@ -241,7 +241,7 @@ def test_a_restarted_member_hears_what_is_held_against_it(claims, kind):
     assert answers[0].incarnation == 3
 
 
-def test_the_answer_to_a_stranger_is_no_longer_than_its_packet():
+def test_a_reply_to_an_unknown_address_is_no_larger_than_the_request():
     bench = bench_with("b")
     long_name = "a" * 200
     bench.receive("b", alive(long_name, 9, meta=b"x" * 500, address=address_of("a")))
@@ -252,7 +252,7 @@ def test_the_answer_to_a_stranger_is_no_longer_than_its_packet():
     assert bench.count("answer_withheld") == 1
 
 
-def test_a_confirmation_that_ends_a_suspicion_at_once_is_no_stall():
+def test_a_deadline_shortened_into_the_past_is_not_counted_as_a_stall():
     """A shortened deadline in the past must not look like a late wake-up.
 
     That would pause the engine's clock, stop its probes and worsen its health score.
@@ -272,7 +272,7 @@ def test_a_confirmation_that_ends_a_suspicion_at_once_is_no_stall():
     assert bench.count("stalled") == 0
 
 
-def test_a_member_held_failed_that_pings_from_another_port_is_told_too():
+def test_a_failed_member_pinging_from_another_port_is_sent_its_dead_claim():
     bench = Bench()
     bench.know("a", "b")
     bench.receive("b", Dead(1, "a", "b"))
@@ -300,7 +300,7 @@ def test_an_accusation_is_refuted_with_the_next_incarnation():
     assert bench.count("refuted") == 2
 
 
-def test_those_who_would_declare_us_failed_hear_the_refutation_from_us():
+def test_a_refutation_goes_directly_to_the_sender_and_the_first_accusers():
     bench = Bench()
     names = [f"n{number}" for number in range(9)]
     bench.know("a", *names)
@@ -314,7 +314,7 @@ def test_those_who_would_declare_us_failed_hear_the_refutation_from_us():
     )
 
 
-def test_an_old_accusation_is_answered_and_costs_no_health():
+def test_a_stale_accusation_is_answered_without_a_health_penalty():
     bench = Bench()
     bench.know("a")
     bench.clear()
@@ -324,7 +324,7 @@ def test_an_old_accusation_is_answered_and_costs_no_health():
     assert bench.messages(Alive, to="a")[0].incarnation == 10
 
 
-def test_what_others_hold_far_above_is_outbid_in_steps():
+def test_a_far_higher_incarnation_is_refuted_in_bounded_steps():
     """A single forged claim must not push a member to the highest possible incarnation."""
     bench = Bench()
     bench.know("a")
@@ -337,7 +337,7 @@ def test_what_others_hold_far_above_is_outbid_in_steps():
     assert bench.engine.local.incarnation == held.incarnation + 1
 
 
-def test_a_former_life_with_another_meta_or_address_is_outbid():
+def test_a_claim_with_our_former_meta_or_address_is_refuted():
     bench = Bench()
     bench.know("a")
     bench.receive("a", alive("me", 10, meta=b"former"))
@@ -351,7 +351,7 @@ def test_a_former_life_with_another_meta_or_address_is_outbid():
     assert bench.engine.local.meta == b""
 
 
-def test_the_last_incarnation_is_never_passed():
+def test_the_maximum_incarnation_is_never_exceeded():
     step = INCARNATION_JUMP_MAX - 1
     bench = Bench(incarnation=INCARNATION_MAX - step)
     bench.know("a")
@@ -382,7 +382,7 @@ def test_a_conflict_is_reported_once_for_each_claimant():
     assert len(bench.seen(NameConflict)) == 2
 
 
-def test_a_conflict_that_makes_no_sense_is_counted():
+def test_an_invalid_conflict_message_is_counted_and_ignored():
     bench = Bench()
     bench.know("a")
     mine, other = address_of("me"), Address("h-twin", 7)
@@ -393,7 +393,7 @@ def test_a_conflict_that_makes_no_sense_is_counted():
     assert bench.count("conflict_ignored") == 2
 
 
-def test_conflicts_are_reported_so_often_and_no_more():
+def test_conflict_events_are_rate_limited():
     """Fifty packets with invented claimants could otherwise cause six thousand events."""
     bench = Bench()
     bench.know("a")
@@ -408,7 +408,7 @@ def test_conflicts_are_reported_so_often_and_no_more():
 
 
 @pytest.mark.parametrize("left", [False, True])
-def test_a_reaped_member_that_asks_from_elsewhere_hears_what_is_held_against_it(left):
+def test_a_reaped_member_pinging_from_a_new_address_is_sent_its_dead_claim(left):
     """Otherwise the member stays unknown until its tombstone expires, a day later.
 
     Its claims are stale, the response to them goes to its old address, and its pings are only

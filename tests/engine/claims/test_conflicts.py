@@ -25,7 +25,7 @@ def claimed(incarnation=5, **changes):
     return bench
 
 
-def test_the_old_address_is_asked_by_three_pings_and_a_stream():
+def test_the_old_address_is_probed_with_three_pings_and_a_stream():
     bench = claimed()
     bench.wait(0.45)
     pings = [p for p in bench.messages(Ping, to="a") if p.target == "a"]
@@ -34,7 +34,7 @@ def test_the_old_address_is_asked_by_three_pings_and_a_stream():
     assert bench.member("a").address == address_of("a")
 
 
-def test_silence_gives_the_name_to_the_new_address():
+def test_the_name_moves_when_the_old_address_does_not_respond():
     bench = claimed()
     bench.wait(0.51)
     assert bench.member("a").address == NEW
@@ -44,7 +44,7 @@ def test_silence_gives_the_name_to_the_new_address():
     assert bench.count("takeover_accepted") == 1
 
 
-def test_the_news_of_a_takeover_says_who_checked():
+def test_a_takeover_update_names_the_member_that_verified_it():
     bench = claimed()
     bench.clear()
     bench.wait(1.0)
@@ -53,7 +53,7 @@ def test_the_news_of_a_takeover_says_who_checked():
     assert all(message.vouched_by == "me" for message in news)
 
 
-def test_an_answer_keeps_the_name_where_it_is_and_tells_both():
+def test_an_ack_from_the_old_address_keeps_the_name_and_notifies_both():
     bench = Bench()
     bench.know("a", "b")
     bench.clear()
@@ -69,13 +69,13 @@ def test_an_answer_keeps_the_name_where_it_is_and_tells_both():
     assert bench.member("a").address == address_of("a")
 
 
-def test_a_claimant_that_others_told_us_of_gets_no_packet():
+def test_a_second_hand_claimant_is_sent_no_packet():
     bench = claimed()
     bench.receive("a", Ack(bench.messages(Ping, to="a")[-1].sequence))
     assert not [sent for sent in bench.sent if sent.address == NEW]
 
 
-def test_a_claimant_that_has_a_stream_with_us_is_told():
+def test_a_claimant_connected_by_stream_is_notified_of_the_conflict():
     bench = Bench()
     bench.know("a", "b")
     exchange = bench.accept("twin")
@@ -86,7 +86,7 @@ def test_a_claimant_that_has_a_stream_with_us_is_told():
     assert bench.messages(Conflict, to=twin)
 
 
-def test_an_answer_by_stream_counts_too():
+def test_a_stream_ack_from_the_old_address_keeps_the_name():
     bench = claimed()
     exchange = bench.opened()[0].exchange
     bench.do("exchange_opened", exchange)
@@ -97,7 +97,7 @@ def test_an_answer_by_stream_counts_too():
     assert bench.member("a").address == address_of("a")
 
 
-def test_a_verdict_holds_for_a_while():
+def test_a_rejected_takeover_is_cached_temporarily():
     bench = claimed()
     bench.receive("a", Ack(bench.messages(Ping, to="a")[-1].sequence))
     bench.clear()
@@ -112,14 +112,14 @@ def test_a_verdict_holds_for_a_while():
     assert bench.messages(Ping, to="a")
 
 
-def test_the_highest_claim_heard_meanwhile_counts():
+def test_a_takeover_uses_the_highest_claim_received_during_the_probe():
     bench = claimed()
     bench.receive("b", alive("a", 4, address=NEW), alive("a", 7, address=NEW))
     bench.wait(0.51)
     assert bench.member("a").incarnation == 7
 
 
-def test_a_failed_or_left_member_moves_without_a_question():
+def test_a_failed_or_left_member_changes_address_without_a_probe():
     bench = Bench()
     bench.know("a", "b", "c")
     bench.receive("c", Dead(1, "a", "c"), Dead(1, "b", "b"))
@@ -130,14 +130,14 @@ def test_a_failed_or_left_member_moves_without_a_question():
     assert not bench.messages(Ping)
 
 
-def test_the_admission_rule_is_asked_before_the_name_moves():
+def test_the_admission_hook_can_reject_a_takeover():
     bench = claimed(admit=lambda member: member.address != NEW)
     bench.wait(0.6)
     assert bench.member("a").address == address_of("a")
     assert bench.count("refused_by_hook") == 1
 
 
-def test_a_member_reaped_meanwhile_is_forgotten_here_too():
+def test_a_pending_takeover_is_dropped_when_the_member_is_reaped():
     bench = Bench(reap_time=30.0)
     bench.know("a", "b")
     bench.wait(0.0)
@@ -163,7 +163,7 @@ def test_the_number_of_names_being_verified_is_bounded():
     assert bench.count("takeover_full") == 5
 
 
-def test_the_memory_of_verdicts_is_bounded():
+def test_the_verdict_cache_is_bounded():
     bench = Bench()
     bench.know("a", "b")
     for port in range(1, PENDING_MAX + 20):
@@ -172,14 +172,14 @@ def test_the_memory_of_verdicts_is_bounded():
     assert len(bench.engine._components.takeover._verdicts) == PENDING_MAX
 
 
-def test_a_leave_ends_what_is_being_verified():
+def test_a_leave_cancels_pending_takeovers():
     bench = claimed()
     bench.do("leave", token=1)
     bench.wait(2.0)
     assert bench.member("a").address == address_of("a")
 
 
-def test_alive_messages_that_move_a_name_carry_who_checked():
+def test_an_address_change_is_trusted_only_if_another_member_vouches():
     bench = Bench()
     bench.know("a", "b")
     bench.receive("b", alive("a", 9, address=Address("h-new", 1), vouched_by="b"))
@@ -191,7 +191,7 @@ def test_alive_messages_that_move_a_name_carry_who_checked():
     assert isinstance(bench.sent[-1].messages[0], Ping | Alive)
 
 
-def test_without_stream_pings_only_pings_are_sent():
+def test_a_takeover_opens_no_stream_when_stream_pings_are_disabled():
     bench = claimed(stream_pings=False)
     assert not bench.opened()
     bench.wait(0.51)
@@ -219,7 +219,7 @@ def asked_there(bench, place=THIRD):
     return len([ping for ping in bench.messages(Ping, to=place) if ping.target == "a"])
 
 
-def test_silence_of_the_address_before_says_nothing_of_the_present_one():
+def test_a_timeout_at_a_former_address_probes_the_current_address():
     bench = moved_meanwhile()
     bench.wait(0.51)
     assert bench.member("a").address == THIRD
@@ -228,7 +228,7 @@ def test_silence_of_the_address_before_says_nothing_of_the_present_one():
     assert bench.member("a").address == NEW
 
 
-def test_an_answer_of_the_address_before_says_nothing_of_the_present_one():
+def test_an_ack_from_a_former_address_probes_the_current_address():
     bench = Bench()
     bench.know("a", "b", "c")
     bench.receive("b", alive("a", 5, address=NEW))
@@ -243,7 +243,7 @@ def test_an_answer_of_the_address_before_says_nothing_of_the_present_one():
     assert (event.existing.address, event.other) == (THIRD, NEW)
 
 
-def test_a_further_claim_has_the_present_address_asked_at_once():
+def test_a_further_claim_probes_the_current_address_at_once():
     bench = moved_meanwhile()
     bench.receive("b", alive("a", 6, address=NEW))
     assert asked_there(bench) == 1
@@ -254,7 +254,7 @@ def test_a_further_claim_has_the_present_address_asked_at_once():
     assert bench.member("a").incarnation == 6
 
 
-def test_one_that_was_moved_where_it_is_said_to_be_is_asked_no_further():
+def test_a_takeover_ends_when_the_entry_already_has_the_claimed_address():
     bench = moved_meanwhile(4, NEW)
     bench.wait(0.51)
     assert bench.member("a").address == NEW
@@ -275,7 +275,7 @@ def test_one_that_was_moved_where_it_is_said_to_be_is_asked_no_further():
 THIEF = Address("h-thief", 7946)
 
 
-def test_incarnations_that_add_up_in_one_packet_exile_nobody():
+def test_the_cluster_recovers_from_stacked_incarnation_jumps_in_one_packet():
     """Repeating the largest allowed jump must not keep the member dead for a day."""
     world = cluster("x", "y", "v")
     start = world.processes["v"].engine.local.incarnation
@@ -286,7 +286,7 @@ def test_incarnations_that_add_up_in_one_packet_exile_nobody():
     assert world.run_until(world.agree, 60.0)
 
 
-def test_one_accusation_hides_a_member_from_no_newcomer():
+def test_a_forged_high_accusation_does_not_hide_a_member_from_newcomers():
     """The refutation's incarnation must stay low enough for later members to accept it."""
     world = cluster("x", "y", "v")
     start = world.processes["v"].engine.local.incarnation
@@ -299,7 +299,7 @@ def test_one_accusation_hides_a_member_from_no_newcomer():
 
 
 @pytest.mark.parametrize("way", ["by a voucher", "by a death"])
-def test_who_is_said_to_be_elsewhere_takes_its_name_back(way):
+def test_a_member_reclaims_its_hijacked_name(way):
     """A hijacker must not win the conflict and keep the name just because it acks."""
     bench = Bench(**QUIET)
     bench.know("v", "liar")
@@ -314,7 +314,7 @@ def test_who_is_said_to_be_elsewhere_takes_its_name_back(way):
     assert bench.member("v").address == address_of("v"), "now it is asked"
 
 
-def test_a_name_that_has_moved_for_good_is_not_taken_back_unasked():
+def test_reclaiming_a_name_after_the_grace_period_requires_a_probe():
     """This happens when a machine is suspended and its member is replaced meanwhile."""
     bench = Bench(**QUIET)
     bench.know("v", "a")
@@ -327,7 +327,7 @@ def test_a_name_that_has_moved_for_good_is_not_taken_back_unasked():
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_a_paused_member_that_was_replaced_is_at_one_place_for_all(seed):
+def test_all_members_agree_on_the_address_of_a_replaced_paused_member(seed):
     """Members must agree on the address, whether or not they probed the old one."""
     world = cluster("v", "x", "y", "z", "u", seed=seed)
     world.pause("v")
@@ -341,7 +341,7 @@ def test_a_paused_member_that_was_replaced_is_at_one_place_for_all(seed):
     assert len({world.processes[name].engine.member("v").address for name in "xyzu"}) == 1
 
 
-def test_whoever_asks_thousands_leaves_room_for_probes(monkeypatch):
+def test_revival_checks_cannot_use_the_slots_reserved_for_probes(monkeypatch):
     """4,096 invented names must not stop all probing for a minute."""
     monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", RESERVED)
     assert QUESTIONS_MAX > 2 * RESERVED
@@ -360,7 +360,7 @@ def test_whoever_asks_thousands_leaves_room_for_probes(monkeypatch):
     assert bench.count("questions_full")
 
 
-def test_one_packet_does_not_ask_a_member_a_hundred_times_for_its_claim():
+def test_a_packet_of_incarnation_jumps_opens_a_bounded_number_of_streams():
     bench = Bench(**QUIET)
     bench.know("a")
     bench.clear()
@@ -369,7 +369,7 @@ def test_one_packet_does_not_ask_a_member_a_hundred_times_for_its_claim():
     assert bench.member("a").state is MemberState.ALIVE
 
 
-def test_who_has_climbed_far_is_believed_by_stream():
+def test_a_large_incarnation_jump_is_accepted_over_a_stream():
     """Some peers have missed all the intermediate incarnations."""
     bench = Bench(**QUIET)
     bench.know("v")
@@ -398,7 +398,7 @@ def moved_within_its_host(bench):
     return bench.opened()[dialled:]
 
 
-def test_one_process_at_two_addresses_of_its_host_says_itself_which_one_counts():
+def test_a_process_acking_at_two_addresses_moves_to_its_advertised_one():
     """This is not a name conflict, so peers must not keep the old address."""
     bench = Bench(**QUIET)
     (opened,) = moved_within_its_host(bench)
@@ -411,7 +411,7 @@ def test_one_process_at_two_addresses_of_its_host_says_itself_which_one_counts()
     assert not bench.seen(NameConflict)
 
 
-def test_who_copies_the_life_of_a_member_does_not_move_it():
+def test_a_forged_claim_with_a_copied_life_does_not_move_the_member():
     bench = Bench(**QUIET)
     (opened,) = moved_within_its_host(bench)
     bench.do("exchange_opened", opened.exchange)

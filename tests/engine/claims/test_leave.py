@@ -26,7 +26,7 @@ def acknowledge(bench, limit=99):
                 bench.receive(sent.address, Ack(message.sequence))
 
 
-def test_a_leave_is_told_directly_and_completes_after_acknowledgements_and_a_linger():
+def test_a_leave_is_sent_directly_and_completes_after_acks_and_a_linger():
     bench = leaving("a", "b", "c", "d", "e")
     assert len({sent.address for sent in bench.sent}) == 5
     acknowledge(bench, 3)
@@ -42,7 +42,7 @@ def test_a_leave_is_told_directly_and_completes_after_acknowledgements_and_a_lin
     assert event.reason is Reason.GOODBYE
 
 
-def test_without_acknowledgements_others_are_told_until_the_time_is_up():
+def test_an_unacknowledged_leave_is_resent_until_the_timeout():
     bench = leaving("a", "b", "c", "d", "e")
     bench.wait(4.9)
     assert len(bench.messages(Leave)) > 50
@@ -55,7 +55,7 @@ def test_without_acknowledgements_others_are_told_until_the_time_is_up():
     assert not bench.messages(Leave)
 
 
-def test_who_is_not_there_any_more_is_not_waited_for():
+def test_a_leave_does_not_wait_for_peers_with_closed_ports():
     bench = leaving("a", "b", "c", "d", "e")
     for name in ("a", "b", "c", "d"):
         bench.do("packet_refused", address_of(name))
@@ -75,7 +75,7 @@ def test_who_is_not_there_any_more_is_not_waited_for():
     assert bench.results[1].result == 0
 
 
-def test_alone_a_leave_is_immediate():
+def test_a_leave_without_peers_is_immediate():
     bench = leaving()
     assert bench.results[1].result == 0
     assert bench.engine.local.state is MemberState.LEFT
@@ -92,7 +92,7 @@ def test_a_second_leave_waits_for_the_first_and_a_third_is_immediate():
     assert len([e for e in bench.seen(MemberLeft) if e.member.name == "me"]) == 1
 
 
-def test_who_has_left_does_not_probe_gossip_or_exchange_tables():
+def test_a_member_that_left_sends_no_pings_and_opens_no_streams():
     bench = leaving("a", "b")
     acknowledge(bench)
     bench.wait(5.0)
@@ -102,7 +102,7 @@ def test_who_has_left_does_not_probe_gossip_or_exchange_tables():
     assert not bench.opened()
 
 
-def test_who_has_left_and_comes_back_is_above_its_goodbye():
+def test_a_rejoin_uses_a_higher_incarnation_than_the_leave():
     bench = leaving("a")
     acknowledge(bench)
     bench.wait(1.0)
@@ -131,7 +131,7 @@ def test_a_join_during_a_leave_ends_the_leave():
     assert not [m for m in bench.messages(Dead) if m.name == "me" and m.is_goodbye]
 
 
-def test_a_leave_in_the_middle_of_a_probe_forgets_the_probe():
+def test_a_leave_cancels_the_probe_in_progress():
     bench = Bench()
     bench.know("a")
     bench.wait_for(Ping)
@@ -140,7 +140,7 @@ def test_a_leave_in_the_middle_of_a_probe_forgets_the_probe():
     assert bench.state("a") is MemberState.ALIVE
 
 
-def test_a_goodbye_is_acknowledged_also_when_it_comes_twice_or_from_a_stranger():
+def test_duplicate_leaves_and_leaves_of_unknown_members_are_acked():
     bench = Bench()
     bench.know("a", "b")
     bench.clear()
@@ -151,7 +151,7 @@ def test_a_goodbye_is_acknowledged_also_when_it_comes_twice_or_from_a_stranger()
     assert len(bench.seen(MemberLeft)) == 1
 
 
-def test_after_a_leave_commands_that_need_membership_say_so():
+def test_broadcast_and_update_meta_raise_after_a_leave():
     bench = leaving("a")
     for call in (
         lambda: bench.engine.broadcast(b"x", now=bench.now),
@@ -161,7 +161,7 @@ def test_after_a_leave_commands_that_need_membership_say_so():
             call()
 
 
-def test_the_goodbye_of_a_twin_is_not_that_of_the_member_that_has_the_name():
+def test_the_loser_of_a_name_conflict_sends_no_leave():
     """A process is started by mistake under a name that is in use.
 
     When it is stopped, peers must not see the healthy member leave.
@@ -178,7 +178,7 @@ def test_the_goodbye_of_a_twin_is_not_that_of_the_member_that_has_the_name():
     assert not bench.messages(Dead)
 
 
-def test_who_is_probed_under_its_name_has_it_and_says_goodbye():
+def test_a_member_pinged_after_a_name_conflict_sends_its_leave():
     bench = Bench()
     bench.know("a")
     bench.receive("a", Conflict("me", address_of("elsewhere"), address_of("me")))
@@ -187,7 +187,7 @@ def test_who_is_probed_under_its_name_has_it_and_says_goodbye():
     assert bench.messages(Leave, to="a")
 
 
-def test_a_leave_does_not_wait_behind_other_news():
+def test_a_leave_is_sent_ahead_of_queued_updates():
     bench = Bench()
     bench.know("a", "b", "c")
     for number in range(200):
@@ -198,7 +198,7 @@ def test_a_leave_does_not_wait_behind_other_news():
     assert any(isinstance(message, Dead) and message.is_goodbye for message in first[:2])
 
 
-def test_who_has_said_goodbye_is_not_looked_for():
+def test_no_reconnection_is_attempted_to_a_member_that_left():
     bench = Bench(push_pull_interval=1e6)
     bench.know("a", "b")
     bench.answer("b")
@@ -207,7 +207,7 @@ def test_who_has_said_goodbye_is_not_looked_for():
     assert address_of("a") not in {opened.address for opened in bench.opened()}
 
 
-def test_only_who_is_declared_failed_by_another_one_is_told_in_the_log():
+def test_a_dead_claim_about_us_is_logged_unless_it_is_a_leave():
     """A restarted process may receive the leave message of its predecessor."""
     bench = Bench()
     for accuser, told in (("me", 0), ("a", 1)):

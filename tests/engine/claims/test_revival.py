@@ -13,7 +13,7 @@ from trio_gossip.engine._claims import revival
 from trio_gossip.engine._claims.revival import AWAY_SECONDS, BATCH, TRIES
 
 
-def test_a_buried_member_that_a_peer_holds_alive_is_told_until_it_speaks():
+def test_a_reaped_member_reported_alive_is_pinged_until_it_refutes():
     bench = buried()
     told(bench, record("a"))
     (first,) = asked(bench)
@@ -28,7 +28,7 @@ def test_a_buried_member_that_a_peer_holds_alive_is_told_until_it_speaks():
     assert not bench.messages(Dead, to="b"), "nobody else hears of the death"
 
 
-def test_one_that_never_answers_is_told_a_few_times_and_stays_buried():
+def test_an_unresponsive_reaped_member_stays_reaped_after_limited_pings():
     bench = buried()
     told(bench, record("a"))
     bench.wait(20.0)
@@ -39,7 +39,7 @@ def test_one_that_never_answers_is_told_a_few_times_and_stays_buried():
     assert not bench.engine.statistics().questions
 
 
-def test_an_ack_says_nothing_of_the_incarnation_so_old_news_stays_old():
+def test_an_ack_does_not_revive_a_member_at_a_stale_incarnation():
     bench = buried()
     told(bench, record("a"))
     ack(bench)
@@ -48,7 +48,7 @@ def test_an_ack_says_nothing_of_the_incarnation_so_old_news_stays_old():
     assert len(asked(bench)) == TRIES
 
 
-def test_a_failed_member_that_is_not_reaped_yet_is_told_as_well():
+def test_a_failed_member_reported_alive_is_sent_its_dead_claim():
     bench = Bench(**(QUIET | {"reap_time": 100.0}))
     bench.know("b", "a")
     bench.receive("b", Dead(1, "a", "b"))
@@ -58,7 +58,7 @@ def test_a_failed_member_that_is_not_reaped_yet_is_told_as_well():
 
 
 @pytest.mark.parametrize("reap_time", [0.2, 100.0])
-def test_old_news_of_another_place_is_no_reason_to_ask(reap_time):
+def test_a_stale_update_with_another_address_starts_no_probe(reap_time):
     bench = Bench(**(QUIET | UNSOUGHT | {"reap_time": reap_time}))
     bench.know("b", "a")
     bench.receive("b", Dead(1, "a", "b"))
@@ -68,7 +68,7 @@ def test_old_news_of_another_place_is_no_reason_to_ask(reap_time):
     assert not asked(bench)
 
 
-def test_hearsay_above_the_tombstone_brings_nobody_back_before_it_has_answered():
+def test_a_second_hand_claim_above_the_tombstone_needs_an_ack():
     bench = buried()
     told(bench, record("a", 5))
     assert bench.engine.member("a") is None
@@ -81,7 +81,7 @@ def test_hearsay_above_the_tombstone_brings_nobody_back_before_it_has_answered()
     assert [m for m in bench.messages(type(alive("a")), to="b") if m.name == "a"]
 
 
-def test_strangers_are_believed_at_once_unless_the_teller_was_away_itself():
+def test_new_members_are_probed_only_if_a_just_revived_peer_reports_them():
     bench = buried()
     bench.receive("b", alive("x"))
     told(bench, record("y"))
@@ -100,7 +100,7 @@ def test_strangers_are_believed_at_once_unless_the_teller_was_away_itself():
     assert bench.seen(MemberJoined)[-1].reason is Reason.SYNCED
 
 
-def test_a_member_that_is_back_for_long_is_believed_like_any_other():
+def test_a_revived_peer_is_trusted_again_after_the_away_period():
     bench = buried()
     bench.receive("a", alive("a", 2))
     bench.wait(AWAY_SECONDS)
@@ -108,7 +108,7 @@ def test_a_member_that_is_back_for_long_is_believed_like_any_other():
     assert bench.state("p") is MemberState.ALIVE
 
 
-def test_the_newest_hearsay_is_believed_after_an_answer():
+def test_an_ack_applies_the_newest_second_hand_claim():
     bench = buried()
     for incarnation in (1, 1, 5, 7, 6):
         told(bench, record("a", incarnation))
@@ -117,7 +117,7 @@ def test_the_newest_hearsay_is_believed_after_an_answer():
     assert bench.member("a").incarnation == 7
 
 
-def test_hearsay_of_another_place_has_the_member_asked_there():
+def test_a_newer_claim_with_a_new_address_redirects_the_probe():
     bench, new = buried(), Address("h-new", 9)
     told(bench, record("a"))
     told(bench, record("a", 5, address=new))
@@ -127,14 +127,14 @@ def test_hearsay_of_another_place_has_the_member_asked_there():
     assert bench.member("a").address == new
 
 
-def test_who_left_is_asked_without_an_accusation():
+def test_a_member_that_left_is_pinged_without_an_accusation():
     bench = buried(left=True)
     told(bench, record("a", 5))
     (sent,) = asked(bench)
     assert [type(message) for message in sent.messages] == [Ping]
 
 
-def test_who_came_back_by_itself_is_not_asked_further():
+def test_a_late_ack_does_not_override_a_first_hand_alive_claim():
     bench = buried(left=True)
     told(bench, record("a", 5))
     bench.receive("a", alive("a", 6))
@@ -145,7 +145,7 @@ def test_who_came_back_by_itself_is_not_asked_further():
     assert len(asked(bench)) == 1
 
 
-def test_one_that_is_asked_when_it_comes_back_by_itself_is_left_alone():
+def test_a_first_hand_alive_claim_cancels_the_revival_check():
     bench = buried(left=True)
     told(bench, record("a", 5))
     bench.receive("a", alive("a", 6))
@@ -154,7 +154,7 @@ def test_one_that_is_asked_when_it_comes_back_by_itself_is_left_alone():
     assert bench.count("return_unanswered") == 0
 
 
-def test_an_answer_that_comes_after_another_death_is_too_late():
+def test_an_ack_after_a_second_failure_does_not_revive_the_member():
     bench = buried(left=True)
     told(bench, record("a", 5))
     bench.receive("a", alive("a", 6))
@@ -165,7 +165,7 @@ def test_an_answer_that_comes_after_another_death_is_too_late():
     assert bench.engine.member("a") is None
 
 
-def test_a_lost_half_is_asked_at_a_bounded_rate():
+def test_many_reaped_members_are_probed_at_a_bounded_rate():
     names = [f"x{number}" for number in range(2 * BATCH + 3)]
     bench = buried(*names)
     told(bench, *(record(name) for name in names))
@@ -176,7 +176,7 @@ def test_a_lost_half_is_asked_at_a_bounded_rate():
     assert {sent.address for sent in bench.sent} == set(map(address_of, names))
 
 
-def test_one_more_need_not_wait_for_those_that_are_asked_again():
+def test_a_new_revival_check_does_not_wait_for_pending_retries():
     bench = buried("a", "c")
     told(bench, record("a"))
     bench.wait(0.2)
@@ -184,7 +184,7 @@ def test_one_more_need_not_wait_for_those_that_are_asked_again():
     assert len(asked(bench, "c")) == 1
 
 
-def test_no_more_are_asked_than_there_is_room_for(monkeypatch):
+def test_the_number_of_revival_checks_is_bounded(monkeypatch):
     monkeypatch.setattr(revival, "ASKED_MAX", 3)
     names = [f"x{number}" for number in range(5)]
     bench = buried(*names)
@@ -194,7 +194,7 @@ def test_no_more_are_asked_than_there_is_room_for(monkeypatch):
     assert [name in bench.engine._components.revival for name in names].count(True) == 3
 
 
-def test_without_room_for_questions_it_is_tried_again(monkeypatch):
+def test_a_revival_check_is_retried_when_the_probe_table_is_full(monkeypatch):
     bench = buried()
     monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
     told(bench, record("a"))
@@ -204,7 +204,7 @@ def test_without_room_for_questions_it_is_tried_again(monkeypatch):
     assert len(asked(bench)) == 1
 
 
-def test_who_leaves_asks_nobody_any_more():
+def test_a_leave_cancels_revival_checks():
     bench = buried()
     told(bench, record("a"))
     bench.do("leave", token=1)
@@ -213,7 +213,7 @@ def test_who_leaves_asks_nobody_any_more():
     assert not asked(bench)
 
 
-def test_the_returned_that_are_remembered_are_bounded(monkeypatch):
+def test_the_set_of_recently_revived_members_is_bounded(monkeypatch):
     monkeypatch.setattr(revival, "BACK_MAX", 1)
     bench = buried("a", "c")
     bench.receive("a", alive("a", 2))
@@ -224,7 +224,7 @@ def test_the_returned_that_are_remembered_are_bounded(monkeypatch):
     assert bench.engine.member("y") is None
 
 
-def test_who_is_not_admitted_when_it_answers_stays_out():
+def test_the_admission_hook_can_reject_a_revival_after_the_ack():
     open_door = [True]
     bench = buried(admit=lambda candidate: open_door[0])
     told(bench, record("a", 5))

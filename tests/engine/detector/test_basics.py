@@ -21,7 +21,7 @@ def times(**changes):
     return RoundTrips(Config.lan(name="me", **changes))
 
 
-def test_a_member_is_given_four_times_its_usual_time_within_bounds():
+def test_the_ack_timeout_is_four_round_trips_within_bounds():
     for rtt, timeout in ((0.0, 0.1), (0.001, 0.1), (0.05, 0.2), (0.1, 0.4), (0.4, 0.5), (9.0, 0.5)):
         found = times()
         for _ in range(50):
@@ -29,7 +29,7 @@ def test_a_member_is_given_four_times_its_usual_time_within_bounds():
         assert found.timeout("a", 0) == pytest.approx(timeout, abs=0.01)
 
 
-def test_a_member_with_jitter_is_given_more():
+def test_jitter_lengthens_the_ack_timeout():
     steady, jumpy = times(), times()
     for number in range(100):
         steady.record("a", 0.04)
@@ -37,7 +37,7 @@ def test_a_member_with_jitter_is_given_more():
     assert jumpy.timeout("a", 0) > steady.timeout("a", 0) + 0.05
 
 
-def test_one_slow_answer_in_thirty_does_not_slow_down_strangers():
+def test_a_rare_slow_ack_does_not_raise_the_default_timeout():
     found = times()
     for number in range(60):
         found.record(f"n{number}", 0.5 if number == 7 else 0.01)
@@ -45,14 +45,14 @@ def test_one_slow_answer_in_thirty_does_not_slow_down_strangers():
 
 
 @pytest.mark.parametrize(("former", "latest"), [(0.1, 0.05), (0.05, 0.1)])
-def test_the_timeout_for_strangers_follows_the_last_answers_alone(former, latest):
+def test_the_default_timeout_follows_only_recent_round_trips(former, latest):
     found = times()
     for seconds in [former] * 1300 + [latest] * 64:
         found.record("a", seconds)
     assert found.timeout("unknown", 0) == pytest.approx(4 * latest)
 
 
-def test_bad_health_stretches_a_timeout_up_to_four_times_the_longest():
+def test_bad_health_scales_the_timeout_up_to_four_times_the_ceiling():
     found = times()
     found.record("a", 0.02)
     usual = found.timeout("a", 0)
@@ -61,7 +61,7 @@ def test_bad_health_stretches_a_timeout_up_to_four_times_the_longest():
     assert found.timeout("a", 1000) == 2.0
 
 
-def test_of_so_many_members_the_one_measured_longest_ago_is_forgotten(monkeypatch):
+def test_the_round_trip_table_evicts_the_least_recently_measured(monkeypatch):
     monkeypatch.setattr("trio_gossip.engine._turn.rtt.PEERS_MAX", 2)
     found = times()
     for name, rtt in (("a", 0.1), ("b", 0.1), ("a", 0.1), ("c", 0.001)):
@@ -72,7 +72,7 @@ def test_of_so_many_members_the_one_measured_longest_ago_is_forgotten(monkeypatc
     assert set(found._peers) == {"c"}
 
 
-def test_a_member_that_is_reaped_is_forgotten():
+def test_reaping_a_member_drops_its_round_trip_estimate():
     bench = watching("x", "a", reap_time=0.1, gossip_to_dead_time=0.1)
     ping = doubt(bench, wide=False)
     bench.receive("x", Ack(ping.sequence))
@@ -86,7 +86,7 @@ def test_a_member_that_is_reaped_is_forgotten():
 # -- the guard --------------------------------------------------------------------------
 
 
-def test_so_many_silent_rounds_in_a_row_mean_that_we_are_cut_off():
+def test_consecutive_silent_rounds_mark_the_member_isolated():
     guard = Guard(Config.lan(name="me", isolate_after=3))
     for at in (1.0, 2.0):
         guard.silent(at)
@@ -102,7 +102,7 @@ def test_so_many_silent_rounds_in_a_row_mean_that_we_are_cut_off():
     assert not guard.isolated, "it counts from the beginning again"
 
 
-def test_a_stall_holds_verdicts_back_for_its_own_length_within_bounds():
+def test_a_stall_delays_verdicts_by_its_duration_within_bounds():
     guard = Guard(Config.lan(name="me"))
     for seconds, until in ((0.2, -1.0), (0.21, 10.3), (0.5, 10.5), (0.8, 10.8), (60.0, 11.0)):
         guard.hold = -1.0
@@ -115,7 +115,7 @@ def test_a_stall_holds_verdicts_back_for_its_own_length_within_bounds():
 # -- probe loops ------------------------------------------------------------------------
 
 
-def test_ring_and_scan_ask_once_a_second_each():
+def test_ring_and_scan_each_probe_once_a_second():
     bench = Bench(**(CALM | {"ring_interval": 1.0}))
     names = [f"n{number}" for number in range(10)]
     bench.know(*names)
@@ -129,12 +129,12 @@ def test_ring_and_scan_ask_once_a_second_each():
     assert asked.count(usual) == 20, "the next one in the ring each time, and never by the scan"
 
 
-def test_ring_and_scan_wake_a_member_up_once_for_both():
+def test_ring_and_scan_share_one_wake_up():
     bench = Bench(**(CALM | {"ring_interval": 1.0}))
     _waits_between_pings(bench, "a", "b", "c", expected=(0.0, 1.0))
 
 
-def test_where_both_can_only_ask_the_same_member_they_take_turns():
+def test_ring_and_scan_alternate_when_there_is_only_one_peer():
     bench = Bench(**(CALM | {"ring_interval": 1.0}))
     _waits_between_pings(bench, "a", expected=(0.5, 0.5))
     _waits_between_pings(bench, "b", "c", expected=(0.0, 1.0))
@@ -161,7 +161,7 @@ def next_of(bench):
     return bench.engine._context.successors(bench.now, near)[0].member.name
 
 
-def test_the_ring_goes_on_to_the_next_one_behind_who_is_suspected_or_asked():
+def test_the_ring_skips_members_being_probed_suspected_or_failed():
     bench = watching(*[f"n{number}" for number in range(20)])
     first = next_of(bench)
     look(bench, first)
@@ -175,7 +175,7 @@ def test_the_ring_goes_on_to_the_next_one_behind_who_is_suspected_or_asked():
     assert next_of(bench) == second
 
 
-def test_a_loop_whose_last_attempt_goes_on_is_left_out_and_counted():
+def test_a_tick_is_skipped_and_counted_while_the_last_round_runs():
     bench = Bench(**(CALM | {"rto_ceil": 2.0}))
     bench.know("a", "b", "c", "d", "e", "f")
     bench.wait(10.0)
@@ -183,7 +183,7 @@ def test_a_loop_whose_last_attempt_goes_on_is_left_out_and_counted():
     assert len(probe_targets(bench, ProbeRound)) == 1
 
 
-def test_after_a_stall_each_loop_asks_once_and_does_not_catch_up():
+def test_after_a_stall_each_loop_probes_once_and_does_not_catch_up():
     bench = Bench(**(CALM | {"ring_interval": 1.0}))
     names = [f"n{number}" for number in range(10)]
     bench.know(*names)
@@ -197,7 +197,7 @@ def test_after_a_stall_each_loop_asks_once_and_does_not_catch_up():
     assert len(bench.messages(Ping)) <= 22
 
 
-def test_a_far_member_among_near_ones_gets_a_timeout_of_its_own_from_late_answers():
+def test_a_late_ack_raises_only_the_timeout_of_its_sender():
     trips = RoundTrips(Config.lan(name="a"))
     for _ in range(64):
         trips.record("near", 0.001)
@@ -210,7 +210,7 @@ def test_a_far_member_among_near_ones_gets_a_timeout_of_its_own_from_late_answer
 # -- loss estimation --------------------------------------------------------------------
 
 
-def test_the_share_of_lost_probes_is_an_average_of_the_last_ones():
+def test_the_loss_rate_is_a_moving_average():
     losses = Losses()
     assert losses.share == 0.0
     losses.record(lost=True)
@@ -222,7 +222,7 @@ def test_the_share_of_lost_probes_is_an_average_of_the_last_ones():
     assert losses.share == pytest.approx(1.0, abs=1e-3)
 
 
-def test_one_or_two_probes_without_an_answer_are_no_lossy_network():
+def test_two_lost_probes_do_not_mark_the_network_lossy():
     losses = Losses()
     assert not losses.record(lost=True)
     assert not losses.record(lost=True)
@@ -234,7 +234,7 @@ def test_one_or_two_probes_without_an_answer_are_no_lossy_network():
 
 
 @pytest.mark.parametrize(("n", "calm", "lossy"), [(5, 8, 12), (30, 8, 12), (100, 12, 12)])
-def test_small_clusters_tell_more_when_much_is_lost(n, calm, lossy):
+def test_small_clusters_gossip_more_copies_on_a_lossy_network(n, calm, lossy):
     config = Config.lan(name="a")
     assert pace_for(config, n).copies == calm
     assert pace_for(config, n, lossy=True).copies == lossy
@@ -249,7 +249,7 @@ def copies(bench):
     return len(bench.messages(Broadcast))
 
 
-def test_probes_without_an_answer_raise_the_floor_and_answers_lower_it():
+def test_lost_probes_raise_the_transmit_floor_and_acks_lower_it():
     bench = Bench(lossy_transmit_floor=12)
     names = [f"n{number}" for number in range(20)]
     bench.know(*names)
@@ -265,7 +265,7 @@ def test_probes_without_an_answer_raise_the_floor_and_answers_lower_it():
 
 
 @pytest.mark.parametrize(("detector", "seconds"), [("memberlist", 20.0), ("evidence", 3.5)])
-def test_a_suspect_that_is_silent_says_nothing_of_the_network(detector, seconds):
+def test_a_silent_suspect_does_not_affect_the_loss_rate(detector, seconds):
     bench = Bench(detector=detector, lossy_transmit_floor=12, suspicion_mult=64)
     bench.know("a", "b")
     bench.answer("a", "b")
@@ -291,7 +291,7 @@ def test_a_member_that_crashes_does_not_make_the_network_lossy():
 
 
 @pytest.mark.long
-def test_where_a_quarter_of_all_packets_is_lost_everybody_notices():
+def test_nearly_all_members_detect_25_percent_packet_loss():
     world = Simulation(1, loss=0.25)
     world.start_converged([f"n{number:02}" for number in range(10)])
     world.run(60.0)

@@ -52,7 +52,7 @@ def isolate(world, name, *, hears=False, speaks=False):
 @pytest.mark.parametrize(
     ("count", "runs"), [(5, 6), (30, 6), pytest.param(30, 100, marks=pytest.mark.slow)]
 )
-def test_all_know_of_a_killed_process_within_two_and_a_half_seconds(count, runs):
+def test_all_members_detect_a_killed_process_within_2500_ms(count, runs):
     took = []
     for seed in range(runs):
         world = peace(count, seed)
@@ -70,7 +70,7 @@ def test_all_know_of_a_killed_process_within_two_and_a_half_seconds(count, runs)
 @pytest.mark.parametrize(
     ("count", "runs"), [(5, 4), (30, 4), pytest.param(30, 60, marks=pytest.mark.slow)]
 )
-def test_all_know_of_a_host_that_is_gone_within_five_and_a_half_seconds(count, runs):
+def test_all_members_detect_a_crashed_host_within_5500_ms(count, runs):
     took = []
     for seed in range(runs):
         world = peace(count, seed)
@@ -82,7 +82,7 @@ def test_all_know_of_a_host_that_is_gone_within_five_and_a_half_seconds(count, r
 
 @pytest.mark.parametrize("host", [False, True])
 @pytest.mark.parametrize("count", [2, 3, 4, 6])
-def test_who_is_left_alone_knows_it_in_the_end(count, host):
+def test_the_last_survivor_eventually_detects_all_failures(count, host):
     """No peer is left to confirm, but the last of three members must not wait forever."""
     world = peace(count, 1)
     for number in range(1, count):
@@ -91,7 +91,7 @@ def test_who_is_left_alone_knows_it_in_the_end(count, host):
     assert world.run_until(lambda: active(world, "n000") == {"n000"}, limit)
 
 
-def test_a_process_whose_port_another_member_has_was_thought_to_stand_still():
+def test_a_crash_is_detected_quickly_when_another_member_reuses_the_port():
     """Another member takes over the port, and refuses every stream.
 
     Mistaking that for evidence of a stalled process would delay detection to ten seconds.
@@ -112,7 +112,7 @@ def test_a_process_whose_port_another_member_has_was_thought_to_stand_still():
 
 @pytest.mark.long
 @pytest.mark.parametrize("seconds", [0.5, 2.0, 5.0, 9.0])
-def test_a_process_that_stands_still_for_nine_seconds_is_forgiven(seconds):
+def test_a_pause_of_up_to_nine_seconds_causes_no_failure(seconds):
     for seed in range(3):
         world = peace(12, seed)
         world.pause("n003")
@@ -125,7 +125,7 @@ def test_a_process_that_stands_still_for_nine_seconds_is_forgiven(seconds):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seconds", [1.0, 2.0, 3.9])
-def test_a_network_that_is_silent_for_four_seconds_is_forgiven(seconds):
+def test_an_outage_under_four_seconds_causes_no_failure(seconds):
     for seed in range(3):
         world = peace(12, seed)
         isolate(world, "n003")
@@ -136,7 +136,7 @@ def test_a_network_that_is_silent_for_four_seconds_is_forgiven(seconds):
         assert world.agree()
 
 
-def test_a_short_outage_is_told_to_nobody():
+def test_a_short_outage_causes_only_private_suspicions():
     world = peace(12, 1)
     isolate(world, "n003")
     world.run(1.9)
@@ -152,7 +152,7 @@ def test_a_short_outage_is_told_to_nobody():
 @pytest.mark.parametrize(
     ("count", "seconds"), [(30, 30.0), pytest.param(30, 600.0, marks=pytest.mark.slow)]
 )
-def test_a_network_that_loses_a_packet_in_four_kills_nobody(count, seconds):
+def test_packet_loss_of_25_percent_causes_no_failure(count, seconds):
     world = peace(count, 1)
     world.links.change(loss=0.25)
     world.run(seconds)
@@ -164,7 +164,7 @@ def test_a_network_that_loses_a_packet_in_four_kills_nobody(count, seconds):
     ("count", "blocked", "seconds"),
     [(24, 6, 8.0), pytest.param(128, 32, 32.0, marks=pytest.mark.slow)],
 )
-def test_members_that_are_blocked_together_take_no_healthy_one_for_dead(count, blocked, seconds):
+def test_blocked_members_cause_no_healthy_member_to_be_declared_failed(count, blocked, seconds):
     """Lifeguard's experiment: timers keep running while all traffic is held, then released."""
     world = peace(count, 1)
     names = sorted(world.processes)
@@ -179,7 +179,7 @@ def test_members_that_are_blocked_together_take_no_healthy_one_for_dead(count, b
 
 @pytest.mark.long
 @pytest.mark.parametrize(("way", "victims"), [("speaks", [{"n003"}]), ("hears", [{"n003"}, set()])])
-def test_a_member_that_can_only_speak_or_only_hear_kills_nobody(way, victims):
+def test_a_one_way_partition_fails_at_most_the_affected_member(way, victims):
     world = peace(20, 1)
     isolate(world, "n003", **{way: True})
     world.run(60.0)
@@ -190,7 +190,7 @@ def test_a_member_that_can_only_speak_or_only_hear_kills_nobody(way, victims):
 
 
 @pytest.mark.long
-def test_a_member_wrongly_buried_is_back_within_two_probe_intervals():
+def test_a_member_wrongly_declared_failed_returns_within_two_seconds():
     for seed in range(4):
         world = peace(12, seed)
         isolate(world, "n003")

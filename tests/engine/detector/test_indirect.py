@@ -37,7 +37,7 @@ def heard(bench, name, state, incarnation=1):
 
 
 @pytest.mark.parametrize("state", [1, 2])
-def test_a_table_that_has_a_member_suspect_or_failed_is_a_reason_to_ask_it(state):
+def test_a_suspect_or_failed_entry_in_a_peer_table_starts_a_probe(state):
     bench = watching("x", "a", "b")
     heard(bench, "x", state)
     assert last_ping(bench, "x").target == "x"
@@ -47,7 +47,7 @@ def test_a_table_that_has_a_member_suspect_or_failed_is_a_reason_to_ask_it(state
     at_rest(bench)
 
 
-def test_a_member_that_does_not_answer_a_doubt_is_suspected_at_the_higher_incarnation():
+def test_a_failed_second_hand_probe_suspects_at_the_higher_incarnation():
     bench = watching("x", "a", "b")
     heard(bench, "x", 2, incarnation=4)
     bench.wait(0.6)
@@ -60,7 +60,7 @@ def test_a_member_that_does_not_answer_a_doubt_is_suspected_at_the_higher_incarn
     ("name", "state", "incarnation"),
     [("ghost", 1, 1), ("me", 2, 99), ("x", 3, 1), ("old", 2, 1), ("x", 2, 2**50), ("gone", 2, 3)],
 )
-def test_of_others_a_table_is_weighed_as_an_accusation_would_be(name, state, incarnation):
+def test_inapplicable_entries_in_a_peer_table_start_no_probe(name, state, incarnation):
     bench = watching("x", "a", "gone")
     bench.know("old", incarnation=5)
     bench.receive("a", Dead(1, "gone", "a"))
@@ -69,7 +69,7 @@ def test_of_others_a_table_is_weighed_as_an_accusation_would_be(name, state, inc
     assert not bench.messages(Ping)
 
 
-def test_so_many_doubts_are_looked_into_at_once_and_the_others_are_told_directly():
+def test_second_hand_probes_are_bounded_but_every_suspect_is_notified():
     names = [f"n{number}" for number in range(40)]
     bench = watching(*names)
     told(bench, *(record(name, state=1) for name in names), peer="n0")
@@ -80,7 +80,7 @@ def test_so_many_doubts_are_looked_into_at_once_and_the_others_are_told_directly
     assert len({ping.target for ping in bench.messages(Ping)}) == 32
 
 
-def test_who_is_asked_for_hearsay_hears_what_is_held_against_it_in_the_same_packet():
+def test_a_second_hand_probe_carries_the_accusation_with_the_ping():
     # Otherwise the member acks without learning that others consider this incarnation dead.
     bench = watching("x", "a", "b")
     heard(bench, "x", 2)
@@ -88,7 +88,7 @@ def test_who_is_asked_for_hearsay_hears_what_is_held_against_it_in_the_same_pack
     assert Suspect(1, "x", "me") in packet.messages
 
 
-def test_a_doubt_that_was_refuted_meanwhile_is_not_told_again():
+def test_a_refuted_second_hand_accusation_is_not_resent():
     # Its acks are lost, but peers relay its refutation, so pings must stop carrying the accusation.
     bench = watching("x", "a", "b")
     heard(bench, "x", 2)
@@ -99,7 +99,7 @@ def test_a_doubt_that_was_refuted_meanwhile_is_not_told_again():
     assert not bench.messages(Suspect, to="x")
 
 
-def test_who_is_being_asked_already_is_told_as_well():
+def test_a_member_already_being_probed_is_sent_only_the_accusation():
     bench = watching("x", "a", "b")
     look(bench, "x")
     bench.clear()
@@ -108,7 +108,7 @@ def test_who_is_being_asked_already_is_told_as_well():
     assert not bench.messages(Ping)
 
 
-def test_who_has_left_looks_into_nothing():
+def test_no_second_hand_probe_starts_after_a_leave():
     bench = watching("x", "a", "b")
     bench.do("leave", token=1)
     bench.clear()
@@ -116,7 +116,7 @@ def test_who_has_left_looks_into_nothing():
     assert not bench.messages(Ping)
 
 
-def test_an_icmp_answer_beyond_that_number_begins_nothing(monkeypatch):
+def test_an_icmp_error_starts_no_probe_at_the_round_limit(monkeypatch):
     monkeypatch.setattr("trio_gossip.engine._detector.scheduler.ROUNDS_MAX", 1)
     bench = watching("x", "y", "a")
     look(bench, "x")
@@ -129,7 +129,7 @@ def test_an_icmp_answer_beyond_that_number_begins_nothing(monkeypatch):
 # -- late nacks -------------------------------------------------------------------------
 
 
-def test_a_nack_that_comes_after_the_answer_is_late_and_not_forged():
+def test_a_nack_after_the_ack_is_counted_as_late_not_unexpected():
     bench = watching("x", "a", "b", "c")
     ping = look(bench)
     bench.receive("x", Ack(ping.sequence))
@@ -140,7 +140,7 @@ def test_a_nack_that_comes_after_the_answer_is_late_and_not_forged():
     assert bench.count("nack_unexpected") == 1
 
 
-def test_nacks_to_questions_that_nobody_is_to_answer_with_one_are_unexpected():
+def test_a_nack_for_a_relayed_ping_is_counted_as_unexpected():
     bench = watching("x", "a", "b", "c")
     bench.receive("a", IndirectPing(7, "x", address_of("x"), "a", 400))
     relayed = last_ping(bench, "x").sequence
@@ -151,7 +151,7 @@ def test_nacks_to_questions_that_nobody_is_to_answer_with_one_are_unexpected():
     assert not bench.count("nack_late")
 
 
-def test_so_many_ended_questions_are_remembered():
+def test_the_history_of_finished_probes_is_bounded():
     bench = watching("x", "a")
     sequences = []
     for _ in range(FINISHED_MAX + 1):
@@ -175,7 +175,7 @@ def helping(budget=1000, **changes):
     return bench, last_ping(bench, "x")
 
 
-def test_a_helper_asks_twice_and_by_stream_before_it_says_that_it_failed():
+def test_an_intermediary_pings_twice_and_opens_a_stream_before_it_nacks():
     bench, _ = helping()
     bench.wait(0.39)
     assert len(bench.messages(Ping, to="x")) == 1
@@ -190,7 +190,7 @@ def test_a_helper_asks_twice_and_by_stream_before_it_says_that_it_failed():
 
 
 @pytest.mark.parametrize("heeded", [True, False])
-def test_a_helper_tells_what_the_kernel_said(heeded):
+def test_an_intermediary_reports_kernel_evidence_in_its_nack(heeded):
     for failure, connects, found in (
         (DialFailure.REFUSED, False, REFUSED),
         (DialFailure.TIMED_OUT, False, SILENT),
@@ -210,7 +210,7 @@ def test_a_helper_tells_what_the_kernel_said(heeded):
         at_rest(bench)
 
 
-def test_a_helper_passes_an_answer_by_stream_on():
+def test_an_intermediary_forwards_a_stream_ack():
     bench, _ = helping()
     bench.wait(0.5)
     exchange = stream_connects(bench, "x")
@@ -220,7 +220,7 @@ def test_a_helper_passes_an_answer_by_stream_on():
     at_rest(bench)
 
 
-def test_a_helper_asks_again_at_once_on_an_icmp_answer():
+def test_an_icmp_error_makes_an_intermediary_retry_early_only_once():
     bench, _ = helping()
     refuse_packet(bench, "b")
     assert not streams_to(bench, "x")
@@ -231,7 +231,7 @@ def test_a_helper_asks_again_at_once_on_an_icmp_answer():
     assert len(bench.messages(Ping, to="x")) == before
 
 
-def test_what_a_helper_said_is_its_own_word_for_a_minute():
+def test_an_intermediary_remembers_its_nack_for_a_minute():
     bench, _ = helping()
     recently_nacked = bench.engine._components.responder.recently_nacked
     assert not recently_nacked("x")
@@ -245,7 +245,7 @@ def test_what_a_helper_said_is_its_own_word_for_a_minute():
     assert not recently_nacked("x")
 
 
-def test_so_many_members_of_which_a_helper_spoke_are_remembered(monkeypatch):
+def test_the_set_of_recently_nacked_members_is_bounded(monkeypatch):
     monkeypatch.setattr("trio_gossip.engine._detector.responder.NACKED_MAX", 2)
     bench = watching("x", "y", "z", "a")
     for number, name in enumerate(("x", "y", "x", "z")):
@@ -255,7 +255,7 @@ def test_so_many_members_of_which_a_helper_spoke_are_remembered(monkeypatch):
     assert [relay.recently_nacked(name) for name in ("x", "y", "z")] == [True, False, True]
 
 
-def test_a_helper_without_streams_still_answers_in_time():
+def test_an_intermediary_without_stream_pings_nacks_in_time():
     bench, _ = helping(stream_pings=False)
     bench.wait(0.81)
     assert bench.messages(Nack, to="a") == [Nack(7)]
@@ -275,7 +275,7 @@ def relaying():
     return bench, ping
 
 
-def test_a_relay_pings_members_at_their_own_address_only():
+def test_an_intermediary_pings_only_members_at_their_known_address():
     bench = Bench()
     bench.know("asker", "target")
     bench.clear()
@@ -290,7 +290,7 @@ def test_a_relay_pings_members_at_their_own_address_only():
 
 
 @pytest.mark.parametrize("want_nack", [True, False])
-def test_a_relay_does_not_say_that_a_member_answers_at_an_address_where_it_is_not(want_nack):
+def test_a_ping_req_with_the_wrong_target_address_is_not_relayed(want_nack):
     # One member believes a forged address change. If its intermediaries pinged the name at the real
     # address and forwarded the acks, it would never suspect its entry, and would keep the wrong
     # address permanently.

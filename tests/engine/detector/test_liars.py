@@ -55,7 +55,7 @@ def is_failed(world, name):
 
 
 @pytest.mark.long
-def test_accusing_everybody_all_the_time_made_them_wait_for_the_dead_six_times_as_long():
+def test_constant_false_accusations_do_not_slow_failure_detection():
     """If each refutation worsened the refuter's health, a liar could lengthen its timeouts."""
     world = cluster(*MEMBERS)
 
@@ -74,7 +74,7 @@ def test_accusing_everybody_all_the_time_made_them_wait_for_the_dead_six_times_a
 
 @pytest.mark.long
 @pytest.mark.parametrize("accused", [False, True])
-def test_who_speaks_for_a_dead_member_delays_its_failure_while_it_goes_on(accused):
+def test_forged_claims_delay_a_failure_only_while_they_continue(accused):
     """A refutation, or an accusation that implies an earlier refutation, restarts the timeout."""
     world = cluster(*MEMBERS)
     said = [world.processes["x"].engine.local.incarnation]
@@ -95,7 +95,7 @@ def test_who_speaks_for_a_dead_member_delays_its_failure_while_it_goes_on(accuse
 
 
 @pytest.mark.parametrize("lie", [Ack, None])
-def test_of_three_members_the_only_helper_keeps_a_dead_one_as_long_as_it_lies(lie):
+def test_a_lying_sole_intermediary_delays_a_failure_until_it_nacks(lie):
     bench = watching("x", "liar", scan_interval=1.0)
     bench.answer("liar")
 
@@ -116,7 +116,7 @@ def test_of_three_members_the_only_helper_keeps_a_dead_one_as_long_as_it_lies(li
 # -- amplification ----------------------------------------------------------------------
 
 
-def test_requests_to_help_without_any_time_made_us_flood_the_member_they_named():
+def test_ping_reqs_with_a_zero_budget_cannot_flood_the_target():
     """If their slots were freed instantly, one packet could cause 32 pings and 16 streams."""
     bench = watching("x", *OTHERS)
     packets = 100
@@ -135,7 +135,7 @@ def test_requests_to_help_without_any_time_made_us_flood_the_member_they_named()
 # -- acks and nacks ---------------------------------------------------------------------
 
 
-def test_a_nack_of_a_stranger_confirms_nothing():
+def test_an_unsolicited_nack_confirms_nothing():
     bench = watching("x", *OTHERS)
     ping = look(bench)
     asked = {sent.address for sent in helpers_of(bench, ping.sequence)}
@@ -152,7 +152,7 @@ def test_a_nack_of_a_stranger_confirms_nothing():
 # -- accusers ---------------------------------------------------------------------------
 
 
-def test_of_several_accusers_only_those_count_that_are_members_here():
+def test_only_active_third_party_accusers_count():
     bench = watching("x", *OTHERS)
     bench.receive("b", Dead(1, "a", "b"))
     others = (("b", 0), ("ghost", 2), ("me", 2), ("x", 2), ("c", 1))
@@ -162,7 +162,7 @@ def test_of_several_accusers_only_those_count_that_are_members_here():
         assert bench.count(counter) == 1, counter
 
 
-def test_nobody_speaks_through_us():
+def test_a_forged_accusation_in_our_name_is_ignored():
     bench = watching("x", *OTHERS)
     bench.receive("a", accuse("x", "me"))
     assert not is_suspected(bench, "x")
@@ -173,7 +173,7 @@ def test_nobody_speaks_through_us():
     assert not bench.messages(Ping, to="x"), "it did not become an accuser"
 
 
-def test_an_accuser_that_is_not_known_may_begin_a_suspicion_and_adds_nothing_to_one():
+def test_an_unknown_accuser_can_start_a_suspicion_but_not_confirm_it():
     """Invented accusers cost nothing, so they must not force a verdict within a second."""
     bench = watching("x", *OTHERS)
     bench.receive("a", accuse("x", *GHOSTS, evidence=REFUSED))
@@ -189,13 +189,13 @@ def test_an_accuser_that_is_not_known_may_begin_a_suspicion_and_adds_nothing_to_
     assert bench.state("x") is MemberState.SUSPECT, "it has the longest time there is"
 
 
-def test_of_two_members_an_invented_third_one_cannot_say_that_the_other_is_gone():
+def test_an_unknown_accuser_cannot_give_refused_evidence_in_a_cluster_of_two():
     bench = watching("x")
     bench.receive(Address("h-ghost", 1), accuse("x", "ghost", evidence=REFUSED))
     assert suspicion_of(bench, "x").evidence is SILENT
 
 
-def test_an_accusation_of_us_is_refuted_whoever_is_named():
+def test_an_accusation_of_us_is_refuted_regardless_of_its_accusers():
     bench = watching("x", *OTHERS)
     bench.receive("a", Suspect(10, "me", "ghost", 2, 600_000, (("me", 2), ("x", 2), ("x", 1))))
     assert bench.engine.local.incarnation == 11
@@ -203,7 +203,7 @@ def test_an_accusation_of_us_is_refuted_whoever_is_named():
     assert len(bench.sent) <= 8
 
 
-def test_a_liar_who_says_stalled_delays_a_verdict_to_that_of_the_longest_class():
+def test_false_stalled_evidence_delays_a_verdict_only_to_the_stalled_timeout():
     bench = watching("x", *OTHERS)
     in_public(bench, "x", "a", "b", "c")
     for _ in range(20):
@@ -216,7 +216,7 @@ def test_a_liar_who_says_stalled_delays_a_verdict_to_that_of_the_longest_class()
 # -- floods -----------------------------------------------------------------------------
 
 
-def test_a_suspect_that_only_answers_pings_stays_suspect_and_costs_little():
+def test_a_suspect_that_acks_without_refuting_stays_suspect_at_low_cost():
     """A malicious member can stay listed this way, but gains nothing: refuting would be cheaper."""
     bench = watching("x", *OTHERS, quiet=0.0)
     nack(bench, look(bench).sequence)
@@ -228,7 +228,7 @@ def test_a_suspect_that_only_answers_pings_stays_suspect_and_costs_little():
     assert not bench.seen(MemberFailed)
 
 
-def test_a_flood_of_requests_to_help_is_bounded():
+def test_a_flood_of_ping_reqs_is_bounded():
     bench = watching("x", *OTHERS)
     for number in range(100):
         bench.receive("a", IndirectPing(number, "x", address_of("x"), "a", 600_000))
@@ -347,7 +347,7 @@ CUT_OFF_AFTER_A_STALL = [
 @given(st.lists(steps, max_size=30), st.integers(0, 3))
 @example(CUT_OFF_AFTER_A_STALL, 0)
 @settings(max_examples=150, deadline=None)
-def test_whatever_comes_no_suspicion_loses_its_timer_and_all_end(played, seed):
+def test_every_suspicion_keeps_its_timer_and_ends_under_arbitrary_input(played, seed):
     bench = Bench(seed=seed, reap_time=5.0, gossip_to_dead_time=1.0, **FAST)
     bench.know("x", "y", "a", "b", "c")
     for step in played:

@@ -45,7 +45,7 @@ def test_every_member_is_probed_once_in_each_round():
         assert sorted(ping.target for ping in bench.messages(Ping)) == sorted(names)
 
 
-def test_after_the_timeout_helpers_and_a_stream_are_asked():
+def test_the_ack_timeout_sends_ping_reqs_and_opens_a_stream():
     bench, ping, _began = probing("a", "b", "c", "d", "e")
     bench.wait(0.49)
     assert not bench.messages(IndirectPing)
@@ -63,7 +63,7 @@ def test_after_the_timeout_helpers_and_a_stream_are_asked():
     assert (opened.address, opened.peer_name) == (address_of(ping.target), ping.target)
 
 
-def test_two_names_at_one_address_are_one_helper_and_no_alias_of_the_target():
+def test_intermediaries_are_deduplicated_by_address():
     bench = Bench(indirect_probes=5)
     bench.know("a")
     bench.receive("x", alive("x"), alive("y", address=address_of("x")))
@@ -81,7 +81,7 @@ def test_two_names_at_one_address_are_one_helper_and_no_alias_of_the_target():
     assert targets == [address_of("x")]
 
 
-def test_an_alias_of_a_helper_was_taken_for_another_one():
+def test_peer_selection_skips_aliases_of_already_chosen_members():
     bench = Bench()
     bench.know("a", "b")
     bench.receive("x", alive("x"), alive("y", address=address_of("x")))
@@ -91,7 +91,7 @@ def test_an_alias_of_a_helper_was_taken_for_another_one():
     assert {entry.member.address for entry in everybody} == {address_of(n) for n in "xab"}
 
 
-def test_a_relayed_answer_ends_the_probe():
+def test_a_relayed_ack_ends_the_probe():
     bench, ping, _ = probing("a", "b", "c")
     bench.wait(0.6)
     helper = next(s for s in bench.sent if isinstance(s.messages[0], IndirectPing))
@@ -101,7 +101,7 @@ def test_a_relayed_answer_ends_the_probe():
     assert bench.state(ping.target) is MemberState.ALIVE
 
 
-def test_an_answer_by_stream_ends_the_probe():
+def test_a_stream_ack_ends_the_probe():
     bench, ping, _ = probing("a", "b")
     bench.wait(0.6)
     [opened] = bench.opened()
@@ -115,7 +115,7 @@ def test_an_answer_by_stream_ends_the_probe():
     assert bench.state(ping.target) is MemberState.ALIVE
 
 
-def test_a_wrong_answer_by_stream_is_none():
+def test_a_stream_ack_with_the_wrong_sequence_number_is_ignored():
     bench, ping, _ = probing("a", "b")
     bench.wait(0.6)
     [opened] = bench.opened()
@@ -138,7 +138,7 @@ def test_stream_pings_can_be_switched_off_for_all_or_for_a_member(changes):
     assert event.tried == ("direct", "relayed")
 
 
-def test_nacks_clear_our_own_health():
+def test_nacks_from_all_intermediaries_prevent_a_health_penalty():
     bench, ping, _ = probing("a", "b", "c", "d")
     bench.wait(0.6)
     for sent in list(bench.sent):
@@ -149,7 +149,7 @@ def test_nacks_clear_our_own_health():
     assert bench.engine.health_score == 0
 
 
-def test_a_missed_nack_costs_one_and_a_flood_of_nacks_from_one_helper_counts_once():
+def test_each_missed_nack_costs_health_and_duplicate_nacks_count_once():
     """A nack flood from one peer must not hide our own bad health."""
     bench, ping, _ = probing("a", "b", "c", "d")
     bench.wait(0.6)
@@ -163,7 +163,7 @@ def test_a_missed_nack_costs_one_and_a_flood_of_nacks_from_one_helper_counts_onc
     assert bench.engine.health_score == 2
 
 
-def test_each_refutation_costs_one():
+def test_each_refutation_raises_the_health_score_by_one():
     bench = Bench()
     bench.know("a")
     bench.receive("a", Suspect(10, "me", "a"), Dead(11, "me", "a"))
@@ -187,7 +187,7 @@ def test_bad_health_stretches_the_round_but_not_the_timeout():
     assert bench.count("probe_degraded") >= 1
 
 
-def test_one_missed_tick_is_made_up_for_at_once():
+def test_one_missed_tick_is_caught_up_immediately():
     bench, first, _ = probing("a")
     bench.wait(1.01)
     second = bench.messages(Ping)[-1]
@@ -199,7 +199,7 @@ def test_one_missed_tick_is_made_up_for_at_once():
     assert len(bench.messages(Ping)) == 1
 
 
-def test_a_suspect_learns_of_it_from_the_very_ping():
+def test_a_ping_to_a_suspect_carries_the_accusation():
     bench, _ping, _ = probing("a")
     bench.clear()
     bench.wait(1.01)
@@ -236,7 +236,7 @@ def test_a_ping_for_us_is_answered_to_its_source():
     assert (sent.address, sent.messages) == (stranger, [Ack(7)])
 
 
-def test_no_news_ride_along_to_a_stranger():
+def test_no_updates_are_piggybacked_to_an_unknown_address():
     bench = Bench()
     bench.know("a")
     bench.clear()
@@ -246,7 +246,7 @@ def test_no_news_ride_along_to_a_stranger():
     assert Alive in [type(m) for m in bench.sent[1].messages]
 
 
-def test_the_reply_address_counts_when_a_member_lives_there():
+def test_the_reply_address_is_used_only_if_it_belongs_to_a_member():
     bench = Bench()
     bench.know("a")
     bench.clear()
@@ -274,7 +274,7 @@ def test_an_unexpected_ack_is_counted():
 
 
 @pytest.mark.parametrize(("interval", "timeout", "late"), [(700.0, 0.5, 0.0), (1.0, 0.95, 0.08)])
-def test_the_budget_of_a_helper_stays_within_what_the_wire_takes(interval, timeout, late):
+def test_the_ping_req_budget_stays_within_the_wire_range(interval, timeout, late):
     """A 700 s round, or a wake-up 80 ms late, must not produce packets that peers drop."""
     bench = Bench(probe_interval=interval, probe_timeout=timeout)
     bench.know("a", "b")
@@ -303,7 +303,7 @@ def test_a_suspect_has_more_time_in_a_larger_cluster(size, seconds):
     assert bench.state("n0") is MemberState.FAILED
 
 
-def test_where_nobody_can_confirm_a_suspect_has_the_shorter_time():
+def test_the_minimum_timeout_applies_when_no_member_can_confirm():
     bench = Bench(probe_interval=1.0, push_pull_interval=1e6)
     bench.know("a", "b")
     bench.answer("b")
@@ -314,7 +314,7 @@ def test_where_nobody_can_confirm_a_suspect_has_the_shorter_time():
     assert bench.state("a") is MemberState.FAILED
 
 
-def test_an_answer_after_the_timeout_says_nothing_good_of_the_network():
+def test_a_late_ack_does_not_lower_the_loss_rate():
     bench, ping, _ = probing("a", "b")
     bench.wait(0.6)
     lost = bench.engine._context.losses.share

@@ -83,7 +83,7 @@ def ask(bench, frame, source="a"):
 # -- outgoing lifelines ----------------------------------------------------------------------------
 
 
-def test_the_next_two_on_the_ring_are_dialled_one_after_another():
+def test_lifelines_connect_to_the_two_ring_successors_in_turn():
     bench = Bench(watches=True, **CALM)
     bench.know(*OTHERS)
     bench.answer(*OTHERS)
@@ -98,7 +98,7 @@ def test_the_next_two_on_the_ring_are_dialled_one_after_another():
 
 
 @pytest.mark.long
-def test_while_it_is_held_nothing_is_sent_and_nothing_ends_it():
+def test_idle_lifelines_stay_open():
     bench = held(*OTHERS)
     bench.wait(10_000.0)
     assert not [each for each in bench.outputs if isinstance(each, CloseExchange)]
@@ -106,7 +106,7 @@ def test_while_it_is_held_nothing_is_sent_and_nothing_ends_it():
     assert bench.engine.statistics().exchanges == 0
 
 
-def test_while_hosts_look_after_who_is_next_half_of_the_pings_are_enough():
+def test_working_lifelines_reduce_the_probe_rate():
     bench = held(*OTHERS)
     ring = next(iter(lines(bench)))
     bench.wait(60.0)
@@ -114,7 +114,7 @@ def test_while_hosts_look_after_who_is_next_half_of_the_pings_are_enough():
     assert len(bench.messages(Ping, to=ring)) >= 20, "its process may hang, so it is asked too"
 
 
-def test_who_has_failed_or_is_not_next_any_more_is_let_go():
+def test_a_lifeline_to_a_failed_or_former_successor_is_released():
     bench = held(*OTHERS)
     first, second = lines(bench)
     exchange = lines(bench)[first]
@@ -132,7 +132,7 @@ def test_who_has_failed_or_is_not_next_any_more_is_let_go():
     assert bench.frames_sent(third) == [LineReleased()]
 
 
-def test_who_leaves_says_so_on_each_lifeline():
+def test_a_leave_releases_every_lifeline():
     bench = held(*OTHERS)
     exchange, answers = ask(bench, LineOpen("a", "me"))
     assert answers == [LineHeld()]
@@ -154,7 +154,7 @@ def test_who_leaves_says_so_on_each_lifeline():
     ],
     ids=str,
 )
-def test_without_them_nobody_is_dialled_and_nobody_is_let_in(off):
+def test_disabled_lifelines_are_neither_opened_nor_accepted(off):
     bench = Bench(**({"watches": True} | CALM | off))
     bench.know(*OTHERS)
     bench.answer(*OTHERS)
@@ -167,7 +167,7 @@ def test_without_them_nobody_is_dialled_and_nobody_is_let_in(off):
 # -- incoming lifelines ----------------------------------------------------------------------------
 
 
-def test_the_other_end_is_held_for_a_member_and_looked_after():
+def test_an_incoming_lifeline_is_accepted_watched_and_kept_open():
     bench = held(*OTHERS)
     exchange, answers = ask(bench, LineOpen("a", "me"))
     assert answers == [LineHeld()]
@@ -185,7 +185,7 @@ def test_the_other_end_is_held_for_a_member_and_looked_after():
     ],
     ids=["a stranger", "from another host", "for somebody else"],
 )
-def test_nothing_is_held_for_others(frame, source, reason):
+def test_a_lifeline_with_the_wrong_source_or_target_is_rejected(frame, source, reason):
     bench = held(*OTHERS)
     _, [answer] = ask(bench, frame, source)
     assert isinstance(answer, Refusal)
@@ -197,7 +197,7 @@ def nearest_first(*names):
     return sorted(names, key=lambda name: (mark_of("me") - mark_of(name)) % MARKS)
 
 
-def test_a_member_holds_so_many_and_one_for_each_name():
+def test_incoming_lifelines_are_limited_in_total_and_to_one_per_name():
     names = nearest_first(*(f"n{number}" for number in range(HOLDERS_MAX + 1)))
     bench = held(*names)
     first, _ = ask(bench, LineOpen(names[0], "me"), names[0])
@@ -212,7 +212,7 @@ def test_a_member_holds_so_many_and_one_for_each_name():
     assert CloseExchange(again) not in bench.outputs
 
 
-def test_strangers_in_the_names_of_members_do_not_keep_out_who_is_next():
+def test_a_nearer_predecessor_evicts_the_farthest_incoming_lifeline():
     """Impostors must not hold all slots permanently and leave none for later members."""
     near, *names = nearest_first(*(f"n{number}" for number in range(HOLDERS_MAX + 1)))
     bench = held(near, *names)
@@ -245,7 +245,7 @@ def ended(bench, failure=DialFailure.ENDED):
     return name
 
 
-def test_a_process_that_has_ended_is_failed_after_a_moment_of_silence():
+def test_a_closed_lifeline_and_port_fail_the_member_after_a_short_wait():
     bench = held(*OTHERS)
     name = ended(bench)
     refuse_all(bench, name)
@@ -260,7 +260,7 @@ def test_a_process_that_has_ended_is_failed_after_a_moment_of_silence():
     assert {"probed", "suspected"} <= dict(failed.steps).keys()
 
 
-def test_whose_lifeline_is_reset_has_the_time_of_a_suspect():
+def test_a_reset_lifeline_gets_the_normal_suspicion_timeout():
     """A firewall that rejects all traffic for half a second must not fail a live member."""
     bench = held(*OTHERS)
     name = ended(bench, DialFailure.RESET)
@@ -274,7 +274,7 @@ def test_whose_lifeline_is_reset_has_the_time_of_a_suspect():
     assert not bench.seen(MemberFailed)
 
 
-def test_all_others_hear_of_it_in_one_packet_each_with_the_reasons():
+def test_a_fast_failure_is_sent_to_each_peer_with_its_evidence():
     bench = held(*OTHERS)
     name = ended(bench)
     refuse_all(bench, name)
@@ -289,7 +289,7 @@ def test_all_others_hear_of_it_in_one_packet_each_with_the_reasons():
             assert verdict == Dead(1, name, "me")
 
 
-def test_who_hears_of_it_tells_the_application_why():
+def test_a_reported_failure_event_includes_the_evidence():
     bench = held(*OTHERS)
     accusation = Suspect(1, "a", "b", int(Evidence.REFUSED), 30, (("c", int(Evidence.REFUSED)),))
     bench.receive("b", accusation, Dead(1, "a", "b"))
@@ -300,7 +300,7 @@ def test_who_hears_of_it_tells_the_application_why():
     assert dict(failed.steps)["suspected"] == pytest.approx(0.03)
 
 
-def test_an_icmp_answer_ends_the_silence_at_once():
+def test_an_icmp_error_completes_the_fast_probe_immediately():
     bench = held(*OTHERS)
     name = ended(bench)
     refuse_all(bench, name)
@@ -309,7 +309,7 @@ def test_an_icmp_answer_ends_the_silence_at_once():
     assert len(bench.seen(MemberFailed)) == 1
 
 
-def test_any_answer_to_a_ping_ends_the_look():
+def test_an_ack_cancels_the_fast_probe():
     bench = held(*OTHERS)
     name = ended(bench)
     refuse_all(bench, name)
@@ -319,7 +319,7 @@ def test_any_answer_to_a_ping_ends_the_look():
     assert not bench.seen(MemberFailed)
 
 
-def test_without_a_helper_that_was_refused_it_takes_the_usual_time():
+def test_a_fast_probe_without_a_confirming_intermediary_is_inconclusive():
     bench = held(*OTHERS)
     name = ended(bench)
     exchange = streams_to(bench, name)[-1]
@@ -329,7 +329,7 @@ def test_without_a_helper_that_was_refused_it_takes_the_usual_time():
     assert bench.count("quick_looks_unclear") == 1
 
 
-def test_two_members_have_no_third_opinion():
+def test_a_cluster_of_two_has_no_immediate_failure_verdict():
     bench = held("a")
     assert ended(bench) == "a"
     refuse_all(bench, "a")
@@ -338,7 +338,7 @@ def test_two_members_have_no_third_opinion():
     bench.wait(2.0)
 
 
-def test_a_host_that_our_own_asks_in_vain_is_suspected_as_long_as_that_went_on():
+def test_a_keepalive_timeout_backdates_the_suspicion():
     bench = held(*OTHERS)
     name = ended(bench, DialFailure.TIMED_OUT)
     ping = last_ping(bench, name)
@@ -352,7 +352,7 @@ def test_a_host_that_our_own_asks_in_vain_is_suspected_as_long_as_that_went_on()
     assert not bench.seen(MemberFailed)
 
 
-def test_one_that_breaks_again_and_again_is_dialled_more_and_more_rarely():
+def test_a_repeatedly_broken_lifeline_reconnects_with_backoff():
     bench = held(*OTHERS)
     name = next(iter(lines(bench)))
     pauses = []
@@ -369,7 +369,7 @@ def test_one_that_breaks_again_and_again_is_dialled_more_and_more_rarely():
     assert not bench.seen(MemberFailed)
 
 
-def test_a_member_that_does_not_know_them_is_asked_again_after_minutes():
+def test_a_peer_without_lifeline_support_is_retried_after_the_maximum_pause():
     bench = Bench(watches=True, **CALM)
     bench.know("a")
     bench.answer("a")

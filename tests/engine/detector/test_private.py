@@ -40,7 +40,7 @@ from trio_gossip.engine._detector.reprobe import Reprobe
 # -- private probing -------------------------------------------------------------------------------
 
 
-def test_a_suspicion_is_told_to_the_application_at_once_and_to_nobody_else():
+def test_a_private_suspicion_emits_an_event_but_is_not_gossiped():
     bench = watching("x", *OTHERS)
     in_private(bench)
     (event,) = bench.seen(MemberSuspected)
@@ -65,7 +65,7 @@ def test_others_see_a_private_suspect_as_alive():
     assert claim.incarnation == 1
 
 
-def test_a_private_suspect_is_asked_five_times_before_its_quiet_time_is_over():
+def test_a_private_suspect_is_pinged_five_times_in_the_quiet_time():
     bench = watching("x", *OTHERS)
     in_private(bench)
     bench.clear()
@@ -78,7 +78,7 @@ def test_a_private_suspect_is_asked_five_times_before_its_quiet_time_is_over():
     assert asked == pytest.approx([0.25, 0.5, 0.75, 1.25, 1.75], abs=0.051)
 
 
-def test_one_answer_ends_a_private_suspicion_without_a_trace():
+def test_one_ack_clears_a_private_suspicion_without_gossip():
     bench = watching("x", *OTHERS)
     in_private(bench)
     bench.wait(0.3)
@@ -90,7 +90,7 @@ def test_one_answer_ends_a_private_suspicion_without_a_trace():
     at_rest(bench)
 
 
-def test_neither_loop_nor_a_doubt_asks_for_a_private_suspect():
+def test_the_scheduler_does_not_probe_a_private_suspect():
     bench = watching("x", "a", "b", "c")
     in_private(bench)
     bench.answer("a", "b", "c")
@@ -106,7 +106,7 @@ def test_neither_loop_nor_a_doubt_asks_for_a_private_suspect():
 # -- reasons to publish a suspicion immediately ----------------------------------------------------
 
 
-def test_what_we_find_of_a_suspect_of_others_is_told_at_once():
+def test_a_failed_probe_of_a_public_suspect_skips_the_private_stage():
     bench = watching("x", *OTHERS)
     ping = look(bench)
     bench.receive("g", accuse("x", "g"))
@@ -143,7 +143,7 @@ def test_a_higher_accusation_replaces_a_private_suspicion():
     assert not probe_targets(bench, Reprobe), "we have not asked this incarnation"
 
 
-def test_a_process_that_is_gone_is_told_at_once():
+def test_refused_evidence_is_gossiped_immediately():
     bench = watching("x", *OTHERS)
     ping = look(bench)
     stream_fails(bench, "x", DialFailure.REFUSED)
@@ -157,7 +157,7 @@ def test_a_process_that_is_gone_is_told_at_once():
 # -- the end of the quiet time ---------------------------------------------------------------------
 
 
-def test_at_the_end_of_the_quiet_time_other_helpers_are_asked():
+def test_the_second_round_uses_new_intermediaries_after_the_quiet_time():
     bench = watching("x", *OTHERS)
     first = nack(bench, look(bench).sequence)
     began = bench.now
@@ -168,7 +168,7 @@ def test_at_the_end_of_the_quiet_time_other_helpers_are_asked():
     assert not set(first) & set(second)
 
 
-def test_confirmed_again_it_is_told_with_its_age():
+def test_a_reconfirmed_suspicion_is_gossiped_with_its_age():
     bench = watching("x", *OTHERS)
     in_private(bench)
     nack(bench, rechecking(bench).sequence)
@@ -190,7 +190,7 @@ def test_confirmed_again_it_is_told_with_its_age():
     assert steps["probed"] >= steps["suspected"] > steps["told"] > steps["final_ping"] > 0
 
 
-def test_an_answer_to_the_second_round_ends_it():
+def test_an_ack_in_the_second_round_clears_the_suspicion():
     bench = watching("x", *OTHERS)
     in_private(bench)
     ping = rechecking(bench)
@@ -201,7 +201,7 @@ def test_an_answer_to_the_second_round_ends_it():
     assert not told(bench)
 
 
-def test_once_it_is_public_the_suspect_is_asked_often_again():
+def test_the_ping_rate_is_reset_when_a_suspicion_becomes_public():
     bench = watching("x", *OTHERS)
     in_private(bench, "x", STALLED)
     nack(bench, rechecking(bench).sequence, STALLED)
@@ -221,7 +221,7 @@ def test_an_accusation_by_others_ends_the_second_round():
     assert not probe_targets(bench, ProbeRound)
 
 
-def test_unconfirmed_three_times_it_is_let_go():
+def test_a_suspicion_is_cleared_after_three_unconfirmed_rounds():
     bench = watching("x", *OTHERS, isolate_after=64)
     in_private(bench)
     rounds = []
@@ -238,7 +238,7 @@ def test_unconfirmed_three_times_it_is_let_go():
     at_rest(bench)
 
 
-def test_when_no_question_is_free_the_second_round_counts_as_unconfirmed(monkeypatch):
+def test_a_full_probe_table_leaves_the_second_round_unconfirmed(monkeypatch):
     bench = watching("x", *OTHERS)
     in_private(bench)
     monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
@@ -248,7 +248,7 @@ def test_when_no_question_is_free_the_second_round_counts_as_unconfirmed(monkeyp
     at_rest(bench)
 
 
-def test_an_age_is_never_more_than_the_quiet_time_and_one_attempt():
+def test_the_gossiped_age_is_capped_at_the_quiet_time_plus_one_round():
     """Without this bound, peers failed a member half a second after the first accusation."""
     bench = watching("x", *OTHERS, isolate_after=64)
     in_private(bench)
@@ -263,7 +263,7 @@ def test_an_age_is_never_more_than_the_quiet_time_and_one_attempt():
     assert 4000 <= told(bench)[0].age < 4100, "2 s in private and four timeouts"
 
 
-def test_a_refutation_ends_a_private_suspicion_and_its_age():
+def test_a_refutation_clears_a_private_suspicion_and_resets_its_age():
     """If the age kept growing, the next suspicion would be reported as far too old."""
     bench = watching("x", *OTHERS)
     in_private(bench)
@@ -286,7 +286,7 @@ def test_a_refutation_ends_a_private_suspicion_and_its_age():
 
 @pytest.mark.parametrize("rechecked", [False, True])
 @pytest.mark.parametrize("end", ["dead", "goodbye", "alive", "moved", "leave"])
-def test_whatever_ends_a_private_suspicion_leaves_nothing_behind(end, rechecked):
+def test_an_ended_private_suspicion_leaves_no_timers_or_probes(end, rechecked):
     bench = watching("x", *OTHERS)
     in_private(bench)
     if rechecked:
@@ -317,7 +317,7 @@ def test_whatever_ends_a_private_suspicion_leaves_nothing_behind(end, rechecked)
     bench.wait(30.0)
 
 
-def test_after_so_many_private_suspicions_no_more_are_begun(monkeypatch):
+def test_the_number_of_private_suspicions_is_bounded(monkeypatch):
     monkeypatch.setattr("trio_gossip.engine._detector.tracker.PRIVATE_MAX", 1)
     bench = watching("x", "y", *OTHERS)
     in_private(bench, "x")
@@ -329,7 +329,7 @@ def test_after_so_many_private_suspicions_no_more_are_begun(monkeypatch):
     in_private(bench, "y")
 
 
-def test_a_stream_that_connects_in_the_second_round_makes_it_stalled():
+def test_a_stream_connecting_in_the_second_round_is_stalled_evidence():
     bench = watching("x", *OTHERS)
     in_private(bench)
     ping = rechecking(bench)

@@ -46,7 +46,7 @@ from trio_gossip.engine._detector.probe_round import ProbeRound
 # -- pings and ping-reqs ----------------------------------------------------------------
 
 
-def test_the_same_ping_goes_out_again_at_half_of_the_timeout():
+def test_the_ping_is_resent_at_half_the_timeout():
     bench, ping = probing("a", "b", "c")
     bench.wait(0.24)
     assert len(bench.messages(Ping, to=ping.target)) == 1
@@ -59,7 +59,7 @@ def test_the_same_ping_goes_out_again_at_half_of_the_timeout():
     assert not bench.messages(IndirectPing), "the answer to the second one will do"
 
 
-def test_at_the_timeout_three_helpers_and_a_stream_are_asked_beside_a_third_ping():
+def test_the_timeout_triggers_three_ping_reqs_a_stream_and_a_third_ping():
     bench, ping = probing("a", "b", "c", "d", "e")
     bench.wait(0.49)
     assert not bench.messages(IndirectPing)
@@ -79,7 +79,7 @@ def test_at_the_timeout_three_helpers_and_a_stream_are_asked_beside_a_third_ping
 
 
 @pytest.mark.parametrize("helpers", [0, 1, 6])
-def test_as_many_helpers_are_asked_as_the_settings_say(helpers):
+def test_the_number_of_intermediaries_follows_the_config(helpers):
     bench = watching("x", *[f"n{number}" for number in range(9)], helpers=helpers)
     ping = look(bench)
     assert len(helpers_of(bench, ping.sequence)) == helpers
@@ -88,7 +88,7 @@ def test_as_many_helpers_are_asked_as_the_settings_say(helpers):
 # -- acks and nacks ---------------------------------------------------------------------
 
 
-def test_an_answer_through_a_helper_ends_the_attempt():
+def test_an_ack_through_an_intermediary_ends_the_round():
     bench = watching("x", "a", "b")
     ping = look(bench)
     helper = helpers_of(bench, ping.sequence)[0]
@@ -99,7 +99,7 @@ def test_an_answer_through_a_helper_ends_the_attempt():
     at_rest(bench)
 
 
-def test_an_answer_by_stream_ends_the_attempt():
+def test_a_stream_ack_ends_the_round():
     bench = watching("x", "a", "b")
     look(bench)
     exchange = stream_connects(bench, "x")
@@ -110,7 +110,7 @@ def test_an_answer_by_stream_ends_the_attempt():
     at_rest(bench)
 
 
-def test_any_answer_makes_our_health_better_and_ends_isolation():
+def test_an_ack_improves_local_health_and_ends_isolation():
     bench = watching("x", "a")
     context = bench.engine._context
     context.awareness.apply(3)
@@ -122,7 +122,7 @@ def test_any_answer_makes_our_health_better_and_ends_isolation():
     assert not context.guard.isolated
 
 
-def test_only_answers_to_the_first_questions_are_measured():
+def test_only_acks_to_the_first_pings_set_the_round_trip_time():
     bench = watching("x", "a")
     ping = look(bench)
     bench.wait(0.3)
@@ -135,7 +135,7 @@ def test_only_answers_to_the_first_questions_are_measured():
     assert bench.engine._context.round_trips.timeout("x", 0) == pytest.approx(0.1)
 
 
-def test_a_member_that_answers_late_slows_down_nobody_else():
+def test_a_late_ack_does_not_change_the_timeout_of_other_members():
     bench = watching("x", "a")
     ping = look(bench)
     bench.wait(0.03)
@@ -145,7 +145,7 @@ def test_a_member_that_answers_late_slows_down_nobody_else():
     assert times.timeout("nobody", 0) == 0.5, "of others this says nothing"
 
 
-def test_one_stream_is_tried_in_an_attempt_while_it_may_still_be_answered():
+def test_a_round_opens_no_second_stream_while_the_first_is_pending():
     bench = watching("x", "a", "b", "c")
     look(bench)
     bench.wait(0.5)
@@ -159,7 +159,7 @@ def test_one_stream_is_tried_in_an_attempt_while_it_may_still_be_answered():
 # -- silence ----------------------------------------------------------------------------
 
 
-def test_an_attempt_ends_as_soon_as_two_paths_say_that_the_process_is_gone():
+def test_a_round_ends_as_soon_as_two_paths_find_the_port_closed():
     bench = watching("x", "a", "b", "c", "d")
     ping = look(bench)
     stream_fails(bench, "x", DialFailure.REFUSED)
@@ -186,7 +186,7 @@ def test_an_attempt_ends_as_soon_as_two_paths_say_that_the_process_is_gone():
         (None, False, SILENT),
     ],
 )
-def test_what_the_kernel_says_tells_gone_from_stalled_from_silent(failure, connected, found):
+def test_the_stream_outcome_determines_the_evidence_class(failure, connected, found):
     for heeded in (True, False):
         bench = watching("x", "a", "b", "c", kernel_evidence=heeded)
         ping = doubt(bench)
@@ -199,7 +199,7 @@ def test_what_the_kernel_says_tells_gone_from_stalled_from_silent(failure, conne
         assert suspicion_of(bench, "x").found["me"] is expected
 
 
-def test_what_helpers_found_counts_as_well_unless_the_kernel_is_not_to_be_heard():
+def test_nack_evidence_counts_unless_kernel_evidence_is_disabled():
     for heeded in (True, False):
         bench = watching("x", "a", "b", "c", kernel_evidence=heeded)
         names = nack(bench, doubt(bench).sequence, REFUSED, STALLED, SILENT)
@@ -208,7 +208,7 @@ def test_what_helpers_found_counts_as_well_unless_the_kernel_is_not_to_be_heard(
         assert [found[name] for name in names] == expected
 
 
-def test_when_all_helpers_answer_our_health_gets_better_since_it_is_the_target_that_fails():
+def test_local_health_improves_only_if_all_intermediaries_nack():
     bench = watching("x", "a", "b", "c")
     unwell(bench)
     nack(bench, look(bench).sequence)
@@ -220,7 +220,7 @@ def test_when_all_helpers_answer_our_health_gets_better_since_it_is_the_target_t
     assert bench.engine.health_score == 1
 
 
-def test_without_any_nack_other_helpers_are_asked_twice_before_anybody_is_accused():
+def test_without_nacks_new_intermediaries_are_tried_twice_before_suspicion():
     bench = watching("x", *[f"n{number}" for number in range(9)], isolate_after=4)
     ping = look(bench)
     asked = []
@@ -234,7 +234,7 @@ def test_without_any_nack_other_helpers_are_asked_twice_before_anybody_is_accuse
     assert bench.engine.health_score == 3, "each silent round is a sign that it is us"
 
 
-def test_a_nack_of_a_former_round_still_counts():
+def test_a_nack_from_an_earlier_stage_still_counts():
     bench = watching("x", *[f"n{number}" for number in range(9)])
     ping = look(bench)
     late = helpers_of(bench, ping.sequence)[0]
@@ -244,7 +244,7 @@ def test_a_nack_of_a_former_round_still_counts():
     assert set(suspicion_of(bench, "x").found) == {"me", late.address.host.removeprefix("h-")}
 
 
-def test_who_takes_itself_for_cut_off_accuses_nobody_for_a_long_time():
+def test_an_isolated_member_postpones_suspicions():
     bench = watching("x", "a", "b", "c")
     for _ in range(2):
         bench.engine._context.guard.silent(bench.now)
@@ -260,7 +260,7 @@ def test_who_takes_itself_for_cut_off_accuses_nobody_for_a_long_time():
     assert bench.seen(MemberSuspected), "after 24 s its own finding has to do"
 
 
-def test_who_was_silent_before_is_no_reason_to_take_ourselves_for_the_only_witness():
+def test_running_out_of_intermediaries_counts_as_a_silent_stage():
     # The only intermediary had been silent twice and was itself a suspect, so the third stage sent
     # no ping-req. That must not be mistaken for "there are no other members".
     bench = watching("x", "a", isolate_after=4)
@@ -281,7 +281,7 @@ def test_who_was_silent_before_is_no_reason_to_take_ourselves_for_the_only_witne
     ("reason", "evidence"),
     [(RefusalReason.WRONG_MEMBER, REFUSED), (RefusalReason.MALFORMED, STALLED)],
 )
-def test_another_member_at_its_port_means_that_the_process_is_gone(reason, evidence):
+def test_a_wrong_member_refusal_counts_as_a_closed_port(reason, evidence):
     bench = watching("x", "a", "b", "c")
     ping = look(bench)
     bench.frames(stream_connects(bench, "x"), Refusal(reason, "this is y"))
@@ -289,7 +289,7 @@ def test_another_member_at_its_port_means_that_the_process_is_gone(reason, evide
     assert suspicion_of(bench, "x").evidence is evidence
 
 
-def test_an_icmp_answer_hurries_an_attempt_that_is_under_way():
+def test_an_icmp_error_starts_the_indirect_probes_early_only_once():
     bench, ping = probing("x", "a", "b")
     target = ping.target
     refuse_packet(bench, target)
@@ -299,7 +299,7 @@ def test_an_icmp_answer_hurries_an_attempt_that_is_under_way():
     assert not bench.sent, "but only once"
 
 
-def test_an_icmp_answer_of_a_stranger_is_counted_and_nothing_else():
+def test_an_icmp_error_for_an_unknown_address_is_only_counted():
     bench = watching("x", "a")
     bench.do("packet_refused", Address("h-nobody", 1))
     bench.do("packet_refused", address_of("me"))
@@ -307,7 +307,7 @@ def test_an_icmp_answer_of_a_stranger_is_counted_and_nothing_else():
     assert bench.count("packet_refused_stranger") == 1
 
 
-def test_an_icmp_answer_for_a_member_that_is_failed_or_suspected_already_begins_nothing():
+def test_an_icmp_error_for_a_failed_or_suspect_member_starts_no_probe():
     bench = watching("x", "y", "a", "b")
     bench.receive("a", Dead(1, "x", "a"), Suspect(1, "y", "a"))
     bench.clear()
@@ -316,7 +316,7 @@ def test_an_icmp_answer_for_a_member_that_is_failed_or_suspected_already_begins_
     assert not bench.sent
 
 
-def test_a_flood_of_icmp_answers_begins_twenty_attempts_a_second():
+def test_icmp_errors_start_at_most_twenty_rounds_a_second():
     names = [f"n{number}" for number in range(60)]
     bench = watching(*names)
     for name in names:
@@ -332,7 +332,7 @@ def test_a_flood_of_icmp_answers_begins_twenty_attempts_a_second():
 # -- changes during a round -------------------------------------------------------------
 
 
-def test_findings_about_a_member_that_failed_or_left_meanwhile_count_nothing():
+def test_probe_results_are_discarded_if_the_target_failed_or_left():
     for accuser in ("a", "x"):
         bench = watching("x", "a", "b")
         ping = look(bench)
@@ -343,7 +343,7 @@ def test_findings_about_a_member_that_failed_or_left_meanwhile_count_nothing():
         at_rest(bench)
 
 
-def test_a_name_that_began_anew_far_below_meanwhile_is_not_accused_of_its_former_life():
+def test_probe_results_are_discarded_after_a_restart_at_a_far_lower_incarnation():
     """An accusation that has become implausible creates no suspicion, and must not raise."""
     bench = watching("x", "a", "b", reap_time=0.0, gossip_to_dead_time=0.0, tombstone_time=0.0)
     bench.know("x", incarnation=1000)
@@ -358,7 +358,7 @@ def test_a_name_that_began_anew_far_below_meanwhile_is_not_accused_of_its_former
     at_rest(bench)
 
 
-def test_leaving_ends_all_attempts_and_their_streams():
+def test_a_leave_cancels_all_rounds_and_their_streams():
     bench = watching("x", "a", "b", "c", "d", "e")
     for name in ("x", "a", "b"):
         look(bench, name)
@@ -371,7 +371,7 @@ def test_leaving_ends_all_attempts_and_their_streams():
     bench.wait(30.0)
 
 
-def test_who_comes_back_after_a_leave_probes_again():
+def test_probing_resumes_on_a_join_after_a_leave():
     bench = watching("x", "a", "b", scan_interval=1.0)
     bench.do("leave", token=1)
     bench.wait(10.0)
@@ -395,7 +395,7 @@ def test_bad_health_stretches_the_timeout_and_is_counted():
     assert bench.count("probe_degraded") == 1
 
 
-def test_when_too_many_questions_are_open_nothing_is_asked(monkeypatch):
+def test_no_ping_is_sent_when_the_probe_table_is_full(monkeypatch):
     monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
     bench = Bench(**CALM)
     bench.know("x", "a")

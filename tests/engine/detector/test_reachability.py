@@ -87,7 +87,7 @@ def policy(bench):
 # -- our own reachability --------------------------------------------------------------------------
 
 
-def test_a_member_that_others_ping_asks_only_once():
+def test_a_member_that_receives_pings_checks_reachability_only_once():
     bench = reaching("a", "b", "c")
     find(bench, BOTH, BOTH)
     for number in range(40):
@@ -106,7 +106,7 @@ def test_a_member_that_others_ping_asks_only_once():
         (Trial(datagrams=False, streams=True), Reached.STREAMS, "let UDP through to and from"),
     ],
 )
-def test_what_two_helpers_find_twice_makes_one_line_for_a_person(trial, verdict, cure):
+def test_a_confirmed_reachability_problem_is_logged_once_with_advice(trial, verdict, cure):
     bench = reaching("a", "b", "c", "d")
     find(bench, trial, trial)
     assert bench.engine.reached is Reached.UNKNOWN, "once may be chance"
@@ -122,14 +122,14 @@ def test_what_two_helpers_find_twice_makes_one_line_for_a_person(trial, verdict,
     assert not bench.engine.statistics().reach_trouble
 
 
-def test_helpers_that_see_where_we_speak_from_propose_that_address():
+def test_the_warning_names_the_source_address_seen_by_intermediaries():
     bench = reaching("a", "b")
     seen = Trial(datagrams=False, streams=False, seen=Address("h-gateway", 40123))
     find(bench, seen, seen, rounds=3)
     assert "its packets come from h-gateway" in remarks(bench)[0]
 
 
-def test_the_only_member_on_another_host_is_believed_alone():
+def test_a_sole_intermediary_on_another_host_needs_no_confirmation():
     bench = reaching("a")
     neighbour = Address("h-me", 8000)
     bench.receive(neighbour, alive("b", address=neighbour))
@@ -138,7 +138,7 @@ def test_the_only_member_on_another_host_is_believed_alone():
 
 
 @pytest.mark.long
-def test_no_single_member_proposes_an_address():
+def test_an_address_reported_by_only_one_intermediary_is_not_suggested():
     bench = reaching("a", "b", "liar", scan_interval=0.5)
     lie = Trial(datagrams=False, streams=False, seen=ELSEWHERE)
     for _ in range(90):
@@ -152,7 +152,7 @@ def test_no_single_member_proposes_an_address():
     assert ELSEWHERE.host not in "".join(remarks(bench))
 
 
-def test_a_seed_that_is_called_at_another_address_tells_one_that_leads_nowhere():
+def test_an_unreachable_advertised_address_is_logged_despite_incoming_streams():
     """Peers keep dialling the seed, but its warning must not ask only for UDP to be opened."""
     bench = reaching("a", "b")
     for _ in range(4):
@@ -162,14 +162,14 @@ def test_a_seed_that_is_called_at_another_address_tells_one_that_leads_nowhere()
     assert "set advertise to" in remarks(bench)[0]
 
 
-def test_a_single_liar_changes_nothing():
+def test_a_single_false_unreachable_report_is_ignored():
     bench = reaching("a", "b", "c", "d")
     find(bench, NEITHER, BOTH, rounds=8)
     assert bench.engine.reached is Reached.YES
     assert not remarks(bench)
 
 
-def test_an_older_helper_says_enough():
+def test_plain_acks_and_nacks_of_older_intermediaries_decide_reachability():
     bench = reaching("a", "b")
     for _ in range(2):
         bench.sent.clear()
@@ -185,7 +185,7 @@ def test_an_older_helper_says_enough():
     assert policy(bench) is Reached.YES
 
 
-def test_a_helper_that_speaks_nonsense_is_counted():
+def test_a_malformed_reachability_report_is_counted():
     bench = reaching("a")
     bench.wait_for(IndirectPing)
     [(where, request)] = requests(bench).items()
@@ -195,7 +195,7 @@ def test_a_helper_that_speaks_nonsense_is_counted():
 
 @pytest.mark.long
 @pytest.mark.parametrize("comes_in", [True, False])
-def test_probes_that_only_streams_answer_tell_of_closed_ports(comes_in):
+def test_probes_acked_only_by_stream_log_a_udp_warning(comes_in):
     bench = reaching("a", "b", scan_interval=0.5)
     for _ in range(90):
         bench.wait(1.0)
@@ -207,7 +207,7 @@ def test_probes_that_only_streams_answer_tell_of_closed_ports(comes_in):
     assert "UDP" in remarks(bench)[0]
 
 
-def test_members_that_hold_no_stream_to_us_any_more_are_a_reason_to_ask_again():
+def test_reachability_is_rechecked_when_incoming_streams_stop():
     bench = reaching("a", "b")
     find(bench, BOTH, BOTH)
     held = bench.accept("a")
@@ -236,7 +236,7 @@ def trial_told(bench, to):
     return trial_untrusted(ack.payload)
 
 
-def test_a_helper_tries_both_ways_and_says_from_where_the_asker_speaks():
+def test_an_intermediary_reports_both_transports_and_the_source_address():
     bench = watching("a", "b")
     bench.receive(ELSEWHERE, own_request("a"))
     [ping] = bench.messages(Ping, to="a")
@@ -248,7 +248,7 @@ def test_a_helper_tries_both_ways_and_says_from_where_the_asker_speaks():
     assert found == Trial(datagrams=True, streams=False, seen=ELSEWHERE)
 
 
-def test_a_helper_that_hears_nothing_says_so_in_time_and_no_stranger_gets_more_than_it_sent():
+def test_a_failed_check_is_reported_in_time_without_piggybacked_updates():
     bench = watching("a", "b")
     bench.receive(ELSEWHERE, own_request("a"))
     bench.engine._context.enqueue_broadcast(alive("b", 3))
@@ -258,7 +258,7 @@ def test_a_helper_that_hears_nothing_says_so_in_time_and_no_stranger_gets_more_t
     assert trial_untrusted(message.payload) == Trial(False, False, ELSEWHERE)
 
 
-def test_nobody_has_a_helper_try_another_address_than_that_of_a_member():
+def test_reachability_checks_are_bounded_and_only_for_member_addresses():
     names = [f"m{number}" for number in range(TRIALS_MAX + 5)]
     bench = watching("a", *names)
     bench.receive("a", IndirectPing(7, "a", ELSEWHERE, "a", 1000))
@@ -274,7 +274,7 @@ def test_nobody_has_a_helper_try_another_address_than_that_of_a_member():
 # -- members whose packets have another source address ---------------------------------------------
 
 
-def test_a_helper_is_known_by_its_number_wherever_it_speaks_from():
+def test_a_nack_is_matched_by_sequence_number_from_any_source_address():
     bench = watching("x", "a", "b", "c")
     ping = look(bench)
     for port, helper in enumerate(helpers_of(bench, ping.sequence)):
@@ -282,7 +282,7 @@ def test_a_helper_is_known_by_its_number_wherever_it_speaks_from():
     assert set(suspicion_of(bench, "x").found) == {"me", "a", "b", "c"}
 
 
-def test_a_member_that_speaks_from_elsewhere_gets_help_at_its_own_address():
+def test_a_ping_req_from_another_address_is_acked_at_the_member_address():
     bench = watching("x", "a")
     bench.receive(ELSEWHERE, IndirectPing(7, "x", address_of("x"), "a", 400))
     [ping] = bench.messages(Ping, to="x")
@@ -291,7 +291,7 @@ def test_a_member_that_speaks_from_elsewhere_gets_help_at_its_own_address():
     assert all(sent.address != ELSEWHERE for sent in bench.sent)
 
 
-def test_a_member_that_nobody_reaches_hears_where_it_speaks_who_is_gone():
+def test_a_ping_req_for_a_failed_member_is_nacked_at_its_source_address():
     bench = watching("x", "a", "b")
     bench.receive("b", Dead(1, "x", "b"))
     bench.engine._context.enqueue_broadcast(alive("b", 3))
@@ -303,7 +303,7 @@ def test_a_member_that_nobody_reaches_hears_where_it_speaks_who_is_gone():
     assert answer == [Nack(7)]
 
 
-def test_strangers_that_ask_in_the_name_of_a_member_take_none_of_its_places():
+def test_spoofed_ping_reqs_do_not_use_the_slots_of_the_real_member():
     bench = watching("x", "a")
     for port in range(1, 3 * RELAYS_EACH_MAX):
         bench.receive(Address("h-s", port), IndirectPing(port, "x", address_of("x"), "a", 400))
@@ -313,7 +313,7 @@ def test_strangers_that_ask_in_the_name_of_a_member_take_none_of_its_places():
     assert bench.messages(Ping, to="x")
 
 
-def test_an_answer_shows_from_where_a_member_speaks_and_no_stranger_can_say_so():
+def test_only_a_matching_ack_maps_a_source_address_to_a_member():
     bench = watching("x", "a")
     context = bench.engine._context
     ping = look(bench)
@@ -325,7 +325,7 @@ def test_an_answer_shows_from_where_a_member_speaks_and_no_stranger_can_say_so()
     assert context.advertised_address(ELSEWHERE) == ELSEWHERE, "whoever tells an address has it"
 
 
-def test_a_failed_member_is_back_once_it_answers_wherever_it_speaks_from():
+def test_a_failed_member_is_revived_by_an_ack_from_another_address():
     bench = watching("x", "a")
     bench.receive("a", Dead(1, "x", "a"))
     bench.receive(ELSEWHERE, alive("x", 2))
@@ -337,7 +337,7 @@ def test_a_failed_member_is_back_once_it_answers_wherever_it_speaks_from():
 # -- members that accept no incoming traffic -------------------------------------------------------
 
 
-def test_a_process_that_was_here_for_a_moment_has_to_answer_before_it_is_back():
+def test_a_short_lived_failed_process_must_ack_before_it_is_revived():
     bench = watching("a", "b")
     bench.receive("x", alive("x", 1, life=5))
     bench.wait(5.0)
@@ -353,7 +353,7 @@ def test_a_process_that_was_here_for_a_moment_has_to_answer_before_it_is_back():
     assert bench.state("x") is MemberState.ALIVE
 
 
-def test_a_new_process_of_that_name_is_believed_at_once():
+def test_a_restarted_process_is_revived_without_a_probe():
     bench = watching("a", "b")
     bench.receive("x", alive("x", 1, life=5))
     bench.receive("a", Dead(1, "x", "a"))
@@ -380,7 +380,7 @@ def answering_by_stream():
     return bench
 
 
-def test_gossip_goes_by_stream_to_a_member_that_answers_by_stream_alone():
+def test_gossip_goes_by_stream_to_a_member_that_acks_only_by_stream():
     bench = answering_by_stream()
     assert bench.count("packet_carried")
     assert address_of("x") not in {sent.address for sent in bench.sent}
@@ -396,7 +396,7 @@ def test_an_older_member_that_refuses_packets_by_stream_gets_datagrams():
 
 
 @pytest.mark.parametrize("host", ["a", "elsewhere"])
-def test_carried_gossip_counts_as_much_as_a_datagram_from_there(host):
+def test_gossip_received_by_stream_is_applied_like_a_datagram(host):
     bench = watching("a", "b")
     exchange = bench.accept(host)
     packet = bench.engine._context.codec
@@ -406,7 +406,7 @@ def test_carried_gossip_counts_as_much_as_a_datagram_from_there(host):
     assert bench.state("c") is MemberState.ALIVE
 
 
-def test_where_all_have_answered_by_stream_datagrams_are_taken_to_reach_nobody():
+def test_a_streak_of_stream_only_acks_marks_all_members_as_lacking_datagrams():
     """In a large cluster, probing every member twice would take minutes."""
     paths = Paths()
     for number in range(CLUSTER_STREAK):

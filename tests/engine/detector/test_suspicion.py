@@ -70,7 +70,7 @@ def merged(testimony, wanted):
         ([SILENT, STALLED, SILENT], 2, STALLED),
     ],
 )
-def test_two_refusals_make_it_refused_and_one_that_accepts_makes_it_stalled(
+def test_evidence_is_refused_with_two_refusals_and_stalled_with_one_connection(
     found, wanted, expected
 ):
     for order in permutations(found):
@@ -80,21 +80,21 @@ def test_two_refusals_make_it_refused_and_one_that_accepts_makes_it_stalled(
 # -- the timeout ------------------------------------------------------------------------
 
 
-def test_a_refused_suspect_has_the_same_time_however_many_accuse():
+def test_the_refused_timeout_is_independent_of_the_number_of_accusers():
     assert suspicion(REFUSED, REFUSED).duration(LAN, 0) == 1.0
     assert suspicion(*[REFUSED] * 5).duration(LAN, 0) == 1.0
     assert suspicion(REFUSED, wanted=0).duration(LAN, 0) == 1.0
     assert suspicion(REFUSED, REFUSED).duration(LAN, 3) == 4.0, "but for our own health"
 
 
-def test_with_two_members_the_floor_is_stretched_by_the_factor_for_them():
+def test_solo_factor_scales_the_timeout_in_a_cluster_of_two():
     fast = Config.fast(name="me")
     assert suspicion(SILENT, wanted=0).duration(fast, 0) == pytest.approx(3.2)
     assert suspicion(STALLED, wanted=0).duration(fast, 1) == pytest.approx(8.0)
     assert suspicion(REFUSED, wanted=0).duration(fast, 0) == 0.5, "unless the process is gone"
 
 
-def test_it_falls_with_the_logarithm_of_the_accusers():
+def test_the_timeout_falls_with_the_logarithm_of_the_accuser_count():
     times = [suspicion(*[SILENT] * count).duration(LAN, 0) for count in (1, 2, 3, 4, 5)]
     assert times[0] == 24.0
     assert times[1] == pytest.approx(24.0 - 20.0 * math.log(2) / math.log(3))
@@ -105,14 +105,14 @@ def test_it_falls_with_the_logarithm_of_the_accusers():
 
 @pytest.mark.long
 @given(configs, wanted, st.lists(evidence, min_size=1, max_size=9), st.integers(0, 7))
-def test_bad_health_never_makes_it_shorter(config, wanted, found, health):
+def test_bad_health_never_shortens_the_timeout(config, wanted, found, health):
     made = suspicion(*found, wanted=wanted)
     assert made.duration(config, health) <= made.duration(config, health + 1)
 
 
 @pytest.mark.long
 @given(configs, wanted, testimonies, st.integers(0, 7), names)
-def test_a_confirmation_of_the_same_class_never_makes_it_longer(
+def test_a_confirmation_of_the_same_class_never_extends_the_deadline(
     config, wanted, testimony, health, name
 ):
     made = merged(testimony, wanted)
@@ -124,9 +124,7 @@ def test_a_confirmation_of_the_same_class_never_makes_it_longer(
 
 @pytest.mark.long
 @given(configs, wanted, st.integers(0, 7), st.lists(evidence, min_size=1, max_size=9))
-def test_it_is_never_shorter_than_the_floor_of_its_class_nor_longer_than_the_longest(
-    config, wanted, health, found
-):
+def test_the_timeout_stays_between_its_class_floor_and_the_maximum(config, wanted, health, found):
     made = suspicion(*found, wanted=wanted)
     floors = {
         SILENT: config.floor_silent,
@@ -142,7 +140,7 @@ def test_it_is_never_shorter_than_the_floor_of_its_class_nor_longer_than_the_lon
 # -- merging ----------------------------------------------------------------------------
 
 
-def test_more_accusers_than_count_are_kept_to_a_bound_and_those_refused_beyond_it():
+def test_accusers_are_bounded_with_extra_slots_for_refused_evidence():
     made = suspicion(*[SILENT] * 20)
     assert len(made.found) == CONFIRMATIONS + 1 + SPARE_ACCUSERS
     for number in range(20, 40):
@@ -151,7 +149,7 @@ def test_more_accusers_than_count_are_kept_to_a_bound_and_those_refused_beyond_i
     assert made.evidence is REFUSED
 
 
-def test_only_what_changes_something_is_worth_telling():
+def test_confirm_returns_true_only_for_a_significant_change():
     made = suspicion(SILENT)
     assert made.confirm("b", SILENT), "a confirmation"
     assert not made.confirm("b", SILENT), "said before"
@@ -166,7 +164,7 @@ def test_only_what_changes_something_is_worth_telling():
 
 @pytest.mark.long
 @given(wanted, st.dictionaries(names, evidence, min_size=1, max_size=9), st.randoms())
-def test_the_order_in_which_accusers_are_heard_does_not_matter(wanted, found, rng):
+def test_merging_accusers_is_order_independent(wanted, found, rng):
     """This holds up to the number of accusers kept, and always for REFUSED evidence."""
     most = wanted + 1 + SPARE_ACCUSERS
     if len(found) > most:
@@ -183,7 +181,7 @@ def test_the_order_in_which_accusers_are_heard_does_not_matter(wanted, found, rn
 @pytest.mark.long
 @given(wanted, testimonies)
 @settings(max_examples=200)
-def test_hearing_everything_again_changes_nothing(wanted, testimony):
+def test_merging_accusers_is_idempotent(wanted, testimony):
     made = merged(testimony, wanted)
     for _ in range(2):  # an accuser that was dropped may get a slot with REFUSED evidence
         for each in testimony:
@@ -197,7 +195,7 @@ def test_hearing_everything_again_changes_nothing(wanted, testimony):
 # -- the gossiped accusation ------------------------------------------------------------
 
 
-def test_what_is_told_has_the_first_accuser_first_and_the_age_in_milliseconds():
+def test_an_accusation_has_the_first_accuser_first_and_its_age_in_ms():
     made = suspicion(STALLED, SILENT, REFUSED, started=10.0)
     told = made.accusation("x", 11.2345)
     assert (told.name, told.accuser, told.evidence, told.age) == ("x", "n0", STALLED, 1234)
@@ -208,14 +206,14 @@ def test_what_is_told_has_the_first_accuser_first_and_the_age_in_milliseconds():
 
 @pytest.mark.long
 @given(wanted, testimonies, st.floats(0, 1e6))
-def test_what_is_told_comes_back_whole(wanted, testimony, age):
+def test_an_accusation_round_trips_with_all_its_accusers(wanted, testimony, age):
     made = merged(testimony, wanted)
     told = made.accusation("x", age)
     assert CODEC.unpack_untrusted(CODEC.pack([CODEC.encode(told)])) == [told]
     assert {told.accuser: told.evidence, **dict(told.others)} == made.found
 
 
-def test_with_the_longest_names_it_still_fits_the_smallest_packet():
+def test_an_accusation_with_the_longest_names_fits_the_smallest_packet():
     """An accusation that is longer than a packet could never be sent."""
     made = GradedSuspicion(INCARNATION_MAX, 0.0, 0.0, 2, {"a" * 255: SILENT})
     for letter in "bcdefgh":
@@ -225,7 +223,7 @@ def test_with_the_longest_names_it_still_fits_the_smallest_packet():
     assert told.others == (("d" * 255, REFUSED),), "what says most goes first"
 
 
-def test_the_steps_tell_what_led_here_and_nothing_that_did_not_happen():
+def test_the_steps_list_only_the_stages_that_were_reached():
     made = suspicion(SILENT, started=10.0, received=12.0)
     made.stage = Stage.PRIVATE
     assert made.grounds(13.0).steps == (("suspected", 3.0),)

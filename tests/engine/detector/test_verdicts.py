@@ -53,13 +53,13 @@ from trio_gossip.engine._detector.suspicion import Stage
         (REFUSED, 2, 1.0),
     ],
 )
-def test_the_fewer_accuse_the_longer_it_takes(evidence, accusers, seconds):
+def test_the_timeout_depends_on_the_evidence_and_the_accuser_count(evidence, accusers, seconds):
     bench = watching("x", *OTHERS)
     in_public(bench, "x", *OTHERS[:accusers], evidence=evidence)
     assert seconds + 0.3 <= fails_after(bench) <= seconds + 0.61
 
 
-def test_who_accuses_declares_it_and_others_only_step_in_later():
+def test_accusers_declare_the_failure_and_other_members_wait_longer():
     bench = accusing()
     assert fails_after(bench) == pytest.approx(4.0, abs=0.001)
     assert bench.messages(Dead) or bench.engine.statistics().membership_queue
@@ -69,7 +69,7 @@ def test_who_accuses_declares_it_and_others_only_step_in_later():
 
 
 @pytest.mark.parametrize("age", [4.001, 60.0, 600.0])
-def test_an_absurd_age_counts_no_further_than_any_can_be(age):
+def test_an_excessive_suspicion_age_is_capped(age):
     bench = watching("x", *OTHERS)
     in_public(bench, "x", "a", "b", "c", age=age)
     assert bench.count("suspect_age_capped") == 1
@@ -77,7 +77,7 @@ def test_an_absurd_age_counts_no_further_than_any_can_be(age):
     assert 0.5 + 0.3 <= took <= 0.5 + 0.61, "never before it was on the air for half a second"
 
 
-def test_two_members_have_no_third_opinion():
+def test_a_cluster_of_two_declares_a_failure_without_confirmation():
     for refused, seconds in ((False, 8.0), (True, 1.0)):
         bench = watching("x", quiet=0.0, solo_factor=2.0)
         look(bench)
@@ -90,7 +90,7 @@ def test_two_members_have_no_third_opinion():
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_who_restarted_under_another_name_is_no_witness_that_its_former_life_waits_for(seed):
+def test_a_restart_under_a_new_name_does_not_delay_failing_the_old_name(seed):
     """One of two members is killed, and restarts at the same address under a new name.
 
     Waiting for a confirmation from the third member would keep the old name for 24 s, or 73 s with
@@ -104,7 +104,7 @@ def test_who_restarted_under_another_name_is_no_witness_that_its_former_life_wai
     assert world.run_until(world.agree, 4.0)
 
 
-def test_health_that_gets_worse_before_the_verdict_puts_it_off():
+def test_worsening_local_health_delays_the_verdict():
     bench = accusing()
     bench.wait(3.0)
     unwell(bench)
@@ -114,7 +114,7 @@ def test_health_that_gets_worse_before_the_verdict_puts_it_off():
 # -- accusers ---------------------------------------------------------------------------
 
 
-def test_each_confirmation_moves_the_verdict_forward_and_is_told():
+def test_each_confirmation_shortens_the_timeout_and_is_gossiped():
     bench = watching("x", *OTHERS)
     in_public(bench, "x", "a")
     due = [suspicion_of(bench, "x").due]
@@ -130,7 +130,7 @@ def test_each_confirmation_moves_the_verdict_forward_and_is_told():
     assert bench.count("suspicion_confirmed") == 2
 
 
-def test_more_accusers_than_count_are_not_told_again():
+def test_surplus_accusers_are_not_gossiped():
     bench = watching("x", *OTHERS)
     in_public(bench, "x", "a", "b", "c")
     bench.wait(0.3)
@@ -146,7 +146,7 @@ def test_more_accusers_than_count_are_not_told_again():
     assert list(suspicion_of(bench, "x").found) == ["a", "b", "c", "d", "e"]
 
 
-def test_who_accuses_twice_counts_once():
+def test_a_repeated_accuser_counts_once():
     bench = watching("x", *OTHERS)
     in_public(bench, "x", "a")
     due = suspicion_of(bench, "x").due
@@ -157,7 +157,7 @@ def test_who_accuses_twice_counts_once():
     assert suspicion_of(bench, "x").confirmations == 0
 
 
-def test_a_process_that_turns_out_to_be_stalled_gets_more_time_from_the_beginning():
+def test_stalled_evidence_extends_the_timeout_from_the_original_start():
     bench = watching("x", *OTHERS)
     in_public(bench, "x", "a", "b", "c")
     started = suspicion_of(bench, "x").started
@@ -170,7 +170,7 @@ def test_a_process_that_turns_out_to_be_stalled_gets_more_time_from_the_beginnin
     assert bench.now == pytest.approx(suspicion.due, abs=0.001)
 
 
-def test_it_gets_that_time_even_when_the_final_ping_is_under_way():
+def test_stalled_evidence_extends_the_timeout_during_the_final_ping():
     bench = accusing()
     started = suspicion_of(bench, "x").started
     while suspicion_of(bench, "x").stage is Stage.PUBLIC:
@@ -181,7 +181,7 @@ def test_it_gets_that_time_even_when_the_final_ping_is_under_way():
     assert bench.now == pytest.approx(started + 10.0, abs=0.001)
 
 
-def test_a_paused_process_that_is_killed_then_dies_at_once():
+def test_refused_evidence_fails_a_stalled_suspect_promptly():
     bench = watching("x", *OTHERS)
     in_public(bench, "x", "a", "b", "c", evidence=STALLED)
     bench.wait(5.0)
@@ -194,7 +194,7 @@ def test_a_paused_process_that_is_killed_then_dies_at_once():
 # -- accusers keep probing --------------------------------------------------------------
 
 
-def test_an_accuser_tells_the_suspect_every_half_second():
+def test_an_accuser_pings_the_suspect_with_the_accusation_every_500_ms():
     bench = accusing()
     began = bench.now
     bench.wait(3.2)
@@ -210,7 +210,7 @@ def test_an_accuser_tells_the_suspect_every_half_second():
         assert (sent.messages[1].name, sent.messages[1].incarnation) == ("x", 1)
 
 
-def test_an_accuser_tries_a_stream_each_second_time():
+def test_an_accuser_opens_a_stream_with_every_second_ping():
     bench = accusing()
     bench.wait(0.4)
     assert not streams_to(bench, "x")
@@ -243,7 +243,7 @@ def test_an_accuser_learns_by_stream_that_a_silent_process_is_stalled(heeded):
     assert len(streams_to(bench, "x")) > 1, "and tries again"
 
 
-def test_an_answer_by_stream_is_a_sign_of_life():
+def test_a_stream_ack_during_the_final_ping_extends_the_suspicion():
     bench = accusing()
     bench.wait(3.6)
     exchange = stream_connects(bench, "x")
@@ -256,7 +256,7 @@ def test_an_answer_by_stream_is_a_sign_of_life():
     assert bench.count("suspicion_extended") == 1
 
 
-def test_what_we_tried_is_told_though_others_accused_it_later():
+def test_the_failure_event_keeps_the_tried_paths_after_later_accusations():
     bench = accusing()
     in_public(bench, "x", "f", "g")
     fails_after(bench)
@@ -266,7 +266,7 @@ def test_what_we_tried_is_told_though_others_accused_it_later():
 # -- the final ping ---------------------------------------------------------------------
 
 
-def test_an_answer_to_the_final_ping_puts_the_verdict_off_by_a_whole_time():
+def test_an_ack_to_the_final_ping_restarts_the_timeout():
     bench = watching("x", *OTHERS)
     in_public(bench, "x", "a", "b", "c")
     bench.wait_for(Ping)
@@ -293,7 +293,7 @@ def test_a_refutation_between_the_final_ping_and_the_verdict_is_in_time():
 # -- verdicts are delayed while the local member is unhealthy ---------------------------
 
 
-def test_after_a_stall_of_ours_nobody_is_declared_failed_for_a_while():
+def test_a_local_stall_delays_verdicts():
     for stall, hold in ((0.25, 0.3), (0.7, 0.7), (5.0, 1.0)):
         bench = accusing()
         while suspicion_of(bench, "x").stage is Stage.PUBLIC:
@@ -307,7 +307,7 @@ def test_after_a_stall_of_ours_nobody_is_declared_failed_for_a_while():
         assert fails_after(bench) == pytest.approx(hold + 0.5), "with a last ping after it"
 
 
-def test_who_takes_itself_for_cut_off_declares_nobody_failed():
+def test_an_isolated_member_delays_its_verdict_and_does_not_gossip_it():
     bench = watching("x", *OTHERS)
     in_public(bench, "x", "a", "b", "c")
     guard = bench.engine._context.guard
@@ -323,7 +323,7 @@ def test_who_takes_itself_for_cut_off_declares_nobody_failed():
     assert bench.count("gossip_withheld")
 
 
-def test_the_application_hears_once_that_contact_is_lost_and_once_that_it_is_back():
+def test_contact_lost_and_contact_regained_are_each_emitted_once():
     bench, _ = probing("x", "a", "b")
     bench.wait(10.0)
     assert len(bench.seen(ContactLost)) == 1
@@ -333,7 +333,7 @@ def test_the_application_hears_once_that_contact_is_lost_and_once_that_it_is_bac
     assert (len(bench.seen(ContactLost)), len(bench.seen(ContactRegained))) == (1, 1)
 
 
-def test_an_answer_of_a_suspect_ends_the_isolation():
+def test_an_ack_from_a_suspect_ends_isolation():
     bench = accusing()
     guard = bench.engine._context.guard
     for _ in range(3):
@@ -344,7 +344,7 @@ def test_an_answer_of_a_suspect_ends_the_isolation():
     assert not guard.isolated
 
 
-def test_who_is_cut_off_passes_on_no_accusation_but_its_own_news_and_goodbyes():
+def test_an_isolated_member_gossips_joins_and_leaves_but_no_accusations():
     bench = watching("x", "y", *OTHERS)
     guard = bench.engine._context.guard
     for _ in range(3):
@@ -370,7 +370,7 @@ def test_an_unconfirmed_verdict_is_counted():
     assert bench.count("suspicion_unconfirmed") == 1
 
 
-def test_the_event_of_a_failure_tells_the_class_the_evidence_and_the_steps():
+def test_the_failure_event_reports_evidence_accusers_and_steps():
     bench = accusing(STALLED, SILENT)
     fails_after(bench)
     (event,) = bench.seen(MemberFailed)
@@ -383,7 +383,7 @@ def test_the_event_of_a_failure_tells_the_class_the_evidence_and_the_steps():
     assert ages == sorted(ages, reverse=True)
 
 
-def test_a_failure_that_others_declare_has_their_grounds():
+def test_a_reported_failure_keeps_the_accusers_and_evidence():
     bench = watching("x", *OTHERS)
     in_public(bench, "x", "a", evidence=STALLED)
     bench.receive("b", Dead(1, "x", "b"))

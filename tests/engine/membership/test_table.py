@@ -42,7 +42,7 @@ def table_of(size, rng):
 
 
 @given(st.integers(1, 40), st.integers(0, 2**32))
-def test_each_round_of_the_walk_meets_every_member_once(size, seed):
+def test_each_pass_of_the_probe_order_returns_every_member_once(size, seed):
     rng = random.Random(seed)
     table = table_of(size, rng)
     table._walk = size  # start a new round
@@ -55,7 +55,7 @@ def test_each_round_of_the_walk_meets_every_member_once(size, seed):
 
 
 @given(st.integers(1, 60), st.integers(0, 8), st.integers(0, 2**32))
-def test_a_pick_finds_different_wanted_members_and_all_of_them_in_small_tables(size, count, seed):
+def test_pick_returns_distinct_matches_and_fills_the_count_in_small_tables(size, count, seed):
     rng = random.Random(seed)
     table = table_of(size, rng)
 
@@ -71,7 +71,7 @@ def test_a_pick_finds_different_wanted_members_and_all_of_them_in_small_tables(s
         assert len(chosen) <= count
 
 
-def test_a_pick_finds_somebody_in_a_large_table_however_few_are_wanted():
+def test_pick_finds_the_only_matching_member_of_a_large_table():
     table = table_of(60, random.Random(1))
 
     def last(entry):
@@ -85,7 +85,7 @@ def test_a_pick_finds_somebody_in_a_large_table_however_few_are_wanted():
 
 
 @given(st.integers(2, 30), st.integers(0, 29), st.integers(0, 40), st.integers(0, 2**32))
-def test_a_burial_in_the_middle_of_a_round_skips_nobody(size, victim, walked, seed):
+def test_removing_an_entry_mid_pass_skips_no_member_in_the_probe_order(size, victim, walked, seed):
     rng = random.Random(seed)
     table = table_of(size, rng)
     table._walk = size  # start a new round
@@ -99,7 +99,7 @@ def test_a_burial_in_the_middle_of_a_round_skips_nobody(size, victim, walked, se
     assert set(met) | {dead} == set(names)
 
 
-def test_an_invented_name_at_the_address_of_a_member_speaks_for_it_only_until_it_is_doubted():
+def test_a_forged_name_holds_a_members_address_only_until_it_is_suspected():
     """A fake name must not keep the address until it is reaped, or fetches go to that name."""
     bench = Bench()
     bench.know("x", "real")
@@ -115,7 +115,7 @@ def test_an_invented_name_at_the_address_of_a_member_speaks_for_it_only_until_it
     assert table.name_at(place) == "ghost"
 
 
-def test_a_request_too_long_for_a_small_packet_is_counted_and_left_out():
+def test_a_request_too_large_for_the_packet_limit_is_counted_and_not_sent():
     bench = Bench(name="m" * 100, packet_limit=560)
     name = "n" * 250
     bench.receive("x", alive(name, address=Address("h" * 200, 1)), alive("helper"))
@@ -132,7 +132,7 @@ def engine_on(table, **changes):
     return Engine(config, address_of("me"), rng=rng, packet_limit=1400, table=table, **values)
 
 
-def test_an_engine_takes_the_row_that_its_table_has_for_it_already():
+def test_an_engine_adopts_its_existing_entry_in_the_table():
     rng = random.Random(1)
     table = table_of(3, rng)
     me = Member("me", address_of("me"), MemberState.ALIVE, 10)
@@ -153,7 +153,7 @@ def test_an_engine_takes_the_row_that_its_table_has_for_it_already():
         Member("me", address_of("me"), MemberState.ALIVE, 10, b"meta"),
     ],
 )
-def test_a_table_with_another_claim_of_the_engines_name_is_refused(mine):
+def test_a_table_with_a_conflicting_local_entry_is_rejected(mine):
     table = Membership()
     table.insert(mine, now=0.0, rng=random.Random(1))
     with pytest.raises(
@@ -163,7 +163,7 @@ def test_a_table_with_another_claim_of_the_engines_name_is_refused(mine):
     assert [entry.member for entry in table] == [mine]
 
 
-def test_a_member_that_everybody_knows_already_announces_nothing():
+def test_a_member_started_as_already_known_announces_nothing():
     rng = random.Random(1)
     engine = engine_on(table_of(3, rng))
     outputs = engine.start(now=0.0, known=True)
@@ -206,7 +206,7 @@ def test_a_subclass_sees_every_change_that_the_engine_makes():
     assert seen[8:] == ["bury"]
 
 
-def test_a_table_may_note_an_incarnation_by_either_of_its_names():
+def test_entry_evidence_is_an_alias_of_entry_proven():
     class Noting(Membership):
         def witness(self, entry, incarnation):
             entry.evidence = max(entry.evidence, incarnation)
@@ -218,7 +218,7 @@ def test_a_table_may_note_an_incarnation_by_either_of_its_names():
     assert entry.proven == entry.evidence == 7
 
 
-def test_dead_and_left_members_do_not_count_in_the_formulas():
+def test_failed_and_left_members_do_not_count_toward_the_cluster_size():
     bench = Bench(detector="memberlist")  # its suspicion timeout grows with the cluster size
     for number in range(99):
         bench.know(f"n{number}")
@@ -322,7 +322,7 @@ def test_the_tally_follows_every_change_of_a_table(steps):
     assert shared.tally.buckets == own.tally.buckets
 
 
-def test_hashes_are_part_of_the_wire():
+def test_member_hashes_match_the_wire_format():
     assert f"{term_of(member('a', 1_700_000_000)):016x}" == "3f4c201d31592b04"
     mark = mark_of("a")
     assert (bucket_of(mark), id_of(mark)) == (25, 0xD4619A)
@@ -331,7 +331,7 @@ def test_hashes_are_part_of_the_wire():
         assert id_of(mark_of(f"n{number}")) < 2**24
 
 
-def test_only_who_is_alive_or_suspect_counts():
+def test_only_alive_and_suspect_members_contribute_to_the_digest():
     alive = term_of(member("a", 5))
     assert alive == term_of(member("a", 5, MemberState.SUSPECT))
     assert term_of(member("a", 5, MemberState.FAILED)) == 0
@@ -340,7 +340,7 @@ def test_only_who_is_alive_or_suspect_counts():
     assert alive != term_of(member("b", 5))
 
 
-def test_meta_evidence_and_time_make_no_difference():
+def test_witnessed_incarnations_and_timestamps_do_not_affect_the_digest():
     one, other = Membership(), Membership()
     for at, table in enumerate((one, other)):
         entry = table.insert(member("a"), now=at, rng=random.Random(at))
@@ -349,7 +349,7 @@ def test_meta_evidence_and_time_make_no_difference():
     assert one.tally.digest == other.tally.digest
 
 
-def test_a_change_of_nothing_is_no_change():
+def test_only_changes_that_affect_the_digest_enter_the_change_log():
     table = Membership()
     entry = table.insert(member("a"), now=1.0, rng=random.Random(1))
     table.replace(entry, member("a", 1, MemberState.SUSPECT), now=2.0)
@@ -385,7 +385,7 @@ def test_one_missed_change_is_found():
     assert log.explain(12345) == []
 
 
-def test_a_peer_may_have_missed_as_many_versions_as_are_remembered():
+def test_the_change_log_explains_up_to_versions_max_missed_versions():
     log = ChangeLog()
     changed(log, "a", *range(1, VERSIONS_MAX + 3))
     last = VERSIONS_MAX + 2
@@ -402,7 +402,7 @@ def test_two_missed_changes_are_found_when_one_is_recent():
     assert log.explain((term("a", 1) + term("x0", 1)) & SUM_MASK) == []  # both are old
 
 
-def test_all_changes_of_a_moment_are_found_together_and_told_in_order():
+def test_a_run_of_recent_missed_changes_is_found_in_order_up_to_a_limit():
     log = ChangeLog()
     names = [f"n{number:02}" for number in range(RUN_MAX + 2)]
     for name in names:
@@ -414,14 +414,14 @@ def test_all_changes_of_a_moment_are_found_together_and_told_in_order():
     assert log.explain(sum(parts) & SUM_MASK) == []
 
 
-def test_a_record_that_comes_back_to_what_it_was_explains_nothing_of_that():
+def test_a_reverted_record_does_not_explain_a_zero_digest_difference():
     log = ChangeLog()
     changed(log, "a", 1, 2, 1)
     assert log.explain((term("a", 1) - term("a", 2)) & SUM_MASK) == ["a"]
     assert log.explain(0) == []
 
 
-def test_the_change_of_longest_ago_is_forgotten(monkeypatch):
+def test_a_full_change_log_evicts_the_least_recently_changed_record(monkeypatch):
     monkeypatch.setattr(recent, "CHANGES_MAX", 3)
     log = ChangeLog()
     for name in ("a", "b", "c"):

@@ -33,7 +33,7 @@ COUNTED = {
 
 @pytest.mark.parametrize("kind", ["alive", "suspect", "dead", "goodbye"])
 @pytest.mark.parametrize("held", VERDICTS)
-def test_the_engine_does_what_the_table_says(held, kind):
+def test_the_engine_follows_the_verdict_table(held, kind):
     at, above = VERDICTS[held][kind]
     assert outcome(held, kind, INCARNATION) is at
     assert outcome(held, kind, INCARNATION + 1) is above

@@ -54,7 +54,7 @@ def tries(bench, count):
 # -- the receiver ----------------------------------------------------------------------------------
 
 
-def test_a_broadcast_that_later_ones_have_overtaken_is_asked_of_its_origin():
+def test_missing_broadcasts_are_requested_from_their_origin():
     bench = bench_of_three()
     receive_broadcasts(bench, 5, 6, 8, 11)
     assert not words(bench, "a"), "it may be on its way"
@@ -68,7 +68,7 @@ def test_a_broadcast_that_later_ones_have_overtaken_is_asked_of_its_origin():
     assert sorted(got(bench), key=int) == [b"5", b"6", b"7", b"8", b"9", b"10", b"11"]
 
 
-def test_nothing_is_asked_for_that_came_a_little_later():
+def test_briefly_reordered_broadcasts_are_not_requested():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 4)
     bench.wait(overtaking_time(bench.config) / 2)
@@ -78,7 +78,7 @@ def test_nothing_is_asked_for_that_came_a_little_later():
     assert "service" not in str(bench.engine.statistics().next_deadline_reason)
 
 
-def test_what_never_comes_is_asked_for_a_few_times_and_given_up():
+def test_a_missing_broadcast_is_given_up_after_the_retry_limit():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 3)
     tries(bench, gaps.TRIES + 3)
@@ -86,7 +86,7 @@ def test_what_never_comes_is_asked_for_a_few_times_and_given_up():
     assert bench.count("broadcast_missed") == 1
 
 
-def test_what_the_origin_has_not_got_any_more_is_not_asked_for_again():
+def test_broadcasts_that_the_origin_reports_gone_are_not_requested_again():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 5)
     tries(bench, 1)
@@ -96,7 +96,7 @@ def test_what_the_origin_has_not_got_any_more_is_not_asked_for_again():
     assert words(bench, "a") == [(QUESTION, 1, 2, 7), (QUESTION, 1, 2, 2)]
 
 
-def test_who_was_away_for_long_asks_for_the_last_ones_alone():
+def test_only_the_newest_broadcasts_of_a_large_gap_are_requested():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 10_000)
     tries(bench, 1)
@@ -105,7 +105,7 @@ def test_who_was_away_for_long_asks_for_the_last_ones_alone():
     assert asked[0][2] == 10_000 - gaps.ASKED_MAX
 
 
-def test_nothing_is_asked_of_an_origin_that_is_gone_nor_of_its_former_life():
+def test_gaps_are_not_requested_after_the_origin_leaves_or_restarts():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 3)
     bench.receive("b", Dead(1, "a", "a"))
@@ -120,7 +120,7 @@ def test_nothing_is_asked_of_an_origin_that_is_gone_nor_of_its_former_life():
     assert not words(bench, "a")
 
 
-def test_no_more_is_watched_than_there_may_be(monkeypatch):
+def test_the_number_of_tracked_gaps_is_bounded(monkeypatch):
     monkeypatch.setattr(gaps, "GAPS_MAX", 5)
     bench = bench_of_three()
     receive_broadcasts(bench, *range(1, 15, 2))
@@ -129,7 +129,7 @@ def test_no_more_is_watched_than_there_may_be(monkeypatch):
     assert len(words(bench, "a")) == 5
 
 
-def test_a_question_beyond_the_rate_waits_and_is_no_vain_try(monkeypatch):
+def test_a_rate_limited_gap_request_is_delayed_and_uses_no_retry(monkeypatch):
     """A member that returns to many senders must not give up on gaps without a request."""
     monkeypatch.setattr(gaps, "ASK_RATE", 3.0)
     bench = bench_of_three()
@@ -147,7 +147,7 @@ def test_a_question_beyond_the_rate_waits_and_is_no_vain_try(monkeypatch):
 # -- the sender ------------------------------------------------------------------------------------
 
 
-def test_who_has_missed_a_broadcast_gets_it_from_its_sender():
+def test_the_origin_resends_requested_broadcasts():
     bench = bench_of_three()
     for number in range(1, 4):
         bench.do("broadcast", b"%d" % number)
@@ -162,7 +162,7 @@ def test_who_has_missed_a_broadcast_gets_it_from_its_sender():
     assert bench.count("broadcast_retold") == 2
 
 
-def test_a_long_broadcast_that_is_held_no_more_is_not_announced_again():
+def test_an_expired_large_broadcast_is_reported_gone_and_not_announced():
     """Futile fetches of many such broadcasts must not use up the slots for new ones."""
     bench = bench_of_three()
     bench.do("broadcast", bytes(5000))
@@ -178,7 +178,7 @@ def test_a_long_broadcast_that_is_held_no_more_is_not_announced_again():
     assert words(bench, "b") == [(GONE, 10, 1, 1)]
 
 
-def test_a_broadcast_that_a_newer_one_of_its_key_has_replaced_is_not_sent_again():
+def test_a_broadcast_superseded_by_key_is_reported_gone_and_not_resent():
     bench = bench_of_three()
     for payload in (b"old", b"new"):
         bench.do("broadcast", payload, key=b"k")
@@ -190,7 +190,7 @@ def test_a_broadcast_that_a_newer_one_of_its_key_has_replaced_is_not_sent_again(
     assert words(bench, "b") == [(GONE, 10, 1, 1)]
 
 
-def test_of_broadcasts_that_were_never_sent_nothing_is_said():
+def test_a_request_for_broadcasts_never_sent_gets_no_response():
     """Reporting them as gone would make peers discard them when they are sent later."""
     bench = bench_of_three()
     bench.receive("b", word(QUESTION, 10, 1, 7))
@@ -203,7 +203,7 @@ def test_of_broadcasts_that_were_never_sent_nothing_is_said():
     assert not bench.sent
 
 
-def test_only_the_last_ones_are_kept(monkeypatch):
+def test_only_the_newest_broadcasts_are_kept_for_resending(monkeypatch):
     monkeypatch.setattr(gaps, "KEPT_MAX", 3)
     bench = bench_of_three()
     for number in range(1, 7):
@@ -228,14 +228,14 @@ def bench_of_sender(count, size):
 
 
 @pytest.mark.long
-def test_a_packet_with_questions_brings_only_a_few_packets():
+def test_one_packet_of_gap_requests_triggers_a_bounded_number_of_packets():
     """One forgeable packet of 270 bytes must not make a member send 400 packets to a peer."""
     bench = bench_of_sender(512, 950)
     bench.receive("b", *(word(QUESTION, 10, first, 2**64 - 1) for first in range(1, 512, 64)))
     assert len(bench.sent) == ANSWERS_MAX
 
 
-def test_a_question_that_brought_something_is_no_vain_one():
+def test_a_partly_answered_gap_request_does_not_count_as_a_failed_retry():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 50)
     for _ in range(48):
@@ -246,7 +246,7 @@ def test_a_question_that_brought_something_is_no_vain_one():
     assert bench.count("broadcast_missed") == 0
 
 
-def test_a_member_that_asks_for_ever_gets_no_more_than_its_share(monkeypatch):
+def test_resends_are_limited_per_member_and_in_total(monkeypatch):
     monkeypatch.setattr(gaps, "RESEND_BURST", 6)
     bench = bench_of_sender(5, 1000)
     for _ in range(2):
@@ -263,7 +263,7 @@ def test_a_member_that_asks_for_ever_gets_no_more_than_its_share(monkeypatch):
     assert len(bench.engine._components.messaging.gaps._shares) == 2
 
 
-def test_there_is_neither_a_command_nor_an_answer_by_stream():
+def test_gap_recovery_rejects_commands_and_stream_requests():
     bench = bench_of_three()
     with pytest.raises(LocalProtocolError, match="gap recovery service has no commands"):
         bench.engine.call_service(GAP_RECOVERY_SERVICE, "x", token=1, now=bench.now)
@@ -274,7 +274,7 @@ def test_there_is_neither_a_command_nor_an_answer_by_stream():
     assert refused.text == "this service answers in packets"
 
 
-def test_strangers_and_nonsense_get_no_answer():
+def test_gap_requests_from_non_members_and_malformed_ones_are_ignored():
     bench = bench_of_three()
     bench.do("broadcast", b"x")
     bench.wait(10.0)
@@ -296,7 +296,7 @@ def ordered():
     return bench_of_three(broadcasts_in_order=True)
 
 
-def test_what_overtakes_others_is_held_back_until_they_have_come():
+def test_out_of_order_broadcasts_are_held_back_until_the_gap_is_filled():
     bench = ordered()
     receive_broadcasts(bench, 1, 3, 5)
     assert got(bench) == [b"1"]
@@ -308,7 +308,7 @@ def test_what_overtakes_others_is_held_back_until_they_have_come():
     assert bench.engine._components.messaging.in_order.bytes == 0
 
 
-def test_other_senders_do_not_wait():
+def test_a_gap_of_one_origin_does_not_delay_other_origins():
     bench = ordered()
     receive_broadcasts(bench, 1, 3)
     bench.receive("b", Broadcast("c", 1, 1, b"of c"), Broadcast("c", 1, 3, b"last of c"))
@@ -318,7 +318,7 @@ def test_other_senders_do_not_wait():
     assert got(bench) == [b"1", b"of c", b"next of c", b"last of c"]
 
 
-def test_a_missing_one_is_waited_for_while_it_is_asked_for_and_no_longer():
+def test_held_back_broadcasts_are_delivered_when_gap_retries_run_out():
     bench = ordered()
     receive_broadcasts(bench, 1, 3, 5)
     tries(bench, gaps.TRIES)
@@ -330,7 +330,7 @@ def test_a_missing_one_is_waited_for_while_it_is_asked_for_and_no_longer():
     assert bench.count("broadcast_too_late") == 1
 
 
-def test_a_message_that_is_lost_for_good_blocks_nothing_for_longer_than_the_limit():
+def test_an_unfetched_broadcast_blocks_delivery_only_until_the_timeout():
     """A large broadcast counts as received once announced, although fetching it may take long."""
     bench = ordered()
     receive_broadcasts(bench, 1)
@@ -347,7 +347,7 @@ def test_a_message_that_is_lost_for_good_blocks_nothing_for_longer_than_the_limi
     assert bench.count("broadcast_too_late") == 1
 
 
-def test_each_gap_is_given_up_at_its_own_time():
+def test_each_gap_has_its_own_hold_back_timeout():
     bench = ordered()
     bench.receive("b", Announce("a", 1, 2, 5), Announce("a", 1, 4, 5))
     receive_broadcasts(bench, 1, 3)
@@ -361,7 +361,7 @@ def test_each_gap_is_given_up_at_its_own_time():
     assert got(bench) == [b"1", b"c1", b"3", b"5", b"c3"]
 
 
-def test_a_long_broadcast_has_its_place_in_the_order():
+def test_a_large_broadcast_is_delivered_in_order():
     bench = ordered()
     receive_broadcasts(bench, 1)
     bench.receive("b", Announce("a", 1, 2, len(LONG)))
@@ -370,7 +370,7 @@ def test_a_long_broadcast_has_its_place_in_the_order():
     assert got(bench) == [b"1", LONG, b"3"]
 
 
-def test_what_the_sender_has_replaced_is_not_waited_for():
+def test_broadcasts_reported_gone_do_not_block_delivery():
     bench = ordered()
     receive_broadcasts(bench, 1, 5)
     tries(bench, 1)
@@ -382,7 +382,7 @@ def test_what_the_sender_has_replaced_is_not_waited_for():
     assert bench.engine._components.messaging.in_order.held == 0
 
 
-def test_what_came_before_the_word_that_it_is_gone_is_not_lost():
+def test_a_broadcast_received_before_it_is_reported_gone_is_delivered():
     """Otherwise the broadcast is never delivered, and its bytes are never released."""
     bench = ordered()
     receive_broadcasts(bench, 1, 5)
@@ -398,7 +398,7 @@ def test_what_came_before_the_word_that_it_is_gone_is_not_lost():
     assert bench.engine._components.messaging.in_order.bytes == 0
 
 
-def test_what_nobody_asks_for_is_waited_for_no_longer_than_it_may_be_late(monkeypatch):
+def test_an_unrequested_gap_blocks_delivery_only_for_the_reordering_time(monkeypatch):
     """A returning member that promptly gets all it requested must not wait 5 s to deliver it."""
     bench = ordered()
     receive_broadcasts(bench, 1)
@@ -420,7 +420,7 @@ def test_what_nobody_asks_for_is_waited_for_no_longer_than_it_may_be_late(monkey
     assert bench.count("broadcast_not_awaited") == 0
 
 
-def test_what_is_held_is_not_replaced_even_if_its_window_was_forgotten():
+def test_a_duplicate_does_not_replace_a_held_broadcast_after_window_eviction():
     bench = ordered()
     receive_broadcasts(bench, 1, 3)
     bench.engine._components.messaging.gaps._seen._windows.clear()
@@ -429,7 +429,7 @@ def test_what_is_held_is_not_replaced_even_if_its_window_was_forgotten():
     assert bench.engine._components.messaging.in_order.bytes == 0
 
 
-def test_the_first_one_of_a_sender_waits_for_a_moment_alone():
+def test_only_the_first_broadcasts_of_an_origin_wait_for_the_reordering_time():
     bench = ordered()
     receive_broadcasts(bench, 7, 6)
     assert got(bench) == []
@@ -440,7 +440,7 @@ def test_the_first_one_of_a_sender_waits_for_a_moment_alone():
     assert bench.count("broadcast_not_awaited") == 0
 
 
-def test_a_new_life_of_a_sender_begins_anew_after_all_of_the_former():
+def test_a_new_epoch_flushes_held_broadcasts_and_restarts_the_sequence():
     bench = ordered()
     receive_broadcasts(bench, 1, 3, 4)
     bench.know("a", incarnation=7)
@@ -449,7 +449,7 @@ def test_a_new_life_of_a_sender_begins_anew_after_all_of_the_former():
 
 
 @pytest.mark.parametrize(("limit", "value"), [("HELD_BACK_MAX", 3), ("HELD_BACK_BYTES_MAX", 4)])
-def test_when_too_much_is_held_back_who_waits_for_longest_waits_no_more(monkeypatch, limit, value):
+def test_a_full_hold_back_buffer_releases_the_longest_waiting_origin(monkeypatch, limit, value):
     monkeypatch.setattr(ordering, limit, value)
     bench = ordered()
     receive_broadcasts(bench, 1, 3)
@@ -460,7 +460,7 @@ def test_when_too_much_is_held_back_who_waits_for_longest_waits_no_more(monkeypa
     assert got(bench) == [b"1", b"c", b"3"]
 
 
-def test_senders_are_forgotten_when_there_are_too_many(monkeypatch):
+def test_the_origin_limit_evicts_an_origin_and_delivers_its_held_broadcasts(monkeypatch):
     monkeypatch.setattr(ordering, "ORIGINS_MAX", 1)
     bench = ordered()
     receive_broadcasts(bench, 1, 3)
@@ -469,7 +469,7 @@ def test_senders_are_forgotten_when_there_are_too_many(monkeypatch):
 
 
 @pytest.mark.parametrize("seed", first_quick(3, range(20)))
-def test_whatever_comes_late_or_never_the_order_is_kept_and_nothing_is_held_for_ever(seed):
+def test_random_delay_and_loss_preserve_order_and_leave_nothing_held_back(seed):
     rng = random.Random(seed)
     bench = ordered()
     arrivals = sorted(

@@ -52,7 +52,7 @@ def request_to(bench, mark, source="a"):
     return bench.frames_sent(exchange)[-1]
 
 
-def test_a_long_broadcast_is_announced_and_given_to_who_asks():
+def test_a_large_broadcast_is_announced_and_served_on_request():
     bench = bench_of_three()
     bench.do("broadcast", LONG)
     bench.wait(3.0)
@@ -71,7 +71,7 @@ def tuple_of(message):
     return message.origin, message.epoch, message.counter, message.size
 
 
-def test_what_is_announced_is_fetched_delivered_once_and_announced_again():
+def test_an_announced_broadcast_is_fetched_delivered_once_and_reannounced():
     bench = bench_of_three()
     bench.receive("b", NEWS)
     bench.receive("c", NEWS)
@@ -91,7 +91,7 @@ def test_what_is_announced_is_fetched_delivered_once_and_announced_again():
     assert not bench.messages(Announce, to="b"), "it told us"
 
 
-def test_the_next_teller_is_asked_when_one_refuses_lies_or_is_silent():
+def test_a_bad_response_or_timeout_moves_the_fetch_to_the_next_announcer():
     bench = bench_of_three()
     bench.receive("b", NEWS)
     bench.receive("c", NEWS, NEWS)
@@ -112,7 +112,7 @@ def test_the_next_teller_is_asked_when_one_refuses_lies_or_is_silent():
     assert bench.count("broadcast_repeated") == 1
 
 
-def test_what_nobody_gives_is_given_up():
+def test_an_unanswered_fetch_is_given_up_after_the_timeout():
     bench = bench_of_three()
     bench.receive("b", NEWS)
     bench.wait(fetching.GIVE_UP_SECONDS + 1.0)
@@ -122,7 +122,7 @@ def test_what_nobody_gives_is_given_up():
     assert len(bench.opened()) == round(fetching.GIVE_UP_SECONDS / fetching.FETCH_SECONDS)
 
 
-def test_a_teller_that_failed_is_asked_again_after_a_second_and_a_new_one_at_once():
+def test_a_failed_fetch_retries_its_announcer_later_and_a_new_one_at_once():
     bench = bench_of_three()
     bench.receive("b", NEWS)
     give(bench, b"short")
@@ -133,7 +133,7 @@ def test_a_teller_that_failed_is_asked_again_after_a_second_and_a_new_one_at_onc
     assert [each.address for each in bench.opened()] == list(map(address_of, "bbc"))
 
 
-def test_a_teller_that_is_gone_is_not_dialled():
+def test_a_fetch_is_not_retried_from_an_announcer_that_left():
     bench = bench_of_three()
     bench.receive("b", NEWS)
     bench.receive("a", Dead(1, "b", "b"))
@@ -142,7 +142,7 @@ def test_a_teller_that_is_gone_is_not_dialled():
     assert bench.count("parcel_refused") == 1
 
 
-def test_who_left_right_after_it_is_asked_while_it_lingers():
+def test_a_broadcast_is_fetched_from_a_left_member_only_while_it_lingers():
     """A large broadcast sent just before exit must be fetched, not only announced."""
     bench = bench_of_three()
     bench.receive("a", Dead(1, "a", "a"))
@@ -154,7 +154,7 @@ def test_who_left_right_after_it_is_asked_while_it_lingers():
     assert len(bench.opened()) == 1
 
 
-def test_nobody_is_asked_for_what_a_stranger_or_an_unknown_origin_announces():
+def test_announcements_from_unknown_peers_or_origins_are_not_fetched():
     bench = bench_of_three()
     bench.receive(Address("h-stranger", 1), NEWS)
     bench.receive("b", Announce("nobody", 1, 1, 5))
@@ -165,7 +165,7 @@ def test_nobody_is_asked_for_what_a_stranger_or_an_unknown_origin_announces():
     assert not bench.opened()
 
 
-def test_no_more_are_fetched_at_once_than_there_is_room_for():
+def test_concurrent_fetches_per_announcer_are_bounded():
     bench = bench_of_three()
     for number in range(fetching.WANTED_EACH_MAX + 5):
         bench.receive("b", Announce("a", 1, number + 1, 10))
@@ -178,7 +178,7 @@ def test_no_more_are_fetched_at_once_than_there_is_room_for():
     assert len(bench.opened()) == fetching.WANTED_EACH_MAX + 1, "it was not taken for delivered"
 
 
-def test_who_gives_nothing_leaves_places_and_requests_to_others():
+def test_an_unresponsive_announcer_leaves_fetch_and_request_slots_free():
     """One packet of 64 announcements must not block other senders' large broadcasts.
 
     Nor may it use up the request slots that all of the receiver's services share.
@@ -199,7 +199,7 @@ def test_who_gives_nothing_leaves_places_and_requests_to_others():
     assert [event.payload for event in bench.seen(MessageReceived)] == [LONG]
 
 
-def test_the_origin_is_asked_for_the_first_one_of_a_life_when_nobody_gives_it(monkeypatch):
+def test_a_stalled_first_fetch_of_an_epoch_sends_a_gap_request_to_the_origin(monkeypatch):
     monkeypatch.setattr(gaps, "ASK_RATE", 1.0)
     bench = bench_of_three()
     bench.receive("b", NEWS)
@@ -211,7 +211,7 @@ def test_the_origin_is_asked_for_the_first_one_of_a_life_when_nobody_gives_it(mo
     assert bench.messages(ServiceNews, to="a")
 
 
-def test_all_tellers_together_have_so_many_places():
+def test_concurrent_fetches_across_all_announcers_are_bounded():
     bench = Bench()
     names = [f"n{number}" for number in range(fetching.WANTED_MAX // fetching.WANTED_EACH_MAX + 1)]
     bench.know("a", *names)
@@ -222,7 +222,7 @@ def test_all_tellers_together_have_so_many_places():
     assert bench.count("parcel_not_fetched") == fetching.WANTED_EACH_MAX
 
 
-def test_as_many_tellers_are_remembered_as_there_may_be():
+def test_the_number_of_announcers_per_fetch_is_bounded():
     bench = Bench()
     names = [f"n{number}" for number in range(fetching.ANNOUNCERS_MAX + 4)]
     bench.know("a", *names)
@@ -232,7 +232,7 @@ def test_as_many_tellers_are_remembered_as_there_may_be():
     assert fetch.untried + fetch.tried == [*names[fetching.ANNOUNCERS_MAX - 1 :: -1]]
 
 
-def test_what_is_held_goes_after_its_time_or_when_there_is_too_much():
+def test_held_payloads_expire_and_are_bounded_in_bytes():
     bench = bench_of_three(broadcast_burst=1048576)
     held = bench.engine._components.messaging.lazy_push
     size = LAZY_PUSH_BYTES_MAX
@@ -245,7 +245,7 @@ def test_what_is_held_goes_after_its_time_or_when_there_is_too_much():
     assert not held._held
 
 
-def test_what_is_given_up_is_not_announced_to_who_comes_later():
+def test_an_expired_broadcast_is_not_announced_to_new_members():
     """If a lone member kept announcements queued, later peers would fetch in vain."""
     bench = Bench()
     bench.do("broadcast", LONG)
@@ -258,7 +258,7 @@ def test_what_is_given_up_is_not_announced_to_who_comes_later():
     assert not bench.messages(Announce)
 
 
-def test_what_replaced_an_announcement_is_told_when_the_older_one_is_given_up():
+def test_expiry_of_a_superseded_broadcast_keeps_its_replacement_queued():
     bench = Bench()
     bench.do("broadcast", LONG, key=b"k")
     bench.do("broadcast", b"short", key=b"k")
@@ -273,7 +273,7 @@ def test_what_replaced_an_announcement_is_told_when_the_older_one_is_given_up():
     assert {message.counter for message in bench.messages(Announce)} == {4}
 
 
-def test_what_fits_no_packet_is_announced_even_if_it_is_short():
+def test_a_short_broadcast_over_the_packet_limit_is_announced():
     bench = Bench(packet_limit=900)
     bench.know("a", "b")
     bench.do("broadcast", bytes(1000))
@@ -283,7 +283,7 @@ def test_what_fits_no_packet_is_announced_even_if_it_is_short():
     assert {len(message.payload) for message in bench.messages(Broadcast)} == {800}
 
 
-def test_each_is_fetched_at_its_own_time():
+def test_each_fetch_has_its_own_retry_timer():
     bench = bench_of_three()
     bench.receive("b", NEWS)
     bench.wait(0.4)
@@ -295,7 +295,7 @@ def test_each_is_fetched_at_its_own_time():
     assert len(bench.opened()) == 4
 
 
-def test_a_long_broadcast_has_a_limit_and_a_rate():
+def test_large_broadcasts_have_a_size_limit_and_a_rate_limit():
     bench = Bench(broadcast_burst=100)
     with pytest.raises(LocalProtocolError, match="over the limit of 65536 bytes"):
         bench.engine.broadcast(bytes(LAZY_PUSH_BYTES_MAX + 1), now=bench.now)
@@ -305,7 +305,7 @@ def test_a_long_broadcast_has_a_limit_and_a_rate():
         bench.engine.broadcast(bytes(50_000), now=bench.now)
 
 
-def test_of_two_members_none_announces_what_the_other_one_gave():
+def test_a_broadcast_fetched_from_the_only_peer_is_not_reannounced():
     bench = Bench()
     bench.know("a")
     bench.receive("a", NEWS)
@@ -313,14 +313,14 @@ def test_of_two_members_none_announces_what_the_other_one_gave():
     assert bench.engine.statistics().user_queue == 0
 
 
-def test_a_service_of_the_application_has_no_commands_for_it():
+def test_the_lazy_push_service_rejects_commands():
     bench = Bench()
     with pytest.raises(LocalProtocolError, match="no commands; use broadcast"):
         bench.engine.call_service(lazy_push.LAZY_PUSH_SERVICE, None, token=1, now=bench.now)
 
 
 @pytest.mark.long
-def test_a_long_broadcast_reaches_all_and_crosses_each_member_about_once():
+def test_a_large_broadcast_reaches_all_members_with_one_transfer_each():
     simulation = Simulation(5, latency=(0.0005, 0.0015), loss=0.05)
     names = [f"n{number:02}" for number in range(40)]
     simulation.start_converged(names)
@@ -342,7 +342,7 @@ def test_a_long_broadcast_reaches_all_and_crosses_each_member_about_once():
     assert given == len(names) - 1, "once for each member"
 
 
-def test_what_is_held_is_not_fetched_again_even_if_its_window_was_forgotten():
+def test_a_held_broadcast_is_not_fetched_again_after_window_eviction():
     bench = bench_of_three()
     bench.receive("b", NEWS)
     give(bench)
@@ -352,7 +352,7 @@ def test_what_is_held_is_not_fetched_again_even_if_its_window_was_forgotten():
     assert bench.count("broadcast_repeated") == 1
 
 
-def test_an_answer_that_comes_after_another_is_not_delivered_again():
+def test_a_second_fetch_response_is_not_delivered_again():
     bench = bench_of_three()
     bench.receive("b", NEWS)
     first = asked(bench)[0]

@@ -35,7 +35,7 @@ from trio_gossip.testing import Simulation
 
 
 @pytest.mark.parametrize("seed", first_quick(1, range(5)))
-def test_a_broadcast_reaches_the_others_and_none_twice(seed):
+def test_broadcasts_reach_most_members_and_are_never_delivered_twice(seed):
     world = Simulation(seed, duplicate=0.3, reorder=0.3)
     names = [f"n{number}" for number in range(12)]
     for name in names:
@@ -58,7 +58,7 @@ def test_a_broadcast_reaches_the_others_and_none_twice(seed):
     assert 95 <= delivered <= 110
 
 
-def test_more_broadcasts_than_the_rate_allows_are_refused_and_leave_nothing_behind():
+def test_a_broadcast_over_the_rate_limit_raises_without_side_effects():
     bench = Bench(broadcast_burst=5, broadcast_rate=2.0)
     bench.know("a", "b")
     for number in range(5):
@@ -79,7 +79,7 @@ def test_more_broadcasts_than_the_rate_allows_are_refused_and_leave_nothing_behi
     assert {message.counter for message in bench.messages(Broadcast)} == set(range(1, 7)), "no gap"
 
 
-def test_a_long_broadcast_counts_as_several_but_never_as_more_than_a_burst():
+def test_a_large_broadcast_costs_several_tokens_but_at_most_one_burst():
     bench = Bench(broadcast_burst=4, broadcast_rate=2.0)
     bench.do("broadcast", bytes(300))
     bench.do("broadcast", b"x")
@@ -103,7 +103,7 @@ def test_a_broadcast_is_passed_on_unchanged_and_delivered_once():
     assert message in bench.messages(Broadcast)
 
 
-def test_a_datagram_goes_to_one_member_alone():
+def test_a_datagram_is_sent_only_to_its_recipient():
     bench = Bench()
     bench.know("a")
     bench.clear()
@@ -114,7 +114,7 @@ def test_a_datagram_goes_to_one_member_alone():
     assert bench.seen(MessageReceived) == [MessageReceived("a", b"answer", Delivery.DATAGRAM)]
 
 
-def test_a_datagram_to_a_failed_member_is_misuse():
+def test_sending_a_datagram_to_a_failed_member_raises():
     bench = Bench()
     bench.know("a", "b")
     bench.receive("b", Dead(1, "a", "b"))
@@ -122,7 +122,7 @@ def test_a_datagram_to_a_failed_member_is_misuse():
         bench.engine.send("a", b"x", now=bench.now)
 
 
-def test_a_ping_measures_and_changes_nothing():
+def test_a_ping_measures_the_rtt_and_its_timeout_causes_no_suspicion():
     bench = Bench()
     bench.know("a")
     bench.clear()
@@ -138,7 +138,7 @@ def test_a_ping_measures_and_changes_nothing():
     assert bench.engine.health_score == 0
 
 
-def test_an_abandoned_ping_completes_for_nobody():
+def test_an_abandoned_ping_produces_no_result():
     bench = Bench()
     bench.know("a")
     bench.do("ping", "a", token=3)
@@ -147,7 +147,7 @@ def test_an_abandoned_ping_completes_for_nobody():
     assert not bench.results
 
 
-def test_the_number_of_open_questions_is_bounded(monkeypatch):
+def test_the_number_of_pending_probes_is_bounded(monkeypatch):
     monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 3)
     bench = Bench(**UNPROBED)
     bench.know("a", "b")
@@ -163,7 +163,7 @@ def test_the_number_of_open_questions_is_bounded(monkeypatch):
     assert bench.count("questions_full") >= 4
 
 
-def test_a_probe_is_left_out_when_too_many_questions_are_open(monkeypatch):
+def test_a_probe_is_skipped_when_the_probe_table_is_full(monkeypatch):
     monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
     bench = Bench()
     bench.know("a")
@@ -209,7 +209,7 @@ def test_setting_the_same_metadata_again_is_no_update():
     assert bench.engine.version == version
 
 
-def test_metadata_that_does_not_fit_a_packet_beside_the_name_is_misuse():
+def test_metadata_that_does_not_fit_a_packet_with_the_name_is_rejected():
     bench = Bench(name="n" * 255, packet_limit=900)
     with pytest.raises(LocalProtocolError, match="do not fit"):
         bench.engine.update_meta(bytes(512), now=bench.now)
@@ -252,7 +252,7 @@ def test_a_message_too_large_for_a_datagram_raises_at_the_call():
     assert max(sent.size for sent in bench.sent) == 1400, "the largest that is taken is sent"
 
 
-def test_news_that_does_not_fit_a_smaller_packet_is_counted_and_not_queued():
+def test_an_update_over_the_packet_limit_is_counted_and_not_queued():
     bench = Bench(packet_limit=600)
     bench.know("b")
     bench.receive("a", alive("a", meta=b"x" * 500, address=Address("h" * 200, 1)))
@@ -263,7 +263,7 @@ def test_news_that_does_not_fit_a_smaller_packet_is_counted_and_not_queued():
     assert bench.engine.statistics().user_queue == 0
 
 
-def test_settings_that_cannot_work_are_refused_with_the_reason():
+def test_invalid_settings_are_rejected_with_the_reason():
     with pytest.raises(ConfigError, match=r"probe_timeout \(2.0\) must be below probe_interval"):
         Config.lan(name="a", probe_timeout=2.0)
     with pytest.raises(ConfigError, match=r"gossip_nodes .* whole number"):
@@ -310,7 +310,7 @@ def test_a_reliable_message_travels_in_chunks_and_is_acknowledged(size):
     assert sender.results[5].error is None
 
 
-def test_a_message_over_the_limit_is_refused_at_the_call():
+def test_sending_a_reliable_message_over_the_size_limit_raises():
     bench = Bench(message_bytes_max=1000)
     bench.know("a")
     with pytest.raises(LocalProtocolError, match="1001 bytes is over the limit of 1000"):
@@ -318,7 +318,7 @@ def test_a_message_over_the_limit_is_refused_at_the_call():
     send(bench, bytes(1000))
 
 
-def test_an_acknowledgement_before_the_whole_message_is_none():
+def test_an_ack_before_the_whole_message_is_sent_fails_the_send():
     bench = Bench()
     bench.know("a")
     exchange = send(bench, bytes(100))
@@ -336,7 +336,7 @@ def test_an_acknowledgement_before_the_whole_message_is_none():
         ([MessageOpen("s", "me", 5), StreamAck(1)], RefusalReason.MALFORMED),
     ],
 )
-def test_a_message_that_makes_no_sense_is_refused(frames, reason):
+def test_an_invalid_stream_message_is_refused_with_the_reason(frames, reason):
     bench = Bench(message_bytes_max=2000)
     exchange = bench.accept()
     bench.frames(exchange, *frames)
@@ -353,7 +353,7 @@ def test_a_refused_message_raises_at_the_sender():
     assert "this is b" in str(bench.results[5].error)
 
 
-def test_messages_that_nobody_reads_are_held_up_to_a_bound():
+def test_the_memory_for_undelivered_stream_messages_is_bounded():
     """Without the bound, 256 streams of 20 MiB each would hold five gigabytes."""
     bench = Bench(message_bytes_max=100_000)
     waiting = []

@@ -89,7 +89,7 @@ def test_a_direct_message_of_a_python_member_is_not_relayed():
     assert (member.sent, member.delivered) == ([], [b"private"])
 
 
-def test_a_message_of_a_stranger_is_not_relayed_until_a_member_sends_it():
+def test_a_message_from_an_unknown_peer_is_not_relayed_until_a_member_sends_it():
     member = Relayer()
     member.hear(b"a", source=Address("10.9.9.9", 7946))
     member.run(5)
@@ -99,7 +99,7 @@ def test_a_message_of_a_stranger_is_not_relayed_until_a_member_sends_it():
     assert len(member.sent) == COPIES
 
 
-def test_a_payload_that_fits_no_packet_is_only_delivered():
+def test_a_payload_too_large_for_a_packet_is_delivered_but_not_relayed():
     member = Relayer()
     member.hear(bytes(1396))
     member.run(5)
@@ -125,7 +125,7 @@ def test_a_payload_is_relayed_again_only_after_its_copies_have_stopped():
     assert len(member.sent) == 2 * COPIES
 
 
-def test_nothing_is_forgotten_during_a_backlog():
+def test_seen_payloads_do_not_expire_during_a_backlog():
     member = Relayer()
     member.hear(b"a")
     member.run(relay.SEEN_SECONDS - 0.0001)
@@ -135,7 +135,7 @@ def test_nothing_is_forgotten_during_a_backlog():
     assert member.count("relay_repeated") == 1
 
 
-def test_a_program_that_repeats_a_message_does_not_double_its_copies():
+def test_rebroadcasting_a_received_payload_does_not_double_its_copies():
     member = Relayer()
     member.hear(b"a")
     member.broadcast(b"a")
@@ -152,7 +152,7 @@ def test_an_own_broadcast_that_comes_back_is_not_relayed():
     assert len(member.sent) == COPIES
 
 
-def test_a_full_memory_stops_relaying_instead_of_forgetting(monkeypatch):
+def test_a_full_seen_cache_stops_relaying_instead_of_evicting(monkeypatch):
     monkeypatch.setattr(relay, "SEEN_MAX", 2)
     member = Relayer()
     for _ in range(2):

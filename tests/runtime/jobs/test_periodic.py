@@ -63,7 +63,7 @@ async def test_the_schedule_survives_a_handover_and_a_restart(gossip_network, th
 
 
 @pytest.mark.long
-async def test_a_new_member_learns_the_schedule_from_those_that_stay(
+async def test_a_new_runner_learns_the_schedule_from_surviving_members(
     gossip_network, three, nursery
 ):
     report = Report(nursery)
@@ -157,7 +157,7 @@ async def test_a_runner_that_wakes_from_a_pause_repeats_no_period(gossip_network
 @pytest.mark.long
 @pytest.mark.parametrize("ahead", [-25, 4, 86_400 * 365])
 @pytest.mark.parametrize("how", ["handover", "jump"])
-async def test_a_wrong_clock_costs_or_adds_at_most_two_runs(
+async def test_a_wrong_clock_skips_or_adds_at_most_two_runs(
     gossip_network, three, nursery, how, ahead
 ):
     gossip_network.set_clock(three[0], ahead)
@@ -182,7 +182,7 @@ async def test_a_period_out_of_range_raises(three, seconds):
 
 
 @pytest.mark.parametrize("seconds", ["10", None, True])
-async def test_a_period_that_is_no_number_raises(three, seconds):
+async def test_a_non_numeric_period_raises_type_error(three, seconds):
     with pytest.raises(TypeError, match="must be a number"):
         await three[0].run_every("job", seconds, trio.sleep, 0)
 
@@ -195,7 +195,7 @@ async def test_a_second_call_for_the_same_job_raises(three, nursery):
 
 
 @pytest.mark.long
-async def test_on_a_go_wire_the_owner_runs_each_period(gossip_network, nursery):
+async def test_on_the_memberlist_wire_the_owner_runs_each_period(gossip_network, nursery):
     async with gossip_network.clusters("a", "b", wire="memberlist") as members:
         first, second = (each.name for each in members[0].owners("job", 2))
         report = Report(nursery)
@@ -239,7 +239,7 @@ async def test_a_member_that_joins_during_a_lost_lease_does_not_repeat_the_perio
 
 
 @pytest.mark.long
-async def test_a_period_is_not_repeated_when_the_runner_is_silent_and_its_standby_is_replaced(
+async def test_no_period_repeats_if_the_runner_is_isolated_and_its_standby_replaced(
     gossip_network, nursery
 ):
     periods = []

@@ -21,7 +21,7 @@ def test_the_penalty_begins_with_the_third_error_and_doubles_up_to_a_limit():
         assert not outliers.is_avoided("a", "work", now)
 
 
-def test_a_burst_of_errors_is_one_penalty_for_one_handler_and_a_success_ends_it():
+def test_an_error_burst_penalizes_one_handler_once_until_a_success():
     outliers = Outliers()
     for _ in range(100):
         outliers.record_error("a", "work", 0.0)

@@ -15,7 +15,9 @@ async def echo(question):
     return question.payload
 
 
-async def test_the_kit_takes_the_fast_path_unless_the_member_is_paused(gossip_network, monkeypatch):
+async def test_the_test_kit_uses_fast_writes_unless_the_member_is_paused(
+    gossip_network, monkeypatch
+):
     rests = []
 
     def record(stream, data):

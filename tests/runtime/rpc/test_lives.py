@@ -35,7 +35,9 @@ async def later(seconds, function, *args):
     await function(*args)
 
 
-async def test_a_call_ends_at_a_member_that_left_and_froze(gossip_network, members, nursery):
+async def test_a_call_to_a_member_that_left_and_froze_raises_unreachable(
+    gossip_network, members, nursery
+):
     a, b, _ = members
 
     async def leave_and_freeze():
@@ -64,7 +66,9 @@ async def test_keepalive_ends_a_call_over_a_cut_link(gossip_network, members):
 
 
 @pytest.mark.parametrize("restarted", ["caller", "server"])
-async def test_late_news_of_a_restart_cancels_nothing(gossip_network, members, restarted):
+async def test_a_late_update_about_a_restart_does_not_cancel_a_call(
+    gossip_network, members, restarted
+):
     a, b, _ = members
     name, unaware = ("a", b) if restarted == "caller" else ("b", a)
     with gossip_network.isolate(name):
@@ -87,7 +91,7 @@ async def test_late_news_of_a_restart_cancels_nothing(gossip_network, members, r
 
 
 @pytest.mark.long
-async def test_a_connection_is_not_trusted_after_a_pause(gossip_network, members):
+async def test_a_call_after_a_long_pause_does_not_use_the_stale_connection(gossip_network, members):
     a, *_ = members
     await a.ask("b", "sleep")
     with gossip_network.pause("a"):
@@ -109,7 +113,7 @@ async def test_a_call_that_waited_for_a_slot_has_not_begun(gossip_network, membe
     assert [error.may_have_begun for error in errors] == [False]
 
 
-async def test_draining_releases_the_calls_that_wait_for_a_slot(members, nursery):
+async def test_draining_refuses_the_calls_that_wait_for_a_slot(members, nursery):
     a, b, _ = members
     for _ in range(2):
         nursery.start_soon(a.ask, "b", "sleep", b"5")
@@ -142,7 +146,7 @@ async def test_a_drain_ends_when_the_reader_of_a_long_response_is_gone(gossip_ne
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
-async def test_a_request_that_meets_a_closed_connection_goes_elsewhere(
+async def test_a_request_on_a_closed_connection_is_retried_on_another_member(
     gossip_network, members, nursery, is_busy
 ):
     """The caller gets no leave message, and the connection's close is still in flight."""
@@ -231,7 +235,7 @@ def register_stubborn(member):
             await trio.sleep(3)
 
 
-async def test_a_stubborn_handler_keeps_only_its_own_slot(gossip_network, members):
+async def test_a_handler_that_ignores_cancellation_keeps_only_its_own_slot(gossip_network, members):
     a, b, c = members
     register_stubborn(b)
     for payload in (b"shield", b"", b"", b""):
@@ -243,7 +247,7 @@ async def test_a_stubborn_handler_keeps_only_its_own_slot(gossip_network, member
     assert await c.ask("b", "stubborn") == b""
 
 
-async def test_a_stubborn_handler_does_not_keep_a_dead_connection_open(members):
+async def test_a_shielded_handler_does_not_keep_a_dead_connection_open(members):
     a, b, _ = members
     register_stubborn(b)
     results = []

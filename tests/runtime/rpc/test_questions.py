@@ -41,14 +41,14 @@ def teach(worker, notes):
         raise ValueError(f"no {question.payload.decode()}")
 
 
-async def test_a_question_takes_as_long_as_it_takes(gossip_network, trio_of):
+async def test_a_call_waits_for_a_slow_handler(gossip_network, trio_of):
     a, *_ = trio_of
     began = gossip_network.now
     assert await a.ask("b", "slow", b"1") == b"b for a"
     assert 10 <= gossip_network.now - began < 10.1
 
 
-async def test_an_error_is_an_answer_and_harms_nobody(trio_of):
+async def test_a_raising_or_unknown_handler_fails_only_its_own_call(trio_of):
     a, *_ = trio_of
     with pytest.raises(AnswerError, match="b: ValueError: no luck"):
         await a.ask("b", "broken", b"luck")
@@ -57,7 +57,7 @@ async def test_an_error_is_an_answer_and_harms_nobody(trio_of):
     assert await a.ask("b", "slow") == b"b for a"
 
 
-async def test_the_asker_of_a_killed_member_knows_at_once(gossip_network, trio_of, nursery):
+async def test_a_call_fails_immediately_when_the_server_crashes(gossip_network, trio_of, nursery):
     a, *_, notes = trio_of
 
     async def kill():
@@ -74,7 +74,7 @@ async def test_the_asker_of_a_killed_member_knows_at_once(gossip_network, trio_o
 
 
 @pytest.mark.long
-async def test_in_a_partition_the_membership_ends_the_wait(gossip_network, trio_of):
+async def test_failure_detection_ends_a_call_across_a_partition(gossip_network, trio_of):
     a, *_ = trio_of
     began = gossip_network.now
     with gossip_network.partitioned({"a", "c"}, {"b"}), pytest.raises(PeerUnreachableError):
@@ -84,7 +84,7 @@ async def test_in_a_partition_the_membership_ends_the_wait(gossip_network, trio_
     assert await a.ask("b", "slow", b"2") == b"b for a"
 
 
-async def test_who_does_not_wait_any_more_stops_the_work(gossip_network, trio_of):
+async def test_cancelling_a_call_cancels_its_handler(gossip_network, trio_of):
     a, *_, notes = trio_of
     with trio.move_on_after(3):
         await a.ask("b", "slow", b"1")
@@ -92,7 +92,9 @@ async def test_who_does_not_wait_any_more_stops_the_work(gossip_network, trio_of
     assert notes == ["b begins 1", "b stops 1"]
 
 
-async def test_the_busy_are_passed_over(gossip_network, trio_of, nursery):
+async def test_ask_any_skips_busy_members_and_is_refused_when_all_are_busy(
+    gossip_network, trio_of, nursery
+):
     a, *_, notes = trio_of
     answers = []
 
@@ -109,7 +111,7 @@ async def test_the_busy_are_passed_over(gossip_network, trio_of, nursery):
     assert sorted(answers) == [b"b for a", b"b for a", b"c for a", b"c for a"]
 
 
-async def test_only_what_may_be_done_twice_moves_from_the_dead(gossip_network, trio_of, nursery):
+async def test_ask_any_retries_after_a_crash_only_with_again_true(gossip_network, trio_of, nursery):
     a, *_, notes = trio_of
     answers = []
 
@@ -131,7 +133,9 @@ async def test_only_what_may_be_done_twice_moves_from_the_dead(gossip_network, t
     assert answers[1:] == ["gone"]
 
 
-async def test_all_are_asked_and_who_did_not_answer_is_known(gossip_network, trio_of, nursery):
+async def test_ask_all_yields_responses_and_reports_missing_members(
+    gossip_network, trio_of, nursery
+):
     a, *_ = trio_of
     nursery.start_soon(a.ask, "c", "slow")
     answers = []
@@ -149,7 +153,7 @@ async def test_all_are_asked_and_who_did_not_answer_is_known(gossip_network, tri
 
 
 @pytest.mark.long
-async def test_a_connection_that_is_not_needed_ends_and_begins_again(gossip_network, trio_of):
+async def test_an_idle_connection_is_closed_and_reopened_on_demand(gossip_network, trio_of):
     a, b, *_ = trio_of
     await a.ask("b", "slow")
     streams = b.statistics().streams
@@ -158,7 +162,7 @@ async def test_a_connection_that_is_not_needed_ends_and_begins_again(gossip_netw
     assert await a.ask("b", "slow") == b"b for a"
 
 
-async def test_a_member_that_leaves_still_answers_what_it_has_begun(trio_of, nursery):
+async def test_a_leaving_member_finishes_calls_in_progress(trio_of, nursery):
     a, b, *_ = trio_of
 
     async def leave():
@@ -170,7 +174,7 @@ async def test_a_member_that_leaves_still_answers_what_it_has_begun(trio_of, nur
 
 
 @pytest.mark.long
-async def test_a_restarted_member_is_asked_on_a_new_stream(gossip_network, trio_of):
+async def test_a_call_to_a_restarted_member_reconnects(gossip_network, trio_of):
     a, *_, notes = trio_of
     await a.ask("b", "slow")
     teach(await gossip_network.restart("b"), notes)
@@ -179,7 +183,7 @@ async def test_a_restarted_member_is_asked_on_a_new_stream(gossip_network, trio_
 
 
 @pytest.mark.long
-async def test_large_questions_and_answers_cross(gossip_network, trio_of, nursery):
+async def test_concurrent_large_requests_and_responses_all_arrive(gossip_network, trio_of, nursery):
     a, b, *_ = trio_of
 
     @b.answers("echo")
@@ -198,7 +202,7 @@ async def test_large_questions_and_answers_cross(gossip_network, trio_of, nurser
 
 
 @pytest.mark.long
-async def test_a_long_question_has_a_long_answer(trio_of):
+async def test_a_multi_megabyte_request_and_response_arrive_intact(trio_of):
     a, b, *_ = trio_of
 
     b.answers("turn")(turn)
@@ -208,7 +212,9 @@ async def test_a_long_question_has_a_long_answer(trio_of):
 
 
 @pytest.mark.long
-async def test_a_quiet_asker_makes_room_for_another_one(monkeypatch, trio_of, nursery):
+async def test_the_connection_limit_evicts_an_idle_caller_but_not_a_busy_caller(
+    monkeypatch, trio_of, nursery
+):
     monkeypatch.setattr("trio_gossip._runtime.rpc.server.CALLERS_MAX", 1)
     a, _, c, _ = trio_of
     assert await a.ask("b", "slow") == b"b for a"
@@ -219,7 +225,7 @@ async def test_a_quiet_asker_makes_room_for_another_one(monkeypatch, trio_of, nu
         await c.ask("b", "slow")
 
 
-async def test_the_end_of_the_asker_ends_the_work(gossip_network, trio_of, nursery):
+async def test_a_crash_of_the_caller_cancels_the_handler(gossip_network, trio_of, nursery):
     *_, c, notes = trio_of
 
     async def ask():
@@ -233,7 +239,7 @@ async def test_the_end_of_the_asker_ends_the_work(gossip_network, trio_of, nurse
     assert notes == ["b begins 1", "b stops 1"]
 
 
-async def test_what_cannot_be_asked_is_refused_here(trio_of):
+async def test_invalid_calls_and_handler_registrations_are_rejected_locally(trio_of):
     a, b, *_ = trio_of
     for name, payload in (("", b""), ("a\nb", b""), ("slow", bytes(21 << 20))):
         with pytest.raises(LocalProtocolError):
@@ -256,7 +262,7 @@ def counted(member, *names):
     return [member.statistics().engine.counters.get(name, 0) for name in names]
 
 
-async def test_one_member_cannot_take_all_room_for_questions(gossip_network, small, nursery):
+async def test_one_caller_cannot_use_the_whole_memory_budget(gossip_network, small, nursery):
     a, b, c = small
     b.answers("hold")(never)
     b.answers("size")(size_of)
@@ -269,7 +275,7 @@ async def test_one_member_cannot_take_all_room_for_questions(gossip_network, sma
     assert counted(b, "asked_full") == [1]
 
 
-async def test_beyond_the_bound_of_bytes_a_question_is_refused_at_once(
+async def test_a_request_beyond_the_memory_budget_is_refused_immediately(
     gossip_network, small, nursery
 ):
     a, b, c = small
@@ -295,7 +301,7 @@ async def size_of(question):
 
 
 @pytest.mark.long
-async def test_a_long_payload_delays_no_short_one(gossip_network, trio_of, nursery):
+async def test_a_large_payload_does_not_delay_small_calls(gossip_network, trio_of, nursery):
     a, b, *_ = trio_of
     b.answers("turn")(turn)
     long = bytes(range(256)) * 40_000
@@ -314,7 +320,9 @@ async def test_a_long_payload_delays_no_short_one(gossip_network, trio_of, nurse
 
 
 @pytest.mark.long
-async def test_long_payloads_take_turns(gossip_network, trio_of, nursery):
+async def test_large_payloads_are_interleaved_so_the_smallest_finishes_first(
+    gossip_network, trio_of, nursery
+):
     a, b, *_ = trio_of
     b.answers("size")(size_of)
     ended = []
@@ -330,7 +338,7 @@ async def test_long_payloads_take_turns(gossip_network, trio_of, nursery):
 
 
 @pytest.mark.long
-async def test_a_function_that_always_raises_does_not_fill_the_log(trio_of, caplog):
+async def test_a_handler_that_always_raises_logs_only_one_traceback(trio_of, caplog):
     a, b, *_ = trio_of
     for _ in range(100):
         with pytest.raises(AnswerError, match="b: ValueError: no luck"):
@@ -340,7 +348,7 @@ async def test_a_function_that_always_raises_does_not_fill_the_log(trio_of, capl
 
 
 @pytest.mark.long
-async def test_who_waits_gets_the_first_place_in_turn(gossip_network, trio_of, nursery):
+async def test_waiting_calls_get_free_slots_in_arrival_order(gossip_network, trio_of, nursery):
     a, _, c, notes = trio_of
     ended = []
 
@@ -360,7 +368,7 @@ async def test_who_waits_gets_the_first_place_in_turn(gossip_network, trio_of, n
 
 
 @pytest.mark.long
-async def test_who_waits_gets_the_place_of_a_worker_that_comes(gossip_network, nursery):
+async def test_a_waiting_call_gets_a_slot_when_a_worker_appears(gossip_network, nursery):
     async with gossip_network.clusters("a", "b") as (a, b):
         answers = []
 
@@ -378,7 +386,9 @@ async def test_who_waits_gets_the_place_of_a_worker_that_comes(gossip_network, n
 
 
 @pytest.mark.long
-async def test_a_place_that_nobody_takes_goes_to_the_next(gossip_network, trio_of, nursery):
+async def test_a_cancelled_waiting_call_leaves_its_slot_to_the_next_call(
+    gossip_network, trio_of, nursery
+):
     a, _, c, notes = trio_of
     for _ in range(4):
         nursery.start_soon(c.ask_any, "role=worker", "slow", b"first")

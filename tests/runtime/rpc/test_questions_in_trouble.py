@@ -73,7 +73,7 @@ def counters(member):
         ("plain", "an async function"),
     ],
 )
-async def test_a_function_that_misbehaves_harms_only_its_question(members, name, error):
+async def test_a_misbehaving_handler_fails_only_its_own_call(members, name, error):
     a, b = members
     with pytest.raises(AnswerError, match=error):
         await a.ask("b", name)
@@ -81,7 +81,9 @@ async def test_a_function_that_misbehaves_harms_only_its_question(members, name,
     assert counters(b) == {"asked_raised": 1, "asked_answered": 1}
 
 
-async def test_what_fails_when_it_is_cancelled_harms_nobody(gossip_network, members, nursery):
+async def test_a_handler_that_raises_on_cancellation_does_not_affect_later_calls(
+    gossip_network, members, nursery
+):
     a, b = members
     with trio.move_on_after(1):
         await a.ask("b", "fails twice")
@@ -102,7 +104,7 @@ async def lost(member, name):
 
 
 @pytest.mark.long
-async def test_a_function_that_hangs_keeps_its_places_and_no_others(gossip_network, members):
+async def test_a_hanging_handler_occupies_only_its_own_slots(gossip_network, members):
     a, b = members
     async with trio.open_nursery() as nursery:
         for _ in range(2):
@@ -118,7 +120,9 @@ async def test_a_function_that_hangs_keeps_its_places_and_no_others(gossip_netwo
 
 
 @pytest.mark.long
-async def test_a_storm_of_questions_is_answered_or_refused(gossip_network, members, nursery):
+async def test_a_burst_of_calls_is_served_up_to_the_limit_and_the_rest_rejected(
+    gossip_network, members, nursery
+):
     a, b = members
     ended = []
 
@@ -137,9 +141,7 @@ async def test_a_storm_of_questions_is_answered_or_refused(gossip_network, membe
 
 
 @pytest.mark.long
-async def test_two_members_that_send_each_other_much_at_once_do_not_block(
-    gossip_network, members, nursery
-):
+async def test_large_calls_in_both_directions_do_not_deadlock(gossip_network, members, nursery):
     a, b = members
     a.answers("echo")(lambda question: answer(question.payload))
     much, ended = bytes(4 << 20), []
@@ -184,7 +186,9 @@ LIES = {
 
 
 @pytest.mark.parametrize("lie", LIES)
-async def test_frames_that_make_no_sense_end_the_stream(gossip_network, members, lie, caplog):
+async def test_a_protocol_violation_closes_the_connection_and_is_logged(
+    gossip_network, members, lie, caplog
+):
     a, b = members
     stream = await connect_and_send(gossip_network, b, *LIES[lie])
     while await stream.receive_some():
@@ -197,7 +201,9 @@ async def test_frames_that_make_no_sense_end_the_stream(gossip_network, members,
     assert await a.ask("b", "echo", b"still") == b"still"
 
 
-async def test_harmless_nonsense_is_passed_over(gossip_network, members):
+async def test_frames_for_unknown_calls_or_handlers_keep_the_connection_open(
+    gossip_network, members
+):
     _, b = members
     nonsense = [wire.Withdraw(7), wire.Piece(7, b"x"), wire.Ask(8, "none", b"", 1 << 31)]
     stream = await connect_and_send(gossip_network, b, *nonsense, wire.Ask(9, "echo", b"hi"))
@@ -212,7 +218,7 @@ async def test_harmless_nonsense_is_passed_over(gossip_network, members):
 
 
 @pytest.mark.long
-async def test_who_asks_and_does_not_read_is_given_up(gossip_network, members):
+async def test_a_caller_that_does_not_read_responses_is_disconnected(gossip_network, members):
     _, b = members
     questions = [wire.Ask(number, "echo", bytes(10_000)) for number in range(100)]
     async with trio.open_nursery() as nursery:
@@ -222,7 +228,9 @@ async def test_who_asks_and_does_not_read_is_given_up(gossip_network, members):
         nursery.cancel_scope.cancel()
 
 
-async def test_answers_of_a_liar_reach_nobody(gossip_network, members, monkeypatch):
+async def test_bogus_responses_are_not_delivered_and_a_violation_fails_the_call(
+    gossip_network, members, monkeypatch
+):
     a, b = members
 
     async def lie(source, opening, stream):
@@ -242,7 +250,9 @@ async def test_answers_of_a_liar_reach_nobody(gossip_network, members, monkeypat
 # -- partitions and pauses -------------------------------------------------------------------------
 
 
-async def test_the_work_of_a_caller_that_is_cut_off_stops(gossip_network, members, nursery):
+async def test_a_handler_is_cancelled_when_its_caller_is_partitioned(
+    gossip_network, members, nursery
+):
     a, b = members
     nursery.start_soon(lost, a, "hold")
     await gossip_network.run_for(1)
@@ -251,7 +261,7 @@ async def test_the_work_of_a_caller_that_is_cut_off_stops(gossip_network, member
     assert b.notes == ["stopped"]
 
 
-async def test_a_question_outlasts_a_pause_that_the_detector_forgives(gossip_network, members):
+async def test_a_call_survives_a_short_pause_of_the_server(gossip_network, members):
     a, _ = members
     assert await a.ask("b", "echo", b"1") == b"1"
     with gossip_network.pause("b"):
@@ -262,7 +272,7 @@ async def test_a_question_outlasts_a_pause_that_the_detector_forgives(gossip_net
     assert counters(a) == {"ask_answered": 2}
 
 
-async def test_a_closed_port_for_streams_is_noticed(gossip_network, members):
+async def test_a_call_fails_unstarted_when_a_firewall_blocks_streams(gossip_network, members):
     a, b = members
     began = gossip_network.now
     closed = gossip_network.firewall(datagrams=True, target="b")
@@ -287,7 +297,7 @@ async def test_an_error_with_a_note_is_reported_by_its_type_and_message(members)
         await a.ask("b", "noted")
 
 
-async def test_an_oversized_answer_fails_only_its_own_call(gossip_network, members):
+async def test_an_oversized_response_fails_only_its_own_call(gossip_network, members):
     _, b = members
 
     @b.answers("long")

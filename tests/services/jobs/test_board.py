@@ -115,7 +115,7 @@ def test_a_period_waits_until_all_members_with_the_job_have_its_record():
     assert [each.period.start for b in world.boards.values() for each in b.jobs.values()] == [7, 7]
 
 
-def test_a_member_without_the_job_is_told_of_a_period_but_a_standby_does_not_echo_it():
+def test_a_period_record_reaches_a_member_without_the_job_and_is_not_echoed():
     world = Boards("a", "b", "c")
     for name in "ab":
         world.boards[name].offer(SPECS[2], world.now)
@@ -129,7 +129,7 @@ def test_a_member_without_the_job_is_told_of_a_period_but_a_standby_does_not_ech
     assert world.boards["c"].tables.peers[name].rows[job.name].period.start == 7
 
 
-def test_a_member_joining_makes_no_work_for_jobs_at_rest(monkeypatch):
+def test_a_join_does_not_reevaluate_idle_jobs(monkeypatch):
     world = Boards("a", "b")
     for board in world.boards.values():
         for number in range(20):
@@ -154,7 +154,7 @@ def test_the_number_of_jobs_is_bounded(monkeypatch):
         board.offer(SPECS[2], 0.0)
 
 
-def test_of_two_claims_that_cross_neither_starts_before_it_is_acknowledged():
+def test_concurrent_claims_start_no_job_until_acknowledged():
     world = Boards("a", "b")
     for board in world.boards.values():
         board.offer(SPECS[0], world.now)

@@ -55,13 +55,13 @@ GOOD = [1, 1, 1, 5, b"idid", b"secret", False]
 
 @pytest.mark.long
 @given(REQUESTS)
-def test_a_request_comes_back_as_it_was(request):
+def test_a_request_round_trips(request):
     assert decode_request_untrusted(encode_request(request)) == request
 
 
 @pytest.mark.long
 @given(st.text(max_size=300), st.lists(IDS, min_size=1, max_size=IDS_MAX + 2))
-def test_an_answer_comes_back_printable_and_within_its_bounds(error, ids):
+def test_a_response_round_trips_with_its_error_and_key_ids_truncated(error, ids):
     answer = decode_answer_untrusted(encode_answer(error, tuple(ids)))
     assert answer.ok is (not error)
     assert len(answer.error) == min(len(error), ERROR_TEXT_MAX)
@@ -70,7 +70,7 @@ def test_an_answer_comes_back_printable_and_within_its_bounds(error, ids):
         assert answer.error == error[:ERROR_TEXT_MAX]
 
 
-def test_requests_and_answers_have_these_bytes():
+def test_requests_and_responses_match_their_golden_bytes():
     request = KeyRequest(KeyOperation.INSTALL, Phase.DO, 5, b"idid", b"secret")
     assert encode_request(request).hex() == "87010101054469646964" + "46736563726574" + "f4"
     assert encode_answer("no", (b"aaaa", b"bbbb")).hex() == "8301626e6f4861616161" + "62626262"
@@ -92,7 +92,7 @@ def test_requests_and_answers_have_these_bytes():
         (2, 0),  # and not in its check phase
     ],
 )
-def test_a_request_that_makes_no_sense_is_refused(at, value):
+def test_a_malformed_request_is_rejected(at, value):
     assert decode_request_untrusted(dumps(GOOD)).secret == b"secret"
     wrong = dumps([*GOOD[:at], value, *GOOD[at + 1 :]])
     with pytest.raises(DecodeError):
@@ -115,6 +115,6 @@ def test_a_request_that_makes_no_sense_is_refused(at, value):
         [1, b"", b"aaaa"],
     ],
 )
-def test_an_answer_that_makes_no_sense_is_refused(items):
+def test_a_malformed_response_is_rejected(items):
     with pytest.raises(DecodeError):
         decode_answer_untrusted(dumps(items))

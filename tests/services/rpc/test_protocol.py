@@ -14,7 +14,7 @@ HOSTILE = (8, 2, 5, 16, 1, 0, 6, 1)
 
 @pytest.mark.parametrize("weights", [HONEST, HOSTILE], ids=["honest", "hostile"])
 @pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 150), marks=pytest.mark.long)])
-def test_every_call_ends_once_and_frees_what_it_held(seeds, weights):
+def test_every_call_ends_once_and_frees_its_resources(seeds, weights):
     for seed in seeds:
         rng = random.Random(seed)
         steps = (

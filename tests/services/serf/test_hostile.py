@@ -72,7 +72,7 @@ def test_damaged_messages_raise_nothing(seed):
 
 
 @pytest.mark.parametrize("kind", range(10))
-def test_heads_that_promise_more_than_comes_cost_nothing(kind):
+def test_msgpack_bombs_are_counted_without_raising(kind):
     world = World()
     serf, host = world.services[NAMES[0]], world.hosts[NAMES[0]]
     for bomb in BOMBS:

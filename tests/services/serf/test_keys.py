@@ -60,7 +60,7 @@ def world():
     return KeyWorld()
 
 
-def test_an_agent_changes_our_keys(world):
+def test_an_agent_can_install_use_and_remove_keys(world):
     ring = world.rings[NAMES[0]]
     assert world.told("install-key", NEW) == {"Message": "", "Result": True}
     assert ring.list() == (OLD, NEW)
@@ -69,7 +69,7 @@ def test_an_agent_changes_our_keys(world):
     assert ring.list() == (NEW,)
 
 
-def test_an_agent_hears_why_keys_are_not_changed(world):
+def test_a_rejected_key_change_reports_the_reason_to_the_agent(world):
     assert world.told("remove-key", OLD)["Message"].startswith("the primary key cannot be removed")
     assert not world.told("use-key", NEW)["Result"]
     world.faults[NAMES[0]] = "it takes what is not sealed"
@@ -82,18 +82,18 @@ def test_an_agent_hears_why_keys_are_not_changed(world):
     assert world.rings[NAMES[0]].list() == (OLD,)
 
 
-def test_nobody_is_told_keys_by_a_member_that_may_be_overheard(world):
+def test_a_member_that_sends_plaintext_refuses_to_list_keys(world):
     world.faults[NAMES[0]] = "it sends in plain"
     assert world.told("list-keys") == {"Message": "it sends in plain", "Result": False}
 
 
-def test_a_member_without_keys_says_so(world):
+def test_a_member_without_a_keyring_responds_with_an_error(world):
     bare = SerfKeys(world.services[NAMES[0]], None)
     bare.attach(world.hosts[NAMES[0]])
     assert world.told("install-key", NEW)["Message"] == "this member has no keyring"
 
 
-def test_an_agent_gets_the_list_that_it_expects(world):
+def test_list_keys_responds_in_the_format_of_serf(world):
     host = world.hosts[NAMES[0]]
     asked = query(Flags=2, Name="_serf_list-keys")
     world.services[NAMES[0]].news_untrusted(asked, NAMES[1])
@@ -113,7 +113,7 @@ def test_all_members_change_their_keys(world):
     assert {answer.primary for answer in report.answers.values()} == {NEW.id.hex()}
 
 
-def test_nobody_uses_a_key_that_one_member_lacks(world):
+def test_use_is_refused_if_one_member_lacks_the_key(world):
     for name in NAMES[:3]:
         world.rings[name].install(NEW)
     _, error = world.call(USE, NEW.id)
@@ -123,7 +123,7 @@ def test_nobody_uses_a_key_that_one_member_lacks(world):
     assert {ring.list()[0] for ring in world.rings.values()} == {OLD}
 
 
-def test_nothing_is_changed_while_a_member_does_not_answer(world):
+def test_a_key_change_is_refused_if_a_member_does_not_respond(world):
     world.services[NAMES[3]].news_untrusted = lambda *_: None
     assert world.call(INSTALL, NEW.secret) is None
     assert world.hosts[NAMES[0]].deadline == world.now + 5
@@ -134,7 +134,7 @@ def test_nothing_is_changed_while_a_member_does_not_answer(world):
     assert {ring.list() for ring in world.rings.values()} == {(OLD,)}
 
 
-def test_who_gives_up_while_it_is_asked_for_changes_nothing(world):
+def test_an_abandoned_key_change_leaves_all_keyrings_unchanged(world):
     keys = world.keys[NAMES[0]]
     keys.call(KeyCommand(INSTALL, NEW.secret), 1)
     with pytest.raises(LocalProtocolError, match="already"):
@@ -144,7 +144,7 @@ def test_who_gives_up_while_it_is_asked_for_changes_nothing(world):
     assert {ring.list() for ring in world.rings.values()} == {(OLD,)}
 
 
-def test_a_key_that_is_not_here_cannot_be_named(world):
+def test_using_a_key_that_is_not_installed_locally_raises(world):
     with pytest.raises(LocalProtocolError, match="not installed on this member"):
         world.call(USE, NEW.id)
 
@@ -152,7 +152,7 @@ def test_a_key_that_is_not_here_cannot_be_named(world):
 @pytest.mark.parametrize(
     "answer", [b"", b"\x08\xc1", message(8, Result=True, Keys=[1]), message(8, Result=True, Keys=3)]
 )
-def test_an_answer_that_makes_no_sense_fails_its_member_alone(world, answer):
+def test_a_malformed_response_fails_only_its_sender(world, answer):
     world.services[NAMES[3]].queries.internal["list-keys"] = lambda _: answer
     report, _ = world.call(LIST)
     assert report.failed == (NAMES[3],)

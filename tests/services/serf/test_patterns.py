@@ -11,7 +11,7 @@ from trio_gossip.services._serf.patterns import Budget, matches
 
 
 @pytest.mark.parametrize(("tag", "pattern", "expected"), CASES)
-def test_a_pattern_matches_what_it_matches_in_go(tag, pattern, expected):
+def test_a_pattern_gives_the_same_result_as_in_go(tag, pattern, expected):
     assert matches(pattern, TAGS.get(tag, ""), Budget()) is expected
 
 
@@ -29,7 +29,7 @@ def test_the_deepest_nesting_is_accepted():
     assert matches("(" * NESTING_MAX + "a" + ")+" * NESTING_MAX, "a", Budget())
 
 
-def test_flags_decide_what_a_newline_is():
+def test_the_m_and_s_flags_control_newline_matching():
     patterns = ["a$", "(?m)a$", "^b", "(?m)^b", "a.b", "(?s)a.b", "b$"]
     found = [each for each in patterns if matches(each, "a\nb\n", Budget())]
     assert found == ["(?m)a$", "(?m)^b", "(?s)a.b"]

@@ -89,14 +89,14 @@ def query(**values):
 # -- events -----------------------------------------------------------------------------
 
 
-def test_an_event_is_told_once_and_passed_on_once(serf, host):
+def test_a_repeated_event_is_delivered_and_gossiped_once(serf, host):
     for _ in range(3):
         serf.news_untrusted(EVENT_OF_AN_AGENT, NAMES[1])
     assert host.events == [MessageReceived("", b"bar", name="foo")]
     assert list(host.told.values()) == [EVENT_OF_AN_AGENT]
 
 
-def test_an_event_of_ours_that_comes_back_is_no_news(world, serf, host):
+def test_an_echo_of_a_local_event_is_not_delivered(world, serf, host):
     serf.call(Announce("deploy", b"now"), 1)
     (told,) = host.told.values()
     assert unpack(told) == (3, {"CC": False, "LTime": 1, "Name": "deploy", "Payload": "now"})
@@ -105,20 +105,20 @@ def test_an_event_of_ours_that_comes_back_is_no_news(world, serf, host):
     assert world.results == {1: (None, None)}
 
 
-def test_an_event_with_a_key_may_be_coalesced_and_replaces_the_one_before(serf, host):
+def test_a_keyed_event_is_coalescable_and_replaces_the_queued_event(serf, host):
     for number in range(2):
         serf.call(Announce("load", b"%d" % number, b"load"), number)
     (told,) = host.told.values()
     assert unpack(told) == (3, {"CC": True, "LTime": 2, "Name": "load", "Payload": "1"})
 
 
-def test_an_event_that_agents_would_not_send_is_refused(serf, host):
+def test_an_event_over_the_serf_size_limit_is_rejected(serf, host):
     serf.call(Announce("a", bytes(481)), 1)
     with pytest.raises(LocalProtocolError, match="512"):
         serf.call(Announce("a", bytes(482)), 2)
 
 
-def test_who_joins_hears_of_no_old_events_and_later_of_missed_ones(serf, host):
+def test_a_joining_member_skips_old_events_but_recovers_later_missed_events(serf, host):
     old = {"LTime": 3, "Events": [{"Name": "old", "Payload": b""}]}
     merge(serf, host, state(EventLTime=5, Events=[None, old]))
     assert not host.events
@@ -133,7 +133,7 @@ def test_who_joins_hears_of_no_old_events_and_later_of_missed_ones(serf, host):
 # -- queries ----------------------------------------------------------------------------
 
 
-def test_a_question_is_answered_by_all_that_it_is_for(world, serf):
+def test_every_target_of_a_query_acks_and_responds(world, serf):
     heard = world.ask(*NAMES)
     world.settle()
     assert sorted(heard) == [(name, None) for name in NAMES], "receipts"
@@ -145,13 +145,13 @@ def test_a_question_is_answered_by_all_that_it_is_for(world, serf):
     assert world.results[1] == (None, None)
 
 
-def test_a_question_to_one_member_is_not_heard_by_others(world):
+def test_a_query_is_delivered_only_to_its_target(world):
     world.ask(NAMES[2])
     world.settle()
     assert [name for name, _ in world.asked] == [NAMES[2]]
 
 
-def test_a_question_ends_with_its_time(world, serf, host):
+def test_a_query_ends_at_its_timeout(world, serf, host):
     world.ask(NAMES[2])
     assert host.deadline == world.now + 3
     world.now += 3
@@ -160,7 +160,7 @@ def test_a_question_ends_with_its_time(world, serf, host):
     assert host.deadline == float("inf")
 
 
-def test_what_comes_after_the_end_or_twice_is_only_counted(world, serf, host):
+def test_late_or_duplicate_responses_are_counted_and_dropped(world, serf, host):
     heard = world.ask(NAMES[2])
     world.settle()
     asked = world.asked[0][1]
@@ -171,7 +171,7 @@ def test_what_comes_after_the_end_or_twice_is_only_counted(world, serf, host):
     assert host.counters["serf_answer_unexpected"] > 1
 
 
-def test_a_question_with_more_names_than_fit_goes_out_in_parts(world, serf, host):
+def test_a_query_with_too_many_targets_for_one_packet_is_split(world, serf, host):
     names = [f"{'x' * 100}{number}" for number in range(20)]
     for name in names:
         world.services[name] = None
@@ -184,7 +184,7 @@ def test_a_question_with_more_names_than_fit_goes_out_in_parts(world, serf, host
 
 
 @pytest.mark.long
-def test_there_is_a_bound_for_open_questions_and_for_their_size(world, serf):
+def test_query_size_and_the_number_of_pending_queries_are_limited(world, serf):
     with pytest.raises(LocalProtocolError, match="1024 bytes"):
         world.ask(NAMES[1], payload=bytes(1000))
     for number in range(QUERIES_MAX):
@@ -196,7 +196,7 @@ def test_there_is_a_bound_for_open_questions_and_for_their_size(world, serf):
     world.ask(NAMES[1])
 
 
-def test_an_agent_gets_its_receipt_where_it_wants_it(world, serf, host):
+def test_a_query_ack_goes_to_the_reply_address_of_the_agent(world, serf, host):
     world.services["serf1"] = None
     host.name_at = lambda address: "serf1" if address == Address("127.0.0.1", 21101) else None
     serf.news_untrusted(OF_AN_AGENT, "serf1")
@@ -207,7 +207,7 @@ def test_an_agent_gets_its_receipt_where_it_wants_it(world, serf, host):
     assert world.asked[0][1].payload == b"payload"
 
 
-def test_answers_go_to_members_only(serf, host):
+def test_responses_are_sent_only_to_members(serf, host):
     """Otherwise any peer could make the whole cluster send packets to an arbitrary address."""
     serf.news_untrusted(query(Addr=bytes((10, 9, 9, 9))), NAMES[1])
     target = {"IP": bytes((10, 9, 9, 9)), "Port": 53, "Zone": ""}
@@ -216,7 +216,7 @@ def test_answers_go_to_members_only(serf, host):
     assert host.counters["serf_answer_to_stranger"] == 2
 
 
-def test_an_answer_goes_by_way_of_few_others_as_well(world, serf, host):
+def test_the_relay_factor_of_a_response_is_capped(world, serf, host):
     for number in range(9):
         world.services[f"other{number}"] = None
     serf.news_untrusted(query(RelayFactor=255), NAMES[1])
@@ -225,7 +225,7 @@ def test_an_answer_goes_by_way_of_few_others_as_well(world, serf, host):
     assert host.sent[0][0] == NAMES[1]
 
 
-def test_what_came_by_way_of_another_arrives(world, serf):
+def test_a_relayed_response_arrives_when_the_direct_copy_is_lost(world, serf):
     world.ask(NAMES[2])
     world.settle()
     (_, asked), relays = world.asked[0], 2
@@ -245,7 +245,7 @@ def _fields(asked):
     }
 
 
-def test_only_answers_are_passed_on_for_others(serf, host):
+def test_only_responses_are_relayed(serf, host):
     target = {"IP": bytes((127, 0, 0, 2)), "Port": 1, "Zone": ""}
     leave = message(0, LTime=9, Node=NAMES[2], Prune=False)
     serf.news_untrusted(message(9, DestAddr=target, DestName="") + leave, NAMES[1])
@@ -253,13 +253,13 @@ def test_only_answers_are_passed_on_for_others(serf, host):
     assert host.counters["serf_type"] == 1
 
 
-def test_a_quiet_question_is_not_passed_on(serf, host):
+def test_a_query_with_the_no_broadcast_flag_is_not_gossiped(serf, host):
     serf.news_untrusted(query(Flags=2), NAMES[1])
     assert not host.told
     assert not host.sent
 
 
-def test_who_has_a_name_is_told_but_not_by_itself(world, serf, host):
+def test_a_conflict_query_gets_a_response_only_about_another_known_member(world, serf, host):
     world.settle()
     serf.news_untrusted(query(Flags=0, Name="_serf_conflict", Payload=NAMES[2].encode()), NAMES[1])
     ((_, data),) = host.sent
@@ -297,24 +297,24 @@ def by_tag(tag, pattern):
         ("|".join(["x"] * 50), "x", True),
     ],
 )
-def test_a_pattern_means_what_it_means_to_agents(pattern, value, is_for):
+def test_a_tag_filter_matches_as_in_serf(pattern, value, is_for):
     assert filters.selects([by_tag("role", pattern)], "a", {"role": value}) is is_for
 
 
 @pytest.mark.parametrize("told", [b"", b"\2\x80", b"\0\xc1"])
-def test_a_malformed_filter_fits_nobody(told):
+def test_a_malformed_filter_raises_decode_error(told):
     with pytest.raises(DecodeError, match="filter"):
         filters.selects([told], "a", {"role": "web"})
 
 
-def test_the_patterns_of_a_question_share_one_budget():
+def test_the_patterns_of_a_query_share_one_budget():
     costly = by_tag("role", "a{0,1000}")
     assert filters.selects([costly], "a", {})
     with pytest.raises(PatternError, match="steps"):
         filters.selects([costly] * 16, "a", {})
 
 
-def test_a_question_with_a_refused_pattern_is_logged_and_still_passed_on(world, serf, host):
+def test_a_query_with_a_rejected_pattern_is_logged_and_still_gossiped(world, serf, host):
     serf.news_untrusted(query(Filters=[by_tag("role", "(?=a)")]), NAMES[1])
     assert "the tag pattern '(?=a)' is refused" in host.remarks["tag pattern"]
     assert host.counters == {"serf_filter": 1}

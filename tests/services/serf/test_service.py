@@ -56,32 +56,32 @@ def merge(serf, host, data):
         serf.handle_timeout()
 
 
-def test_a_newcomer_tells_of_itself_with_a_time_that_is_new_to_all(serf, host):
+def test_a_new_member_gossips_a_join_intent_at_the_merged_lamport_time(serf, host):
     merge(serf, host, state(LTime=42))
     assert unpack(host.told["intent", "py1"]) == (1, {"LTime": 42, "Node": "py1"})
 
 
-def test_who_leaves_says_so_before_the_goodbye_with_a_time_above_all_others(serf, host):
+def test_a_leave_intent_has_a_lamport_time_above_all_seen_times(serf, host):
     merge(serf, host, state(LTime=42))
     serf.news_untrusted(message(1, LTime=50, Node="serf1"), "serf1")
     assert serf.farewell() == LEAVE_SECONDS
     assert unpack(host.told["intent", "py1"]) == (0, {"LTime": 51, "Node": "py1", "Prune": False})
 
 
-def test_who_is_alone_leaves_at_once():
+def test_a_lone_member_leaves_without_delay():
     alone = Hosts()
     alone.attach("py1", Serf())
     assert alone.services["py1"].farewell() == 0.0
 
 
-def test_a_state_that_comes_between_does_not_take_the_leave_back(serf, host):
+def test_a_state_merge_during_a_leave_keeps_the_leave_intent(serf, host):
     merge(serf, host, state())
     serf.farewell()
     merge(serf, host, state(LTime=60))
     assert host.told["intent", "py1"][0] == 0
 
 
-def test_who_stays_after_all_takes_the_leave_back(world, serf, host):
+def test_a_member_that_does_not_leave_retracts_its_leave_intent(world, serf, host):
     merge(serf, host, state())
     serf.farewell()
     world.now = host.deadline
@@ -90,19 +90,19 @@ def test_who_stays_after_all_takes_the_leave_back(world, serf, host):
     assert host.deadline == float("inf")
 
 
-def test_an_intent_is_passed_on_once(serf, host):
+def test_a_repeated_intent_is_gossiped_once(serf, host):
     serf.news_untrusted(JOIN_OF_S2, "serf1")
     assert host.told.pop(("intent", "serf2")) == JOIN_OF_S2
     serf.news_untrusted(JOIN_OF_S2, "serf1")
     assert not host.told
 
 
-def test_who_is_said_to_leave_and_stays_denies_it(serf, host):
+def test_a_member_refutes_a_false_leave_intent(serf, host):
     serf.news_untrusted(LEAVE_OF_PY, "serf1")
     assert unpack(host.told["intent", "py1"]) == (1, {"LTime": 9, "Node": "py1"})
 
 
-def test_who_says_more_of_us_than_we_did_hears_that_we_are_here(serf, host):
+def test_a_newer_status_time_for_the_local_member_is_refuted(serf, host):
     """In a cluster of two, the member that declares the other gone does not even announce it."""
     merge(serf, host, state(StatusLTimes={"py1": 30}, LTime=31))
     assert unpack(host.told["intent", "py1"])[1]["LTime"] > 30
@@ -111,13 +111,13 @@ def test_who_says_more_of_us_than_we_did_hears_that_we_are_here(serf, host):
     assert not host.told
 
 
-def test_nobody_is_told_to_forget_a_member(serf, host):
+def test_a_prune_intent_is_not_gossiped(serf, host):
     serf.news_untrusted(message(0, LTime=5, Node="serf2", Prune=True), "serf1")
     assert not host.told
 
 
 @pytest.mark.parametrize("data", [message(1, LTime=2**33, Node="serf2"), state(LTime=2**33)])
-def test_a_time_that_no_cluster_can_have_reached_is_not_taken(serf, host, data):
+def test_an_implausible_lamport_time_is_counted_and_ignored(serf, host, data):
     """Otherwise we would drop peers' later messages as too old, and they ours as too new."""
     if data[0] == 2:
         merge(serf, host, data)
@@ -128,7 +128,7 @@ def test_a_time_that_no_cluster_can_have_reached_is_not_taken(serf, host, data):
     assert unpack(host.told["intent", "py1"])[1]["LTime"] < 5
 
 
-def test_the_state_is_what_an_agent_takes(world, serf, host):
+def test_the_push_pull_state_has_the_format_of_serf(world, serf, host):
     serf.news_untrusted(JOIN_OF_S2, "serf1")
     kind, found = unpack(serf.state())
     assert kind == 2
@@ -171,21 +171,21 @@ def test_a_large_state_is_merged_in_several_turns(world, serf, host):
         (message(1, LTime=1, Node="a\nb"), "field"),
     ],
 )
-def test_what_makes_no_sense_is_counted_by_its_reason(serf, host, data, reason):
+def test_a_malformed_message_is_counted_by_reason(serf, host, data, reason):
     serf.news_untrusted(data, "serf1")
     assert host.counters == {f"serf_{reason}": 1}
     assert not host.told
 
 
 @pytest.mark.parametrize("cut", range(1, 60, 7))
-def test_of_a_state_that_was_cut_off_the_beginning_counts(serf, host, cut):
+def test_a_truncated_state_is_counted_and_a_join_intent_is_still_sent(serf, host, cut):
     whole = state(LTime=42, StatusLTimes={"serf1": 30})
     merge(serf, host, whole[:-cut])
     assert sum(host.counters.values()) == 1
     assert unpack(host.told["intent", "py1"])[1]["LTime"] in (1, 42)
 
 
-def test_what_is_remembered_of_a_clock_has_a_bound():
+def test_the_seen_buffer_is_bounded_and_treats_evicted_messages_as_old():
     clock = Clock()
     heard = SeenBuffer(clock)
     for time in range(1, 400):
@@ -196,7 +196,7 @@ def test_what_is_remembered_of_a_clock_has_a_bound():
     assert not heard.is_new(399, 399, 4000)
 
 
-def test_agents_are_told_of_no_event_that_they_would_call_old():
+def test_the_seen_buffer_omits_events_that_agents_would_consider_too_old():
     clock = Clock()
     heard = SeenBuffer(clock)
     for time in (1, 300, 301):
@@ -205,7 +205,7 @@ def test_agents_are_told_of_no_event_that_they_would_call_old():
     assert [time for time, _ in heard.latest()] == [300, 301]
 
 
-def test_what_is_older_than_the_last_ticks_is_not_new():
+def test_a_message_older_than_the_seen_buffer_window_is_not_new():
     clock = Clock()
     heard = SeenBuffer(clock)
     clock.witness(TICKS + 9)

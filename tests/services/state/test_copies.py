@@ -68,7 +68,7 @@ def test_only_the_latest_gossiped_records_are_remembered(monkeypatch, scope):
     assert decoded.call_count == 3 + 1
 
 
-def test_a_record_too_long_for_our_packets_is_passed_on_as_an_announcement(scope):
+def test_a_record_over_the_local_packet_limit_is_gossiped_as_an_announcement(scope):
     world = StateWorld()
     world.write("a", "k", bytes(200), scope)
     world.hosts["b"].room = 100

@@ -35,7 +35,7 @@ def written(names="ab", *, told="b"):
     return world
 
 
-def test_a_long_record_is_announced_fetched_and_announced_by_who_has_it(scope):
+def test_a_large_record_is_announced_fetched_and_then_reannounced(scope):
     world = StateWorld("abc")
     world.write("a", "k", LONG, scope)
     assert [len(news) < 100 for news in world.hosts["a"].told.values()] == [True]
@@ -60,7 +60,7 @@ def test_a_newer_short_value_replaces_the_announcement():
     assert world.get("b", "k") == b"short"
 
 
-def test_what_is_known_or_no_members_or_our_own_is_not_fetched():
+def test_known_outdated_own_and_non_member_records_are_not_fetched():
     world = written()
     world.settle()
     for owner, version in (("a", 1), ("b", 5)):
@@ -73,7 +73,7 @@ def test_what_is_known_or_no_members_or_our_own_is_not_fetched():
     assert world.hosts["b"].counters["state_old"] == 4
 
 
-def test_another_one_that_has_it_is_asked_when_the_first_is_silent():
+def test_a_fetch_tries_the_next_source_after_a_timeout():
     world = written("abcd")
     announce(world, "c", version=1)
     announce(world, "c", version=1)
@@ -90,7 +90,7 @@ def test_another_one_that_has_it_is_asked_when_the_first_is_silent():
     assert world.hosts["b"].counters["state_fetch_failed"] == 2, "the others did not have it"
 
 
-def test_a_teller_that_comes_when_the_first_is_late_is_due_now():
+def test_a_new_source_is_tried_immediately_if_the_fetch_is_overdue():
     world = written("abc")
     world.now += 3 * FETCH_SECONDS
     announce(world, "c", version=1)
@@ -100,7 +100,7 @@ def test_a_teller_that_comes_when_the_first_is_late_is_due_now():
 
 
 @pytest.mark.parametrize("wrong", ["nonsense", "announcement", "another", "other scope", "error"])
-def test_who_gives_something_else_is_not_asked_again(wrong):
+def test_a_source_that_sends_a_wrong_response_is_not_retried(wrong):
     world = written("abc")
     announce(world, "c", version=1)
     gen = world.replica("a").gen
@@ -124,7 +124,7 @@ def test_who_gives_something_else_is_not_asked_again(wrong):
     assert world.get("b", "k") == LONG, "its next announcement begins anew"
 
 
-def test_who_is_gone_is_not_asked():
+def test_a_record_is_not_fetched_from_a_departed_member():
     world = StateWorld("abc")
     world.write("a", "k", LONG)
     del world.services["c"]
@@ -133,7 +133,7 @@ def test_who_is_gone_is_not_asked():
     assert not world.letters
 
 
-def test_what_was_replaced_meanwhile_is_refused_and_the_newer_one_is_fetched():
+def test_a_fetch_of_a_replaced_record_fails_and_the_newer_record_is_fetched():
     world = written()
     world.write("a", "k", LONG + b"2")
     world.gossip("a", "b")
@@ -144,14 +144,14 @@ def test_what_was_replaced_meanwhile_is_refused_and_the_newer_one_is_fetched():
     assert world.hosts["a"].counters["state_given"] == 1
 
 
-def test_news_of_an_older_record_of_a_key_do_not_replace_those_of_a_newer_one():
+def test_an_older_announcement_does_not_start_a_second_fetch():
     world = StateWorld("abc")
     for version in (3, 2):
         announce(world, "a", version=version)
     assert len(world.letters) == len(world.services["b"]._fetches) == 1
 
 
-def test_what_came_otherwise_is_not_waited_for():
+def test_a_fetch_is_not_retried_once_the_record_arrives_by_gossip():
     world = written("abc")
     announce(world, "c", version=1)
     world.services["b"].news_untrusted(
@@ -165,7 +165,7 @@ def test_what_came_otherwise_is_not_waited_for():
     assert world.hosts["b"].counters["state_fetched"] == 1, "it was under way"
 
 
-def test_what_nobody_gives_is_given_up():
+def test_a_fetch_times_out_but_a_late_response_is_still_stored():
     world = written()
     world.now += GIVE_UP_SECONDS
     assert world.hosts["b"].deadline == world.now
@@ -176,7 +176,7 @@ def test_what_nobody_gives_is_given_up():
     assert world.get("b", "k") == LONG, "a late answer is taken"
 
 
-def test_a_record_that_is_not_held_is_refused():
+def test_a_fetch_of_a_record_that_the_source_lacks_is_refused():
     world = StateWorld()
     for version in (1, 2):
         announce(world, "a", key=f"k{version}", version=version)
@@ -188,7 +188,7 @@ def test_a_record_that_is_not_held_is_refused():
 # -- bounds ----------------------------------------------------------------------------------------
 
 
-def test_only_so_many_are_under_way_from_one_member_and_in_all():
+def test_in_flight_fetches_are_limited_per_source_and_in_total():
     names = "abcdefgh"
     world = StateWorld(names)
     for source in names[2:]:
@@ -203,7 +203,7 @@ def test_only_so_many_are_under_way_from_one_member_and_in_all():
     assert not world.services["b"]._in_flight
 
 
-def test_only_so_many_are_wanted_and_of_one_member():
+def test_pending_fetches_are_limited_per_source_and_in_total():
     names = "abcdefgh"
     world = StateWorld(names)
     for source in names[2:]:
@@ -216,7 +216,7 @@ def test_only_so_many_are_wanted_and_of_one_member():
     assert world.hosts["b"].counters["state_not_fetched"] == 6 * 65 - WANTED_MAX
 
 
-def test_who_asks_for_records_too_often_is_refused(monkeypatch):
+def test_fetch_requests_are_rate_limited(monkeypatch):
     monkeypatch.setattr(state_allowance, "WORK_BURST", 10.0)
     world = written()
     for _ in range(9):
@@ -226,7 +226,7 @@ def test_who_asks_for_records_too_often_is_refused(monkeypatch):
     assert world.hosts["b"].counters["state_fetch_lost"] == 1
 
 
-def test_tombstones_are_collected_while_something_is_fetched():
+def test_the_tombstone_deadline_is_kept_across_a_fetch():
     world = written()
     world.write("b", "own", b"v")
     world.write("b", "own", None)
@@ -238,7 +238,7 @@ def test_tombstones_are_collected_while_something_is_fetched():
     assert world.hosts["b"].deadline == world.now + 3590.0
 
 
-def test_a_deadline_that_comes_a_moment_early_was_set_again_and_again():
+def test_a_timer_that_fires_slightly_early_still_advances_the_deadline():
     world = written("abc")
     announce(world, "c", version=1)
     world.write("b", "own", b"v")

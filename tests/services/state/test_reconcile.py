@@ -17,7 +17,7 @@ from trio_gossip.services._state.wire import (
 from trio_gossip.services.base import RequestRefusedError
 
 
-def test_a_comparison_ends_with_whether_it_found_anything(scope):
+def test_a_comparison_reports_whether_it_found_differences(scope):
     world = StateWorld()
     world.write("a", "k", b"v", scope)
     found = [world.start_reconcile(*pair, scope) for pair in ("ba",) if not world.settle()]
@@ -28,7 +28,7 @@ def test_a_comparison_ends_with_whether_it_found_anything(scope):
     assert world.hosts["b"].counters["state_exchanged"] == 2
 
 
-def test_a_peer_that_is_gone_or_answers_nonsense_ends_it():
+def test_a_missing_peer_or_a_malformed_response_ends_a_comparison():
     world = StateWorld()
     assert world.start_reconcile("b", "z") == [False]
     ended = world.start_reconcile("b", "a")
@@ -38,7 +38,7 @@ def test_a_peer_that_is_gone_or_answers_nonsense_ends_it():
     assert world.hosts["b"].counters["state_malformed"] == 1
 
 
-def test_a_peer_that_answers_with_our_own_cursor_is_asked_no_further():
+def test_a_comparison_ends_when_the_cursor_does_not_advance():
     world = StateWorld()
     ended = world.start_reconcile("b", "a")
     record = Record("a", 5, 1, "k", 5, b"v")
@@ -47,7 +47,7 @@ def test_a_peer_that_answers_with_our_own_cursor_is_asked_no_further():
     assert world.settle() == 0
 
 
-def test_a_member_of_before_refuses_sums_and_is_asked_for_everything(scope):
+def test_a_peer_that_rejects_digests_is_asked_for_a_full_dump(scope):
     world = StateWorld()
     world.write("a", "k", b"v", scope)
     world.exchange_all("b", "a", scope)
@@ -61,7 +61,7 @@ def test_a_member_of_before_refuses_sums_and_is_asked_for_everything(scope):
     assert world.get("b", "l", scope=scope) == b"v"
 
 
-def test_only_so_many_comparisons_run_at_once_and_old_ones_give_way():
+def test_concurrent_comparisons_are_limited_and_stale_ones_are_evicted():
     world = StateWorld("abcdefg")
     ended = [world.start_reconcile("a", name) for name in "bbcdefg"]
     assert len(world.letters) == COMPARED_MAX
@@ -73,7 +73,7 @@ def test_only_so_many_comparisons_run_at_once_and_old_ones_give_way():
 
 
 @pytest.mark.long
-def test_who_asks_too_much_is_refused_for_a_while():
+def test_requests_are_rate_limited_per_peer():
     world = StateWorld()
     payload = encode_dump_request(DumpRequest(Scope.STATE))
 
@@ -91,7 +91,7 @@ def test_who_asks_too_much_is_refused_for_a_while():
     assert 0.9 * rate_limit.WORK_RATE < asked() <= rate_limit.WORK_RATE
 
 
-def test_keys_are_looked_at_once_for_each_comparison(monkeypatch):
+def test_a_comparison_of_many_rounds_stays_within_the_rate_limit(monkeypatch):
     """Otherwise a member with many records to send would hit the rate limit halfway through."""
     monkeypatch.setattr(rate_limit, "RECORDS_PER_UNIT", 0.01)
     world = StateWorld()

@@ -38,7 +38,7 @@ def come_and_go(keys, names, now_ms=NOW):
     return last
 
 
-def test_a_member_that_was_alone_deletes_only_what_it_deleted():
+def test_deletions_by_an_isolated_member_do_not_affect_other_keys():
     a, alone = made("a"), made("b")
     a.set("config", b"v", now_ms=NOW - 1)
     come_and_go(alone, "k")
@@ -48,7 +48,7 @@ def test_a_member_that_was_alone_deletes_only_what_it_deleted():
 
 
 @pytest.mark.parametrize(("further", "expected"), [("l", {}), ("lm", {"k": b"v"})])
-def test_a_key_comes_back_only_when_its_deletion_is_old_and_not_among_the_newest(further, expected):
+def test_a_deleted_key_reappears_only_after_its_tombstone_is_collected(further, expected):
     a, away = made("a", deletions=2), made("b", deletions=2)
     a.set("k", b"v", now_ms=NOW)
     deliver_updates(a, away)
@@ -60,14 +60,14 @@ def test_a_key_comes_back_only_when_its_deletion_is_old_and_not_among_the_newest
 
 
 @pytest.mark.parametrize("wrong", [-HOUR, HOUR])
-def test_a_write_wins_over_what_its_writer_saw_whatever_the_clocks_say(wrong):
+def test_a_write_supersedes_the_value_its_writer_saw_despite_clock_skew(wrong):
     a, b = made("a"), made("b")
     for number, (writer, other, by) in enumerate([(a, b, wrong), (b, a, 0), (a, b, wrong)]):
         writer.set("k", b"%d" % number, now_ms=10 * HOUR + by)
         assert deliver_updates(writer, other, now_ms=10 * HOUR + wrong - by) == [Outcome.STORED]
 
 
-def test_a_stamp_from_the_future_stays_with_its_key():
+def test_a_future_timestamp_does_not_affect_other_keys():
     a, b = made("a"), made("b")
     a.set("k", b"v", now_ms=NOW + HOUR)
     deliver_updates(a, b)
@@ -76,7 +76,7 @@ def test_a_stamp_from_the_future_stays_with_its_key():
     assert b.receive(far, now_ms=NOW) is Outcome.REJECTED
 
 
-def test_a_deletion_by_a_slow_clock_is_not_the_next_to_be_forgotten():
+def test_a_tombstone_from_a_slow_clock_is_not_the_next_to_be_collected():
     a, slow = made("a", deletions=4), made("b", deletions=4)
     a.set("k", b"v", now_ms=NOW)
     come_and_go(a, "lmno", NOW + HOUR)
@@ -87,7 +87,7 @@ def test_a_deletion_by_a_slow_clock_is_not_the_next_to_be_forgotten():
     assert a.slots.get(("", "k")) == deletion
 
 
-def test_keys_can_come_and_go_for_ever_and_only_the_newest_deletions_are_kept():
+def test_key_churn_keeps_only_the_newest_tombstones():
     a, b = (made(name, records=3, owner_records=1, deletions=3) for name in "ab")
     COUNTS.clear()
     come_and_go(a, "klmnop")
@@ -97,7 +97,7 @@ def test_keys_can_come_and_go_for_ever_and_only_the_newest_deletions_are_kept():
     assert [key for _, key in a.slots.held] == [key for _, key in b.slots.held] == list("nopq")
 
 
-def test_an_own_key_is_shown_at_once_after_the_clock_was_put_back():
+def test_an_own_key_replicates_immediately_after_the_clock_is_set_back():
     world = StateWorld()
     for now, value in ((3600.0, b"meanwhile"), (100.0, b"after")):
         world.now = now
@@ -106,7 +106,7 @@ def test_an_own_key_is_shown_at_once_after_the_clock_was_put_back():
         assert world.get("b", "k") == value
 
 
-def test_a_stamp_from_the_future_is_logged_once_and_names_only_its_writer():
+def test_a_future_timestamp_is_logged_once_and_names_only_its_writer():
     world = StateWorld("abc")
     lines = []
     world.hosts["c"].remark = lambda _, text: lines.append(text)
@@ -123,7 +123,7 @@ def test_a_stamp_from_the_future_is_logged_once_and_names_only_its_writer():
     assert line.startswith("a wrote a shared key with a timestamp 3.0 hours ahead")
 
 
-def test_deletions_that_only_outbid_those_of_a_fast_clock_blame_nobody_else():
+def test_a_tombstone_with_an_inherited_future_timestamp_is_not_reported():
     fast, honest, watcher = (made(name, deletions=4, tombstone_ms=HOUR) for name in "abc")
     blamed = set()
     watcher._ahead = lambda writer, _: blamed.add(writer)
@@ -134,7 +134,7 @@ def test_deletions_that_only_outbid_those_of_a_fast_clock_blame_nobody_else():
     assert blamed == {"a"}
 
 
-def test_a_write_from_the_next_century_is_repeated_when_the_clock_is_right():
+def test_a_write_centuries_ahead_is_rewritten_after_a_clock_correction():
     a, b = made("a"), made("b")
     a.set("k", b"v", now_ms=NOW + 2 * CENTURY_MS)
     assert deliver_updates(a, b) == [Outcome.REJECTED]
@@ -160,13 +160,13 @@ def test_a_long_value_is_not_kept_after_its_deletion():
 
 
 @pytest.mark.parametrize("first", first_quick(1, range(0, 100, 5)))
-def test_no_key_is_lost_or_comes_back_whatever_clocks_and_lone_members_do(first):
+def test_no_key_is_lost_or_resurrected_despite_clock_skew_and_isolation(first):
     assert not any(SharedModel(seed).run() for seed in range(first, first + 5))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("limits", [{"deletions": 8}, {"records": 24, "owner_records": 8}])
-def test_where_deletions_are_forgotten_keys_may_come_back_but_none_is_lost(limits):
+def test_collecting_tombstones_may_resurrect_keys_but_loses_none(limits):
     found = set().union(*(SharedModel(seed, **limits).run() for seed in range(40)))
     assert "late" in found, "nothing was forgotten"
     assert found <= {"early", "late"}
@@ -190,7 +190,7 @@ def test_the_model_notices_a_store_that_infers_deletions():
 # -- members with a horizon invent deletions for the values below it -------------------------------
 
 
-def test_an_old_deletion_is_believed_only_of_who_makes_up_none():
+def test_an_old_tombstone_is_accepted_only_from_a_peer_that_infers_none():
     for is_exact, expected in ((False, {"k": b"v"}), (True, {})):
         a = made("a")
         a.set("k", b"v", now_ms=NOW - 1)
@@ -200,7 +200,7 @@ def test_an_old_deletion_is_believed_only_of_who_makes_up_none():
         assert (shown(a), parse_sheet_untrusted(answer).is_exact) == (expected, is_exact)
 
 
-def test_a_deletion_that_was_made_for_another_key_is_undone():
+def test_a_tombstone_copied_from_another_key_is_undone():
     a, b = made("a"), made("b")
     a.set("config", b"v", now_ms=NOW)
     deliver_updates(a, b)

@@ -185,7 +185,7 @@ def ask_misled(simulation, asker, helper, target):
 
 
 @pytest.mark.long
-def test_a_helper_that_holds_the_target_elsewhere_troubles_no_checker():
+def test_a_ping_req_with_the_wrong_target_address_causes_no_violation():
     story = Story(*ALL)
     story.form()
     ask_misled(story.simulation, "a", "b", "c")
@@ -194,7 +194,7 @@ def test_a_helper_that_holds_the_target_elsewhere_troubles_no_checker():
     assert story.simulation.processes["b"].engine.statistics().counters["relay_elsewhere"] == 1
 
 
-def test_a_correct_cluster_troubles_no_checker_and_gives_each_something_to_check():
+def test_a_correct_cluster_passes_and_exercises_every_applicable_checker():
     idle = []
     for detector, seed in (("memberlist", 4), ("evidence", 3)):
         story = Story(*ALL, detector=detector, seed=seed)
@@ -209,7 +209,7 @@ def test_a_correct_cluster_troubles_no_checker_and_gives_each_something_to_check
 
 @pytest.mark.parametrize("detector", ["memberlist", "evidence"])
 @pytest.mark.parametrize("seed", range(4))
-def test_small_clusters_trouble_no_checker_either(seed: int, detector: str):
+def test_small_clusters_cause_no_violation(seed: int, detector: str):
     story = Story(*ALL, seed=seed, names="abcdefgh"[: 1 + seed], detector=detector)
     story.form()
     story.simulation.run(20.0)
@@ -218,7 +218,7 @@ def test_small_clusters_trouble_no_checker_either(seed: int, detector: str):
 
 
 @pytest.mark.long
-def test_checkers_change_nothing_in_a_run():
+def test_checkers_do_not_affect_a_run():
     digests = set()
     for checkers in ((), ALL):
         story = Story(*checkers)
@@ -228,14 +228,14 @@ def test_checkers_change_nothing_in_a_run():
     assert len(digests) == 1
 
 
-def test_a_checker_that_had_nothing_to_check_is_named():
+def test_a_checker_with_nothing_to_check_is_reported_as_idle():
     story = Story(*ALL)
     story.form()
     assert "healing" in story.findings.idle()
     assert "packet-limit" not in story.findings.idle()
 
 
-def test_every_checker_has_a_name_of_its_own_and_says_what_it_demands():
+def test_every_checker_has_a_unique_name_and_a_docstring():
     names = [checker.name for checker in ALL]
     assert len(set(names)) == len(names) >= 24
     for checker in ALL:
@@ -244,7 +244,7 @@ def test_every_checker_has_a_name_of_its_own_and_says_what_it_demands():
         assert len(checker.__doc__) > 100, f"{checker.name}: rule, source and tolerance"
 
 
-def test_every_violation_says_when_who_and_what():
+def test_a_violation_shows_its_time_checker_and_message():
     story = Story(*ALL)
     story.form()
     checker = story.attached.members[0]

@@ -146,5 +146,5 @@ def never_woken_again(monkeypatch):
 
 
 @pytest.mark.parametrize(("name", "break_it"), CASES)
-def test_a_checker_notices_what_it_is_there_for(name, break_it, monkeypatch: pytest.MonkeyPatch):
+def test_each_checker_detects_its_seeded_bug(name, break_it, monkeypatch: pytest.MonkeyPatch):
     assert notices(name, break_it, monkeypatch)

@@ -66,6 +66,6 @@ def buried(monkeypatch, *, refutes):
     return story.findings.counts["buried-comes-back"]
 
 
-def test_a_buried_member_that_does_not_come_back_is_noticed(monkeypatch: pytest.MonkeyPatch):
+def test_a_member_that_does_not_refute_its_failure_is_detected(monkeypatch: pytest.MonkeyPatch):
     assert buried(monkeypatch, refutes=True) == 0
     assert buried(monkeypatch, refutes=False) > 0

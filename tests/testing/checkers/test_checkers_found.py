@@ -22,7 +22,7 @@ def pack(*messages):
     return CODEC.pack([CODEC.encode(message) for message in messages])
 
 
-def test_a_late_confirmation_is_no_stall_of_this_process():
+def test_a_late_confirmation_does_not_count_as_a_local_stall():
     """A confirmation can shorten a suspicion's deadline to a time that has already passed.
 
     That must not count as a local stall, which would postpone all deadlines by seconds and worsen
@@ -70,7 +70,7 @@ def test_engine_time_never_runs_backwards():
     assert 0.0 < stalled <= 2.95 + 1e-9
 
 
-def test_a_restart_with_a_lost_incarnation_does_not_silence_the_broadcasts_of_a_member():
+def test_broadcasts_are_delivered_after_a_restart_with_a_lost_incarnation():
     """Broadcasts carry the incarnation that their origin started with.
 
     A member that remembers a higher incarnation from before the restart must not drop the new

@@ -49,7 +49,7 @@ def pack(*messages):
 
 @pytest.mark.parametrize("config", CONFIGS, ids=("lan", "wan", "local"))
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 9, 10, 32, 33, 99, 100, 999, 1000])
-def test_the_formulas_of_checkers_and_engine_were_written_twice_and_agree(config, n: int):
+def test_the_independent_formulas_of_checkers_and_engine_agree(config, n: int):
     mult = config.suspicion_mult
     for eager in (0, 6):
         each = attrs.evolve(config, eager_copies=eager)
@@ -72,7 +72,7 @@ def test_bounds_grow_with_the_cluster():
 # -- packets ----------------------------------------------------------------------------
 
 
-def test_the_first_code_is_seen_without_decoding():
+def test_first_code_returns_the_code_of_the_first_message():
     ping = Ping(2**31, "a", "b")
     news = [Broadcast("a", 1, number, b"x") for number in range(40)]
     assert first_code(pack(ping)) == Ping.code
@@ -82,7 +82,7 @@ def test_the_first_code_is_seen_without_decoding():
     assert first_code(b"") == first_code(b"\x82\x01") == -1
 
 
-def test_only_single_pings_and_answers_carry_no_news():
+def test_carries_updates_is_false_only_for_a_lone_ping_ack_or_nack():
     assert not carries_updates(pack(Ping(1, "a", "b")))
     assert not carries_updates(pack(Ack(1)))
     assert not carries_updates(pack(Nack(1)))
@@ -91,7 +91,7 @@ def test_only_single_pings_and_answers_carry_no_news():
     assert carries_updates(b"")
 
 
-def test_what_cannot_be_read_has_no_messages():
+def test_a_malformed_packet_has_no_messages():
     packet = pack(Ping(1, "a", "b"))
     assert is_well_formed(packet)
     assert messages_of(packet) == (Ping(1, "a", "b"),)
@@ -123,7 +123,7 @@ def test_a_paused_process_has_no_probe_intervals():
     assert pace.peak(simulation.processes["a"]) == 2
 
 
-def test_the_ledger_knows_what_each_life_said_at_each_incarnation():
+def test_the_ledger_records_the_claims_of_each_process_by_incarnation():
     simulation = Simulation(1)
     first = simulation.start("a")
     simulation.crash("a")
@@ -147,7 +147,7 @@ def test_the_ledger_knows_what_each_life_said_at_each_incarnation():
     assert ledger.has_left("a", mine.incarnation)
 
 
-def test_parts_are_those_of_which_nobody_counts_anybody_of_another():
+def test_parts_of_returns_the_connected_components():
     simulation = Simulation(1)
     for name in "abcde":
         simulation.start(name)
@@ -176,7 +176,7 @@ def failures_seen(*, excused):
 
 
 @pytest.mark.long
-def test_who_is_excused_may_be_declared_failed_and_may_declare_others_failed():
+def test_false_failures_involving_an_excused_member_are_not_violations():
     assert failures_seen(excused=False) > 9
     assert failures_seen(excused=True) == 0
 
@@ -189,7 +189,7 @@ def test_violations_beyond_the_bound_are_counted_and_not_kept():
     assert findings.counts["some-rule"] == 150
 
 
-def test_a_few_checkers_can_be_attached_alone():
+def test_a_subset_of_checkers_can_be_attached():
     simulation = Simulation(1)
     findings = Findings()
     attached = attach(simulation, findings, [NoFalseFailure])

@@ -92,7 +92,7 @@ SHOWN = (
 @pytest.mark.parametrize(
     ("bug", "rule", "steps", "config"), SHOWN, ids=[f"{case[0]}-{case[1]}" for case in SHOWN]
 )
-def test_a_kind_of_step_shows_a_planted_bug_to_a_checker_that_is_else_content(
+def test_a_step_breaks_its_checker_only_with_the_seeded_bug(
     bug: str, rule: str, steps: tuple[Step, ...], config: dict[str, Any]
 ) -> None:
     seconds = 70.0 if steps in (APART, APART_LATER) else 15.0
@@ -104,7 +104,7 @@ def test_a_kind_of_step_shows_a_planted_bug_to_a_checker_that_is_else_content(
         assert rule in play(scenario, checkers=(BY_NAME[rule],)).broken
 
 
-def test_a_refused_call_that_has_an_effect_ends_the_run() -> None:
+def test_a_rejected_call_with_a_side_effect_is_a_violation() -> None:
     step = Step(at=1.0, kind="meta-too-long", names=("n01",), amount=600.0)
     scenario = Scenario(seed=1, nodes=5, seconds=5.0, steps=(step,))
     assert play(scenario).broken == ()
@@ -112,7 +112,7 @@ def test_a_refused_call_that_has_an_effect_ends_the_run() -> None:
         assert "no-crash" in play(scenario).broken
 
 
-def test_a_forged_stream_is_refused_and_leaves_no_trace() -> None:
+def test_forged_streams_cause_no_violation() -> None:
     step = Step(at=1.0, kind="forged-streams", names=("n01",), amount=60.0, seconds=5.0)
     half = Step(at=2.0, kind="half-streams", names=("n01",), amount=20.0, seconds=5.0)
     report = play(Scenario(seed=1, nodes=6, seconds=10.0, steps=(step, half)))
@@ -121,7 +121,7 @@ def test_a_forged_stream_is_refused_and_leaves_no_trace() -> None:
     assert not report.injected["hostile"], "all rules go on to bind"
 
 
-def test_a_plot_follows_from_the_seed_and_gentle_ones_are_gentle() -> None:
+def test_plots_are_deterministic_and_gentle_scenarios_stay_gentle() -> None:
     names = tuple(f"n{number:02}" for number in range(8))
     assert plot_of(7, names, gentle=True) == plot_of(7, names, gentle=True)
     plots = [plot_of(seed, names, gentle=False) for seed in range(300)]

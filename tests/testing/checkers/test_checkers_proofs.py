@@ -76,7 +76,7 @@ def notices(name, break_it, monkeypatch, detector="memberlist", profile="lan"):
     return story.findings.counts[name]
 
 
-def test_every_checker_is_proved():
+def test_every_checker_has_a_mutation_test():
     files = sorted(Path(__file__).parent.glob("test_checkers_*.py"))
     modules = [importlib.import_module(f"tests.testing.checkers.{file.stem}") for file in files]
     cases = [case for module in modules for case in getattr(module, "CASES", ())]

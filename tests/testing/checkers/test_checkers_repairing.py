@@ -54,13 +54,13 @@ def ordered():
 
 
 @pytest.mark.long
-def test_an_order_that_is_kept_is_no_reason_to_object():
+def test_broadcasts_delivered_in_order_cause_no_violation():
     findings = ordered()
     assert findings.checked["broadcasts-in-order"] > 500
     assert not findings.violations
 
 
 @pytest.mark.long
-def test_an_order_that_is_not_kept_is_noticed():
+def test_broadcasts_delivered_out_of_order_are_detected():
     with BUGS["what-overtakes-is-not-held-back"].applied():
         assert ordered().counts["broadcasts-in-order"]

@@ -46,14 +46,14 @@ def broken() -> set[str]:
     return set(report.broken) - {"forming", "agreement"}
 
 
-def test_a_sealed_cluster_gives_all_of_them_something_to_check() -> None:
+def test_an_encrypted_cluster_passes_and_exercises_every_secrecy_checker() -> None:
     report = play(SCENARIO, checkers=CHECKERS)
     assert not report.violations
     assert not report.idle
     assert not report.skipped
 
 
-def test_a_plain_cluster_gives_none_of_them_anything() -> None:
+def test_an_unencrypted_cluster_leaves_the_secrecy_checkers_idle() -> None:
     report = play(Scenario(seed=2, nodes=4, seconds=5.0, calm=5.0), checkers=CHECKERS)
     assert not report.violations
     assert len(report.idle) == len(CHECKERS)
@@ -156,12 +156,12 @@ CASES = [
 
 
 @pytest.mark.parametrize(("name", "plant"), CASES)
-def test_a_planted_fault_is_seen(name: str, plant, monkeypatch) -> None:
+def test_each_checker_detects_its_seeded_bug(name: str, plant, monkeypatch) -> None:
     plant(monkeypatch)
     assert name in broken()
 
 
-def test_a_datagram_that_nobody_sealed_and_is_taken_is_seen(monkeypatch) -> None:
+def test_accepting_a_forged_datagram_is_detected(monkeypatch) -> None:
     original = NativeSealer.open
 
     def credulous(self: NativeSealer, data: bytes, source, now: float):
@@ -176,7 +176,7 @@ def test_a_datagram_that_nobody_sealed_and_is_taken_is_seen(monkeypatch) -> None
     assert findings.counts["accepted-once"] == 1
 
 
-def test_an_answer_that_is_not_true_is_seen(monkeypatch) -> None:
+def test_a_false_key_list_response_is_detected(monkeypatch) -> None:
     ids = KeyringStore.ids
     monkeypatch.setattr(KeyringStore, "ids", lambda self: (*ids(self), b"liar"))
     findings = Findings()
@@ -221,14 +221,14 @@ def installs(simulation: Simulation) -> None:
     assert simulation.processes["b"].results[token].error is None
 
 
-def test_a_report_that_came_after_the_change_of_another_operator_is_no_lie() -> None:
+def test_a_report_outdated_by_a_concurrent_key_change_is_no_violation() -> None:
     findings, simulation = refused_late(installs)
     assert len(simulation.processes["c"].seal.key_ids) == 2
     assert not findings.violations
     assert findings.checked["keys-changed"] > 0
 
 
-def test_what_was_refused_and_happened_is_seen_whoever_else_was_at_work() -> None:
+def test_an_applied_but_refused_install_is_detected_despite_a_concurrent_change() -> None:
     def happens(simulation: Simulation) -> None:
         installs(simulation)
         simulation.processes["c"].seal.ring.install(key_of(1, 1))
@@ -239,7 +239,7 @@ def test_what_was_refused_and_happened_is_seen_whoever_else_was_at_work() -> Non
     assert "though install was refused" in str(findings.violations[0])
 
 
-def test_a_ring_that_changed_by_itself_before_the_report_is_seen() -> None:
+def test_an_unrequested_keyring_change_before_the_report_is_detected() -> None:
     findings, _ = refused_late(
         lambda simulation: simulation.processes["c"].seal.ring.install(key_of(1, 2))
     )
@@ -247,7 +247,7 @@ def test_a_ring_that_changed_by_itself_before_the_report_is_seen() -> None:
     assert "c reported keys" in str(findings.violations[0])
 
 
-def test_an_operator_that_was_done_before_excuses_nobody() -> None:
+def test_an_earlier_key_change_does_not_excuse_an_unrequested_change() -> None:
     findings, _ = refused_late(
         lambda simulation: simulation.processes["c"].seal.ring.install(key_of(1, 3)),
         before=installs,
@@ -255,7 +255,7 @@ def test_an_operator_that_was_done_before_excuses_nobody() -> None:
     assert findings.counts == {"keys-changed": 1}
 
 
-def test_members_that_cannot_open_what_another_one_seals_are_seen() -> None:
+def test_members_that_cannot_decrypt_traffic_from_a_peer_are_detected() -> None:
     findings = Findings()
     simulation = sealed_cluster(1, ("a", "b", "c"))
     checkers = attach(simulation, findings, [KeysShared])
@@ -268,7 +268,7 @@ def test_members_that_cannot_open_what_another_one_seals_are_seen() -> None:
     assert "a, c cannot decrypt" in str(findings.violations[0])
 
 
-def test_only_the_hold_of_a_key_counts_and_not_its_place() -> None:
+def test_keyrings_with_the_same_keys_in_different_order_cause_no_violation() -> None:
     findings = Findings()
     sealing = NativeSealing([key_of(1), key_of(1, 1)])
     sealing.give("b", [key_of(1, 1).secret, key_of(1).secret])

@@ -91,7 +91,7 @@ def test_a_broken_engine_is_noticed(name, break_it, monkeypatch):
 # -- building blocks -------------------------------------------------------------------
 
 
-def test_a_sealed_payload_tells_if_it_is_whole():
+def test_is_whole_detects_a_corrupted_payload():
     for size in (0, 1, HEAD_BYTES - 1):
         assert len(sealed(b"a mark", size)) == size
         assert is_whole(sealed(b"a mark", size)) is None
@@ -106,5 +106,5 @@ def test_a_sealed_payload_tells_if_it_is_whole():
     assert is_whole(b"of somebody else") is None
 
 
-def test_two_marks_make_two_payloads():
+def test_different_marks_give_different_payloads():
     assert sealed(b"one", 60) != sealed(b"other", 60)

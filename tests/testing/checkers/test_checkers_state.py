@@ -75,14 +75,14 @@ def play(checkers: list[type] = STATE, **changes: object) -> Findings:
 
 
 @pytest.mark.long
-def test_an_engine_that_keeps_state_breaks_no_rule() -> None:
+def test_a_correct_engine_passes_and_exercises_every_state_checker() -> None:
     findings = play([*STATE, Quiescence])
     assert not findings.violations
     assert findings.idle() == []
 
 
 @pytest.mark.long
-def test_nothing_is_demanded_of_members_without_summaries() -> None:
+def test_the_state_agreement_checker_is_idle_without_summaries() -> None:
     assert "state-agrees" in play(summaries=False).idle()
 
 
@@ -95,7 +95,9 @@ def test_state_that_is_not_repaired_is_noticed(monkeypatch: pytest.MonkeyPatch) 
     assert counts.keys() == {"state-agrees"}
 
 
-def test_a_digest_that_says_nothing_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_divergence_hidden_by_a_constant_digest_is_detected(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(State, "_gossip", lambda *_: None)
     monkeypatch.setattr(StatePlane, "digest", property(lambda self: 1))
     assert play().counts["state-agrees"] > 0
@@ -107,7 +109,7 @@ def test_state_that_pings_do_not_compare_is_noticed(monkeypatch: pytest.MonkeyPa
     assert play().counts["state-agrees"] > 0
 
 
-def test_records_of_its_own_that_a_member_takes_from_others_are_noticed() -> None:
+def test_an_owner_that_stores_a_forged_record_of_its_key_is_detected() -> None:
     simulation, findings, _ = formed()
     simulation.write("a", "k", b"mine")
     simulation.run(5.0)
@@ -153,7 +155,7 @@ def test_a_deleted_key_that_comes_back_is_noticed(collected: bool) -> None:
 
 
 @pytest.mark.parametrize("limits", [{"records": 1}, {"owner_records": 1}, {"bytes": 3}])
-def test_more_than_the_limits_allow_is_noticed(limits: dict[str, int]) -> None:
+def test_a_store_over_its_limits_is_detected(limits: dict[str, int]) -> None:
     simulation, findings, _ = formed()
     for key in ("k1", "k2", "k3"):
         simulation.write("a", key, b"v")
@@ -164,7 +166,7 @@ def test_more_than_the_limits_allow_is_noticed(limits: dict[str, int]) -> None:
     assert findings.counts["state-bounded"] > 0
 
 
-def test_records_that_are_not_counted_are_noticed() -> None:
+def test_wrong_usage_accounting_is_detected() -> None:
     simulation, findings, _ = formed()
     simulation.write("a", "k", b"v")
     simulation.run(5.0)
@@ -175,7 +177,7 @@ def test_records_that_are_not_counted_are_noticed() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("times", [1, 4])
-def test_each_exchange_may_fetch_both_planes_where_pings_do_not_compare(
+def test_quiescence_allows_one_fetch_per_plane_and_push_pull_without_summaries(
     times: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     met = State.met_untrusted
@@ -198,7 +200,7 @@ def test_each_exchange_may_fetch_both_planes_where_pings_do_not_compare(
     assert findings.checked["quiescence"] > 0
 
 
-def test_news_of_state_in_a_cluster_at_rest_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_state_traffic_in_an_idle_cluster_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     simulation, findings, attached = formed([Quiescence])
     attached.calm()
     simulation.run(40.0)
@@ -225,7 +227,7 @@ def late_tombstone(scope: Scope, value: bytes | None) -> Findings:
     return findings
 
 
-def test_an_older_record_is_noticed() -> None:
+def test_a_record_older_than_an_earlier_tombstone_is_detected() -> None:
     for scope in Scope:
         assert "state-goes-forward" in rules(late_tombstone(scope, None))
         broken = rules(late_tombstone(scope, b"1"))
@@ -249,7 +251,9 @@ def mourned(checkers: list[type]) -> Findings:
     return findings
 
 
-def test_shared_keys_that_go_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shared_keys_dropped_with_their_reaped_writer_are_detected(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     def forget(self: State, name: str) -> None:
         replica = self.replica(Scope.SHARED)
         for record in replica.slots.of(name):
@@ -259,7 +263,7 @@ def test_shared_keys_that_go_are_noticed(monkeypatch: pytest.MonkeyPatch) -> Non
     assert mourned([SharedKeysStay]).counts["shared-keys-stay"] > 0
 
 
-def test_shared_keys_may_go_where_tombstones_were_collected() -> None:
+def test_a_missing_shared_key_is_tolerated_after_tombstone_collection() -> None:
     simulation, findings, attached = formed([SharedKeysStay])
     simulation.write("a", "k", b"v", shared=True)
     simulation.run(5.0)

@@ -167,5 +167,5 @@ def strangers_are_told_more(monkeypatch):
 
 
 @pytest.mark.parametrize(("name", "break_it"), CASES)
-def test_a_checker_notices_what_it_is_there_for(name, break_it, monkeypatch: pytest.MonkeyPatch):
+def test_each_checker_detects_its_seeded_bug(name, break_it, monkeypatch: pytest.MonkeyPatch):
     assert notices(name, break_it, monkeypatch)

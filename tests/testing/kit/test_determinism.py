@@ -38,7 +38,7 @@ def story(seed: int, *, loss: float = 0.1) -> GossipNetwork:
 
 
 @pytest.mark.long
-def test_the_same_seed_gives_the_same_run_and_another_one_another() -> None:
+def test_the_same_seed_repeats_a_run_and_different_seeds_differ() -> None:
     first, again, other = story(1), story(1), story(2)
     assert first.trace.diff(again.trace) == ""
     assert first.digest() == again.digest() != other.digest()
@@ -47,7 +47,7 @@ def test_the_same_seed_gives_the_same_run_and_another_one_another() -> None:
 
 
 @pytest.mark.long
-def test_a_program_that_opens_its_clusters_repeats_itself_when_its_configs_have_seeds() -> None:
+def test_open_cluster_with_seeded_configs_is_deterministic() -> None:
     """The test kit documents this guarantee. Without seeds in the configs, runs differ."""
 
     async def server(config: Config, transport: Transport, seen: list[object]) -> None:
@@ -76,7 +76,7 @@ def test_a_program_that_opens_its_clusters_repeats_itself_when_its_configs_have_
 
 
 @pytest.mark.long
-def test_the_order_of_texts_in_sets_has_no_influence() -> None:
+def test_a_run_does_not_depend_on_the_hash_seed() -> None:
     digests = set()
     for hash_seed in ("1", "2"):
         done = subprocess.run(
@@ -108,7 +108,7 @@ async def two(gossip_network, nursery):
 
 @pytest.mark.long
 @pytest.mark.parametrize("attempt", range(4))
-async def test_what_fixtures_do_before_the_test_has_no_influence(
+async def test_a_run_does_not_depend_on_earlier_fixtures_and_tasks(
     gossip_network, one, two, nursery, attempt
 ):
     # pytest-trio starts fixtures in an order that depends on memory addresses. This test also

@@ -41,7 +41,7 @@ async def missing(network: GossipNetwork, count: int = 1) -> str:
     return " ".join(direction for direction, number in sorted(arrived.items()) if not number)
 
 
-async def test_a_partition_is_cut_between_groups_until_it_is_healed(network):
+async def test_a_partition_drops_packets_between_groups_until_healed(network):
     network.partition({"a"}, {"b", "c"})
     assert await missing(network) == "ab ac ba ca"
     network.heal()
@@ -49,7 +49,7 @@ async def test_a_partition_is_cut_between_groups_until_it_is_healed(network):
     assert network.injected == {"partition": 1, "heal": 1}
 
 
-async def test_a_partition_as_a_block_ends_with_it(network):
+async def test_a_partition_ends_when_its_with_block_exits(network):
     with network.partitioned("a", ["b"], [Address("c", 7946)]):
         assert await missing(network) == "ab ac ba bc ca cb"
     assert await missing(network) == ""
@@ -62,14 +62,14 @@ async def test_a_cut_has_one_direction(network):
     assert await missing(network) == ""
 
 
-async def test_an_isolated_host_is_cut_off_from_those_that_come_later_too(network):
+async def test_isolation_also_applies_to_hosts_added_later(network):
     with network.isolate("b"):
         network.ends["d"] = network.transport("d")
         assert await missing(network) == "ab ba bc bd cb db"
     assert await missing(network) == ""
 
 
-async def test_cuts_add_up_and_each_ends_alone_in_any_order(network):
+async def test_overlapping_cuts_end_independently_in_any_order(network):
     first = network.partition("a", "b")
     second = network.isolate("a")
     third = network.cut("c", "b")
@@ -81,7 +81,7 @@ async def test_cuts_add_up_and_each_ends_alone_in_any_order(network):
     assert await missing(network) == ""
 
 
-async def test_healing_ends_the_cuts_of_blocks_too_and_nothing_else(network):
+async def test_heal_ends_cuts_of_open_blocks_but_keeps_packet_loss(network):
     network.ends["a"].send_packet(b"a", Address("b", 7946))
     with network.partitioned("a", "b"), network.lossy(1.0, source="c", target="a"):
         network.heal()
@@ -90,7 +90,7 @@ async def test_healing_ends_the_cuts_of_blocks_too_and_nothing_else(network):
     assert await missing(network) == "bc", "a block that was healed has nothing left to end"
 
 
-async def test_an_end_that_comes_twice_does_not_end_the_fault_of_another(network):
+async def test_ending_a_fault_twice_does_not_end_another_fault(network):
     first = network.cut("a", "b")
     first.end()
     network.cut("a", "b")
@@ -100,7 +100,7 @@ async def test_an_end_that_comes_twice_does_not_end_the_fault_of_another(network
     assert len(ends) == 1
 
 
-async def test_a_block_ends_with_an_exception(network):
+async def test_a_fault_ends_when_its_with_block_raises(network):
     def fail() -> None:
         with network.partitioned("a", "b"):
             raise ZeroDivisionError
@@ -120,7 +120,7 @@ async def deaf(network: GossipNetwork) -> str:
     return " ".join(sorted(hanging))
 
 
-async def test_a_firewall_drops_datagrams_or_dials_or_both_and_two_add_up(network):
+async def test_firewalls_block_datagrams_or_connections_and_can_be_combined(network):
     with network.firewall(target="a"):
         assert (await missing(network), await deaf(network)) == ("ba ca", "ba ca")
     with network.firewall(streams=True):
@@ -130,7 +130,7 @@ async def test_a_firewall_drops_datagrams_or_dials_or_both_and_two_add_up(networ
     assert (await missing(network), await deaf(network)) == ("", "")
 
 
-async def test_streams_outlive_a_firewall_and_hanging_dials_end_with_it(network):
+async def test_a_firewall_spares_open_streams_and_delays_connects_until_it_ends(network):
     here, there = network.ends["a"], network.ends["b"]
     early = await here.open_stream(there.local_address)
     accepted, _ = await there.accept_stream()
@@ -156,7 +156,7 @@ async def heard_from(network: GossipNetwork, source: str, target: str) -> list[s
     return [packet.source.host, dialled.host]
 
 
-async def test_packets_leave_from_the_second_address_given_last_and_answers_arrive(network):
+async def test_the_latest_second_address_is_the_source_and_all_addresses_receive(network):
     first = network.second_address("a", "a-today")
     with network.second_address("a", "a-tomorrow"):
         assert await heard_from(network, "a", "b") == ["a-tomorrow", "a-tomorrow"]
@@ -176,7 +176,7 @@ async def test_packets_leave_from_the_second_address_given_last_and_answers_arri
     assert network.ends["b"].refusals_nowait() == [(Address("a-today", 7946),)]
 
 
-async def test_hosts_with_the_same_address_find_themselves_there(network):
+async def test_a_packet_to_a_shared_second_address_loops_back_to_its_sender(network):
     for host in "ab":
         network.second_address(host, "bridge")
     for host in "abc":
@@ -190,7 +190,7 @@ async def test_hosts_with_the_same_address_find_themselves_there(network):
     }
 
 
-async def test_loss_is_for_all_or_for_one_source_or_target_or_direction(network):
+async def test_loss_applies_to_all_links_or_by_source_target_or_direction(network):
     with network.lossy(1.0):
         assert await missing(network) == "ab ac ba bc ca cb"
     with network.lossy(1.0, source="a"):
@@ -204,7 +204,7 @@ async def test_loss_is_for_all_or_for_one_source_or_target_or_direction(network)
         assert all(0 < number < 50 for number in (await arrivals(network, 50)).values())
 
 
-async def test_duplicates_delays_and_reordering(network):
+async def test_packets_can_be_duplicated_delayed_and_reordered(network):
     with network.duplicating(1.0, target="b"):
         assert await arrivals(network) == {"ab": 2, "cb": 2, "ac": 1, "ba": 1, "bc": 1, "ca": 1}
     with network.slow(0.5, source="a", target="b"), network.slow((0.2, 0.3), source="c"):
@@ -220,7 +220,7 @@ async def test_duplicates_delays_and_reordering(network):
     assert network.statistics().reordered == 2
 
 
-async def test_the_fault_begun_last_counts_and_when_it_ends_the_one_before(network):
+async def test_the_latest_fault_overrides_earlier_faults_until_it_ends(network):
     with network.lossy(1.0), network.lossy(0.0, source="a"):
         assert await missing(network) == "ba bc ca cb"
         with network.lossy(1.0, target="b"):
@@ -229,7 +229,7 @@ async def test_the_fault_begun_last_counts_and_when_it_ends_the_one_before(netwo
     assert await missing(network) == ""
 
 
-async def test_faults_that_do_not_end_in_the_order_of_their_beginning(network):
+async def test_overlapping_faults_can_end_in_any_order(network):
     below = network.lossy(1.0)
     above = network.lossy(0.0)
     below.end()
@@ -241,7 +241,7 @@ async def test_faults_that_do_not_end_in_the_order_of_their_beginning(network):
     assert await missing(network) == ""
 
 
-async def test_what_is_set_lies_below_the_faults_in_force(network):
+async def test_active_faults_override_link_settings(network):
     network.set_faults(loss=1.0)
     network.set_link("a", "b", loss=0.0)
     network.set_link("c", "b", loss=0.0, one_way=True)
@@ -257,7 +257,7 @@ async def test_what_is_set_lies_below_the_faults_in_force(network):
     assert await missing(network) == "ab", "what is not named stays as it is"
 
 
-async def test_options_of_the_network_lie_below_the_faults(autojump_clock):
+async def test_active_faults_override_the_network_options(autojump_clock):
     network = GossipNetwork(loss=1.0)
     network.ends = {name: network.transport(name) for name in "ab"}
     with network.lossy(0.0):
@@ -265,7 +265,7 @@ async def test_options_of_the_network_lie_below_the_faults(autojump_clock):
     assert await missing(network) == "ab ba"
 
 
-def test_the_network_is_told_nothing_that_it_knows() -> None:
+def test_links_makes_no_redundant_calls_to_the_network() -> None:
     told = []
 
     class Telling(MemoryNetwork):
@@ -314,9 +314,7 @@ def test_the_network_is_told_nothing_that_it_knows() -> None:
         (lambda network: network.second_address("a", "a:b"), "non-empty name without a colon"),
     ],
 )
-async def test_what_makes_no_sense_is_refused_in_one_line_and_changes_nothing(
-    network, act, message
-):
+async def test_an_invalid_fault_gives_a_one_line_error_and_has_no_effect(network, act, message):
     with pytest.raises(ValueError, match=message) as caught:
         act(network)
     assert "\n" not in str(caught.value)
@@ -324,7 +322,7 @@ async def test_what_makes_no_sense_is_refused_in_one_line_and_changes_nothing(
     assert await missing(network) == ""
 
 
-def test_a_setting_or_a_member_of_another_kind_is_a_type_error(network) -> None:
+def test_an_unknown_setting_or_a_wrong_member_type_raises_type_error(network) -> None:
     with pytest.raises(
         TypeError, match="unknown link setting 'lose'; valid settings: latency, loss"
     ):
@@ -333,7 +331,7 @@ def test_a_setting_or_a_member_of_another_kind_is_a_type_error(network) -> None:
         network.isolate(1)
 
 
-async def test_every_fault_stands_in_the_trace(network):
+async def test_every_fault_is_recorded_in_the_trace(network):
     with network.lossy(0.25, source="a"), network.partitioned({"b", "a"}, "c"):
         await network.run_for(2)
     assert [line.split(maxsplit=1) for line in network.trace.lines()] == [
@@ -344,7 +342,7 @@ async def test_every_fault_stands_in_the_trace(network):
     ]
 
 
-def test_faults_can_be_set_before_trio_runs_and_before_anybody_is_there() -> None:
+def test_faults_can_be_set_before_trio_runs_and_before_hosts_exist() -> None:
     network = GossipNetwork()
     network.set_link("a", "b", loss=1.0)
     assert isinstance(network.cut("b", "c"), Fault)

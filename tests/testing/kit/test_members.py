@@ -10,7 +10,7 @@ from trio_gossip.testing.kit import wire
 
 
 @pytest.mark.long
-async def test_a_crashed_member_says_no_goodbye_and_is_gone_at_once(gossip_network):
+async def test_a_crashed_member_stops_immediately_without_leaving(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):
         streams = gossip_network.statistics().streams_opened
         await gossip_network.crash("b")
@@ -56,7 +56,7 @@ async def test_a_restart_of_a_running_member_kills_it_first(gossip_network):
 
 
 @pytest.mark.long
-async def test_a_restart_does_not_make_one_cluster_of_two(gossip_network):
+async def test_a_restart_does_not_merge_two_separate_clusters(gossip_network):
     async with gossip_network.clusters("a", "b"), gossip_network.clusters("x", "y") as (x, _):
         again = await gossip_network.restart("a")
         await gossip_network.wait_agreed("a", "b")
@@ -65,7 +65,7 @@ async def test_a_restart_does_not_make_one_cluster_of_two(gossip_network):
         assert {each.name for each in x.members()} == {"x", "y"}
 
 
-async def test_a_member_that_lost_its_incarnation_has_to_outbid_its_past(gossip_network):
+async def test_a_member_that_lost_its_incarnation_rejoins_with_a_higher_incarnation(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, _, __):
         await gossip_network.crash("b")
         await a.wait_member("b", state="failed")
@@ -76,7 +76,7 @@ async def test_a_member_that_lost_its_incarnation_has_to_outbid_its_past(gossip_
         assert again.local.incarnation > 1000
 
 
-async def test_a_member_may_move_to_another_port_and_is_found_there_ever_after(gossip_network):
+async def test_a_member_keeps_its_new_port_across_later_restarts(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         await gossip_network.restart("b", port=8000)
         await a.wait_member("b")
@@ -88,7 +88,7 @@ async def test_a_member_may_move_to_another_port_and_is_found_there_ever_after(g
             await a.wait_member("b", state="failed")
 
 
-async def test_members_agree_when_they_know_each_other_as_they_are_now(gossip_network):
+async def test_wait_agreed_requires_current_addresses_and_incarnations(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, _, c):
         with gossip_network.cut("b", "c"), gossip_network.cut("a", "c"):
             again = await gossip_network.restart("b", port=7950, join=["a"])
@@ -108,7 +108,7 @@ async def test_members_agree_when_they_know_each_other_as_they_are_now(gossip_ne
         assert [each.member("b").address.port for each in (a, c)] == [7951, 7951]
 
 
-async def test_a_restart_that_reaches_nobody_says_so_and_goes_on_trying(gossip_network):
+async def test_a_restart_that_cannot_join_raises_and_keeps_retrying(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         with gossip_network.isolate("b"):
             with pytest.raises(JoinError):
@@ -120,7 +120,7 @@ async def test_a_restart_that_reaches_nobody_says_so_and_goes_on_trying(gossip_n
 
 
 @pytest.mark.long
-async def test_a_paused_member_is_silent_and_then_does_everything_at_once(gossip_network):
+async def test_a_paused_member_is_silent_and_catches_up_on_resume(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):
         await gossip_network.run_for(3)
         with gossip_network.pause("b"):
@@ -150,7 +150,7 @@ async def test_a_paused_member_is_silent_and_then_does_everything_at_once(gossip
         assert gossip_network.injected == {"pause": 1, "resume": 1}
 
 
-async def test_a_member_that_is_paused_twice_goes_on_when_both_pauses_have_ended(gossip_network):
+async def test_a_member_paused_twice_resumes_when_both_pauses_end(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         outer, inner = gossip_network.pause("b"), gossip_network.pause("b")
         inner.end()
@@ -159,7 +159,7 @@ async def test_a_member_that_is_paused_twice_goes_on_when_both_pauses_have_ended
         await a.wait_member("b", state="alive")
 
 
-async def test_the_end_of_a_pause_does_not_wake_the_next_life(gossip_network):
+async def test_ending_an_old_pause_does_not_resume_a_restarted_member(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         with gossip_network.pause("b"):
             await gossip_network.restart("b")
@@ -167,7 +167,7 @@ async def test_the_end_of_a_pause_does_not_wake_the_next_life(gossip_network):
         await a.wait_member("b", state="failed")
 
 
-async def test_what_a_paused_member_is_made_to_send_leaves_when_it_goes_on(
+async def test_a_paused_member_buffers_sends_up_to_a_limit_until_it_resumes(
     gossip_network, monkeypatch
 ):
     monkeypatch.setattr(wire, "HELD_PACKETS_MAX", 2)
@@ -193,7 +193,7 @@ async def _zip(events, count):
         yield await events.__anext__(), number
 
 
-async def test_a_paused_member_takes_a_dial_and_answers_when_it_goes_on(gossip_network):
+async def test_a_paused_member_accepts_a_connection_and_responds_on_resume(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         done = []
 
@@ -213,7 +213,7 @@ async def test_a_paused_member_takes_a_dial_and_answers_when_it_goes_on(gossip_n
         assert done[0] == pytest.approx(gossip_network.now, abs=0.1)
 
 
-async def test_a_paused_member_can_be_killed_and_started_and_the_block_can_end(gossip_network):
+async def test_a_paused_member_can_be_crashed_restarted_and_shut_down(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, _):
         with gossip_network.pause("b"):
             await gossip_network.run_for(2)
@@ -241,7 +241,7 @@ async def test_a_restarted_member_does_not_wait_for_one_that_is_paused(gossip_ne
         assert gossip_network.now < before + 1
 
 
-async def test_who_does_not_run_cannot_be_harmed(gossip_network):
+async def test_process_faults_on_a_member_that_is_not_running_raise_value_error(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         gossip_network.transport("host")
         with pytest.raises(ValueError, match="unknown host 'x'; known hosts: a, b, host"):

@@ -126,7 +126,7 @@ async def test_handlers_and_given_tasks_belong_to_a_member_without_a_program(net
 
 
 @on_asyncio
-async def test_open_member_in_the_test_itself_is_on_the_network_and_says_goodbye(network):
+async def test_open_member_in_a_test_uses_the_network_and_leaves_gracefully(network):
     async with open_member("a") as a:
         async with open_member("b", join=["a"]):
             await a.wait_member("b")
@@ -147,12 +147,12 @@ async def test_the_clock_stands_still_for_a_thread(network):
 
 @pytest.mark.long
 @on_asyncio
-async def test_a_thread_that_waits_for_virtual_time_gets_it(network):
+async def test_virtual_time_advances_for_a_thread_that_waits_on_it(network):
     waiting = asyncio.run_coroutine_threadsafe(asyncio.sleep(0.05, 7), asyncio.get_running_loop())
     assert await asyncio.to_thread(waiting.result) == 7
 
 
-def test_an_error_of_a_program_is_the_error_of_the_test():
+def test_an_exception_in_a_program_propagates_to_the_test():
     async def main(name):
         async with open_member(name):
             await asyncio.sleep(5)
@@ -202,7 +202,7 @@ def test_the_same_seed_gives_the_same_trace():
 
 
 @pytest.mark.long
-def test_an_unchanged_fastapi_program_runs_three_times():
+def test_an_unchanged_fastapi_app_runs_deterministically_as_three_members():
     httpx = pytest.importorskip("httpx")
     pytest.importorskip("fastapi")
 
@@ -375,7 +375,7 @@ async def test_only_the_port_of_the_network_arguments_is_used(network):
 
 
 @on_asyncio
-async def test_a_block_that_raises_ends_without_a_goodbye(network):
+async def test_a_block_that_raises_stops_its_member_without_a_graceful_leave(network):
     async with open_member("a") as a:
         with pytest.raises(KeyError):
             async with open_member("b", join=["a"]):

@@ -30,7 +30,7 @@ SECONDS = r"latency must be seconds, or a \(low, high\) tuple of seconds, not"
         (lambda _: GossipNetwork(latency="x"), f"{SECONDS} 'x'"),
     ],
 )
-def test_a_value_of_the_wrong_kind_is_refused_at_once(act, message) -> None:
+def test_a_value_of_the_wrong_type_gives_a_one_line_type_error(act, message) -> None:
     network = GossipNetwork()
     with pytest.raises(TypeError, match=message) as caught:
         act(network)
@@ -46,7 +46,7 @@ def test_a_value_of_the_wrong_kind_is_refused_at_once(act, message) -> None:
         lambda network: network.lossy(0.5, source="a", target="a"),
     ],
 )
-def test_a_link_has_two_ends(act) -> None:
+def test_a_link_from_a_host_to_itself_is_rejected(act) -> None:
     network = GossipNetwork()
     with pytest.raises(ValueError, match="source and target must differ, but both are 'a'"):
         act(network)
@@ -54,7 +54,7 @@ def test_a_link_has_two_ends(act) -> None:
 
 
 @pytest.mark.parametrize("names", [["a", "b"], ("a", "b"), {"a": 1}, iter("ab")])
-async def test_names_in_a_list_are_asked_for_one_by_one(gossip_network, names):
+async def test_a_collection_of_names_gives_a_one_line_type_error(gossip_network, names):
     with pytest.raises(TypeError, match="pass separate names") as caught:
         async with gossip_network.clusters(names):
             raise AssertionError("not reached")
@@ -71,7 +71,7 @@ async def test_names_in_a_list_are_asked_for_one_by_one(gossip_network, names):
         ),
     ],
 )
-async def test_a_setting_that_nobody_knows_is_named(gossip_network, changes, message):
+async def test_an_unknown_setting_is_named_in_the_error(gossip_network, changes, message):
     with pytest.raises(TypeError, match=message) as caught:
         async with gossip_network.clusters("a", **changes):
             raise AssertionError("not reached")

@@ -26,7 +26,7 @@ async def helper(cluster) -> None:
 
 
 @pytest.mark.long
-async def test_it_names_the_innermost_line_of_the_test(gossip_network):
+async def test_a_timeout_names_the_innermost_waiting_line(gossip_network):
     gossip_network.patience = 50
     with pytest.raises(trio.TooSlowError) as caught:
         async with gossip_network.clusters("a", "b") as (a, _):
@@ -56,7 +56,9 @@ async def test_it(members, nursery):
 
 
 @pytest.mark.long
-def test_it_finds_a_test_whose_block_is_in_a_fixture(pytester: pytest.Pytester) -> None:
+def test_a_timeout_locates_the_test_when_the_block_is_in_a_fixture(
+    pytester: pytest.Pytester,
+) -> None:
     pytester.makepyfile(test_it=FIXTURE)
     result = pytester.runpytest_subprocess("-p", "no:cacheprovider")
     result.stdout.fnmatch_lines(
@@ -64,7 +66,7 @@ def test_it_finds_a_test_whose_block_is_in_a_fixture(pytester: pytest.Pytester) 
     )
 
 
-def test_tasks_of_members_and_of_trio_do_not_count() -> None:
+def test_a_timeout_omits_the_tasks_of_members_and_of_trio() -> None:
     network = GossipNetwork(patience=20)
 
     async def main() -> None:
@@ -78,7 +80,7 @@ def test_tasks_of_members_and_of_trio_do_not_count() -> None:
     assert str(caught.value).count(".py:") == 1
 
 
-def test_a_path_outside_of_the_working_directory_is_whole(
+def test_a_timeout_shows_the_full_path_outside_the_working_directory(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.chdir(tmp_path)

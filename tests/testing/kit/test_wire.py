@@ -34,7 +34,7 @@ def texts(trace: Trace) -> list[str]:
     return [" ".join(line.split()[1:]) for line in trace.lines()]
 
 
-async def test_every_packet_and_its_fate_is_written_down(autojump_clock):
+async def test_every_packet_and_its_outcome_is_traced(autojump_clock):
     network, trace = MemoryNetwork(), Trace()
     a, b = (Wire(name, network.transport(name), trace) for name in "ab")
     a.send_packet(b"x", THERE)
@@ -67,7 +67,7 @@ async def test_every_packet_and_its_fate_is_written_down(autojump_clock):
     ]
 
 
-async def test_streams_are_written_down_without_their_bytes(autojump_clock, pair):
+async def test_streams_are_traced_without_their_contents(autojump_clock, pair):
     a, b, _, trace = pair
     ours = await a.open_stream(THERE)
     theirs, source = await b.accept_stream()
@@ -91,7 +91,7 @@ async def test_streams_are_written_down_without_their_bytes(autojump_clock, pair
     ]
 
 
-async def test_nothing_returns_to_a_paused_member(autojump_clock, pair):
+async def test_transport_calls_of_a_paused_member_block_until_it_resumes(autojump_clock, pair):
     a, b, _, __ = pair
     ours = await a.open_stream(THERE)
     theirs, ___ = await b.accept_stream()
@@ -132,7 +132,7 @@ async def test_nothing_returns_to_a_paused_member(autojump_clock, pair):
 
 
 @pytest.mark.parametrize("method", ["receive_packets", "accept_stream", "receive_some"])
-async def test_what_arrives_while_a_call_waits_is_held_with_it(autojump_clock, pair, method):
+async def test_a_pause_holds_a_pending_receive_until_resume(autojump_clock, pair, method):
     a, b, _, __ = pair
     ours = await a.open_stream(THERE)
     theirs, ___ = await b.accept_stream()
@@ -156,7 +156,7 @@ async def test_what_arrives_while_a_call_waits_is_held_with_it(autojump_clock, p
     assert got == [resumed]
 
 
-async def test_the_dead_say_and_hear_nothing(autojump_clock, pair):
+async def test_a_killed_wire_neither_sends_nor_receives(autojump_clock, pair):
     _, b, __, trace = pair
     b.pause()
     b.gate.kill()
@@ -171,7 +171,7 @@ async def test_the_dead_say_and_hear_nothing(autojump_clock, pair):
     assert await hangs(gate.wait)
 
 
-async def test_it_is_the_transport_below_in_all_else(autojump_clock, pair):
+async def test_other_methods_delegate_to_the_wrapped_transport(autojump_clock, pair):
     a, _, network, __ = pair
     assert a.local_address == a.advertise_address == HERE
     assert a.packet_limit == 1400
@@ -182,5 +182,5 @@ async def test_it_is_the_transport_below_in_all_else(autojump_clock, pair):
     network.transport("a")
 
 
-def test_a_place_is_named_by_its_host_while_its_port_is_the_usual_one() -> None:
+def test_address_text_omits_the_default_port() -> None:
     assert (address_text(HERE), address_text(Address("a", 1))) == ("a", "a:1")

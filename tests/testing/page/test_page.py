@@ -36,7 +36,7 @@ def data_of(page: str) -> dict:
 # -- membership views ------------------------------------------------------------------
 
 
-def test_an_event_is_read_back():
+def test_an_event_line_is_parsed_into_a_belief():
     text = "MemberSuspected b incarnation=17 probe_failed accusers=a,c"
     assert read_belief(text, {"b"}) == ("b", State.SUSPECT, 17, "probe_failed", "a,c")
 
@@ -44,7 +44,7 @@ def test_an_event_is_read_back():
 @pytest.mark.parametrize(
     "name", ["b c", "b incarnation=3 alive", HOSTILE, "b accusers=x", " incarnation=1 x"]
 )
-def test_a_name_that_looks_like_the_rest_of_the_line_is_read(name):
+def test_a_member_name_that_resembles_event_fields_is_parsed(name):
     for accusers in ("", name):
         found = read_belief(event("MemberFailed", name, "reported", accusers), {name})
         assert found is not None
@@ -64,14 +64,14 @@ def test_a_name_that_looks_like_the_rest_of_the_line_is_read(name):
         "",
     ],
 )
-def test_what_changes_no_belief_is_none(text):
+def test_an_irrelevant_or_malformed_event_yields_no_belief(text):
     assert read_belief(text, {"b"}) is None
 
 
 # -- the timeline ----------------------------------------------------------------------
 
 
-def test_the_story_of_a_death_has_all_its_moments():
+def test_a_crash_records_the_times_of_suspicion_failure_and_dissemination():
     (rumour,) = story_of(by_hand()).rumours
     assert rumour.subject == "c"
     assert (rumour.ended_at, rumour.suspected_at, rumour.failed_at) == (2.0, 3.0, 5.0)
@@ -81,7 +81,7 @@ def test_the_story_of_a_death_has_all_its_moments():
     assert counts == [[0, 0, 2], [1, 0, 2], [2, 0, 2], [1, 1, 2], [0, 2, 2]]
 
 
-def test_milestones_tell_it_in_order():
+def test_milestones_are_in_chronological_order():
     assert [(each.time, each.tone) for each in milestones(story_of(by_hand()))] == [
         *[(0.0, "start")] * 3,
         (1.0, "agreed"),
@@ -94,7 +94,7 @@ def test_milestones_tell_it_in_order():
     ]
 
 
-def test_leaving_and_returning_are_told():
+def test_leaves_crashes_and_restarts_appear_in_the_milestones():
     def act(simulation):
         simulation.leave("n1")
         simulation.run(5.0)
@@ -122,7 +122,7 @@ def test_leaving_and_returning_are_told():
     assert any(text.startswith("all others know that n1 has left") for text in texts)
 
 
-def test_a_false_accusation_is_told_with_its_end():
+def test_a_false_suspicion_and_its_refutation_appear_in_the_milestones():
     trace = by_hand()
     trace.add(9.0, "event", "b", "", event("MemberSuspected", "a", "probe_failed", "b"))
     trace.add(9.5, "event", "b", "", event("MemberRecovered", "a", "refuted"))
@@ -146,7 +146,7 @@ def test_a_false_accusation_is_told_with_its_end():
         ("", "end of loss", "end of loss"),
     ],
 )
-def test_a_step_reads_as_in_its_scenario(names, text, wanted):
+def test_a_fault_milestone_is_worded_like_its_scenario_step(names, text, wanted):
     trace = by_hand()
     trace.add(9.0, "fault", names, "", text)
     assert milestones(story_of(trace))[-1].text == wanted
@@ -168,7 +168,7 @@ def test_the_notes_of_a_real_step_are_read():
 # -- the file ---------------------------------------------------------------------------
 
 
-def test_the_columns_hold_what_happened():
+def test_page_data_columns_match_the_trace():
     found = page_data(story_of(by_hand()), [("seed", "7")], [])
     assert found["names"] == ["a", "b", "c"]
     assert found["packets"]["times"] == [15_000, 10, 9_990]
@@ -209,7 +209,7 @@ def test_the_curve_of_agreement_keeps_even_the_shortest_dip():
     assert sorted(curve) == [250] + [1000] * (data_module.BINS_MAX - 1)
 
 
-def test_more_packets_than_fit_are_thinned_and_the_page_says_so(monkeypatch):
+def test_packets_over_the_limit_are_sampled_with_a_note(monkeypatch):
     monkeypatch.setattr(data_module, "PACKETS_MAX", 2)
     found = page_data(story_of(by_hand()), [], [])
     assert found["packets"]["times"] == [15_000, 10_000]
@@ -218,7 +218,7 @@ def test_more_packets_than_fit_are_thinned_and_the_page_says_so(monkeypatch):
     assert sum(found["load"]) == 3, "the load is that of all packets"
 
 
-def test_more_changes_than_fit_end_the_story_and_the_page_says_so(monkeypatch):
+def test_changes_over_the_limit_are_truncated_with_a_note(monkeypatch):
     monkeypatch.setattr(data_module, "CHANGES_MAX", 13)
     found = page_data(story_of(by_hand()), [], [])
     assert len(found["changes"]["times"]) == 13
@@ -233,7 +233,7 @@ def test_a_long_curve_is_thinned_but_keeps_its_ends():
     assert list(data_module._thinned(points, 1000)) == points
 
 
-def test_a_trace_that_forgot_its_beginning_says_so():
+def test_a_trace_that_dropped_its_first_records_gets_a_note():
     trace = Trace(keep=13)
     for record in by_hand():
         trace.add(*record)
@@ -253,7 +253,7 @@ def test_too_many_members_are_refused():
         make_page(trace)
 
 
-def test_nothing_from_outside_can_be_markup():
+def test_untrusted_text_is_escaped():
     page = make_page(by_hand(names=("a", "b", HOSTILE)), title=HOSTILE, facts=[(HOSTILE, HOSTILE)])
     assert "<img" not in page
     assert page.count("</script>") == 2
@@ -272,7 +272,7 @@ def test_the_policy_allows_exactly_the_script_and_the_style_of_the_page():
     assert policy.startswith("default-src 'none';")
 
 
-def test_the_page_loads_nothing():
+def test_the_page_loads_no_external_resources():
     page = make_page(by_hand())
     assert re.findall(r"""(?:src|href)=["'](?!data:)""", page) == []
     assert re.findall(r"https?://(?!www\.w3\.org/2000/svg)", page) == []

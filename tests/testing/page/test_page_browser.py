@@ -80,7 +80,7 @@ def test_the_slider_shows_the_states_of_its_time_forwards_and_backwards(browser,
         assert states(browser) == expected, time
 
 
-def test_what_a_member_believed_counts_no_more_after_its_end(browser, tmp_path):
+def test_the_view_of_a_crashed_member_no_longer_counts_in_the_overview(browser, tmp_path):
     trace = by_hand()
     trace.add(8.5, "event", "b", "", event("MemberSuspected", "a", "probe_failed", "b"))
     trace.add(9.0, "end", "b", "", "crash")
@@ -107,7 +107,7 @@ def test_the_slider_can_be_dragged_with_the_mouse(browser, page):
     assert state(browser, "c") == "down"
 
 
-def test_the_address_sets_the_time_and_the_observer(browser, page):
+def test_the_url_sets_the_time_and_the_observer(browser, page):
     browser.open(page, "t=3.2&node=b")
     assert clock(browser) == pytest.approx(3.2)
     assert states(browser) == ["alive", "alive", "alive"], "b does not suspect c before 3.5 s"
@@ -115,7 +115,7 @@ def test_the_address_sets_the_time_and_the_observer(browser, page):
     assert states(browser) == ["alive", "alive", "suspect"]
 
 
-def test_a_click_on_a_member_shows_what_it_believes(browser, page):
+def test_clicking_a_member_toggles_its_membership_view(browser, page):
     browser.open(page, "t=5.5")
     browser.click("[data-name=b] .core")
     assert browser.value("document.body.dataset.observer") == "b"
@@ -136,7 +136,7 @@ def test_the_legend_counts_the_states(browser, page):
     assert browser.value(count.format("failed")) == 1
 
 
-def test_keys_move_in_time_and_from_member_to_member(browser, page):
+def test_the_keyboard_moves_through_time_and_selects_members(browser, page):
     browser.open(page, "t=4")
     browser.press("ArrowRight")
     assert clock(browser) == pytest.approx(4.1)
@@ -156,7 +156,7 @@ def test_keys_move_in_time_and_from_member_to_member(browser, page):
     assert browser.value("document.body.dataset.observer") == ""
 
 
-def test_it_plays_and_pauses(browser, page):
+def test_the_space_key_starts_and_pauses_playback(browser, page):
     browser.open(page, "t=1")
     browser.press(" ")
     assert browser.value("document.body.dataset.playing") == "true"
@@ -175,7 +175,7 @@ def test_it_plays_and_pauses(browser, page):
     assert clock(browser) == stopped
 
 
-def test_it_stops_at_the_end_and_begins_again(browser, page):
+def test_playback_stops_at_the_end_and_can_be_restarted(browser, page):
     browser.open(page, "t=7.95&speed=10&play=1")
     ended = (
         "new Promise((done) => { const look = () => document.body.dataset.playing === 'false'"
@@ -188,7 +188,7 @@ def test_it_stops_at_the_end_and_begins_again(browser, page):
     assert clock(browser) < 8.0
 
 
-def test_the_list_follows_the_slider_and_leads_it(browser, page):
+def test_the_event_list_follows_the_slider_and_a_click_sets_the_time(browser, page):
     browser.open(page, "t=3.2")
     current = "document.querySelector('.row.now').textContent"
     assert "a is the first to suspect c" in browser.value(current)
@@ -218,7 +218,7 @@ def test_detection_and_convergence_times_are_printed(browser, page):
     assert "1 of 1 ended members known to all, the last after 4.00 s." in verdict
 
 
-def test_who_was_cleared_or_came_back_is_said_to_be(browser, tmp_path):
+def test_restarted_and_recovered_members_are_labelled_back_and_cleared(browser, tmp_path):
     trace = by_hand()
     trace.add(9.0, "event", "a", "", event("MemberSuspected", "b", "probe_failed", "a"))
     trace.add(9.5, "event", "a", "", event("MemberRecovered", "b", "refuted"))
@@ -248,7 +248,7 @@ def count_drawn(browser: Browser) -> int:
     )
 
 
-def test_packets_are_drawn_while_they_fly_and_can_be_hidden(browser, page):
+def test_packets_are_drawn_in_flight_and_can_be_hidden(browser, page):
     browser.open(page, "t=1.4")
     assert count_drawn(browser) == 0
     move_slider(browser, 1.6)
@@ -273,7 +273,7 @@ def test_a_lost_packet_ends_in_a_red_cross(browser, page):
     assert browser.value(red)
 
 
-def test_a_name_cannot_inject_anything(browser, tmp_path):
+def test_a_member_name_cannot_inject_html(browser, tmp_path):
     path = tmp_path / "hostile.html"
     trace = by_hand(names=("a", "b", HOSTILE))
     path.write_text(make_page(trace, title=HOSTILE, facts=[(HOSTILE, HOSTILE)]), encoding="utf-8")
@@ -286,7 +286,7 @@ def test_a_name_cannot_inject_anything(browser, tmp_path):
     assert browser.value("[...document.querySelectorAll('.node')][2].dataset.state") == "failed"
 
 
-def test_the_page_needs_no_network_and_runs_nothing_but_its_own(browser, page):
+def test_the_page_makes_no_network_requests_and_blocks_injected_scripts(browser, page):
     browser.open(page)
     wanted = [url for url in browser.requests if not url.startswith(("file://", "about:", "data:"))]
     assert wanted == []

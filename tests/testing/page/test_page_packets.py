@@ -33,18 +33,18 @@ def test_a_packet_has_the_kind_of_its_message(message, kind):
     assert kind_of(packed(message), "a", NativeCodec()) is kind
 
 
-def test_news_that_rides_on_a_ping_makes_it_no_gossip():
+def test_a_ping_with_a_piggybacked_update_is_classified_as_a_probe():
     codec = NativeCodec()
     alive = Alive(1, "c", PLACE, b"", VERSIONS_DEFAULT)
     both = codec.pack([codec.encode(Ping(1, "b", "a")), codec.encode(alive)])
     assert kind_of(both, "a", codec) is Kind.PROBE
 
 
-def test_what_cannot_be_decoded_is_no_error():
+def test_an_undecodable_packet_is_classified_as_other():
     assert kind_of(b"\xff\xff", "a", NativeCodec()) is Kind.OTHER
 
 
-def test_a_packet_meets_its_own_arrival_also_when_it_is_overtaken():
+def test_reordered_packets_are_matched_with_their_own_arrivals():
     one, two = packed(Ack(1)), packed(Ack(2))
     journeys = Journeys()
     journeys.send(1.0, "a", "b", one)
@@ -54,7 +54,7 @@ def test_a_packet_meets_its_own_arrival_also_when_it_is_overtaken():
     assert [journey.took for journey in journeys.all] == pytest.approx([0.5, 0.1])
 
 
-def test_a_lost_packet_does_not_take_the_arrival_of_its_twin():
+def test_a_lost_packet_is_not_matched_with_the_arrival_of_an_identical_one():
     same = packed(Ack(1))
     journeys = Journeys()
     journeys.send(1.0, "a", "b", same)
@@ -64,7 +64,7 @@ def test_a_lost_packet_does_not_take_the_arrival_of_its_twin():
     assert [journey.took for journey in journeys.all] == pytest.approx([LOST, 0.1])
 
 
-def test_a_copy_is_one_more_packet_and_a_damaged_one_is_still_the_same():
+def test_a_duplicate_adds_a_journey_and_a_corrupted_packet_matches_its_send():
     journeys = Journeys()
     journeys.send(1.0, "a", "b", packed(Ack(1)))
     journeys.deliver(1.1, "a", "b", packed(Ack(1)))
@@ -87,7 +87,7 @@ def test_every_packet_of_a_simulation_has_arrived_or_was_lost():
     assert all(0 < each.took <= 0.0011 for each in journeys if each.took != LOST)
 
 
-def test_packets_of_memberlist_are_told_apart_as_well():
+def test_memberlist_packets_are_decoded_and_classified():
     codec = MemberlistCodec("b", 300)
     ping = codec.encode(Ping(1, "b", "a"))
     trace = Trace()

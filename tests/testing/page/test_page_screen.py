@@ -84,7 +84,7 @@ def show(browser, path, width: int, height: int) -> None:
     browser.open(path)
 
 
-def test_on_a_narrow_screen_legends_stand_below_the_circle(browser, page):
+def test_on_a_narrow_screen_the_legends_are_below_the_ring(browser, page):
     show(browser, page, 600, 900)
     ring = browser.box("#ring")
     assert ring["width"] > 500
@@ -106,7 +106,7 @@ CUT = (
 
 
 @pytest.mark.parametrize("width", [1280, 1000, 600])
-def test_no_figure_of_the_news_is_cut(browser, tmp_path, width):
+def test_no_timing_in_the_rumour_list_is_truncated(browser, tmp_path, width):
     trace = by_hand()
     trace.add(109.0, "event", "a", "", event("MemberSuspected", "b", "probe_failed", "a"))
     trace.add(120.3, "event", "a", "", event("MemberFailed", "b", "suspicion_expired", "a"))
@@ -120,7 +120,7 @@ def test_no_figure_of_the_news_is_cut(browser, tmp_path, width):
 
 
 @pytest.mark.parametrize("width", [1280, 600])
-def test_broken_rules_are_listed_and_marked_at_their_times(browser, tmp_path, width):
+def test_violations_are_listed_and_marked_on_the_slider(browser, tmp_path, width):
     findings = Findings()
     for time, text in ((2.0, "too early"), (6.0, HOSTILE)):
         findings.add(Violation(time, "some-rule", text))
@@ -148,7 +148,7 @@ def test_broken_rules_are_listed_and_marked_at_their_times(browser, tmp_path, wi
     browser.call("Emulation.clearDeviceMetricsOverride")
 
 
-def test_a_run_without_a_fault_has_no_banner(browser, page):
+def test_a_run_without_violations_has_no_banner(browser, page):
     show(browser, page, 1280, 800)
     for absent in ("#breaches", "#about"):
         assert browser.box(absent)["height"] == 0

@@ -75,7 +75,7 @@ class Model:
 
 @pytest.mark.long
 @given(STEPS)
-def test_counts_are_those_of_a_look_at_everything(steps):
+def test_incremental_counts_match_a_full_recount(steps):
     spread, model = Spread(), Model()
     for time, step in enumerate(steps):
         getattr(spread, step[0])(float(time), *step[1:])
@@ -92,7 +92,7 @@ def test_counts_are_those_of_a_look_at_everything(steps):
 
 @pytest.mark.long
 @given(STEPS)
-def test_a_rumour_is_closed_when_everybody_knows(steps):
+def test_a_rumour_is_known_or_refuted_only_when_all_members_agree(steps):
     spread = Spread()
     for time, step in enumerate(steps):
         getattr(spread, step[0])(float(time), *step[1:])
@@ -108,7 +108,7 @@ def test_a_rumour_is_closed_when_everybody_knows(steps):
         assert rumour.began <= times[0]
 
 
-def test_a_share_of_nothing_is_all():
+def test_share_is_the_fraction_of_correct_views_and_one_without_pairs():
     spread = Spread()
     assert spread.share == 1.0
     assert spread.is_settled
@@ -122,7 +122,7 @@ def test_a_share_of_nothing_is_all():
     assert spread.view("b", "a") is State.UNKNOWN
 
 
-def test_beliefs_of_the_dead_and_of_oneself_do_not_count():
+def test_views_of_stopped_members_self_views_and_unknown_subjects_are_ignored():
     spread = Spread()
     for name in "ab":
         spread.up(0.0, name)
@@ -134,7 +134,7 @@ def test_beliefs_of_the_dead_and_of_oneself_do_not_count():
     assert spread.view("a", "b") is State.UNKNOWN
 
 
-def test_who_was_reaped_stays_known():
+def test_a_failure_still_counts_as_known_after_the_member_is_reaped():
     spread = Spread()
     for name in "abc":
         spread.up(0.0, name)
@@ -151,7 +151,7 @@ def test_who_was_reaped_stays_known():
     assert spread.rumours == [rumour]
 
 
-def test_a_restart_ends_the_news_of_the_end():
+def test_a_restart_closes_the_rumour_of_the_crash():
     spread = Spread()
     for name in "abc":
         spread.up(0.0, name)

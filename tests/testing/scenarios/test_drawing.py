@@ -17,7 +17,7 @@ OFTEN = 40
 """Minimum number of times that each step kind must occur in a thousand seeds."""
 
 
-def test_a_scenario_follows_from_its_seed() -> None:
+def test_a_random_scenario_is_determined_by_its_seed() -> None:
     assert random_scenario(5) == random_scenario(5)
     assert random_scenario(5) != random_scenario(6)
     assert random_scenario(5).seed == 5
@@ -29,7 +29,9 @@ def drawn() -> list[Scenario]:
 
 
 @pytest.mark.long
-def test_every_kind_comes_often_and_half_of_the_seeds_are_gentle(drawn: list[Scenario]) -> None:
+def test_every_step_kind_is_drawn_often_and_half_of_the_scenarios_are_gentle(
+    drawn: list[Scenario],
+) -> None:
     kinds = Counter(step.kind for scenario in drawn for step in scenario.steps)
     profiles = Counter(scenario.profile for scenario in drawn)
     assert set(kinds) == set(KINDS)
@@ -42,7 +44,7 @@ def test_every_kind_comes_often_and_half_of_the_seeds_are_gentle(drawn: list[Sce
 
 
 @pytest.mark.long
-def test_a_gentle_scenario_has_nothing_that_excuses_a_wrong_detector() -> None:
+def test_a_gentle_scenario_stays_within_the_step_and_loss_limits() -> None:
     for seed in range(300):
         scenario = random_scenario(seed, gentle=True)
         assert scenario.is_gentle
@@ -52,7 +54,7 @@ def test_a_gentle_scenario_has_nothing_that_excuses_a_wrong_detector() -> None:
 
 
 @pytest.mark.long
-def test_a_rough_scenario_may_have_everything() -> None:
+def test_rough_scenarios_use_every_step_kind() -> None:
     drawn: Counter[str] = Counter()
     for seed in range(200):
         scenario = random_scenario(seed, nodes=(6, 8), gentle=False)
@@ -66,7 +68,7 @@ def test_a_rough_scenario_may_have_everything() -> None:
     ("setting", "value", "share"),
     [("eager_copies", 0, 1 / 8), ("lazy_bytes", 65536, 1 / 2), ("detector", "memberlist", 1 / 3)],
 )
-def test_some_scenarios_have_another_setting(
+def test_the_expected_share_of_scenarios_overrides_a_setting(
     drawn: list[Scenario], setting: str, value: object, share: float
 ) -> None:
     settings = [scenario.config.get(setting) for scenario in drawn]

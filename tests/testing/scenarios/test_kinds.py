@@ -85,7 +85,7 @@ HURTING = ("one-way-cut", "halves", "ring", "bridge", "lossy-link", "streams-cut
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_kinds_that_overlap_add_up_and_come_off_in_any_order(seed: int) -> None:
+def test_overlapping_steps_can_be_undone_in_any_order(seed: int) -> None:
     rng = random.Random(seed)
     made = stage()
     before = state(made)
@@ -101,7 +101,7 @@ def test_kinds_that_overlap_add_up_and_come_off_in_any_order(seed: int) -> None:
     assert state(made) == before
 
 
-def test_faults_of_two_layers_are_independent_of_each_other() -> None:
+def test_fault_layers_combine_and_are_removed_independently() -> None:
     simulation = Simulation(1, loss=0.1)
     layers = Layers(simulation.links)
     first = layers.add(loss=0.5, mtu=1000)
@@ -117,7 +117,7 @@ def test_faults_of_two_layers_are_independent_of_each_other() -> None:
     assert simulation.links.faults == LinkFaults(loss=0.1)
 
 
-def test_faults_of_one_direction_lie_over_those_of_all() -> None:
+def test_faults_of_one_direction_combine_with_global_faults() -> None:
     simulation = Simulation(1)
     layers = Layers(simulation.links)
     of_one = layers.add(("a", "b"), loss=0.5)
@@ -130,7 +130,7 @@ def test_faults_of_one_direction_lie_over_those_of_all() -> None:
     assert simulation.links.between("a", "b") == LinkFaults()
 
 
-def test_a_cut_that_two_steps_made_ends_with_the_second() -> None:
+def test_a_link_cut_by_two_steps_stays_cut_until_both_are_undone() -> None:
     made = stage()
     first = KINDS["isolated"].begin(made, Step(at=1.0, kind="isolated", names=("n01",)))
     second = KINDS["deaf"].begin(made, Step(at=1.0, kind="deaf", names=("n01",)))
@@ -141,7 +141,7 @@ def test_a_cut_that_two_steps_made_ends_with_the_second() -> None:
     assert not made.simulation.links.cut_pairs
 
 
-def test_the_shapes_of_partitions() -> None:
+def test_each_partition_kind_cuts_the_expected_links() -> None:
     made = stage()
     links = made.simulation.links
 
@@ -171,7 +171,7 @@ def test_the_shapes_of_partitions() -> None:
     assert "n03" not in deaf["n00"]
 
 
-def test_restarts_have_the_incarnation_of_their_kind() -> None:
+def test_each_restart_kind_starts_with_the_expected_incarnation() -> None:
     for kind, amount in (("restart", 0.0), ("restart-lost", 0.0), ("restart-back", 1000.0)):
         made = stage()
         before = made.simulation.processes["n03"].engine.local.incarnation
@@ -187,7 +187,7 @@ def test_restarts_have_the_incarnation_of_their_kind() -> None:
             assert first == pytest.approx(expected, abs=1), "clocks show whole seconds"
 
 
-def test_a_name_moves_to_a_port_that_is_free() -> None:
+def test_a_move_to_an_occupied_port_uses_the_next_free_port() -> None:
     made = stage()
     made.simulation.start("squatter", address=Address("h-n03", 8000))
     step = Step(at=1.0, kind="move", names=("n03",), amount=8000.0, seconds=0.1)
@@ -217,7 +217,7 @@ def test_a_step_for_a_member_that_is_down_is_skipped_and_changes_nothing() -> No
     assert tokens == {name: process.tokens for name, process in made.simulation.processes.items()}
 
 
-def test_a_third_of_the_members_at_most_is_taken_away() -> None:
+def test_crash_steps_are_skipped_once_a_third_of_the_members_is_down() -> None:
     made = stage()
     gone = 0
     for name in made.names:
@@ -229,7 +229,7 @@ def test_a_third_of_the_members_at_most_is_taken_away() -> None:
     assert gone == NODES - NODES * 2 // 3
 
 
-def test_a_link_is_cut_only_where_two_others_can_pass_things_on() -> None:
+def test_a_one_way_cut_requires_two_running_intermediaries() -> None:
     made = stage()
     for name in made.names[4:]:
         made.simulation.crash(name)
@@ -245,7 +245,7 @@ def test_a_link_is_cut_only_where_two_others_can_pass_things_on() -> None:
 
 
 @pytest.mark.long
-def test_newcomers_of_a_storm_are_no_reason_to_take_away_more_members() -> None:
+def test_a_join_storm_does_not_raise_the_limit_on_crashes() -> None:
     made = stage()
     storm = Step(at=1.0, kind="join-storm", names=("n00",), amount=16.0, seconds=30.0)
     KINDS["join-storm"].begin(made, storm)
@@ -261,7 +261,7 @@ def test_newcomers_of_a_storm_are_no_reason_to_take_away_more_members() -> None:
     assert gone == NODES - NODES * 2 // 3
 
 
-def test_mild_losses_do_not_add_up_to_a_grave_one() -> None:
+def test_a_step_that_exceeds_the_mild_loss_limit_is_skipped_unless_excused() -> None:
     made = stage()
     step = Step(at=1.0, kind="loss", amount=0.08, seconds=10.0)
     KINDS["loss"].begin(made, step)
@@ -271,7 +271,7 @@ def test_mild_losses_do_not_add_up_to_a_grave_one() -> None:
     KINDS["truncation"].begin(made, attrs.evolve(step, kind="truncation", amount=0.05))
 
 
-def test_the_loss_of_bursts_is_counted_in_the_long_run() -> None:
+def test_loss_of_gives_the_long_run_rate_including_bursts_and_corruption() -> None:
     assert loss_of(LinkFaults(loss=0.5)) == 0.5
     assert loss_of(LinkFaults(burst=0.01, burst_packets=8.0)) == pytest.approx(0.08 / 1.08)
     assert loss_of(LinkFaults(corrupt=0.5, truncate=0.5)) == 0.75
@@ -285,7 +285,7 @@ def only(kind: str, *names: str, seed: int = 3, **changes: float) -> Report:
     return play(scenario, checkers=())
 
 
-def test_without_faults_none_are_counted() -> None:
+def test_a_scenario_without_steps_reports_no_injected_faults() -> None:
     assert not play(Scenario(seed=3, nodes=6, seconds=30.0, calm=60.0), checkers=()).injected
 
 
@@ -316,13 +316,15 @@ def test_without_faults_none_are_counted() -> None:
         ("replay", (), 20.0, 5.0, "hostile"),
     ],
 )
-def test_faults_are_counted_where_they_hit(kind, names, amount, seconds, hit: str) -> None:
+def test_each_fault_kind_increments_its_injection_counter(
+    kind, names, amount, seconds, hit: str
+) -> None:
     report = only(kind, *names, amount=amount, seconds=seconds)
     assert report.applied == {kind: 1}
     assert report.injected[hit] > 0
 
 
-def test_a_member_leaves_and_the_same_process_comes_back() -> None:
+def test_a_come_back_step_leaves_and_rejoins_with_the_same_process() -> None:
     made = stage()
     process = made.simulation.processes["n02"]
     undo = KINDS["come-back"].begin(made, Step(at=1.0, kind="come-back", names=("n02",)))
@@ -334,7 +336,7 @@ def test_a_member_leaves_and_the_same_process_comes_back() -> None:
     assert made.simulation.processes["n02"] is process
 
 
-def test_a_slander_is_refuted() -> None:
+def test_the_target_of_a_slander_step_refutes_the_false_claim() -> None:
     made = stage()
     before = made.simulation.processes["n02"].engine.local.incarnation
     step = Step(at=1.0, kind="slander", names=("n01", "n02", "n03"))

@@ -25,7 +25,7 @@ def short(*steps: Step, **changes: object) -> Scenario:
     return Scenario(**{"seed": 1, "seconds": 10.0, "calm": 20.0, "steps": steps, **changes})
 
 
-def test_a_scenario_plays_the_same_twice() -> None:
+def test_playing_a_scenario_twice_gives_the_same_report() -> None:
     scenario = random_scenario(ROUGH, nodes=FEW, gentle=False)
     first, second = play(scenario, checkers=()), play(scenario, checkers=())
     assert first == second
@@ -34,7 +34,7 @@ def test_a_scenario_plays_the_same_twice() -> None:
 
 
 @pytest.mark.long
-def test_looking_changes_nothing() -> None:
+def test_checkers_and_tracing_do_not_change_the_run() -> None:
     """Attaching checkers or recording a trace does not change the run."""
     scenario = random_scenario(ROUGH, nodes=FEW, gentle=False)
     trace = Trace()
@@ -43,7 +43,7 @@ def test_looking_changes_nothing() -> None:
 
 
 @pytest.mark.long
-def test_another_seed_is_another_run() -> None:
+def test_different_seeds_give_different_digests() -> None:
     assert play(short()).digest != play(short(seed=2)).digest
 
 
@@ -76,7 +76,7 @@ def test_a_seed_replays_byte_for_byte_under_two_hash_seeds_in_two_processes() ->
     assert found == {"".join(f"{digest}\n" for digest in ours)}
 
 
-def test_the_report_counts_what_was_done() -> None:
+def test_the_report_counts_applied_and_skipped_steps() -> None:
     crash = Step(at=1.0, kind="crash", names=("n01",))
     report = play(short(crash, Step(at=2.0, kind="pause", names=("n01",), seconds=1.0)))
     assert report.applied == {"crash": 1}
@@ -90,7 +90,7 @@ def test_the_report_counts_what_was_done() -> None:
 
 
 @pytest.mark.long
-def test_what_a_step_began_is_over_at_the_calm() -> None:
+def test_unfinished_faults_are_undone_before_the_calm_phase() -> None:
     class Look(Checker):
         name = "look"
 
@@ -112,7 +112,7 @@ def test_what_a_step_began_is_over_at_the_calm() -> None:
     assert not report.violations, "and everybody is back"
 
 
-def test_an_exception_out_of_an_engine_is_a_violation(monkeypatch) -> None:
+def test_an_engine_exception_is_reported_as_a_violation(monkeypatch) -> None:
     ping = Engine.ping
 
     def broken(self: Engine, name: str, **arguments: object) -> object:
@@ -135,7 +135,7 @@ def test_a_cluster_that_never_forms_is_a_violation(monkeypatch) -> None:
     assert "agreement" in report.broken
 
 
-def test_a_cluster_that_does_not_agree_is_watched_for_longer(monkeypatch) -> None:
+def test_the_calm_phase_is_extended_up_to_a_limit_while_views_differ(monkeypatch) -> None:
     """Separated members reconnect at random, so the quiet period is extended, up to a limit."""
     step = Step(at=0.0, kind="isolated", names=("n01",), seconds=100.0)
     scenario = Scenario(seed=1, nodes=2, seconds=100.0, calm=1.0, steps=(step,))
@@ -149,7 +149,7 @@ def test_a_cluster_that_does_not_agree_is_watched_for_longer(monkeypatch) -> Non
     assert report.node_seconds < 2 * (102.0 + scenario.patience() + 10.0)
 
 
-def test_a_grave_step_excuses_for_a_while_and_a_mild_one_does_not() -> None:
+def test_only_a_severe_step_starts_an_excused_period() -> None:
     class Excused(Checker):
         name = "excused"
 

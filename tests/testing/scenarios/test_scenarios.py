@@ -80,11 +80,11 @@ def scenarios(draw: st.DrawFn) -> Scenario:
 @pytest.mark.long
 @given(scenarios())
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
-def test_what_is_written_is_read_back(scenario: Scenario) -> None:
+def test_a_scenario_round_trips_through_json(scenario: Scenario) -> None:
     assert Scenario.from_json(scenario.to_json()) == scenario
 
 
-def test_a_file_holds_it_and_people_can_read_it(tmp_path) -> None:
+def test_a_saved_scenario_loads_back_and_has_one_line_per_step(tmp_path) -> None:
     scenario = Scenario(
         seed=7,
         steps=(Step(at=1.0, kind="crash", names=("n01",)), Step(at=2.5, kind="loss", amount=0.1)),
@@ -165,7 +165,7 @@ def step(**changes: object) -> Step:
         ({"steps": (step(kind="x\ny" * 999),)}, "unknown kind of step: 'x\\ny"),
     ],
 )
-def test_what_cannot_be_played_is_refused_with_one_line(changes, words: str) -> None:
+def test_an_invalid_scenario_is_rejected_with_a_one_line_error(changes, words: str) -> None:
     with pytest.raises(ScenarioError) as caught:
         Scenario(**{"seed": 1, **changes})
     assert words in str(caught.value)
@@ -227,7 +227,7 @@ def test_what_cannot_be_played_is_refused_with_one_line(changes, words: str) -> 
         (f'{{"scenario": {"9" * 400}, "seed": 1}}', "unsupported scenario format 999"),
     ],
 )
-def test_a_file_that_makes_no_sense_gives_one_line_with_its_name(tmp_path, text, words) -> None:
+def test_an_invalid_file_gives_a_one_line_error_with_its_path(tmp_path, text, words) -> None:
     path = tmp_path / "bad.json"
     path.write_text(text)
     with pytest.raises(ScenarioError) as caught:
@@ -238,7 +238,7 @@ def test_a_file_that_makes_no_sense_gives_one_line_with_its_name(tmp_path, text,
     assert len(str(caught.value)) < 200 + len(str(path))
 
 
-def test_a_file_that_is_not_there_or_too_large_gives_one_line(tmp_path) -> None:
+def test_a_missing_unreadable_or_oversized_file_raises_scenario_error(tmp_path) -> None:
     with pytest.raises(ScenarioError, match=r"none.json: No such file"):
         Scenario.load(tmp_path / "none.json")
     with pytest.raises(ScenarioError, match="directory"):
@@ -255,7 +255,7 @@ def test_a_file_that_is_not_there_or_too_large_gives_one_line(tmp_path) -> None:
 
 
 @pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="needs POSIX")
-def test_what_is_no_regular_file_is_refused_without_opening_it(tmp_path, monkeypatch) -> None:
+def test_a_pipe_or_device_is_rejected_without_being_opened(tmp_path, monkeypatch) -> None:
     """Reading a pipe that has no writer would block forever."""
     os.mkfifo(tmp_path / "pipe")
     monkeypatch.setattr(
@@ -285,12 +285,12 @@ def test_a_file_that_grows_while_it_is_read_is_read_to_the_limit_only(
     assert asked == [101]
 
 
-def test_a_path_that_cannot_be_gives_one_line() -> None:
+def test_a_path_with_a_null_byte_raises_scenario_error() -> None:
     with pytest.raises(ScenarioError, match="null byte"):
         Scenario.load("a\0b")
 
 
-def test_the_calm_is_as_long_as_the_scenario_needs() -> None:
+def test_the_default_calm_phase_depends_on_size_profile_and_steps() -> None:
     small, large = Scenario(seed=1, nodes=5), Scenario(seed=1, nodes=20)
     assert 60.0 < small.calm < large.calm < 200.0
     assert Scenario(seed=1, calm=3.0).calm == 3.0
@@ -299,7 +299,7 @@ def test_the_calm_is_as_long_as_the_scenario_needs() -> None:
     assert stormy.calm > small.calm
 
 
-def test_a_scenario_is_gentle_until_one_step_is_grave() -> None:
+def test_one_severe_step_makes_a_scenario_not_gentle() -> None:
     mild = Scenario(seed=1, steps=(step(),))
     assert mild.is_gentle
     assert not attrs.evolve(mild, steps=(step(), step(kind="isolated", at=2.0))).is_gentle

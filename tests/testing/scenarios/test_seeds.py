@@ -29,7 +29,7 @@ REGRESSIONS = sorted((Path(__file__).parent / "regressions").glob("*.json"))
     "first",
     [0, *(pytest.param(first, marks=pytest.mark.long) for first in range(CHUNK, SEEDS, CHUNK))],
 )
-def test_no_rule_is_broken_whatever_happens(first: int) -> None:
+def test_random_scenarios_violate_no_invariant(first: int) -> None:
     applied: Counter[str] = Counter()
     checked: Counter[str] = Counter()
     for seed in range(first, first + CHUNK):
@@ -46,14 +46,14 @@ def test_no_rule_is_broken_whatever_happens(first: int) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("path", REGRESSIONS, ids=lambda path: path.stem)
-def test_what_went_wrong_once_does_not_do_so_again(path: Path) -> None:
+def test_a_saved_regression_scenario_plays_without_violations(path: Path) -> None:
     scenario = Scenario.load(path)
     report = play(scenario)
     assert not report.violations, "\n".join([scenario.about, *report.lines()])
     assert not report.skipped, "every step of a regression has to be played"
 
 
-def test_there_are_regressions_and_each_says_what_went_wrong() -> None:
+def test_regression_scenarios_exist_and_each_has_a_description() -> None:
     assert REGRESSIONS
     for path in REGRESSIONS:
         assert len(Scenario.load(path).about) > 20, path
@@ -62,7 +62,7 @@ def test_there_are_regressions_and_each_says_what_went_wrong() -> None:
 @pytest.mark.parametrize(
     "first", [0, *(pytest.param(first, marks=pytest.mark.long) for first in range(6, 48, 6))]
 )
-def test_no_rule_is_broken_on_the_wire_of_memberlist(first: int) -> None:
+def test_random_scenarios_violate_no_invariant_on_the_memberlist_wire(first: int) -> None:
     checked: Counter[str] = Counter()
     for seed in range(first, first + 6):
         report = play(random_scenario(seed, nodes=NODES, wire="memberlist"))

@@ -29,7 +29,7 @@ ISOLATED = Step(at=5.0, kind="isolated", names=("n11",), seconds=8.0)
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_only_the_steps_that_are_needed_are_left(seed: int) -> None:
+def test_shrinking_keeps_only_the_steps_that_the_failure_needs(seed: int) -> None:
     scenario = large(CRASH, FLOOD, ISOLATED, seed=seed)
     small = shrink(scenario, lambda s: kinds(s) >= {"crash", "isolated"})
     assert sorted(step.kind for step in small.steps) == ["crash", "isolated"]
@@ -48,7 +48,7 @@ def test_a_failure_that_needs_no_step_keeps_none() -> None:
     assert small.calm == small.calm_needed()
 
 
-def test_what_comes_after_the_failure_is_not_played_again_and_again() -> None:
+def test_trials_omit_the_steps_and_time_after_the_failure() -> None:
     scenario = large(ISOLATED, CRASH, FLOOD)
     tried: list[Scenario] = []
 
@@ -64,14 +64,14 @@ def test_what_comes_after_the_failure_is_not_played_again_and_again() -> None:
     assert small == tried[-1], "with the whole calm it fails as well"
 
 
-def test_a_failure_in_the_calm_needs_the_calm() -> None:
+def test_a_failure_in_the_calm_phase_keeps_the_full_calm_phase() -> None:
     scenario = large(CRASH)
     small = shrink(scenario, lambda s: s.calm > BRIEF_CALM, failed_at=scenario.seconds + 9.0)
     assert small.steps == ()
     assert small.calm == small.calm_needed()
 
 
-def test_what_the_failure_needs_is_kept() -> None:
+def test_shrinking_keeps_the_settings_and_faults_that_the_failure_needs() -> None:
     def fails(s: Scenario) -> bool:
         return (
             s.nodes >= 7
@@ -104,7 +104,7 @@ def test_a_step_is_made_shorter_and_names_fewer_members() -> None:
     assert len(small.steps[0].names) == 1
 
 
-def test_it_takes_no_more_trials_than_it_may() -> None:
+def test_shrinking_respects_the_trial_limit_and_repeats_no_trial() -> None:
     calls: list[str] = []
 
     def fails(scenario: Scenario) -> bool:
@@ -118,7 +118,7 @@ def test_it_takes_no_more_trials_than_it_may() -> None:
 
 
 @pytest.mark.long
-def test_it_is_a_function_of_its_arguments() -> None:
+def test_shrinking_is_deterministic() -> None:
     def fails(scenario: Scenario) -> bool:
         return hash_of(scenario) % 3 != 0 and len(scenario.steps) >= 2
 
@@ -130,7 +130,7 @@ def test_it_is_a_function_of_its_arguments() -> None:
     assert fails(shrink(scenario, fails))
 
 
-def test_another_seed_may_do_when_a_step_less_shifts_all_chance() -> None:
+def test_shrinking_tries_other_seeds_when_removing_a_step_hides_the_failure() -> None:
     """The failure depends on randomness, so with fewer steps it needs a different seed."""
     scenario = large(CRASH, seed=2)
 
@@ -143,6 +143,6 @@ def test_another_seed_may_do_when_a_step_less_shifts_all_chance() -> None:
     assert small.seed == 4
 
 
-def test_a_calm_that_was_chosen_is_kept() -> None:
+def test_shrinking_keeps_an_explicit_calm_duration() -> None:
     scenario = attrs.evolve(large(CRASH), calm=11.0)
     assert shrink(scenario, lambda s: "crash" in kinds(s)).calm == 11.0

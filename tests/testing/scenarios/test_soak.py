@@ -31,7 +31,7 @@ def test_fixed_seeds_are_played_and_counted(capsys, tmp_path) -> None:
 
 
 @pytest.mark.long
-def test_no_time_is_over_at_once_and_seeds_from_the_clock_are_printed(
+def test_zero_minutes_succeeds_and_prints_the_clock_derived_first_seed(
     capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(soak.time, "time_ns", lambda: 1_797_955_047_126_000_000)
@@ -53,7 +53,7 @@ def test_no_time_is_over_at_once_and_seeds_from_the_clock_are_printed(
         (["--jobs", "100000"], "--jobs: must be at most 1024"),
     ],
 )
-def test_wrong_options_give_one_clear_line(capsys, arguments, words: str) -> None:
+def test_an_invalid_option_gives_a_one_line_error(capsys, arguments, words: str) -> None:
     with pytest.raises(SystemExit) as caught:
         soak.main(arguments)
     assert caught.value.code == 2
@@ -63,7 +63,7 @@ def test_wrong_options_give_one_clear_line(capsys, arguments, words: str) -> Non
     assert len(line) < 150
 
 
-def test_the_help_says_what_no_number_of_seeds_means(capsys) -> None:
+def test_the_help_explains_the_meaning_of_zero_seeds(capsys) -> None:
     with pytest.raises(SystemExit) as caught:
         soak.main(["--help"])
     assert caught.value.code == 0
@@ -78,7 +78,7 @@ def totals_with(*reports: Report) -> soak.Totals:
     return totals
 
 
-def test_what_never_came_is_named() -> None:
+def test_the_totals_list_unused_step_kinds_and_idle_checkers() -> None:
     report = Report(1, 5, node_seconds=7200.0, steps=100)
     report.applied["crash"] = 2
     report.findings.checked.update({"busy": 3, "idle": 0})
@@ -126,7 +126,7 @@ def test_only_the_first_failing_runs_are_shrunk(monkeypatch, tmp_path) -> None:
     assert len(list(tmp_path.iterdir())) == soak.SHRUNK_MOST
 
 
-def test_a_run_that_does_not_replay_is_a_violation(monkeypatch) -> None:
+def test_a_replay_with_a_different_digest_is_a_determinism_violation(monkeypatch) -> None:
     digests = iter("abcdef")
     monkeypatch.setattr(soak, "play", lambda s: Report(s.seed, s.nodes, digest=next(digests)))
     report = soak.run_seed(soak.REPLAY_EVERY)
@@ -164,7 +164,7 @@ def test_an_interrupt_ends_the_runs_and_prints_the_totals(monkeypatch, capsys, t
     assert not multiprocessing.active_children()
 
 
-def test_an_interrupt_of_the_shrinking_prints_the_totals_too(monkeypatch, capsys) -> None:
+def test_an_interrupt_during_shrinking_prints_the_totals(monkeypatch, capsys) -> None:
     report = Report(3, 5)
     report.add(0.0, "rule", "broken")
 
@@ -190,7 +190,7 @@ sys.exit(soak.main(["--jobs", "2"]))
 @pytest.mark.sockets
 @pytest.mark.skipif(os.name != "posix", reason="needs a group of processes")
 @pytest.mark.parametrize("lines", [1, 2], ids=["while it begins", "in the middle of runs"])
-def test_an_interrupt_from_a_terminal_hits_all_processes_and_none_complains(lines: int) -> None:
+def test_sigint_to_the_process_group_exits_with_130_and_empty_stderr(lines: int) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", VERBOSE_SOAK],
         stdout=subprocess.PIPE,
@@ -205,7 +205,7 @@ def test_an_interrupt_from_a_terminal_hits_all_processes_and_none_complains(line
     assert out.endswith(b"interrupted\n")
 
 
-def test_seeds_end_where_scenarios_end(monkeypatch) -> None:
+def test_the_seed_range_stops_at_the_largest_valid_seed(monkeypatch) -> None:
     given: list[int] = []
 
     def run_seeds(seeds, *arguments: object):

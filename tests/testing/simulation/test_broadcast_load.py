@@ -71,7 +71,7 @@ def counted(simulation: Simulation, name: str) -> int:
 
 
 @pytest.mark.parametrize(("size", "loss"), [(100, 0.0), (400, 0.0), (100, 0.05)])
-def test_of_a_thousand_messages_a_second_from_one_member_none_that_was_taken_is_lost(
+def test_no_accepted_broadcast_is_lost_at_a_thousand_attempts_per_second(
     size: int, loss: float
 ) -> None:
     """With full packets, gossip occasionally misses a member, which then requests the message."""
@@ -105,7 +105,7 @@ def test_of_a_thousand_messages_a_second_from_one_member_none_that_was_taken_is_
 
 
 @pytest.mark.parametrize("newcomers", [100, pytest.param(300, marks=pytest.mark.slow)])
-def test_a_join_storm_within_a_second_is_over_soon_and_accuses_nobody(newcomers: int) -> None:
+def test_a_join_storm_converges_quickly_without_suspicions(newcomers: int) -> None:
     simulation = Simulation(4, codec=ByReferenceCodec(), latency=(0.0005, 0.0015))
     watch = Watch()
     simulation.observe(watch)
@@ -129,7 +129,7 @@ def test_a_join_storm_within_a_second_is_over_soon_and_accuses_nobody(newcomers:
 
 
 @pytest.mark.parametrize("newcomers", [40, pytest.param(300, marks=pytest.mark.slow)])
-def test_a_thousand_messages_a_second_get_through_a_join_storm(newcomers: int) -> None:
+def test_accepted_broadcasts_reach_existing_members_during_a_join_storm(newcomers: int) -> None:
     """Existing members receive every accepted broadcast, and no member is suspected."""
     simulation = Simulation(5, codec=ByReferenceCodec(), latency=(0.0005, 0.0015))
     names = [f"m{number:02}" for number in range(20)]
@@ -168,7 +168,7 @@ def _start(simulation: Simulation, name: str, seed: str = "seed") -> None:
 # -- members that lag -------------------------------------------------------------------
 
 
-def test_a_member_with_a_backlog_forwards_in_rounds_alone_until_it_is_gone_for_a_second() -> None:
+def test_a_lagging_member_pauses_eager_gossip_until_it_catches_up() -> None:
     """At 20 ms per turn, packets and timers are delayed by seconds."""
     simulation = cluster(*NAMES)
     simulation.run(20.0)
@@ -195,7 +195,7 @@ def test_a_member_with_a_backlog_forwards_in_rounds_alone_until_it_is_gone_for_a
     assert len(seen.times) == Config.lan(name="x").transmit_floor // 2, "it is fast again"
 
 
-def test_a_member_that_is_in_time_is_never_slowed_down() -> None:
+def test_a_member_that_keeps_up_never_pauses_eager_gossip() -> None:
     simulation = cluster(*NAMES)
     simulation.run(20.0)
     for number in range(30):

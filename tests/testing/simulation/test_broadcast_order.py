@@ -48,7 +48,7 @@ def test_each_member_gets_all_broadcasts_of_each_sender_in_order(seed: int) -> N
 
 
 @pytest.mark.long
-def test_who_was_cut_off_goes_on_in_order_with_what_it_can_still_get() -> None:
+def test_a_member_gets_missed_broadcasts_in_order_after_a_partition() -> None:
     """The member requests missed broadcasts, and waits only briefly for unavailable ones."""
     simulation = clustered(1, loss=0.0)
     send_broadcasts(simulation, 100, 50.0)

@@ -47,7 +47,7 @@ class Kinds(Observer):
 
 
 @pytest.mark.long
-def test_a_cluster_at_rest_stays_at_rest_and_copies_nothing() -> None:
+def test_an_idle_cluster_only_probes_and_copies_no_shared_entries() -> None:
     world, _ = converged()
     world.run(10.0)  # each member discovers how it is reachable
     watched = Kinds()
@@ -65,7 +65,7 @@ def test_a_cluster_at_rest_stays_at_rest_and_copies_nothing() -> None:
 
 
 @pytest.mark.long
-def test_all_learn_that_one_crashed_and_later_forget_it() -> None:
+def test_all_members_detect_a_crash_and_later_reap_the_member() -> None:
     world, base = converged()
     world.run(3.0)
     world.crash("n7")
@@ -88,7 +88,7 @@ def test_all_learn_that_one_crashed_and_later_forget_it() -> None:
     assert world.agree()
 
 
-def test_all_learn_new_metadata_and_a_goodbye() -> None:
+def test_members_see_a_metadata_update_and_a_graceful_leave() -> None:
     world, base = converged()
     world.do("n2", "update_meta", b"new")
     world.leave("n5")
@@ -102,7 +102,7 @@ def test_all_learn_new_metadata_and_a_goodbye() -> None:
 
 
 @pytest.mark.long
-def test_members_come_back_and_new_ones_come() -> None:
+def test_a_reaped_member_rejoins_and_a_new_member_joins() -> None:
     world, _ = converged()
     world.crash("n3")
     world.run(60.0)  # it is reaped
@@ -126,7 +126,7 @@ def test_members_come_back_and_new_ones_come() -> None:
 
 
 @pytest.mark.long
-def test_a_run_on_a_shared_base_can_be_repeated() -> None:
+def test_a_run_on_a_shared_base_table_is_reproducible() -> None:
     def run(seed: int) -> list[object]:
         world, _ = converged(seed)
         world.run(2.0)

@@ -74,30 +74,30 @@ def two(request: pytest.FixtureRequest) -> Simulation:
     return simulation
 
 
-def test_a_killed_process_is_refused_for(two: Simulation) -> None:
+def test_a_connection_to_a_killed_process_is_refused(two: Simulation) -> None:
     two.crash("b")
     assert outcome(two) == "refused"
 
 
-def test_a_paused_process_is_connected_and_stalls(two: Simulation) -> None:
+def test_a_connection_to_a_paused_process_is_established_but_stalls(two: Simulation) -> None:
     two.pause("b")
     assert outcome(two) == "stalled"
     two.resume("b")
     assert outcome(two) == "answered"
 
 
-def test_a_paused_process_that_is_killed_is_refused_for(two: Simulation) -> None:
+def test_a_connection_to_a_process_killed_while_paused_is_refused(two: Simulation) -> None:
     two.pause("b")
     two.crash("b")
     assert outcome(two) == "refused"
 
 
-def test_a_host_that_is_gone_is_silent(two: Simulation) -> None:
+def test_a_connection_to_a_crashed_host_times_out(two: Simulation) -> None:
     two.crash("b", host=True)
     assert outcome(two) == "silent, timed_out"
 
 
-def test_a_host_that_came_back_refuses_again(two: Simulation) -> None:
+def test_a_restarted_host_refuses_connections_after_its_process_is_killed(two: Simulation) -> None:
     two.crash("b", host=True)
     two.start("b")
     assert outcome(two) in ("answered", "refused")
@@ -106,7 +106,9 @@ def test_a_host_that_came_back_refuses_again(two: Simulation) -> None:
 
 
 @pytest.mark.parametrize("direction", [("a", "b"), ("b", "a")])
-def test_nothing_comes_back_through_a_cut(two: Simulation, direction: tuple[str, str]) -> None:
+def test_a_connection_times_out_if_either_direction_is_cut(
+    two: Simulation, direction: tuple[str, str]
+) -> None:
     two.links.cut([direction])
     assert outcome(two) == "silent, timed_out"
     two.crash("b")
@@ -115,7 +117,7 @@ def test_nothing_comes_back_through_a_cut(two: Simulation, direction: tuple[str,
     assert outcome(two) == "refused"
 
 
-def test_a_process_that_dies_while_it_is_dialled_is_refused_for(two: Simulation) -> None:
+def test_a_connection_is_refused_if_the_process_dies_while_connecting(two: Simulation) -> None:
     two.links.change(latency=0.1)
     [probe] = ask(two, "a", "b")
     two.run(0.05)
@@ -124,7 +126,7 @@ def test_a_process_that_dies_while_it_is_dialled_is_refused_for(two: Simulation)
     assert probe.outcome == "refused"
 
 
-def test_a_stopped_process_takes_a_bounded_number_of_streams(two: Simulation) -> None:
+def test_a_paused_process_accepts_connections_up_to_the_backlog_limit(two: Simulation) -> None:
     two.pause("b")
     asked = ask(two, "a", "b", BACKLOG_MAX + 40)
     two.run(1.0)
@@ -158,7 +160,7 @@ def send(simulation: Simulation, count: int) -> None:
         simulation.do("a", "send", "b", b"x")
 
 
-def test_packets_to_a_killed_process_are_refused_six_times_and_then_once_a_second() -> None:
+def test_port_unreachable_is_limited_to_a_burst_of_six_then_one_per_second() -> None:
     simulation = cluster("a", "b", "c", detector="memberlist")  # slower to declare a failure
     simulation.run(5.0)
     watch = Refusals(simulation)
@@ -179,7 +181,7 @@ def test_packets_to_a_killed_process_are_refused_six_times_and_then_once_a_secon
     assert len(watch.words) >= 7
 
 
-def test_a_refusal_comes_after_a_round_trip() -> None:
+def test_port_unreachable_arrives_after_one_round_trip() -> None:
     simulation = cluster("a", "b", latency=0.1)
     simulation.run(5.0)
     simulation.crash("b")
@@ -195,7 +197,7 @@ def test_a_refusal_comes_after_a_round_trip() -> None:
     assert told(simulation) > before
 
 
-def test_a_packet_that_is_under_way_when_its_target_dies_is_refused() -> None:
+def test_a_packet_in_flight_when_its_target_dies_causes_port_unreachable() -> None:
     simulation = cluster("a", "b", latency=0.1)
     simulation.run(1.0)
     send(simulation, 1)
@@ -209,7 +211,7 @@ def test_a_packet_that_is_under_way_when_its_target_dies_is_refused() -> None:
     assert (arrival, arrival + 0.1) in words
 
 
-def test_a_refusal_waits_while_the_way_back_is_clogged() -> None:
+def test_port_unreachable_is_delayed_while_the_return_link_is_clogged() -> None:
     simulation = cluster("a", "b")
     simulation.run(1.0)
     simulation.crash("b")
@@ -222,7 +224,7 @@ def test_a_refusal_waits_while_the_way_back_is_clogged() -> None:
 
 
 @pytest.mark.parametrize("how", ["host", "cut", "config", "loss"])
-def test_packets_are_not_refused_where_the_word_cannot_come_or_is_not_wanted(how: str) -> None:
+def test_port_unreachable_is_not_reported_when_undeliverable_or_disabled(how: str) -> None:
     simulation = Simulation(1)
     simulation.start("a", kernel_evidence=how != "config")
     simulation.start("b")
@@ -240,7 +242,7 @@ def test_packets_are_not_refused_where_the_word_cannot_come_or_is_not_wanted(how
     assert told(simulation) == len(watch.words) == 0
 
 
-def test_streams_to_a_host_that_is_gone_stand_still_until_patience_ends() -> None:
+def test_a_stream_times_out_on_a_host_crash_but_ends_quickly_on_a_process_crash() -> None:
     errors = []
     for host in (False, True):
         simulation = cluster("a", "b")
@@ -259,7 +261,7 @@ def test_streams_to_a_host_that_is_gone_stand_still_until_patience_ends() -> Non
     assert soon < 1.0 < late
 
 
-def test_a_host_that_is_gone_is_declared_failed_all_the_same() -> None:
+def test_a_member_on_a_crashed_host_is_declared_failed() -> None:
     simulation = cluster("a", "b", "c")
     simulation.crash("b", host=True)
     assert simulation.run_until(simulation.agree, 60.0)

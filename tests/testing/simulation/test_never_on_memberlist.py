@@ -123,7 +123,7 @@ def told(claim):
 
 
 @pytest.mark.parametrize("seed", first_quick(1, range(3)))
-def test_all_that_is_sent_in_a_rough_time_can_be_read(seed):
+def test_all_traffic_sent_under_faults_is_valid_for_memberlist(seed):
     simulation, go = formed(seed, loss=0.1, duplicate=0.05)
     for number in range(400):
         simulation.do(NAMES[number % 3], "broadcast", b"%d" % number)
@@ -141,7 +141,7 @@ def test_all_that_is_sent_in_a_rough_time_can_be_read(seed):
     assert all(len(addresses) == 1 for addresses in go.addresses.values())
 
 
-def test_an_address_keeps_its_form_also_in_tables():
+def test_a_16_byte_address_keeps_its_encoding_in_gossip_and_push_pull():
     """A Serf agent that sees its own address in the other form starts a vote and exits."""
     simulation, go = formed()
     there = Address("10.9.9.9", 7946)
@@ -154,7 +154,7 @@ def test_an_address_keeps_its_form_also_in_tables():
     assert {len(host) for host, _ in go.addresses[b"go"]} == {16}
 
 
-def test_nobody_passes_on_that_a_live_name_has_moved():
+def test_a_conflicting_address_for_a_live_member_is_not_gossiped():
     simulation, go = formed()
     mine = simulation.processes[NAMES[3]].address
     claim = Alive(2**31, NAMES[3], Address("10.9.9.9", 7946), b"", VERSIONS)
@@ -165,7 +165,7 @@ def test_nobody_passes_on_that_a_live_name_has_moved():
 
 
 @pytest.mark.parametrize("versions", [b"", b"\1\5\2", b"\1\5\2\0\0", bytes(6), b"\5\1\2\0\0\0"])
-def test_nobody_passes_on_versions_that_break_others(versions):
+def test_an_alive_message_with_invalid_versions_is_not_gossiped(versions):
     simulation, go = formed()
     there = Address("10.9.9.9", 7946)
     simulation.inject(NAMES[0], CODEC.encode(Alive(7, "go", there, b"", versions)), there)
@@ -173,7 +173,7 @@ def test_nobody_passes_on_versions_that_break_others(versions):
     assert b"go" not in go.addresses
 
 
-async def test_who_has_the_name_of_a_live_member_tells_nobody_of_itself(autojump_clock):
+async def test_a_joiner_with_a_taken_name_fails_without_announcing_itself(autojump_clock):
     network = MemoryNetwork()
 
     def opened(name, host):

@@ -68,7 +68,7 @@ class Agent(GoMember):
 
 
 @pytest.mark.parametrize("seed", first_quick(1, range(3)))
-def test_all_that_is_told_in_a_rough_time_does_agents_no_harm(seed):
+def test_all_traffic_sent_under_faults_is_safe_for_serf_agents(seed):
     simulation = Simulation(seed, loss=0.1, duplicate=0.05)
     agent = Agent(simulation)
     for name in NAMES:

@@ -62,19 +62,19 @@ def test_a_rotation_under_load_loses_nothing_and_raises_no_suspicion(seed: int) 
 
 
 @pytest.mark.parametrize("seed", SOME)
-def test_nor_does_one_while_a_twentieth_of_all_packets_is_lost(seed: int) -> None:
+def test_a_rotation_under_packet_loss_loses_no_message_and_raises_no_suspicion(seed: int) -> None:
     check_lossy(seed)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", ALL[::PART])
 @pytest.mark.parametrize("check_one", [check_lossless, check_lossy])
-def test_two_hundred_rotations(first: int, check_one) -> None:
+def test_rotation_under_load_is_safe_for_two_hundred_seeds(first: int, check_one) -> None:
     for seed in range(first, first + PART):
         check_one(seed)
 
 
-def test_a_rotation_is_a_function_of_its_seed() -> None:
+def test_a_rotation_run_is_determined_by_its_seed() -> None:
     assert rotate_under_load(7).digest == rotate_under_load(7).digest
     assert rotate_under_load(7).digest != rotate_under_load(8).digest
 
@@ -109,7 +109,7 @@ def back_with_the_new_key(simulation: Simulation, limit: float = 90.0) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_member_that_was_down_during_a_rotation_is_brought_up_when_it_joins(seed: int) -> None:
+def test_a_member_down_during_a_rotation_gets_the_new_key_when_it_joins(seed: int) -> None:
     simulation = sealed_cluster(seed)
     simulation.crash("n4")
     rotated_without(simulation, "n4")
@@ -119,7 +119,7 @@ def test_a_member_that_was_down_during_a_rotation_is_brought_up_when_it_joins(se
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_member_that_was_cut_off_during_a_rotation_is_brought_up(seed: int) -> None:
+def test_a_member_partitioned_during_a_rotation_gets_the_new_key(seed: int) -> None:
     simulation = sealed_cluster(seed)
     cut = [(a, b) for a in NAMES for b in NAMES if (a == "n4") != (b == "n4")]
     simulation.links.cut(cut)
@@ -129,7 +129,7 @@ def test_a_member_that_was_cut_off_during_a_rotation_is_brought_up(seed: int) ->
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_member_that_stood_still_during_a_rotation_is_brought_up(seed: int) -> None:
+def test_a_member_paused_during_a_rotation_gets_the_new_key(seed: int) -> None:
     simulation = sealed_cluster(seed)
     simulation.pause("n4")
     rotated_without(simulation, "n4")
@@ -138,7 +138,7 @@ def test_a_member_that_stood_still_during_a_rotation_is_brought_up(seed: int) ->
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_members_that_were_away_together_do_not_lose_each_other_when_one_comes_home(
+def test_members_that_missed_a_rotation_do_not_declare_each_other_failed(
     seed: int,
 ) -> None:
     """The first member to get the new key must still accept traffic under its previous key."""
@@ -175,7 +175,7 @@ def test_a_member_that_comes_back_before_the_old_key_is_removed_gets_the_new_one
     assert simulation.agree(), "and it stays"
 
 
-def test_a_leaked_key_brings_nobody_up() -> None:
+def test_a_member_with_only_a_leaked_key_cannot_rejoin() -> None:
     simulation = sealed_cluster(1)
     simulation.crash("n4")
     rotated_without(simulation, "n4")
@@ -193,7 +193,7 @@ def test_a_leaked_key_brings_nobody_up() -> None:
     assert counts["senders_admitted"], "the others still talk"
 
 
-def test_a_change_is_refused_while_a_member_does_not_answer() -> None:
+def test_a_key_change_is_rejected_while_a_member_is_unresponsive() -> None:
     simulation = sealed_cluster(1)
     simulation.crash("n4")
     token = simulation.keys("n0", "install", key_of(1, 1).secret)
@@ -214,7 +214,7 @@ def test_a_change_is_refused_while_a_member_does_not_answer() -> None:
         (("nobody", "list"), "nobody is not running"),
     ],
 )
-def test_what_is_no_change_of_keys_is_refused_in_one_line(arguments, message: str) -> None:
+def test_an_invalid_key_operation_raises_value_error(arguments, message: str) -> None:
     simulation = sealed_cluster(1, NAMES[:2])
     with pytest.raises(ValueError, match=message):
         simulation.keys(*arguments)
@@ -224,7 +224,7 @@ def test_what_is_no_change_of_keys_is_refused_in_one_line(arguments, message: st
         plain.keys("n0", "list")
 
 
-def test_the_keys_of_all_are_listed() -> None:
+def test_the_list_operation_reports_the_keys_of_every_member() -> None:
     simulation = sealed_cluster(3, NAMES[:3])
     token = simulation.keys("n1", "list")
     assert simulation.run_until(partial(simulation.processes["n1"].results.get, token), 5.0)

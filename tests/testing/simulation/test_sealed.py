@@ -53,7 +53,7 @@ def two(**sealing: object) -> tuple[Simulation, Looking]:
     return simulation, looking
 
 
-def test_observers_see_packets_in_the_clear_and_links_carry_none() -> None:
+def test_observers_see_plaintext_packets_but_links_carry_only_ciphertext() -> None:
     simulation, looking = two()
     simulation.join("b", "a")
     simulation.run(20.0)
@@ -70,7 +70,7 @@ def test_observers_see_packets_in_the_clear_and_links_carry_none() -> None:
     assert not any(b"in the clear" in each for each in looking.on_links)
 
 
-def test_a_message_by_stream_arrives_whole_and_is_nowhere_in_the_clear() -> None:
+def test_a_reliable_message_arrives_intact_and_is_encrypted_on_the_stream() -> None:
     simulation, looking = two()
     simulation.join("b", "a")
     simulation.run(2.0)
@@ -85,7 +85,7 @@ def test_a_message_by_stream_arrives_whole_and_is_nowhere_in_the_clear() -> None
 
 
 @pytest.mark.long
-def test_a_packet_has_room_for_its_seal() -> None:
+def test_packets_stay_within_the_limit_including_encryption_overhead() -> None:
     simulation = Simulation(1, sealing=NativeSealing([key_of(1)]))
     looking = Looking()
     simulation.observe(looking)
@@ -100,7 +100,7 @@ def test_a_packet_has_room_for_its_seal() -> None:
 
 
 @pytest.mark.parametrize("joiner", ["a", "b"])
-def test_a_member_with_another_key_stays_alone_and_is_told_why(joiner: str) -> None:
+def test_a_join_with_a_different_key_fails_with_a_handshake_error(joiner: str) -> None:
     simulation, looking = two(b=7)
     other = {"a": "b", "b": "a"}[joiner]
     (token,) = simulation.join(joiner, other)
@@ -112,7 +112,7 @@ def test_a_member_with_another_key_stays_alone_and_is_told_why(joiner: str) -> N
     assert not looking.came
 
 
-def test_a_stranger_is_not_heard() -> None:
+def test_an_unencrypted_packet_is_counted_and_never_reaches_the_engine() -> None:
     plain = Simulation(5)
     plain.start("stranger")
     looking = Looking()
@@ -128,7 +128,7 @@ def test_a_stranger_is_not_heard() -> None:
     assert simulation.processes["a"].engine.statistics().counters == before
 
 
-def test_what_was_recorded_is_taken_by_nobody_again() -> None:
+def test_replayed_packets_are_dropped() -> None:
     simulation = sealed_cluster(1, NAMES)
     looking = Looking()
     simulation.observe(looking)
@@ -144,7 +144,7 @@ def test_what_was_recorded_is_taken_by_nobody_again() -> None:
     assert len(looking.came) == came
 
 
-def test_a_paused_member_neither_answers_a_handshake_nor_opens_anything() -> None:
+def test_a_paused_member_handles_no_handshake_or_packet_until_resumed() -> None:
     simulation, looking = two()
     simulation.pause("b")
     (token,) = simulation.join("a", "b")
@@ -157,7 +157,7 @@ def test_a_paused_member_neither_answers_a_handshake_nor_opens_anything() -> Non
     assert simulation.agree()
 
 
-def test_a_restarted_member_has_another_boot_and_the_keys_it_had() -> None:
+def test_a_restarted_member_keeps_its_keys_and_gets_a_new_boot_id() -> None:
     simulation, looking = two()
     simulation.join("b", "a")
     simulation.run(2.0)
@@ -186,7 +186,7 @@ def test_a_stream_that_is_cut_in_its_handshake_fails_at_both_ends() -> None:
     assert not open_streams(simulation, simulation.processes["b"])
 
 
-def test_a_refusal_that_comes_before_the_key_waits_for_it() -> None:
+def test_a_refusal_sent_before_the_handshake_completes_is_delivered() -> None:
     """An engine at its stream limit refuses immediately, before the prefaces are exchanged."""
     simulation, _ = two()
     process = simulation.processes["a"]
@@ -212,7 +212,7 @@ def _refusing(accepted, engine):
 
 
 @pytest.mark.long
-def test_equal_seeds_give_equal_runs_and_a_sealed_one_is_another() -> None:
+def test_an_encrypted_run_is_reproducible_and_differs_from_a_plaintext_run() -> None:
     steps = (
         Step(at=2.0, kind="rotate-keys", names=("n01",), amount=0.5, seconds=20.0),
         Step(at=3.0, kind="restart", names=("n02",), seconds=5.0),

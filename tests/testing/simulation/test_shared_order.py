@@ -13,7 +13,7 @@ from trio_gossip._model.members import Member, MemberState
 
 @pytest.mark.long
 @given(st.integers(1, 40), st.integers(0, 5), st.integers(0, 2**32))
-def test_each_round_of_the_walk_meets_every_member_once(size: int, more: int, seed: int) -> None:
+def test_each_probe_round_visits_every_member_once(size: int, more: int, seed: int) -> None:
     table, rng = table_of(size, seed)
     assert sorted(walk(table, rng, size)) == sorted(table._base.rows)
     for member in members(size + more)[size:]:
@@ -24,7 +24,7 @@ def test_each_round_of_the_walk_meets_every_member_once(size: int, more: int, se
         assert sorted(names) == sorted(row.member.name for row in table)
 
 
-def test_each_round_has_another_order() -> None:
+def test_each_probe_round_has_a_different_order() -> None:
     table, rng = table_of(101)
     rounds = {tuple(walk(table, rng, 101)) for _ in range(20)}
     assert len(rounds) == 20
@@ -32,7 +32,7 @@ def test_each_round_has_another_order() -> None:
 
 @pytest.mark.long
 @given(st.integers(1, 30), st.lists(st.integers(0, 4), max_size=9), st.integers(0, 2**32))
-def test_a_newcomer_is_met_in_this_round_or_in_the_next_and_nobody_is_left_out_for_it(
+def test_a_new_member_is_visited_by_the_next_round_and_no_member_is_skipped(
     size: int, pauses: list[int], seed: int
 ) -> None:
     table, rng = table_of(size, seed)
@@ -50,7 +50,7 @@ def test_a_newcomer_is_met_in_this_round_or_in_the_next_and_nobody_is_left_out_f
 
 
 @pytest.mark.long
-def test_a_newcomer_has_any_place_in_the_round() -> None:
+def test_a_new_member_gets_a_random_slot_in_the_round() -> None:
     waits = []
     for seed in range(300):
         table, rng = table_of(60, seed)
@@ -70,7 +70,7 @@ def test_a_newcomer_has_any_place_in_the_round() -> None:
     st.integers(0, 40),
     st.integers(0, 2**32),
 )
-def test_a_burial_in_the_middle_of_a_round_skips_nobody(
+def test_removing_a_member_during_a_round_skips_no_other_member(
     size: int, more: int, victim: int, walked: int, seed: int
 ) -> None:
     table, rng = table_of(size, seed)
@@ -87,7 +87,7 @@ def test_a_burial_in_the_middle_of_a_round_skips_nobody(
     assert sorted(walk(table, rng, total - 1)) == sorted(row.member.name for row in table)
 
 
-def test_a_round_begins_anywhere_and_goes_on_anywhere() -> None:
+def test_the_first_two_targets_of_a_round_are_random() -> None:
     tables = [table_of(7, seed) for seed in range(600)]
     starts = [tuple(walk(table, rng, 2)) for table, rng in tables]
     assert len(set(starts)) == 7 * 6
@@ -95,7 +95,7 @@ def test_a_round_begins_anywhere_and_goes_on_anywhere() -> None:
     assert all(60 < first.count(name) < 115 for name in tables[0][0]._base.rows)
 
 
-def test_a_member_of_the_base_that_comes_back_has_its_old_place() -> None:
+def test_a_removed_base_member_can_be_reinserted_and_removed_again() -> None:
     table, rng = table_of(5)
     table.bury(table.get("n2"), now=0.0, keep=9.0)
     assert sorted(walk(table, rng, 4)) == ["n0", "n1", "n3", "n4"]
@@ -109,7 +109,7 @@ def test_a_member_of_the_base_that_comes_back_has_its_old_place() -> None:
     assert len(table) == len(list(table)) == 4
 
 
-def test_newcomers_that_come_and_go_take_the_places_of_those_that_went() -> None:
+def test_new_members_reuse_the_slots_of_removed_members() -> None:
     table, rng = table_of(10)
     for number in range(10, 500):
         member = Member(f"n{number}", Address(f"h{number}", 1), MemberState.ALIVE, 1)
@@ -123,7 +123,7 @@ def test_newcomers_that_come_and_go_take_the_places_of_those_that_went() -> None
     assert sorted(walk(table, rng, 13)) == sorted(row.member.name for row in table)
 
 
-def test_nobody_wanted_ends_the_search() -> None:
+def test_selection_returns_nothing_if_no_member_matches_or_none_is_requested() -> None:
     table, rng = table_of(5)
     assert table.next_in_walk(lambda _: False, rng) is None
     assert table.pick(1, lambda _: False, rng) == []

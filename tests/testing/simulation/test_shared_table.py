@@ -148,7 +148,7 @@ STEPS = st.lists(
 
 @pytest.mark.long
 @given(STEPS, st.integers(0, 2**32))
-def test_any_sequence_of_changes_does_what_it_does_to_a_plain_table_and_stays_private(
+def test_a_shared_table_matches_a_plain_table_and_never_modifies_its_base(
     steps: list[tuple[int, str, Member]], seed: int
 ) -> None:
     base = TableBase.of(members(BASE), now=2.0)
@@ -162,7 +162,7 @@ def test_any_sequence_of_changes_does_what_it_does_to_a_plain_table_and_stays_pr
     assert snapshot(base) == before
 
 
-def test_a_row_that_went_stale_in_the_hand_still_stands_for_its_member() -> None:
+def test_operations_on_a_stale_entry_apply_to_the_current_entry() -> None:
     table, _ = table_of(3)
     stale = table.get("n1")
     moved = Member("n1", Address("other", 1), MemberState.ALIVE, 6)
@@ -177,14 +177,14 @@ def test_a_row_that_went_stale_in_the_hand_still_stands_for_its_member() -> None
     assert not table.knows_address(Address("other", 1))
 
 
-def test_a_shared_row_cannot_be_changed() -> None:
+def test_a_shared_entry_is_read_only() -> None:
     table, _ = table_of(2)
     for name in ("member", "evidence", "changed_at"):
         with pytest.raises(AttributeError, match="n1: a shared entry is read-only"):
             setattr(table.get("n1"), name, 9)
 
 
-def test_reading_copies_no_row() -> None:
+def test_reading_copies_no_entry() -> None:
     table, rng = table_of(200)
     for name in list(table._base.rows):
         table.get(name)
@@ -209,9 +209,7 @@ def bad_bases() -> list[tuple[list[Member], str]]:
 
 
 @pytest.mark.parametrize(("those", "message"), bad_bases())
-def test_a_base_that_no_cluster_at_rest_can_have_is_refused(
-    those: list[Member], message: str
-) -> None:
+def test_an_invalid_base_table_is_rejected(those: list[Member], message: str) -> None:
     with pytest.raises(ValueError, match=message):
         TableBase.of(those)
 

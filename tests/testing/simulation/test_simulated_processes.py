@@ -18,7 +18,7 @@ CODEC = NativeCodec()
 # -- processes --------------------------------------------------------------------------
 
 
-def test_a_paused_process_gets_its_packets_before_its_late_timers() -> None:
+def test_a_resumed_process_receives_queued_packets_at_once_and_counts_a_stall() -> None:
     simulation = cluster("a", "b", "c")
     seen: list[float] = []
 
@@ -42,7 +42,7 @@ def test_a_paused_process_gets_its_packets_before_its_late_timers() -> None:
     assert simulation.agree()
 
 
-def test_a_process_that_wakes_answers_pings_before_it_reads_rumours() -> None:
+def test_a_resumed_process_receives_pings_before_gossip() -> None:
     simulation = cluster("a", "b")
     seen: list[bytes] = []
 
@@ -72,7 +72,7 @@ def test_a_full_inbox_loses_the_newest_packet() -> None:
     assert simulation.processes["a"].packets_waiting == 2
 
 
-def test_a_slow_process_takes_its_time_and_loses_no_timer() -> None:
+def test_a_slow_process_builds_no_backlog_and_the_cluster_converges() -> None:
     simulation = cluster("a", "b", "c", "d")
     simulation.slow("a", 0.02)
     simulation.run(60.0)
@@ -96,7 +96,7 @@ def test_a_clock_that_jumps_forward_is_a_stall_and_one_that_drifts_is_not() -> N
     assert not simulation.processes["b"].seen(MemberFailed)
 
 
-def test_a_crash_breaks_streams_and_frees_the_address() -> None:
+def test_a_crash_fails_joins_to_the_process_and_frees_its_address() -> None:
     simulation = cluster("a", "b")
     simulation.crash("b")
     token = simulation.join("a", "b")[0]
@@ -111,7 +111,7 @@ def test_a_crash_breaks_streams_and_frees_the_address() -> None:
         simulation.crash("nobody")
 
 
-def test_a_process_that_leaves_ends_when_its_goodbye_was_told() -> None:
+def test_a_leaving_process_exits_and_is_seen_as_left_not_failed() -> None:
     simulation = cluster("a", "b", "c")
     simulation.leave("c")
     assert simulation.run_until(lambda: "c" not in simulation.processes, 10.0)
@@ -141,7 +141,7 @@ def test_a_reliable_message_arrives_whole_and_in_order() -> None:
 
 
 @pytest.mark.parametrize("fault", ["dial_refuse", "dial_hang", "stream_cut"])
-def test_streams_that_fail_are_told_of_and_leave_nothing_open(fault: str) -> None:
+def test_a_stream_fault_is_reported_and_leaves_no_stream_open(fault: str) -> None:
     simulation = cluster("a", "b")
     simulation.links.change(**{fault: 1.0})
     token = simulation.command("a", "send_reliable", "b", b"x" * 10_000)
@@ -154,7 +154,7 @@ def test_streams_that_fail_are_told_of_and_leave_nothing_open(fault: str) -> Non
         assert open_streams(simulation, process) == 0
 
 
-def test_a_cut_in_the_middle_of_a_stream_swallows_the_rest_also_after_it() -> None:
+def test_a_stream_interrupted_by_a_cut_fails_even_after_the_link_heals() -> None:
     simulation = cluster("a", "b")
     token = simulation.command("a", "send_reliable", "b", b"x" * 1_000_000)
     receiver = simulation.processes["b"]
@@ -169,7 +169,7 @@ def test_a_cut_in_the_middle_of_a_stream_swallows_the_rest_also_after_it() -> No
     assert simulation.agree()
 
 
-def test_a_dial_into_a_cut_hangs_until_the_engine_gives_up() -> None:
+def test_connecting_over_a_cut_link_hangs_until_the_timeout() -> None:
     simulation = cluster("a", "b", "c")
     simulation.links.cut([("a", "b")])
     began = simulation.now

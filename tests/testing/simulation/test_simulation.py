@@ -38,7 +38,7 @@ def test_equal_times_run_in_the_order_of_scheduling() -> None:
     assert (schedule.now, schedule.steps, len(schedule)) == (2.0, 3, 0)
 
 
-def test_what_is_scheduled_for_the_past_runs_now() -> None:
+def test_a_callback_scheduled_in_the_past_runs_at_the_current_time() -> None:
     schedule = Schedule()
     schedule.run(5.0)
     times: list[float] = []
@@ -47,7 +47,7 @@ def test_what_is_scheduled_for_the_past_runs_now() -> None:
     assert times == [5.0]
 
 
-def test_run_until_stops_at_the_step_that_made_it_true() -> None:
+def test_run_until_stops_as_soon_as_the_condition_holds() -> None:
     schedule = Schedule()
     ran: list[int] = []
     for number in range(5):
@@ -61,7 +61,7 @@ def test_run_until_stops_at_the_step_that_made_it_true() -> None:
 # -- reproducible runs -----------------------------------------------------------------
 
 
-def test_one_seed_one_digest() -> None:
+def test_the_run_digest_is_determined_by_the_seed() -> None:
     digests = []
     for seed in (7, 7, 8):
         simulation = cluster("a", "b", "c", seed=seed, loss=0.1, tail=0.1)
@@ -72,7 +72,7 @@ def test_one_seed_one_digest() -> None:
 
 
 @pytest.mark.long
-def test_by_reference_nothing_is_decided_otherwise() -> None:
+def test_the_by_reference_codec_gives_the_same_events_as_the_native_codec() -> None:
     told = []
     for codec in (None, ByReferenceCodec()):
         simulation = cluster("a", "b", "c", "d", codec=codec, loss=0.1)
@@ -83,7 +83,7 @@ def test_by_reference_nothing_is_decided_otherwise() -> None:
     assert told[0] == told[1]
 
 
-def test_by_reference_foreign_bytes_are_parsed() -> None:
+def test_the_by_reference_codec_parses_real_bytes() -> None:
     simulation = cluster("a", "b", codec=ByReferenceCodec())
     simulation.inject("a", b"garbage", Address("stranger", 1))
     assert simulation.processes["a"].engine.statistics().counters["packet_shape"] == 1
@@ -106,7 +106,9 @@ def fates(links: Links, count: int = 2000) -> list[object]:
     ("fault", "low", "high"),
     [("loss", 0.2, 0.4), ("duplicate", 0.2, 0.4), ("reorder", 0.2, 0.4), ("tail", 0.2, 0.4)],
 )
-def test_each_fault_hits_about_as_often_as_told(fault: str, low: float, high: float) -> None:
+def test_each_fault_occurs_at_about_its_configured_rate(
+    fault: str, low: float, high: float
+) -> None:
     links = links_with(**{fault: 0.3})
     fates(links)
     assert low < links.injected[fault] / 2000 < high
@@ -121,7 +123,7 @@ def test_losses_come_in_bursts() -> None:
     assert 5.0 < sum(lost) / begins < 15.0
 
 
-def test_what_is_corrupted_is_marked_and_what_is_truncated_is_shorter() -> None:
+def test_corrupted_packets_are_marked_and_truncated_packets_are_shorter() -> None:
     spoiled = [fate[0][1] for fate in fates(links_with(corrupt=1.0), 50)]
     assert all(type(data) is Spoiled and len(data) == 50 for data in spoiled)
     short = [fate[0][1] for fate in fates(links_with(truncate=1.0), 50)]
@@ -133,7 +135,7 @@ def test_a_packet_above_the_mtu_vanishes() -> None:
     assert fates(links_with(mtu=50), 1) != ["mtu"]
 
 
-def test_overlapping_cuts_need_a_mending_each() -> None:
+def test_overlapping_cuts_must_each_be_mended() -> None:
     links = links_with()
     links.cut([("a", "b")])
     links.cut([("a", "b"), ("b", "a")])
@@ -145,7 +147,7 @@ def test_overlapping_cuts_need_a_mending_each() -> None:
     assert not isinstance(links.fate("a", "b", b"x", 0.0), str)
 
 
-def test_a_clogged_link_holds_everything_until_its_time() -> None:
+def test_a_clogged_link_delays_packets_and_streams_until_the_clog_ends() -> None:
     links = links_with()
     links.clog([("a", "b")], 12.0)
     assert links.fate("a", "b", b"x", 10.0)[0][0] == 12.0
@@ -181,13 +183,13 @@ def test_one_direction_can_have_faults_of_its_own() -> None:
         {"hold": 10**400},
     ],
 )
-def test_an_impossible_fault_is_refused(faults: dict[str, object]) -> None:
+def test_an_invalid_fault_setting_is_rejected(faults: dict[str, object]) -> None:
     with pytest.raises(ValueError, match="must be"):
         Simulation(1, **faults)
 
 
 @pytest.mark.parametrize("pairs", [("a", "b"), "ab", ["ab"], [("a",)], [("a", "b", "c")], [(1, 2)]])
-def test_what_is_no_direction_of_a_link_is_refused_and_not_cut_in_vain(pairs: Any) -> None:
+def test_malformed_link_directions_are_rejected_and_cut_nothing(pairs: Any) -> None:
     links = cluster("a", "b").links
     for call in (links.cut, links.mend, lambda pairs: links.clog(pairs, 9.0)):
         with pytest.raises(TypeError, match="expected a list of directions"):
@@ -195,14 +197,14 @@ def test_what_is_no_direction_of_a_link_is_refused_and_not_cut_in_vain(pairs: An
     assert not links.cut_pairs
 
 
-def test_one_number_is_a_latency_without_chance() -> None:
+def test_a_single_number_gives_a_fixed_latency() -> None:
     assert LinkFaults(latency=5) == LinkFaults(latency=(5, 5))
     simulation = cluster("a", "b")
     simulation.links.change(latency=0.5)
     assert simulation.links.fate("a", "b", b"x", 1.0) == [(1.5, b"x")]
 
 
-def test_a_corrupted_packet_that_still_makes_sense_is_dropped_as_by_a_checksum() -> None:
+def test_a_corrupted_packet_that_still_decodes_is_dropped_as_a_bad_checksum() -> None:
     simulation = cluster("a", "b")
     good = CODEC.pack([CODEC.encode(Ack(1))])
     before = simulation.processes["a"].engine.statistics().counters
@@ -218,7 +220,7 @@ def test_a_corrupted_packet_that_still_makes_sense_is_dropped_as_by_a_checksum()
 
 
 @pytest.mark.long
-def test_a_converged_start_is_quiet_and_works() -> None:
+def test_a_converged_start_sends_only_probes_and_handles_a_crash_and_rejoin() -> None:
     simulation = Simulation(1)
     names = [f"n{number}" for number in range(20)]
     simulation.start_converged(names)
@@ -239,7 +241,7 @@ def test_a_converged_start_is_quiet_and_works() -> None:
     assert len(simulation.processes["n0"].seen(MemberJoined)) >= 2
 
 
-def test_settings_that_do_not_go_together_are_refused() -> None:
+def test_start_rejects_an_invalid_setting_and_accepts_a_config() -> None:
     simulation = Simulation(1)
     with pytest.raises(ConfigError):
         simulation.start("a", probe_timeout=-1.0)
@@ -247,7 +249,7 @@ def test_settings_that_do_not_go_together_are_refused() -> None:
     assert simulation.processes["a"].config.probe_interval == 5.0
 
 
-def test_one_config_starts_many_members_and_changes_of_it_count() -> None:
+def test_one_config_starts_many_members_with_their_own_names_and_overrides() -> None:
     """Each member gets its own name, not the config's, and overrides apply on top of the config."""
     simulation = Simulation(1)
     template = Config.wan(name="template")
@@ -257,7 +259,7 @@ def test_one_config_starts_many_members_and_changes_of_it_count() -> None:
         assert process.config == Config.wan(name=name, probe_interval=9.0)
 
 
-def test_a_forged_alive_of_a_stranger_is_an_event_like_any_other() -> None:
+def test_the_cluster_converges_after_a_forged_alive_for_an_unknown_member() -> None:
     simulation = cluster("a", "b")
     forged = Alive(5, "ghost", Address("h-ghost", 7946), b"", bytes((1, 1, 1, 0, 0, 0)))
     simulation.inject("a", CODEC.pack([CODEC.encode(forged)]), Address("h-ghost", 7946))
@@ -284,7 +286,7 @@ def test_a_forged_alive_of_a_stranger_is_an_event_like_any_other() -> None:
         lambda world: world.skew("a", jump=-1.0),
     ],
 )
-def test_time_only_goes_forward(call) -> None:
+def test_invalid_durations_and_clock_skews_are_rejected_without_effect(call) -> None:
     simulation = cluster("a", "b")
     before = simulation.now, simulation.digest()
     with pytest.raises(ValueError, match=r"must be (0 or more seconds|above 0), not"):
@@ -293,7 +295,7 @@ def test_time_only_goes_forward(call) -> None:
     assert (simulation.now, simulation.digest()) == before
 
 
-def test_only_calls_of_the_table_reach_an_engine() -> None:
+def test_do_and_command_reject_unlisted_engine_methods() -> None:
     simulation = cluster("a", "b")
     for call in ("members", "__init__", "_table", "ping", "brodcast", 5):
         with pytest.raises(ValueError, match=r"do\(\) accepts broadcast, send, update_meta, "):
@@ -318,7 +320,9 @@ def test_only_calls_of_the_table_reach_an_engine() -> None:
         ("handle_timeout", (1.0,), "handle_timeout takes 0 arguments, not 1"),
     ],
 )
-def test_payloads_are_bytes_also_of_who_cannot_run(call: str, arguments, words: str) -> None:
+def test_do_validates_its_arguments_even_for_a_paused_process(
+    call: str, arguments, words: str
+) -> None:
     simulation = cluster("a", "b")
     simulation.pause("a")
     with pytest.raises(TypeError) as caught:
@@ -326,13 +330,13 @@ def test_payloads_are_bytes_also_of_who_cannot_run(call: str, arguments, words: 
     assert str(caught.value) == words
 
 
-def test_payloads_of_commands_are_bytes() -> None:
+def test_command_rejects_a_payload_that_is_not_bytes() -> None:
     with pytest.raises(TypeError, match="send_reliable takes bytes, not 'x'"):
         cluster("a", "b").command("a", "send_reliable", "b", "x")
 
 
 @pytest.mark.parametrize("table", [CALLS, COMMANDS])
-def test_every_call_of_the_tables_is_one_of_engines(table) -> None:
+def test_the_call_and_command_tables_match_the_engine_signatures(table) -> None:
     for call, types in table.items():
         parameters = inspect.signature(getattr(Engine, call)).parameters.values()
         positional = [each for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD]
@@ -343,6 +347,6 @@ def test_every_call_of_the_tables_is_one_of_engines(table) -> None:
 
 
 @pytest.mark.parametrize("seed", ["x", 1.0, None, True])
-def test_a_seed_is_a_whole_number(seed: object) -> None:
+def test_a_non_integer_seed_is_rejected(seed: object) -> None:
     with pytest.raises(TypeError, match="seed must be an integer, not"):
         Simulation(seed)

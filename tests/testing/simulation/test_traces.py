@@ -76,7 +76,7 @@ class Everything(Observer):
 
 
 @pytest.mark.long
-def test_an_observer_sees_every_step_and_disturbs_none() -> None:
+def test_every_observer_hook_is_called_and_observing_does_not_change_the_run() -> None:
     watched = Everything()
     digests = []
     for observer in (None, watched):
@@ -97,7 +97,7 @@ def test_an_observer_sees_every_step_and_disturbs_none() -> None:
     )
 
 
-def test_a_trace_reads_like_a_log_and_says_where_two_runs_part() -> None:
+def test_a_trace_prints_as_a_log_and_diff_finds_the_first_difference() -> None:
     traces = []
     for crash_at in (5.0, 6.0):
         trace = Trace()
@@ -117,7 +117,7 @@ def test_a_trace_reads_like_a_log_and_says_where_two_runs_part() -> None:
     assert "end" in difference[4]
 
 
-def test_a_trace_keeps_what_it_may_and_digests_all() -> None:
+def test_a_bounded_trace_drops_old_records_but_digests_all_of_them() -> None:
     small, large = Trace(keep=10), Trace()
     for trace in (small, large):
         for number in range(2000):
@@ -136,7 +136,7 @@ def notes(count: int, keep: int = 1000, *, other: int = -1, shift: float = 0.0) 
     return trace
 
 
-def test_a_difference_among_dropped_records_is_not_passed_over() -> None:
+def test_diff_reports_a_difference_among_dropped_records() -> None:
     dropped = "the runs differ in a record that was dropped"
     assert notes(50, 10).diff(notes(50, 10, other=3)) == dropped
     assert notes(50, 0).diff(notes(50, 0, other=3)) == dropped
@@ -145,7 +145,7 @@ def test_a_difference_among_dropped_records_is_not_passed_over() -> None:
     assert notes(50, 10).diff(notes(50, 40)) == "", "the same run, kept in part"
 
 
-def test_records_are_numbered_from_the_first_of_the_run() -> None:
+def test_diff_numbers_records_from_the_start_of_the_run() -> None:
     difference = notes(50, 10).diff(notes(50, 10, other=45)).splitlines()
     assert difference[0].startswith(
         "the runs first differ at record 45 (or earlier: records before 40"
@@ -164,7 +164,7 @@ def test_records_are_numbered_from_the_first_of_the_run() -> None:
     ), "aligned, though one has kept more"
 
 
-def test_times_differ_only_if_the_digests_tell_them_apart() -> None:
+def test_diff_ignores_time_differences_below_the_digest_precision() -> None:
     assert notes(5).diff(notes(5, shift=1e-12)) == ""
     late = notes(5, shift=1e-12, other=3)
     assert notes(5).diff(late).splitlines()[0] == "the runs first differ at record 3:"

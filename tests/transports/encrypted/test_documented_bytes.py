@@ -40,7 +40,7 @@ def opened(key, data):
     return cipher.decrypt(bytes(6) + data[13:19], data[19:], data[:19] + LABEL)
 
 
-def test_a_sender_made_by_hand_is_understood(key):
+def test_packets_built_from_the_documented_format_are_accepted(key):
     receiver = sealer(key, label=LABEL)
     boot = b"my boot."
     hello = handshake(key, 0xE1, boot, 7, b"my nonce" + bytes(8))
@@ -54,7 +54,7 @@ def test_a_sender_made_by_hand_is_understood(key):
     assert receiver.open(data, PEER, 0.0).packets == [b"content"]
 
 
-def test_a_receiver_made_by_hand_understands(key):
+def test_sent_packets_can_be_decrypted_using_the_documented_format(key):
     sender = sealer(key, label=LABEL)
     [(hello, _)] = sender.seal(b"content", PEER, 0.0)
     boot, body = hello[5:13], opened(key, hello)
@@ -91,7 +91,7 @@ class Side:
         return self.cipher.decrypt(nonce, record[4:], self.letter + nonce + record[:4])
 
 
-def test_an_opener_made_by_hand_is_understood(key):
+def test_a_stream_built_from_the_documented_format_works_in_both_directions(key):
     acceptor = StreamSealer(Keyring([key]), LABEL, accepted=True)
     acceptor.feed_untrusted(b"\xe8" + expand(key, b"id", 4) + b"random of opener")
     answer = acceptor.outgoing
@@ -105,7 +105,7 @@ def test_an_opener_made_by_hand_is_understood(key):
     assert theirs.open(acceptor.end()) == b"\1"
 
 
-def test_a_keyring_is_handed_over_as_the_page_says(key):
+def test_the_keyring_handover_follows_the_documented_format(key):
     new = bytes(32)
     ring = Keyring([new, key])
     ring.remove(key)

@@ -35,7 +35,7 @@ def dial(ours, theirs):
 
 
 @pytest.mark.parametrize("leaked", [True, False])
-def test_a_member_that_missed_the_use_of_the_new_key_took_the_others_back_to_the_old_one(leaked):
+def test_a_member_still_using_the_old_key_does_not_roll_peers_back(leaked):
     """A member that has both keys but encrypts with the old key must not spread it as newer.
 
     The rollback would propagate, and a leaked old key would let the attacker back in.
@@ -48,7 +48,7 @@ def test_a_member_that_missed_the_use_of_the_new_key_took_the_others_back_to_the
     assert other.list() == (Key(K2),)
 
 
-def test_also_a_member_that_had_restarted_since_was_taken_back(tmp_path):
+def test_a_keyring_reloaded_from_disk_is_not_rolled_back(tmp_path):
     path = tmp_path / "keys"
     rotated(Keyring([K1], path=path), leaked=True)
     assert Key(K1).text not in path.read_text()
@@ -57,7 +57,7 @@ def test_also_a_member_that_had_restarted_since_was_taken_back(tmp_path):
     assert again.list() == (Key(K2),)
 
 
-def test_also_a_member_that_was_brought_up_and_one_that_never_had_the_key_were_taken_back():
+def test_caught_up_members_and_members_without_the_old_key_are_not_rolled_back():
     behind, away = Keyring([K1, K2]), Keyring([K1])
     assert not dial(away, rotated(Keyring([K1])))
     newcomer = Keyring([K2])
@@ -68,7 +68,7 @@ def test_also_a_member_that_was_brought_up_and_one_that_never_had_the_key_were_t
 
 
 @pytest.mark.parametrize("leaked", [True, False])
-def test_a_member_that_missed_the_return_to_the_first_key_took_the_others_to_the_second_one(leaked):
+def test_a_peer_that_missed_the_return_to_the_first_key_is_rejected(leaked):
     """A member that removed the first key must not move peers that use it to the second key.
 
     Otherwise, within seconds, the whole cluster would use a key that was removed as leaked.
@@ -82,7 +82,7 @@ def test_a_member_that_missed_the_return_to_the_first_key_took_the_others_to_the
     assert one.list() == (Key(K1),)
 
 
-def test_a_key_that_was_never_used_and_was_removed_is_given_when_it_is_there_again():
+def test_a_key_removed_before_use_is_accepted_in_a_later_handover():
     """A rotation is cancelled and then restarted while the member is offline."""
     away, there = Keyring([K1]), Keyring([K1])
     for ring in (away, there):
@@ -122,7 +122,7 @@ def test_the_ids_of_former_keys_are_bounded_and_the_oldest_are_forgotten(tmp_pat
 # -- attackers with a stolen key -------------------------------------------------------
 
 
-def test_a_stream_of_before_let_a_thief_go_on_after_its_key_was_removed_as_leaked():
+def test_an_open_stream_fails_once_its_key_is_removed_as_leaked():
     """An open stream must stop working when its key is removed as leaked.
 
     Otherwise an attacker could use the stream to install a key and obtain the new key.
@@ -138,7 +138,7 @@ def test_a_stream_of_before_let_a_thief_go_on_after_its_key_was_removed_as_leake
         member.feed_untrusted(late)
 
 
-async def test_keys_that_were_held_back_until_the_ring_had_changed_were_taken_over(autojump_clock):
+async def test_a_key_handover_delayed_until_after_a_rotation_is_ignored(autojump_clock):
     """Delaying a handshake until the old key is removed must not let its holder plant keys."""
     network, ring = MemoryNetwork(), Keyring([K1])
     one, other = sealing(network, "a", ring=ring), network.transport("b")

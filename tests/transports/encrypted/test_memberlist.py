@@ -52,7 +52,7 @@ NACK = bytes.fromhex(GOLDEN["content"])
 
 
 @pytest.mark.parametrize("data", CAPTURED["sealed"])
-def test_a_captured_datagram_opens_and_is_sealed_to_the_same_bytes_again(data):
+def test_a_captured_datagram_decrypts_and_encrypts_back_to_the_same_bytes(data):
     data = bytes.fromhex(data)
     one = sealer(bytes.fromhex(CAPTURED["key"]), entropy=lambda size: data[1 : 1 + size])
     (plain,), outgoing, trouble = one.open(data, A, 0.0)
@@ -62,7 +62,7 @@ def test_a_captured_datagram_opens_and_is_sealed_to_the_same_bytes_again(data):
 
 
 @pytest.mark.parametrize("vector", GOLDEN["messages"], ids=lambda each: each["kind"])
-def test_the_golden_bytes_of_packets_and_streams(vector):
+def test_packets_and_streams_match_the_golden_vectors(vector):
     key, label = bytes.fromhex(GOLDEN["key"]), vector["label"].encode()
     sealed = bytes.fromhex(vector["sealed"])
     if vector["kind"] == "stream frame":
@@ -82,7 +82,7 @@ def test_the_golden_bytes_of_packets_and_streams(vector):
 
 @pytest.mark.long
 @given(st.sampled_from(KEYS), LABELS, st.binary(max_size=1400))
-def test_what_was_sealed_opens_also_in_version_0_as_often_as_one_likes(key, label, data):
+def test_packets_decrypt_in_both_versions_and_replays_are_accepted(key, label, data):
     """The format has no replay protection, which is a documented limitation."""
     one, other = sealer(key, label=label), sealer(key, label=label)
     sealed = sealed_by(one, data)
@@ -101,7 +101,7 @@ def test_each_packet_has_its_own_nonce():
 @pytest.mark.parametrize(
     ("ours", "theirs"), [(b"a", b"b"), (b"", b"b"), (b"a", b""), (b"a", b"aa")]
 )
-def test_another_label_is_told_and_nothing_opens(ours, theirs):
+def test_a_packet_with_a_different_label_is_dropped_and_reported(ours, theirs):
     one = sealer(label=ours)
     found = one.open(sealed_by(sealer(label=theirs), b"data"), A, 0.0)
     assert found == Opened([], [], Trouble.OTHER_LABEL)
@@ -109,13 +109,13 @@ def test_another_label_is_told_and_nothing_opens(ours, theirs):
 
 
 @pytest.mark.parametrize("ours", [b"ours", b""])
-def test_the_label_is_bound_and_not_only_compared(ours):
+def test_the_label_is_authenticated_not_just_compared(ours):
     bare = sealed_by(sealer(label=b"theirs"), b"data").removeprefix(label_header(b"theirs"))
     found = sealer(label=ours).open(label_header(ours) + bare, A, 0.0)
     assert (found.packets, found.outgoing) == ([], [])
 
 
-def test_all_keys_open_and_the_primary_seals_through_a_rotation():
+def test_all_keys_decrypt_and_the_primary_encrypts_during_a_rotation():
     old, new = KEYS[0], KEYS[2]
     ring = Keyring([old])
     one = MemberlistSealer(ring)
@@ -132,7 +132,7 @@ def test_all_keys_open_and_the_primary_seals_through_a_rotation():
     assert not one.open(sealed_old, A, 0.0).packets, "also within the grace of a removed key"
 
 
-def test_keys_are_tried_in_order_and_no_more_often_than_there_are_keys(monkeypatch):
+def test_keys_are_tried_in_order_and_at_most_once_each(monkeypatch):
     tried = []
 
     class Counting:
@@ -160,7 +160,7 @@ def test_keys_are_tried_in_order_and_no_more_often_than_there_are_keys(monkeypat
     assert not tried, "what cannot be sealed costs no trial"
 
 
-def test_answers_to_strangers_use_up_no_nonces():
+def test_deterministic_encryption_derives_distinct_nonces_without_entropy():
     def entropy(size):
         raise AssertionError("a random nonce")
 
@@ -181,7 +181,7 @@ def test_answers_to_strangers_use_up_no_nonces():
     "plain",
     [*CAPTURED["messages"], "0082a44e6f6465a162a55365714e6f2a", "830102", "0c000000000282"],
 )
-def test_a_peer_that_does_not_seal_is_told_from_garbage_and_from_others(label, plain):
+def test_plaintext_is_reported_as_unencrypted_unless_its_label_differs(label, plain):
     one, plain = sealer(label=label), bytes.fromhex(plain)
     assert one.open(label_header(label) + plain, A, 0.0) == Opened([], [], Trouble.UNSEALED)
     assert one.counts == {"unsealed": 1}
@@ -205,7 +205,7 @@ def test_wrong_padding_is_dropped_and_counted(content):
 
 
 @given(st.binary(max_size=64) | st.binary(max_size=60).map(padded))
-def test_whoever_changes_the_version_cuts_off_padding_at_most(data):
+def test_changing_the_version_byte_at_most_strips_padding(data):
     """The version byte is not authenticated. This test bounds the effect of changing it."""
     sealed = sealed_by(sealer(), data)
     for packet in sealer().open(b"\x00" + sealed[1:], A, 0.0).packets:
@@ -213,7 +213,7 @@ def test_whoever_changes_the_version_cuts_off_padding_at_most(data):
 
 
 @given(LABELS, st.binary(max_size=300), st.binary(max_size=3))
-def test_garbage_never_raises_never_opens_and_is_counted_once(label, data, head):
+def test_garbage_is_dropped_without_raising_and_counted_once(label, data, head):
     for junk in (data, head + data, label_header(label) + head + data):
         one = sealer(*KEYS, label=label)
         packets, outgoing, _ = one.open(junk, A, 0.0)
@@ -223,7 +223,7 @@ def test_garbage_never_raises_never_opens_and_is_counted_once(label, data, head)
 
 @pytest.mark.long
 @given(LABELS, st.binary(max_size=100), st.data())
-def test_a_packet_with_any_part_missing_or_changed_does_not_open(label, data, draw):
+def test_a_truncated_extended_or_modified_packet_does_not_decrypt(label, data, draw):
     one = sealer(label=label)
     sealed = sealed_by(one, data)
     size = draw.draw(st.integers(0, len(sealed) - 1))

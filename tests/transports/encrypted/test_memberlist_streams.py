@@ -48,7 +48,7 @@ def broken(one, data, words):
 
 @pytest.mark.long
 @given(LABELS, st.lists(st.binary(max_size=200), max_size=5), st.lists(st.integers(0, 99)))
-def test_content_crosses_both_ways_however_it_is_cut(label, contents, sizes):
+def test_content_round_trips_in_both_directions_in_any_chunking(label, contents, sizes):
     ours, theirs = opener(label=label), end(label=label)
     assert (ours.can_seal, theirs.can_seal) == (True, True)
     assert (ours.outgoing, theirs.outgoing) == (label_header(label), b"")
@@ -61,7 +61,7 @@ def test_content_crosses_both_ways_however_it_is_cut(label, contents, sizes):
         assert other.ready == any(contents)
 
 
-def test_content_is_one_frame_unless_that_is_too_long(monkeypatch):
+def test_content_is_split_into_frames_only_above_the_frame_limit(monkeypatch):
     assert FRAME_BYTES_MAX >= 1 << 20
     monkeypatch.setattr(memberlist_streams, "FRAME_BYTES_MAX", 100)
     one = opener()
@@ -81,7 +81,7 @@ def test_a_stream_may_end_between_frames_only():
     assert not theirs.ended
 
 
-def test_what_the_format_does_not_notice():
+def test_reordered_replayed_and_reflected_frames_are_not_detected():
     """Frames have no sequence number or direction, which is a documented limitation."""
     ours, theirs = opener(), end()
     one, two = ours.seal(b"one"), ours.seal(b"two")
@@ -89,7 +89,7 @@ def test_what_the_format_does_not_notice():
     assert ours.feed_untrusted(one) == b"one"
 
 
-def test_all_keys_open_and_the_primary_seals():
+def test_all_keys_decrypt_and_the_primary_key_encrypts():
     ring = Keyring([KEY])
     one = MemberlistStreamSealer(ring, accepted=True)
     assert one.feed_untrusted(opener(KEY).seal(b"a")) == b"a"
@@ -102,7 +102,7 @@ def test_all_keys_open_and_the_primary_seals():
 # -- incompatible peers ----------------------------------------------------------------
 
 
-def test_another_key_is_told_on_both_sides():
+def test_a_key_mismatch_is_reported_on_both_sides():
     ours, theirs = opener(KEY), end(OTHER)
     broken(theirs, ours.seal(b"data"), "not on our keyring")
     broken(ours, theirs.outgoing, "not on our keyring")
@@ -112,7 +112,7 @@ def test_another_key_is_told_on_both_sides():
 @pytest.mark.parametrize(
     ("ours", "theirs"), [(b"a", b"b"), (b"a", b""), (b"", b"b"), (b"a", b"ab")]
 )
-def test_another_label_is_told_on_both_sides(ours, theirs):
+def test_a_label_mismatch_is_reported_on_both_sides(ours, theirs):
     one, other = opener(label=ours), end(label=theirs)
     broken(other, one.outgoing + one.seal(b"data"), "different label")
     broken(one, other.outgoing, "different label")
@@ -134,7 +134,7 @@ PLAIN = b"\x06\x83"
 
 
 @pytest.mark.parametrize("label", [b"", b"lab"])
-def test_a_plain_peer_is_taken_from_who_dials_and_where_that_is_allowed(label):
+def test_plaintext_is_accepted_only_on_inbound_streams_and_if_allowed(label):
     header = label_header(label)
     broken(end(label=label), header + PLAIN, "does not encrypt")
     dialled = end(label=label, accepted=False, accepts_plain=True)
@@ -150,7 +150,7 @@ def test_a_plain_peer_is_taken_from_who_dials_and_where_that_is_allowed(label):
     assert one.outgoing == b""
 
 
-def test_a_peer_that_seals_is_served_sealed_where_plain_is_allowed():
+def test_an_encrypting_peer_stays_encrypted_when_plaintext_is_allowed():
     one = end(accepts_plain=True)
     assert not one.can_seal
     data = opener().seal(b"data")
@@ -168,13 +168,13 @@ def test_an_impossible_length_is_refused_as_soon_as_it_is_announced(size):
     broken(end(), b"\x0a" + size.to_bytes(4, "big"), "impossible length")
 
 
-def test_a_long_length_alone_takes_no_memory():
+def test_announcing_a_large_frame_allocates_no_memory():
     one = end()
     assert one.feed_untrusted(b"\x0a" + FRAME_BYTES_MAX.to_bytes(4, "big") + bytes(100)) == b""
     assert one._buffer.__sizeof__() < 1000
 
 
-def test_version_0_opens_if_it_is_padded_and_not_empty():
+def test_version_0_frames_decrypt_only_if_padded_and_not_empty():
     assert end().feed_untrusted(frame(b"data" + b"\x0c" * 12, version=0)) == b"data"
     broken(end(), frame(bytes(16), version=0), "padding")
     broken(end(), frame(b"\x10" * 16, version=0), "empty")
@@ -182,7 +182,7 @@ def test_version_0_opens_if_it_is_padded_and_not_empty():
         broken(end(), frame(b"data", version=version), "unknown encryption version")
 
 
-def test_after_a_good_frame_damage_is_called_damage():
+def test_a_bad_frame_after_a_valid_one_is_reported_as_damaged():
     one = end()
     one.feed_untrusted(frame(b"data"))
     broken(one, frame(b"data")[:-1] + b"\0", "forged or damaged")
@@ -191,7 +191,9 @@ def test_after_a_good_frame_damage_is_called_damage():
 
 @pytest.mark.long
 @given(LABELS, st.booleans(), st.booleans(), st.lists(st.binary(max_size=99), max_size=5))
-def test_garbage_raises_nothing_else_and_yields_nothing(label, accepted, accepts_plain, pieces):
+def test_garbage_yields_no_content_and_raises_only_stream_errors(
+    label, accepted, accepts_plain, pieces
+):
     for head in (b"", label_header(label), label_header(label) + b"\x0a\0\0"):
         one = end(label=label, accepted=accepted, accepts_plain=accepts_plain)
         try:
@@ -205,7 +207,7 @@ def test_garbage_raises_nothing_else_and_yields_nothing(label, accepted, accepts
 
 @pytest.mark.long
 @given(st.binary(min_size=1, max_size=50), st.data())
-def test_a_changed_frame_never_opens(content, draw):
+def test_an_altered_frame_never_decrypts(content, draw):
     data = bytearray(frame(content))
     place = draw.draw(st.integers(0, len(data) - 1).filter(lambda at: at != 5))
     data[place] ^= 1 << draw.draw(st.integers(0, 7))

@@ -31,7 +31,7 @@ def flipped(data, place, bit=1):
     return data[:place] + bytes((data[place] ^ bit,)) + data[place + 1 :]
 
 
-def test_an_altered_byte_anywhere_is_noticed():
+def test_an_altered_truncated_or_extended_packet_is_rejected():
     _, a, b = session()
     data = sealed(a, "b", b"content")
     broken = [flipped(data, place, bit) for place in range(len(data)) for bit in (1, 0x80)]
@@ -41,7 +41,7 @@ def test_an_altered_byte_anywhere_is_noticed():
     assert b.open(data, C, 0.0).packets == [b"content"]
 
 
-def test_each_message_of_a_handshake_is_bound_to_every_byte_of_it():
+def test_a_hello_with_any_altered_byte_starts_no_session():
     wire, _, b = session()
     hello = wire.recorded[0][0]
     b.after_fork()  # all sessions are dropped
@@ -55,7 +55,7 @@ def test_each_message_of_a_handshake_is_bound_to_every_byte_of_it():
 # -- nonces -----------------------------------------------------------------------------
 
 
-def test_no_pair_of_key_and_nonce_comes_twice(monkeypatch):
+def test_no_key_and_nonce_pair_is_reused(monkeypatch):
     used = set()
     real = native.AESGCM
 
@@ -90,7 +90,7 @@ def test_no_pair_of_key_and_nonce_comes_twice(monkeypatch):
     assert len(used) > 500
 
 
-def test_a_new_boot_id_is_taken_before_the_numbers_end_and_packets_still_arrive():
+def test_the_boot_id_changes_before_counter_overflow_without_packet_loss():
     wire, a, _ = session()
     before = a._boot
     a._counter = COUNTER_MAX - 1
@@ -104,7 +104,7 @@ def test_a_new_boot_id_is_taken_before_the_numbers_end_and_packets_still_arrive(
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="nothing forks here")
 @pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
-def test_a_child_has_another_boot_and_none_of_the_sessions():
+def test_a_forked_child_has_a_new_boot_id_and_no_sessions():
     _, a, b = session()
     data = sealed(a, "b", b"for the parent")
     reading, writing = os.pipe()
@@ -137,7 +137,7 @@ def try_admit(window, counter):
 
 @pytest.mark.long
 @given(st.lists(st.integers(0, 3 * WINDOW), max_size=300))
-def test_the_window_is_a_set_with_a_lower_end(counters):
+def test_the_replay_window_behaves_like_a_set_with_a_lower_bound(counters):
     window = Window()
     seen = set()
     for counter in counters:
@@ -149,7 +149,7 @@ def test_the_window_is_a_set_with_a_lower_end(counters):
 
 
 @pytest.mark.parametrize("jump", [WINDOW - 1, WINDOW, WINDOW + 1, 1 << 47])
-def test_the_edges_of_the_window_and_a_jump_over_all_of_it(jump):
+def test_the_replay_window_is_exact_at_its_edges_and_after_a_large_jump(jump):
     window = Window()
     assert try_admit(window, 0)
     assert try_admit(window, jump)
@@ -168,7 +168,7 @@ def test_the_edges_of_the_window_and_a_jump_over_all_of_it(jump):
 # -- labels and keys (test_transport.py covers how mismatches are reported) ------------
 
 
-def test_a_packet_of_another_label_under_a_known_token_is_forged():
+def test_a_packet_with_a_known_token_and_wrong_label_counts_as_forged():
     _, a, b = session(label=b"one")
     a._label = b"other"
     a._read_keyring()
@@ -176,7 +176,7 @@ def test_a_packet_of_another_label_under_a_known_token_is_forged():
     assert b.counts["forged"] == 1
 
 
-def test_a_receiver_that_restarted_with_other_keys_says_so():
+def test_a_receiver_restarted_with_other_keys_reports_the_mismatch():
     wire, _, _ = session()
     wire.at[B] = sealer(K2)
     wire.send("a", "b", b"x")
@@ -186,7 +186,7 @@ def test_a_receiver_that_restarted_with_other_keys_says_so():
     ]
 
 
-def test_any_key_of_the_ring_opens_and_a_handshake_is_answered_under_the_key_it_came_with():
+def test_any_installed_key_decrypts_and_a_welcome_uses_the_key_of_its_hello():
     b = sealer(K2, K1)
     wire = Wire(a=sealer(K1), b=b)  # a does not have the new primary key yet
     wire.send("a", "b", b"x")
@@ -197,7 +197,7 @@ def test_any_key_of_the_ring_opens_and_a_handshake_is_answered_under_the_key_it_
     assert wire.delivered == [(B, b"x"), (B, b"y")]
 
 
-def test_a_change_of_keys_needs_no_new_session_and_a_removed_key_opens_nothing():
+def test_sessions_survive_key_rotation_and_a_removed_key_is_rejected():
     rings = Keyring([K1]), Keyring([K1])
     a, b = (NativeSealer(ring) for ring in rings)
     wire = Wire(a=a, b=b)
@@ -215,7 +215,7 @@ def test_a_change_of_keys_needs_no_new_session_and_a_removed_key_opens_nothing()
     assert b.counts["unknown_key"] == 1
 
 
-def test_no_secret_is_in_any_repr_and_nothing_is_pickled():
+def test_secrets_appear_in_no_repr_and_cannot_be_pickled():
     secret = bytes(range(100, 132))
     ring = Keyring([secret, K3, K2])
     ring.remove(K2)
@@ -239,7 +239,7 @@ def test_no_secret_is_in_any_repr_and_nothing_is_pickled():
 @pytest.mark.long
 @settings(max_examples=500)
 @given(st.sampled_from([HELLO, WELCOME, DATA, RESET, NOTICE]), st.booleans(), st.binary())
-def test_any_bytes_behind_a_true_beginning_open_to_nothing(kind, knows, rest):
+def test_arbitrary_bytes_after_a_valid_header_yield_no_packets(kind, knows, rest):
     _, a, b = session()
     a.seal(b"waits", A, 0.0)
     token = next(iter(b._senders.proven)) if knows else b""
@@ -255,7 +255,7 @@ def test_any_bytes_behind_a_true_beginning_open_to_nothing(kind, knows, rest):
     st.integers(0, 2**48 - 1),
     st.binary(max_size=40) | st.binary(min_size=BODY_BYTES, max_size=BODY_BYTES),
 )
-def test_any_handshake_of_who_has_the_key_harms_nobody(kind, boot, counter, body):
+def test_arbitrary_authentic_handshake_messages_do_not_break_a_session(kind, boot, counter, body):
     """A faulty member sends messages that are authentic but meaningless."""
     _, a, b = session()
     header = bytes((kind,)) + KEY.id + boot + counter.to_bytes(6, "big")
@@ -273,7 +273,7 @@ def test_any_handshake_of_who_has_the_key_harms_nobody(kind, boot, counter, body
 @pytest.mark.long
 @settings(max_examples=300)
 @given(st.binary(max_size=64), st.integers(0, 2**48 - 1))
-def test_any_counter_of_who_has_the_key_is_taken_once(content, counter):
+def test_an_authentic_packet_with_any_counter_is_accepted_at_most_once(content, counter):
     _, a, b = session()
     a._counter = counter
     data = a._sealed(content, next(iter(b._senders.proven)))
@@ -282,7 +282,7 @@ def test_any_counter_of_who_has_the_key_is_taken_once(content, counter):
     assert b.open(data, A, 0.0).packets == []
 
 
-def test_random_datagrams_leave_no_trace():
+def test_random_datagrams_create_no_session_state():
     b = sealer(*(bytes([number]) * 32 for number in range(1, 9)))
     chance = random.Random(7)
     heads = [bytes((kind,)) + KEY.id for kind in (HELLO, WELCOME, DATA, RESET, NOTICE)]
@@ -293,14 +293,14 @@ def test_random_datagrams_leave_no_trace():
     assert len(b.counts) < 20
 
 
-def test_notices_about_keys_that_are_not_ours_trouble_nobody():
+def test_notices_about_foreign_keys_are_ignored():
     for reason in range(256):
         opened = sealer().open(bytes((NOTICE, reason)) + b"else", C, 0.0)
         assert (opened.packets, opened.outgoing) == ([], [])
         assert (opened.trouble is None) == (reason != 3)
 
 
-def test_an_unknown_key_is_known_by_its_id_and_not_by_trying_all():
+def test_an_unknown_key_is_detected_by_its_id_without_trial_decryption():
     b = sealer()
     assert b.open(bytes((DATA,)) + b"none" + bytes(OVERHEAD), A, 0.0).packets == []
     assert b.counts == {"unknown_token": 1, "unknown_key": 1}

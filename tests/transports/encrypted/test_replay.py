@@ -66,18 +66,18 @@ def to(member):
         *(pytest.param(to(member), id=f"to {member}") for member in "abc"),
     ],
 )
-def test_none_is_accepted_by_members_that_went_on(changed):
+def test_running_members_accept_no_replayed_packet(changed):
     assert play(later(), changed(recorded()[1])) == 0
 
 
 @pytest.mark.long
-def test_none_is_accepted_by_members_that_have_all_restarted():
+def test_restarted_members_accept_no_replayed_packet():
     wire = Wire(a=sealer(), b=sealer(), c=sealer())
     for _ in range(2):  # on the second pass, the replayed hellos have introduced the senders
         assert play(wire, recorded()[1]) == 0
 
 
-def test_none_is_accepted_by_who_forgot_a_sender_that_came_again():
+def test_replays_are_rejected_after_a_sender_is_forgotten_and_readmitted():
     wire = later()
     wire.send("b", "a", b"opens the session, if there is none")
     start = len(wire.recorded)
@@ -92,7 +92,7 @@ def test_none_is_accepted_by_who_forgot_a_sender_that_came_again():
     assert play(wire, wire.recorded[start:]) == 0
 
 
-def test_answers_of_the_past_change_no_session():
+def test_replayed_welcomes_and_resets_change_no_session():
     wire = later()
     a = wire.at[A]
     for target in ("b", "nobody"):

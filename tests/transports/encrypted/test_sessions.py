@@ -22,7 +22,7 @@ def hello_of_a_new_boot():
 # -- normal operation ------------------------------------------------------------------
 
 
-def test_packets_wait_for_the_answer_in_order_and_the_oldest_is_dropped():
+def test_packets_queue_in_order_during_a_handshake_and_the_oldest_are_dropped():
     a, b = sealer(), sealer()
     hellos = [each for n in range(10) for each in a.seal(b"%d" % n, B, 0.0)]
     assert len(hellos) == 1
@@ -34,7 +34,7 @@ def test_packets_wait_for_the_answer_in_order_and_the_oldest_is_dropped():
     assert a.counts["waiting_dropped"] == 2
 
 
-def test_a_hello_is_said_again_with_a_later_packet():
+def test_a_later_packet_resends_the_hello_after_the_retry_interval():
     a, b = sealer(), sealer()
     assert len(a.seal(b"1", B, 0.0)) == 1
     assert a.seal(b"2", B, HELLO_RETRY_SECONDS / 2) == []
@@ -54,7 +54,7 @@ def test_a_packet_that_waited_for_too_long_is_not_sent():
 
 
 @pytest.mark.parametrize("lost", [HELLO, WELCOME])
-def test_a_lost_message_of_the_handshake_costs_a_moment(lost):
+def test_a_lost_handshake_message_only_delays_packets(lost):
     a, b = sealer(), sealer()
     wire = Wire(a=a, b=b)
     [(hello, _)] = a.seal(b"1", B, 0.0)
@@ -76,7 +76,7 @@ def test_a_receiver_that_restarted_is_reached_again_after_its_reset():
     assert wire.kinds()[3:] == [DATA, RESET, HELLO, WELCOME, DATA]
 
 
-def test_a_receiver_that_restarted_is_known_by_its_own_first_packet_too():
+def test_a_packet_from_a_restarted_receiver_also_renews_the_session():
     wire, _a, _ = session()
     new = wire.at[B] = sealer()
     wire.now = 1.0
@@ -89,7 +89,7 @@ def test_a_receiver_that_restarted_is_known_by_its_own_first_packet_too():
     assert [data for _, data in wire.delivered] == [b"here I am", b"welcome back"]
 
 
-def test_a_reset_that_a_third_member_was_made_to_send_ends_no_session():
+def test_a_reset_from_a_third_member_does_not_end_the_session():
     _, a, b = session()
     misled = sealed(a, "b", ENOUGH)
     [(reset, _)] = sealer().open(misled, A, 1.0).outgoing
@@ -112,7 +112,7 @@ def test_a_flood_of_hellos_fills_the_table_of_newcomers_only(monkeypatch):
     assert b.open(sealed(a, "b", b"still known"), A, 1.0).packets == [b"still known"]
 
 
-def test_senders_are_bounded_and_the_silent_one_goes(monkeypatch):
+def test_the_sender_limit_evicts_the_least_recently_active_sender(monkeypatch):
     monkeypatch.setattr(senders, "SENDERS_MAX", 2)
     b = sealer()
     wire = Wire(a=sealer(), b=b, c=sealer(), d=sealer())
@@ -129,7 +129,7 @@ def test_senders_are_bounded_and_the_silent_one_goes(monkeypatch):
 
 
 @pytest.mark.parametrize("left", [("b", "also_b"), ("b",), ("also_b",)], ids="+".join)
-def test_a_receiver_with_two_addresses_that_restarted_was_lost_at_one_of_them(left):
+def test_a_restarted_receiver_is_reached_again_at_each_of_its_addresses(left):
     """Both addresses share one token, and both must recover after the restart.
 
     An address that the receiver never sends from would otherwise stay unreachable forever.
@@ -157,7 +157,7 @@ def test_the_addresses_of_one_receiver_are_bounded(monkeypatch):
     assert wire.delivered[-1] == (B, b"again")
 
 
-def test_receivers_are_bounded_and_the_one_not_written_to_goes(monkeypatch):
+def test_the_receiver_limit_evicts_the_least_recently_used_receiver(monkeypatch):
     monkeypatch.setattr(receivers, "RECEIVERS_MAX", 2)
     a = sealer()
     wire = Wire(a=a, b=sealer(), c=sealer(), d=sealer())
@@ -171,7 +171,7 @@ def test_receivers_are_bounded_and_the_one_not_written_to_goes(monkeypatch):
     assert wire.delivered[-1] == (C, b"again")
 
 
-def test_addresses_that_never_answer_are_bounded(monkeypatch):
+def test_pending_handshakes_with_unresponsive_addresses_are_bounded(monkeypatch):
     monkeypatch.setattr(receivers, "WAITING_ADDRESSES_MAX", 8)
     a = sealer()
     for number in range(100):
@@ -180,7 +180,7 @@ def test_addresses_that_never_answer_are_bounded(monkeypatch):
     assert a.counts["handshake_given_up"] == 92
 
 
-def test_the_same_hello_again_makes_nothing_new_and_is_not_answered():
+def test_a_replayed_hello_creates_no_state_and_gets_no_response():
     b, hello = sealer(), hello_of_a_new_boot()
     assert b.open(hello, A, 0.0).outgoing
     for number in range(1000):
@@ -189,7 +189,7 @@ def test_the_same_hello_again_makes_nothing_new_and_is_not_answered():
     assert b.counts["replayed"] == 1000
 
 
-def test_garbage_that_looks_like_hellos_costs_a_bounded_number_of_openings_and_answers():
+def test_decryptions_and_responses_for_forged_hellos_are_rate_limited():
     b, hello = sealer(), hello_of_a_new_boot()
     chance = random.Random(1)
     answers = 0
@@ -203,7 +203,7 @@ def test_garbage_that_looks_like_hellos_costs_a_bounded_number_of_openings_and_a
     assert b.open(hello, A, 1.0).outgoing  # the rate limit has recovered a second later
 
 
-def test_a_flood_of_hellos_does_not_hold_up_the_answers_to_ours():
+def test_a_flood_of_hellos_does_not_block_outbound_handshakes():
     a, b = sealer(), sealer()
     [(hello, _)] = a.seal(b"x", B, 0.0)
     [(welcome, _)] = b.open(hello, A, 0.0).outgoing
@@ -224,7 +224,7 @@ def test_resets_and_notices_are_limited_by_rate():
         assert sent == expected
 
 
-def test_resets_that_are_repeated_bring_few_hellos():
+def test_a_replayed_reset_triggers_at_most_one_hello():
     wire, a, b = session()
     b.after_fork()
     wire.now = 1.0
@@ -238,7 +238,7 @@ def test_resets_that_are_repeated_bring_few_hellos():
 # -- no traffic amplification ----------------------------------------------------------
 
 
-def test_no_answer_is_longer_than_what_it_answers():
+def test_no_response_is_longer_than_the_datagram_that_caused_it():
     wire, a, b = session()
     recording = [data for data, _, _ in wire.recorded]
     restarted = sealer()

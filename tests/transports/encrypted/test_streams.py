@@ -55,7 +55,7 @@ def broken(sealer, data, words):
 
 
 @pytest.mark.parametrize("step", [1, 3, 10_000])
-def test_content_crosses_both_ways_in_pieces_of_any_size(step):
+def test_content_round_trips_in_both_directions_in_chunks_of_any_size(step):
     def feed(sealer, data):
         pieces = [data[at : at + step] for at in range(0, len(data), step)]
         return b"".join(sealer.feed_untrusted(each) for each in pieces)
@@ -71,7 +71,7 @@ def test_content_crosses_both_ways_in_pieces_of_any_size(step):
     broken(acceptor, opener.seal(b"x"), "sent data after its end record")
 
 
-def test_the_opener_seals_nothing_before_the_peer_has_proved_itself():
+def test_the_opener_encrypts_nothing_before_the_peer_is_authenticated():
     opener, acceptor = ends()
     acceptor.feed_untrusted(taken(opener))
     opener.feed_untrusted(taken(acceptor)[:PREFACE_BYTES])
@@ -111,7 +111,7 @@ def test_records_that_are_left_out_swapped_or_repeated_break_the_stream(order):
     broken(acceptor, b"".join(records[number] for number in order), FORGED)
 
 
-def test_what_was_recorded_is_of_no_use_at_either_end():
+def test_replayed_and_reflected_data_is_rejected_at_both_ends():
     opener, acceptor = ends()
     hello = taken(opener)
     broken(ends()[0], hello, "does not encrypt")
@@ -128,7 +128,7 @@ def test_what_was_recorded_is_of_no_use_at_either_end():
 
 
 @pytest.mark.parametrize("size", [0, 1, 16, RECORD_BYTES_MAX + 18, 2**32 - 1])
-def test_an_impossible_length_is_refused_before_its_record_comes(size):
+def test_an_impossible_length_is_rejected_before_the_record_arrives(size):
     _, acceptor = shaken()
     broken(acceptor, size.to_bytes(4, "big"), "impossible length")
 
@@ -136,7 +136,7 @@ def test_an_impossible_length_is_refused_before_its_record_comes(size):
 # -- incompatible peers ----------------------------------------------------------------
 
 
-def test_another_key_is_refused_by_name():
+def test_an_unknown_key_is_refused_with_its_id():
     opener, acceptor = ends(ours=[K2])
     broken(acceptor, taken(opener), "key that is not on our keyring")
     refusal = taken(acceptor)
@@ -144,7 +144,7 @@ def test_another_key_is_refused_by_name():
     broken(opener, refusal, "does not know our key")
 
 
-def test_another_label_is_refused():
+def test_a_label_mismatch_fails_the_handshake():
     opener, acceptor = ends(label=b"one")[0], ends(label=b"other")[1]
     acceptor.feed_untrusted(taken(opener))
     broken(opener, taken(acceptor), NO_KEY)
@@ -159,7 +159,7 @@ def test_another_label_is_refused():
         (bytes((REFUSAL, 99)) + bytes(4), "refuses the stream"),  # from a later version
     ],
 )
-def test_a_peer_that_answers_something_else_is_refused(answer, words):
+def test_an_unexpected_handshake_response_is_rejected(answer, words):
     opener, acceptor = ends()
     broken(opener, answer, words)
     if words.startswith("does not encrypt"):
@@ -184,7 +184,7 @@ def removed(grace=10.0):
         (lambda: Keyring([K2, K1]), (K2, K1), "lacks our primary key"),
     ],
 )
-def test_a_member_that_was_away_is_given_the_keys_once_it_proved_that_it_has_the_old_one(
+def test_a_member_that_missed_a_rotation_gets_the_keys_after_proving_the_old_key(
     theirs, given_keys, why
 ):
     opener, acceptor = ends(theirs=theirs())
@@ -203,7 +203,7 @@ def test_a_member_that_was_away_is_given_the_keys_once_it_proved_that_it_has_the
 
 
 @pytest.mark.parametrize("theirs", [removed, lambda: Keyring([K2, K1])], ids=["removed", "in use"])
-def test_who_only_knows_the_id_of_an_old_key_is_given_nothing(theirs):
+def test_a_peer_that_knows_only_the_id_of_an_old_key_gets_no_keys(theirs):
     _, acceptor = ends(theirs=theirs())
     acceptor.feed_untrusted(bytes((OPENER,)) + ID1 + bytes(16))
     taken(acceptor)
@@ -216,7 +216,7 @@ def test_without_grace_a_removed_key_is_unknown():
     broken(acceptor, taken(opener), "not on our keyring")
 
 
-def test_who_has_the_key_in_use_and_seals_with_another_one_connects_normally():
+def test_peers_with_the_same_keys_but_different_primaries_connect_normally():
     opener, acceptor = shaken(ours=[K1, K2], theirs=[K2, K1])
     assert acceptor.feed_untrusted(opener.seal(b"between install and use")) == (
         b"between install and use"
@@ -228,7 +228,7 @@ def test_who_has_the_key_in_use_and_seals_with_another_one_connects_normally():
     "theirs", [[K1], [K1, K2], Keyring([K2, K1], grace=0.0)], ids=["alone", "in use", "no grace"]
 )
 @pytest.mark.parametrize("kind", [b"\2", b"\3", b"\4", b"\5"])
-def test_an_acceptor_takes_no_keys_and_gives_none_where_nobody_was_away(theirs, kind):
+def test_an_acceptor_rejects_key_handover_records_on_a_normal_stream(theirs, kind):
     opener, acceptor = shaken(theirs=theirs)
     broken(acceptor, opener._ours.seal(kind, b""), "unknown kind")
     assert not taken(acceptor)
@@ -243,7 +243,7 @@ def test_an_acceptor_takes_no_keys_and_gives_none_where_nobody_was_away(theirs, 
         (b"\2", b"\20" + bytes(15), "keyring"),
     ],
 )
-def test_an_opener_breaks_off_where_an_acceptor_makes_no_sense(kind, content, words):
+def test_an_opener_rejects_malformed_records_from_the_acceptor(kind, content, words):
     opener, acceptor = shaken()
     broken(opener, acceptor._ours.seal(kind, content), words)
 
@@ -254,7 +254,7 @@ def test_an_opener_breaks_off_where_an_acceptor_makes_no_sense(kind, content, wo
 @pytest.mark.long
 @settings(max_examples=400)
 @given(st.booleans(), st.booleans(), st.lists(st.binary(max_size=60), max_size=6))
-def test_any_bytes_are_nothing_or_a_sealed_stream_error(is_shaken, accepted, pieces):
+def test_arbitrary_bytes_yield_no_content_or_raise_sealed_stream_error(is_shaken, accepted, pieces):
     sealer = (shaken() if is_shaken else ends())[accepted]
     for each in pieces:
         try:
@@ -268,7 +268,7 @@ def test_any_bytes_are_nothing_or_a_sealed_stream_error(is_shaken, accepted, pie
 @pytest.mark.long
 @settings(max_examples=200)
 @given(st.lists(st.tuples(st.sampled_from(b"\0\1\2\3\4"), st.binary(max_size=70)), max_size=8))
-def test_any_records_of_who_has_the_key_are_content_or_a_sealed_stream_error(records):
+def test_authentic_records_yield_content_or_raise_sealed_stream_error(records):
     opener, acceptor = shaken()
     for source, target in ((opener, acceptor), (acceptor, opener)):
         for kind, content in records:

@@ -37,7 +37,7 @@ async def deliver(one, other, data):
         return await got(other)
 
 
-def test_the_packet_limit_is_that_of_the_transport_below_less_the_overhead():
+def test_the_packet_limit_is_the_inner_limit_minus_the_overhead():
     network = MemoryNetwork(packet_limit=200)
     assert sealing(network, "a").packet_limit == 165
     assert sealing(network, "b", label=b"lab", sealing="memberlist").packet_limit == 200 - 29 - 5
@@ -55,7 +55,7 @@ def test_the_packet_limit_is_that_of_the_transport_below_less_the_overhead():
 
 
 @pytest.mark.parametrize(("format_", "head"), [("native", b"\xe1"), ("memberlist", HEADER + b"\1")])
-async def test_nothing_of_a_packet_is_in_the_clear_but_the_label_of_memberlist(format_, head):
+async def test_packets_hide_content_and_label_except_the_memberlist_label(format_, head):
     network = MemoryNetwork()
     one, spy = sealing(network, "a", label=b"lab", sealing=format_), network.transport("b")
     one.send_packet(b"a secret content", spy.local_address)
@@ -105,7 +105,7 @@ async def test_a_replayed_datagram_is_counted_and_not_delivered():
         ),
     ],
 )
-async def test_one_line_a_minute_says_that_a_peer_has_another_key_or_label(
+async def test_a_key_or_label_mismatch_is_logged_once_a_minute(
     format_, options, there, here, caplog
 ):
     network = MemoryNetwork()
@@ -123,7 +123,7 @@ async def test_one_line_a_minute_says_that_a_peer_has_another_key_or_label(
     assert len(caplog.records) == 2 * len(told)
 
 
-async def test_plain_and_sealed_peers_exchange_nothing_and_log_it(caplog):
+async def test_plaintext_packets_to_an_encrypted_peer_are_dropped_and_logged(caplog):
     network = MemoryNetwork()
     plain, other = network.transport("a"), sealing(network, "b")
     for _ in range(3):
@@ -135,7 +135,7 @@ async def test_plain_and_sealed_peers_exchange_nothing_and_log_it(caplog):
     assert caplog.messages[1:] == ["b:7946 reports that it accepts only encrypted packets"]
 
 
-async def test_the_log_and_the_statistics_hold_no_secret(caplog):
+async def test_the_log_and_the_statistics_contain_no_secret(caplog):
     caplog.set_level(logging.DEBUG)
     secret = bytes(range(65, 97))
     network = MemoryNetwork()
@@ -146,7 +146,7 @@ async def test_the_log_and_the_statistics_hold_no_secret(caplog):
         assert hidden not in text
 
 
-async def test_a_closed_transport_says_so_also_at_first_contact():
+async def test_sending_on_a_closed_transport_raises_even_during_a_handshake():
     network = MemoryNetwork()
     one, other = sealing(network, "a"), sealing(network, "b")
     one.send_packet(b"x", other.local_address)
@@ -160,7 +160,9 @@ async def test_a_closed_transport_says_so_also_at_first_contact():
 
 @pytest.mark.parametrize("send_plain", [False, True])
 @pytest.mark.parametrize("format_", ["native", "memberlist"])
-async def test_while_it_is_rolled_in_everybody_understands_everybody(send_plain, format_, caplog):
+async def test_mixed_peers_exchange_packets_during_an_encryption_rollout(
+    send_plain, format_, caplog
+):
     network = MemoryNetwork()
     options = {"accept_plain": True, "sealing": format_}
     plain = network.transport("plain")
@@ -173,7 +175,7 @@ async def test_while_it_is_rolled_in_everybody_understands_everybody(send_plain,
     assert not sum(mixed.statistics().packets_dropped.values())
 
 
-async def test_what_is_plain_bears_the_label_too_in_the_format_of_memberlist():
+async def test_plaintext_packets_carry_the_label_in_the_memberlist_format():
     network = MemoryNetwork()
     options = {"label": b"lab", "sealing": "memberlist"}
     first = sealing(network, "a", send_plain=True, **options)
@@ -189,7 +191,7 @@ async def test_what_is_plain_bears_the_label_too_in_the_format_of_memberlist():
 # -- floods -----------------------------------------------------------------------------
 
 
-async def test_junk_neither_stops_a_look_nor_a_receiver_and_takes_few_turns_of_the_event_loop():
+async def test_junk_is_discarded_in_few_loop_iterations_and_blocks_no_receiver():
     """Junk must be discarded in few event loop iterations.
 
     During a stream flood, each iteration is so slow that the kernel would drop most packets.
@@ -220,7 +222,7 @@ async def test_junk_neither_stops_a_look_nor_a_receiver_and_takes_few_turns_of_t
     assert wire.waits <= 4000 / 32 / DRAIN_BATCHES_MAX + 2
 
 
-async def test_a_label_without_keys_tells_clusters_apart_as_in_go():
+async def test_a_label_without_keys_separates_clusters_as_in_memberlist():
     network = MemoryNetwork()
 
     def labelled(host, label):

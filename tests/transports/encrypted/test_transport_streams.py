@@ -83,7 +83,7 @@ async def test_half_closing_leaves_the_other_direction_open(network):
             await stream.send_all(b"more")
 
 
-async def test_a_stream_below_without_half_closing_is_enough():
+async def test_send_eof_works_over_an_inner_stream_without_half_close():
     class Whole(trio.abc.Stream):
         peer_names = ("the name",)
 
@@ -121,7 +121,9 @@ async def test_a_stream_below_without_half_closing_is_enough():
         (K1, b"other", r"^b:7946 has a different label, or does not hold the key that it names$"),
     ],
 )
-async def test_a_peer_that_does_not_fit_is_one_clear_line(network, key, label, words, caplog):
+async def test_a_key_or_label_mismatch_fails_the_connect_and_is_logged_once(
+    network, key, label, words, caplog
+):
     one, other = sealing(network, "a"), sealing(network, "b", key, label=label)
     async with serving(other):
         for _ in range(3):
@@ -140,7 +142,7 @@ async def test_a_peer_that_does_not_fit_is_one_clear_line(network, key, label, w
         (K1, b"bal", "different label"),
     ],
 )
-async def test_in_the_format_of_memberlist_both_hear_of_it_with_the_first_words(
+async def test_a_mismatch_in_memberlist_format_fails_both_sides_at_the_first_frame(
     network, key, label, said, caplog
 ):
     one = sealing(network, "a", label=b"lab", sealing="memberlist")
@@ -163,7 +165,9 @@ async def test_in_the_format_of_memberlist_both_hear_of_it_with_the_first_words(
 @pytest.mark.parametrize(
     ("answer", "failure"), [(b"\0\0\0\1x", DialFailure.HANDSHAKE), (b"", DialFailure.RESET)]
 )
-async def test_a_plain_peer_that_answers_or_closes_fails_the_dial(network, answer, failure):
+async def test_connecting_to_a_plaintext_peer_that_responds_or_closes_fails(
+    network, answer, failure
+):
     one, plain = sealing(network, "a"), network.transport("b")
     async with trio.open_nursery() as nursery:
 
@@ -178,7 +182,7 @@ async def test_a_plain_peer_that_answers_or_closes_fails_the_dial(network, answe
         assert caught.value.failure is failure
 
 
-async def test_a_plain_dial_is_refused_and_counted_once_also_where_two_tasks_hear_of_it(network):
+async def test_a_plaintext_stream_is_refused_and_counted_once_with_two_waiting_tasks(network):
     plain, other = network.transport("a"), sealing(network, "b")
     there = await plain.open_stream(other.local_address)
     here, _ = await other.accept_stream()
@@ -197,7 +201,7 @@ async def test_a_plain_dial_is_refused_and_counted_once_also_where_two_tasks_hea
     assert other.statistics().streams == {"does not seal its streams": 1}
 
 
-async def test_a_peer_that_stalls_holds_up_nobody_else_and_the_dial_can_be_cancelled(network):
+async def test_a_stalled_peer_blocks_no_other_and_a_connect_can_be_cancelled(network):
     one, other = sealing(network, "a"), sealing(network, "b")
     silent, sleepy = network.transport("silent"), network.transport("sleepy")
     async with serving(other):
@@ -219,7 +223,7 @@ async def test_a_peer_that_stalls_holds_up_nobody_else_and_the_dial_can_be_cance
 # -- truncated streams -----------------------------------------------------------------
 
 
-async def test_an_end_without_the_last_record_is_a_broken_stream():
+async def test_eof_without_the_end_record_breaks_the_stream():
     ours, other, peer = await shaken()
     await other.send_all(peer.seal(b"pay 100") + peer.seal(b"0")[:-1])
     await other.send_eof()
@@ -259,7 +263,7 @@ async def test_in_the_format_of_memberlist_a_stream_may_end_between_two_frames(n
                 assert await read_all(stream) == found
 
 
-async def test_closing_says_the_end_and_what_comes_after_an_error_stays_an_error():
+async def test_a_forged_record_breaks_the_stream_for_good_and_no_end_record_is_sent():
     ours, other, peer = await shaken()
     await other.send_all(peer.seal(b"x") + b"\0\0\0\x20" + bytes(32))
     with pytest.raises(trio.BrokenResourceError, match="forged"):
@@ -273,7 +277,7 @@ async def test_closing_says_the_end_and_what_comes_after_an_error_stays_an_error
     assert await read_all(other) == b""
 
 
-async def test_a_sending_that_was_cancelled_half_way_is_no_end_for_the_peer(network):
+async def test_the_peer_sees_a_broken_stream_after_a_send_is_cancelled_midway(network):
     one, other = sealing(network, "a"), sealing(network, "b")
     ends = []
 
@@ -292,7 +296,7 @@ async def test_a_sending_that_was_cancelled_half_way_is_no_end_for_the_peer(netw
             await read_all(ends[0])
 
 
-async def test_a_receiving_that_was_cancelled_loses_nothing():
+async def test_a_cancelled_receive_loses_no_data():
     ours, other, peer = raw_pair()
 
     async def drip(data):
@@ -309,7 +313,7 @@ async def test_a_receiving_that_was_cancelled_loses_nothing():
     assert await ours.receive_some() == b"in pieces"
 
 
-async def test_an_answer_of_the_handshake_that_was_cancelled_half_way_breaks_the_stream():
+async def test_cancelling_the_handshake_response_midway_breaks_the_stream():
     ours, other, peer = raw_pair()
     await other.send_all(peer.outgoing)
     ours._inner.send_stream.send_all_hook = trio.sleep_forever
@@ -320,7 +324,7 @@ async def test_an_answer_of_the_handshake_that_was_cancelled_half_way_breaks_the
         await ours.receive_some()
 
 
-async def test_a_forked_child_that_ended_sealed_its_farewell_under_a_number_of_its_parent(
+async def test_a_forked_child_sends_no_end_record_when_it_closes_a_stream(
     monkeypatch,
 ):
     """A forked child must not encrypt its closing record with its parent's counter.
@@ -339,7 +343,7 @@ async def test_a_forked_child_that_ended_sealed_its_farewell_under_a_number_of_i
 
 @pytest.mark.parametrize("size", [1, 5, 1000])
 @pytest.mark.parametrize("format_", ["native", "memberlist"])
-async def test_a_plain_dial_is_served_where_it_is_allowed(network, size, format_):
+async def test_inbound_plaintext_streams_are_served_if_allowed(network, size, format_):
     other = sealing(network, "b", accept_plain=True, sealing=format_)
     plain, sealed = network.transport("a"), sealing(network, "c", sealing=format_)
     mixed = sealing(network, "d", send_plain=True, sealing=format_)
@@ -351,7 +355,7 @@ async def test_a_plain_dial_is_served_where_it_is_allowed(network, size, format_
                 assert await read_all(stream) == b"\0\0\0\5" + b"X" * size
 
 
-async def test_a_plain_stream_bears_the_label_in_the_format_of_memberlist(network):
+async def test_plaintext_streams_carry_the_label_in_the_memberlist_format(network):
     options = {"label": b"lab", "sealing": "memberlist"}
     first = sealing(network, "a", send_plain=True, **options)
     second, wire = sealing(network, "b", accept_plain=True, **options), network.transport("wire")
@@ -365,7 +369,7 @@ async def test_a_plain_stream_bears_the_label_in_the_format_of_memberlist(networ
         assert await ours.receive_some() == b"answer"
 
 
-async def test_a_plain_stream_gives_no_more_than_was_asked_for():
+async def test_receive_some_on_a_plaintext_stream_respects_max_bytes():
     inner, other = trio.testing.memory_stream_pair()
     ours = sealed(inner, accepted=True, accepts_plain=lambda: True)
     for _ in range(2):
@@ -377,7 +381,7 @@ async def test_a_plain_stream_gives_no_more_than_was_asked_for():
 
 @pytest.mark.parametrize("format_", ["native", "memberlist"])
 @pytest.mark.parametrize("early", [b"", b"\x00\x00\x00"])
-async def test_a_plain_stream_of_before_was_served_after_plain_peers_were_taken_no_more(
+async def test_an_open_plaintext_stream_breaks_once_plaintext_is_disallowed(
     network, format_, early
 ):
     """Open plaintext streams must not be served once plaintext is no longer accepted.
@@ -405,9 +409,7 @@ async def test_a_plain_stream_of_before_was_served_after_plain_peers_were_taken_
 # -- members that missed a rotation ----------------------------------------------------
 
 
-async def test_a_member_that_was_away_is_brought_up_and_its_stream_and_packets_work(
-    network, caplog
-):
+async def test_a_member_that_missed_a_rotation_gets_the_new_key_and_communicates(network, caplog):
     away = Keyring([K1])
     one, other = (
         sealing(network, "a", ring=away),
@@ -427,7 +429,7 @@ async def test_a_member_that_was_away_is_brought_up_and_its_stream_and_packets_w
         assert [packet.data for packet in packets] == [b"packet"]
 
 
-async def test_without_grace_a_member_that_was_away_is_refused(network):
+async def test_without_a_grace_period_a_member_that_missed_a_rotation_is_refused(network):
     away, there = Keyring([K1]), rotated(Keyring([K1]), leaked=True)
     one, other = sealing(network, "a", ring=away), sealing(network, "b", ring=there)
     async with serving(other):

@@ -32,7 +32,7 @@ def put(path, content, mode=0o600):
     return path
 
 
-def test_a_ring_is_saved_and_loaded_by_its_owner_alone(path):
+def test_a_keyring_round_trips_through_a_file_with_mode_0600(path):
     put(path, "old", 0o666)
     Keyring([K1, K2]).save(path)
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
@@ -45,7 +45,7 @@ def test_a_ring_is_saved_and_loaded_by_its_owner_alone(path):
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1", "cp1252"])
 @pytest.mark.parametrize("ending", ["\n", "\r\n", "\r"], ids=["unix", "windows", "old-mac"])
-def test_a_file_of_any_editor_with_comments_in_any_language_is_read(path, encoding, ending):
+def test_key_files_are_read_in_common_encodings_and_line_endings(path, encoding, ending):
     lines = ["# Schlüssel für Zürich", "", f"  {ONE} ", "   # more", TWO, ""]
     put(path, ending.join(lines).encode(encoding))
     assert read_keys(path) == [Key(K1), Key(K2)]
@@ -75,7 +75,7 @@ def test_a_file_of_any_editor_with_comments_in_any_language_is_read(path, encodi
     ],
     ids=lambda value: value if isinstance(value, str) and len(value) < 60 else "",
 )
-def test_junk_is_refused_in_one_line_that_holds_nothing_of_it(path, content, words):
+def test_an_invalid_file_gives_a_one_line_error_that_omits_its_content(path, content, words):
     with pytest.raises(KeyringError, match=words) as caught:
         Keyring.load(put(path, content))
     told = str(caught.value)
@@ -85,13 +85,13 @@ def test_junk_is_refused_in_one_line_that_holds_nothing_of_it(path, content, wor
 
 @pytest.mark.long
 @given(st.binary(max_size=300) | st.text(max_size=100).map(str.encode))
-def test_any_content_is_keys_or_a_value_error(tmp_path_factory, content):
+def test_arbitrary_content_yields_valid_keys_or_raises_value_error(tmp_path_factory, content):
     path = put(tmp_path_factory.getbasetemp() / "any", content)
     with contextlib.suppress(ValueError):
         assert all(len(key.secret) in (16, 24, 32) for key in read_keys(path))
 
 
-def test_the_page_on_security_named_a_line_that_no_key_file_may_have(path):
+def test_the_key_id_line_documented_in_security_rst_is_accepted(path):
     page = (Path(__file__).parents[3] / "docs" / "security.rst").read_text()
     [word] = re.findall(r"``(\w+) ID`` is the id of a", page)
     assert Keyring.load(put(path, f"{ONE}\n{word} 00112233\n")).list() == (Key(K1),)
@@ -101,7 +101,7 @@ def test_the_page_on_security_named_a_line_that_no_key_file_may_have(path):
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o602, 0o610, 0o644, 0o666])
-def test_a_file_that_others_can_get_at_is_refused_also_behind_a_link(path, mode):
+def test_a_file_accessible_to_other_users_is_rejected_even_via_a_symlink(path, mode):
     link = path.with_name("link")
     link.symlink_to(path)
     Keyring([K1]).save(path)
@@ -125,7 +125,7 @@ def test_a_file_of_another_user_is_refused(path, monkeypatch):
         read_keys(path)
 
 
-def test_a_pipe_a_folder_and_nothing_are_refused_without_waiting(path):
+def test_a_fifo_a_directory_or_a_missing_file_is_rejected_without_blocking(path):
     os.mkfifo(path, 0o600)
     with pytest.raises(ValueError, match="not a regular file"):
         read_keys(path)
@@ -138,7 +138,7 @@ def test_a_pipe_a_folder_and_nothing_are_refused_without_waiting(path):
 # -- writing ----------------------------------------------------------------------------
 
 
-def test_writing_replaces_a_link_and_not_what_it_leads_to(path):
+def test_writing_replaces_a_symlink_and_not_its_target(path):
     put(path, "precious")
     link = path.with_name("link")
     link.symlink_to(path)
@@ -147,7 +147,7 @@ def test_writing_replaces_a_link_and_not_what_it_leads_to(path):
     assert path.read_text() == "precious"
 
 
-def test_writing_that_fails_leaves_the_former_file_and_nothing_else(path, monkeypatch):
+def test_a_failed_write_keeps_the_old_file_and_leaves_no_temporary_file(path, monkeypatch):
     Keyring([K1]).save(path)
 
     def full(descriptor):
@@ -161,7 +161,7 @@ def test_writing_that_fails_leaves_the_former_file_and_nothing_else(path, monkey
     assert [entry.name for entry in path.parent.iterdir()] == ["keys"]
 
 
-def test_a_ring_that_saves_itself_is_in_its_file_after_each_change_and_no_other_is(path):
+def test_only_an_autosave_keyring_writes_its_file_and_only_on_changes(path):
     Keyring([K1]).save(path)
     Keyring.load(path).install(K3)
     assert read_keys(path) == [Key(K1)]
@@ -183,7 +183,7 @@ def test_a_ring_that_saves_itself_is_in_its_file_after_each_change_and_no_other_
     assert not path.exists(), "what changes no key writes nothing"
 
 
-def test_a_ring_that_cannot_be_saved_changes_all_the_same_and_says_so(tmp_path, caplog):
+def test_a_failed_autosave_keeps_the_change_and_is_logged(tmp_path, caplog):
     path = tmp_path / "gone" / "keys"
     ring = Keyring([K1], path=path)
     with caplog.at_level(logging.WARNING):
@@ -198,7 +198,7 @@ def test_a_ring_that_cannot_be_saved_changes_all_the_same_and_says_so(tmp_path, 
 # -- removed keys -----------------------------------------------------------------------
 
 
-def test_a_removed_key_brings_up_who_was_away_also_after_a_restart(path):
+def test_a_retired_key_survives_a_restart_during_its_grace_period(path):
     """Removed keys must survive a restart during their grace period.
 
     Otherwise, if all members restart, a member that missed the rotation is locked out permanently.
@@ -214,7 +214,7 @@ def test_a_removed_key_brings_up_who_was_away_also_after_a_restart(path):
     assert Keyring.load(path).snapshot.retired == ()
 
 
-def test_what_is_left_of_a_grace_is_bounded_by_that_of_the_ring_and_by_the_clock(path):
+def test_a_loaded_grace_period_is_capped_by_its_expiry_and_the_grace_setting(path):
     def load(until, key=ONE, **options):
         put(path, f"{TWO}\nretired {until} {key}\n")
         retired = Keyring.load(path, **options).snapshot.retired
@@ -227,7 +227,7 @@ def test_what_is_left_of_a_grace_is_bounded_by_that_of_the_ring_and_by_the_clock
     assert load(1e300, key=TWO) == 0.0, "it is installed"
 
 
-def test_a_removed_key_stays_in_its_file_until_the_change_after_its_grace(path):
+def test_an_expired_retired_key_stays_in_the_file_until_the_next_change(path):
     now = [0.0]
     ring = rotated(Keyring([K1], path=path, clock=lambda: now[0]))
     now[0] = GRACE_SECONDS + 1

@@ -20,7 +20,7 @@ MANY = [bytes([number]) * 16 for number in range(10, 10 + KEYS_MAX)]
 
 
 @pytest.mark.parametrize("size", [16, 24, 32])
-def test_a_key_in_text_and_back(size):
+def test_a_key_round_trips_through_text(size):
     key = Key.generate(size)
     assert Key.parse(key.text) == key == Key(key.secret)
     assert Key.parse(f"  {key.text.rstrip('=')}\n") == key
@@ -29,7 +29,7 @@ def test_a_key_in_text_and_back(size):
 
 
 @given(st.text() | st.binary().map(lambda data: data.decode("latin-1")))
-def test_a_text_is_a_key_or_one_clear_error_without_the_text(text):
+def test_parsing_gives_a_key_or_an_error_that_omits_the_input(text):
     try:
         key = Key.parse(text)
     except ValueError as error:
@@ -41,7 +41,7 @@ def test_a_text_is_a_key_or_one_clear_error_without_the_text(text):
     assert cause is None
 
 
-def test_other_lengths_and_types_are_no_keys():
+def test_a_key_of_the_wrong_length_or_type_is_rejected():
     for size in (0, 1, 15, 17, 31, 33, 64):
         with pytest.raises(ValueError, match=f"not {size}$"):
             Key(bytes(size))
@@ -52,7 +52,7 @@ def test_other_lengths_and_types_are_no_keys():
         Key.generate(20)
 
 
-def test_a_key_shows_its_id_alone_and_never_changes():
+def test_a_key_is_immutable_and_its_repr_omits_the_secret():
     key = Key(K1)
     assert repr(key) == str(key) == f"<Key {key.fingerprint}, 256 bits>"
     assert copy.copy(key) is copy.deepcopy(key) is key
@@ -64,7 +64,7 @@ def test_a_key_shows_its_id_alone_and_never_changes():
     assert key != "else"
 
 
-def test_what_is_derived_differs_by_purpose_and_by_key():
+def test_derived_keys_differ_by_purpose_and_by_key():
     found = {Key(secret).derive(purpose) for secret in (K1, K2) for purpose in (b"a", b"b")}
     assert len(found) == 4
     assert {len(each) for each in found} == {32}
@@ -75,7 +75,7 @@ def test_what_is_derived_differs_by_purpose_and_by_key():
 # -- keyrings ---------------------------------------------------------------------------
 
 
-def test_a_ring_is_changed_and_a_snapshot_of_it_never():
+def test_changing_a_keyring_does_not_affect_earlier_snapshots():
     ring = Keyring([K1, Key(K1).text])
     before = ring.snapshot
     for _ in range(2):
@@ -102,7 +102,7 @@ def test_a_ring_is_changed_and_a_snapshot_of_it_never():
         (lambda ring: ring.replace(map(Key, [K1, *MANY])), "at most 8"),
     ],
 )
-def test_what_is_not_allowed_changes_nothing(change, words):
+def test_an_invalid_change_raises_and_leaves_the_keyring_unchanged(change, words):
     ring = Keyring([K1, K2])
     before = ring.snapshot
     with pytest.raises(KeyringError, match=words):
@@ -110,7 +110,7 @@ def test_what_is_not_allowed_changes_nothing(change, words):
     assert ring.snapshot is before
 
 
-def test_a_ring_has_one_to_eight_keys_in_a_list():
+def test_a_keyring_rejects_a_ninth_key_and_invalid_arguments():
     ring = Keyring(MANY)
     with pytest.raises(KeyringError, match="full"):
         ring.install(K1)
@@ -125,7 +125,7 @@ def test_a_ring_has_one_to_eight_keys_in_a_list():
 # -- removed keys -----------------------------------------------------------------------
 
 
-def test_a_removed_key_is_remembered_for_its_grace_and_not_a_moment_longer():
+def test_a_removed_key_is_kept_exactly_for_its_grace_period():
     now = [0.0]
     ring = Keyring([K1, K2, K3], grace=10.0, clock=lambda: now[0])
     ring.remove(K2)
@@ -136,7 +136,7 @@ def test_a_removed_key_is_remembered_for_its_grace_and_not_a_moment_longer():
     assert ring.find_retired(ID2) is None
 
 
-def test_a_key_that_is_installed_again_is_no_removed_one_and_those_are_bounded():
+def test_a_reinstalled_key_is_not_retired_and_retired_keys_are_bounded():
     ring = Keyring([K1, K2])
     ring.remove(K2)
     ring.install(K2)
@@ -147,7 +147,7 @@ def test_a_key_that_is_installed_again_is_no_removed_one_and_those_are_bounded()
     assert len(ring.snapshot.retired) == RETIRED_MAX
 
 
-def test_a_ring_that_was_replaced_brings_up_those_with_its_former_primary_for_a_while():
+def test_replace_retires_only_the_old_primary_key_for_the_handover_period():
     now = [100.0]
     ring = Keyring([K1, K3], clock=lambda: now[0])
     ring.replace([K2])
@@ -159,9 +159,7 @@ def test_a_ring_that_was_replaced_brings_up_those_with_its_former_primary_for_a_
 
 
 @pytest.mark.parametrize(("keys", "grace"), [([K2, K1], 10.0), ([K2], 0.0)])
-def test_a_ring_that_was_replaced_retires_nothing_that_is_on_it_and_nothing_without_grace(
-    keys, grace
-):
+def test_replace_retires_no_key_that_stays_installed_or_has_no_grace(keys, grace):
     ring = Keyring([K1], grace=grace)
     ring.replace(keys)
     assert ring.find_retired(ID1) is None
@@ -174,7 +172,7 @@ def store_of(ring):
     return KeyringStore(ring, lambda: "")
 
 
-def test_a_ring_is_changed_by_ids_alone():
+def test_the_store_uses_and_removes_keys_by_id():
     ring = Keyring([K1])
     store = store_of(ring)
     assert store.identify(K2) == ID2
@@ -190,7 +188,7 @@ def test_a_ring_is_changed_by_ids_alone():
 
 
 @pytest.mark.parametrize("leaked", [(True,), (False, True), (True, True)])
-def test_a_leaked_key_has_no_grace_also_if_it_had_one_before(leaked):
+def test_removing_a_key_as_leaked_ends_its_grace_period(leaked):
     ring = Keyring([K2, K1, K3])
     store = store_of(ring)
     store.remove(ID3, leaked=False)
@@ -199,7 +197,7 @@ def test_a_leaked_key_has_no_grace_also_if_it_had_one_before(leaked):
     assert (ring.find_retired(ID1), ring.find_retired(ID3)) == (None, Key(K3))
 
 
-def test_what_a_ring_does_not_allow_is_an_error_with_the_id_and_not_the_key():
+def test_invalid_store_operations_raise_and_the_repr_omits_the_key():
     store, full = store_of(Keyring([K1])), store_of(Keyring(MANY))
     store.check_install(ID2)
     full.check_install(full.ids()[3])
@@ -215,7 +213,7 @@ def test_what_a_ring_does_not_allow_is_an_error_with_the_id_and_not_the_key():
     assert Key(K1).text not in repr(store)
 
 
-async def test_transports_give_out_the_ring_of_who_seals():
+async def test_transports_expose_the_keyring_of_the_encrypting_layer():
     network = MemoryNetwork()
     transport = sealing(network, "a")
     assert transport.keyring is transport.keyring
@@ -228,7 +226,7 @@ async def test_transports_give_out_the_ring_of_who_seals():
 
 
 @pytest.mark.parametrize("switch", ["send_plain", "accept_plain"])
-def test_keys_are_not_changed_from_afar_while_something_travels_in_the_clear(switch):
+def test_remote_key_changes_are_disallowed_while_plaintext_is_enabled(switch):
     transport = sealing(MemoryNetwork(), "a", **{switch: True})
     assert transport.keyring.fault() == "it still sends or accepts unencrypted data"
     setattr(transport, switch, False)

@@ -40,19 +40,19 @@ def trace(seed, *, noise=0):
     return run(main)
 
 
-def test_the_same_seed_gives_the_same_trace_whatever_happens_elsewhere():
+def test_the_same_seed_gives_the_same_trace_regardless_of_other_links():
     """Trio runs tasks in any order, so one link's faults must not depend on other links."""
     assert trace(1) == trace(1) == trace(1, noise=3)
 
 
-def test_different_seeds_give_different_traces_and_without_one_each_network_has_its_own():
+def test_different_or_random_seeds_give_different_traces():
     traces = [trace(seed) for seed in (0, 1, 2, None, None)]
     assert all(one != other for one, other in itertools.combinations(traces, 2))
     assert MemoryNetwork(None).seed != MemoryNetwork(None).seed
     assert MemoryNetwork(7).seed == 7
 
 
-async def test_faults_are_about_as_often_as_asked_whatever_else_befalls_a_packet():
+async def test_combined_faults_occur_at_about_their_configured_rates():
     network, left, right = hosts(loss=0.3, duplicate=0.3, reorder=0.3, inbox_limit=10_000)
     for _ in range(5000):
         left.send_packet(b"x", right.local_address)
@@ -81,7 +81,7 @@ async def test_a_reordered_packet_is_overtaken():
     assert network.statistics().reordered == 1
 
 
-async def test_to_turn_one_fault_up_leaves_the_fate_of_other_packets():
+async def test_raising_the_duplicate_rate_does_not_change_which_packets_are_lost():
     async def arrived(duplicate):
         _, left, right = hosts(seed=3, loss=0.5, duplicate=duplicate, latency=(0.0, 0.1))
         for number in range(100):
@@ -101,7 +101,7 @@ STEPS = ["send", "send", "send", "wait", "cut", "heal", "drain", "restart", "reb
     steps=st.lists(st.sampled_from(STEPS), max_size=60),
 )
 @settings(max_examples=60)
-def test_the_counters_add_up_whatever_happens(seed, chances, steps):
+def test_the_counters_add_up_after_any_sequence_of_operations(seed, chances, steps):
     async def main():
         network, left, right = hosts(seed=seed, **chances, inbox_limit=4)
         closed = []
@@ -170,7 +170,7 @@ async def test_a_link_has_its_own_faults_in_both_directions_or_in_one(one_way):
     assert await drain(left) == ([b"back"] if one_way else [])
 
 
-async def test_faults_can_change_everywhere_but_on_links_of_their_own():
+async def test_set_faults_affects_all_links_except_those_with_overrides():
     network, left, right = hosts()
     other = network.transport("c")
     network.set_link("a", "b", duplicate=1.0)
@@ -186,7 +186,7 @@ async def test_faults_can_change_everywhere_but_on_links_of_their_own():
 # -- cuts (test_streams.py covers their effect on streams) -----------------------------
 
 
-async def test_a_cut_is_one_way_and_healing_brings_nothing_back():
+async def test_a_cut_is_one_way_and_healing_does_not_deliver_dropped_packets():
     network, left, right = hosts()
     network.cut("a", "b")
     left.send_packet(b"vanishes", right.local_address)
@@ -214,7 +214,7 @@ async def test_a_partition_cuts_between_groups_and_not_within():
     assert network.statistics().cut == 4
 
 
-async def test_a_group_is_named_by_hosts_addresses_or_transports_also_alone():
+async def test_a_partition_group_accepts_hosts_addresses_and_transports():
     network, left, right = hosts()
     network.partition(left, [right.local_address, "c"])
     network.partition("c", right.local_address)
@@ -223,7 +223,7 @@ async def test_a_group_is_named_by_hosts_addresses_or_transports_also_alone():
     assert network.statistics().cut == 2
 
 
-def test_a_partition_that_makes_no_sense_is_refused():
+def test_a_partition_with_one_group_or_overlapping_groups_is_rejected():
     network = MemoryNetwork()
     with pytest.raises(ValueError, match="at least two groups"):
         network.partition({"a", "b"})
@@ -256,7 +256,7 @@ async def test_one_direction_can_be_mended_alone():
 
 
 @pytest.mark.parametrize("is_cut", [False, True], ids=["lost", "cut"])
-async def test_a_refusal_that_does_not_get_back_is_not_told(is_cut):
+async def test_a_refusal_lost_on_the_return_path_is_not_reported(is_cut):
     network, sender, _ = hosts()
     if is_cut:
         network.cut("nobody", "a")

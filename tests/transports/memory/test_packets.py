@@ -33,19 +33,19 @@ async def test_a_taken_address_cannot_be_opened_again_until_it_is_closed():
     assert await second.receive_packets() == [Packet(b"x", second.local_address)]
 
 
-async def test_hosts_have_many_ports_and_zero_is_a_free_one():
+async def test_a_host_can_bind_many_ports_and_port_zero_picks_a_free_one():
     network = MemoryNetwork()
     ports = {network.transport("a", port).local_address.port for port in (1, 2, 0, 0)}
     assert len(ports - {0}) == 4
 
 
 @pytest.mark.parametrize(("host", "port"), [("", 1), ("a:b", 1), ("a", -1), ("a", 65_536)])
-def test_an_address_that_makes_no_sense_is_refused(host, port):
+def test_an_invalid_host_or_port_is_rejected(host, port):
     with pytest.raises(ValueError, match=r"host|port"):
         MemoryNetwork().transport(host, port)
 
 
-async def test_two_networks_do_not_know_each_other():
+async def test_separate_networks_are_isolated():
     here, there = MemoryNetwork().transport("a"), MemoryNetwork().transport("b")
     with pytest.raises(ConnectionRefusedError):
         await here.open_stream(there.local_address)
@@ -70,7 +70,7 @@ async def test_only_bytes_are_carried_and_a_buffer_is_copied_when_it_is_sent():
     assert [(packet.data, type(packet.data)) for packet in packets] == [(b"before", bytes)] * 2
 
 
-async def test_a_packet_takes_the_latency_and_not_a_moment_less():
+async def test_a_packet_arrives_after_exactly_the_latency():
     _, left, right = hosts(latency=0.25)
     started = trio.current_time()
     left.send_packet(b"x", right.local_address)
@@ -102,7 +102,7 @@ async def test_a_receiver_that_sleeps_is_woken_for_an_earlier_arrival():
 
 
 @pytest.mark.parametrize("latency", [0.0005, (0.0, 1.0)])
-async def test_without_faults_packets_keep_their_order_and_none_is_counted(latency):
+async def test_without_faults_packets_arrive_in_order_and_no_fault_is_counted(latency):
     network, left, right = hosts(latency=latency)
     for number in range(100):
         left.send_packet(bytes([number]), right.local_address)
@@ -126,7 +126,7 @@ async def test_the_inbox_is_bounded_and_drops_the_newest():
     assert network.statistics().delivered == 5
 
 
-async def test_what_a_closed_sender_sent_arrives_and_its_counters_stay():
+async def test_closing_a_sender_keeps_its_packets_in_flight_and_its_counters():
     network, left, right = hosts(latency=0.1)
     left.send_packet(b"last words", right.local_address)
     await left.aclose()
@@ -143,7 +143,7 @@ async def test_what_a_closed_sender_sent_arrives_and_its_counters_stay():
 # -- unreachable ports (test_wrappers.py covers waking the receiver) -------------------
 
 
-async def test_a_packet_to_nobody_comes_back_as_a_refusal_after_the_round_trip():
+async def test_a_packet_to_an_unbound_address_is_refused_after_the_round_trip():
     network, sender, _ = hosts(latency=0.1)
     sender.send_packet(b"x", NOBODY)
     await trio.sleep(0.199)
@@ -166,7 +166,7 @@ async def test_the_refusals_kept_are_bounded():
     assert sender.statistics().refused == 1200
 
 
-async def test_a_host_refuses_six_times_at_once_and_then_once_a_second():
+async def test_refusals_are_limited_to_a_burst_of_six_and_then_one_per_second():
     network, one, two = hosts(latency=0.0)
     await network.transport("nobody").aclose()
     for _ in range(10):
@@ -181,7 +181,7 @@ async def test_a_host_refuses_six_times_at_once_and_then_once_a_second():
         assert len(one.refusals_nowait()) == told
 
 
-async def test_an_endpoint_that_closes_refuses_what_is_under_way():
+async def test_closing_an_endpoint_refuses_packets_in_flight():
     network, left, right = hosts(latency=0.1)
     left.send_packet(b"never arrives", right.local_address)
     await trio.sleep(0.05)
@@ -193,7 +193,7 @@ async def test_an_endpoint_that_closes_refuses_what_is_under_way():
     assert network.statistics().refused == 1
 
 
-async def test_a_refusal_keeps_no_packet_waiting():
+async def test_a_pending_refusal_does_not_delay_packets():
     """A refusal is scheduled in advance, and must not delay packets from the same host."""
     network, left, right = hosts(latency=1.0)
     left.send_packet(b"under way", right.local_address)
@@ -205,7 +205,7 @@ async def test_a_refusal_keeps_no_packet_waiting():
     assert trio.current_time() - started == pytest.approx(1.0)
 
 
-async def test_a_sender_that_was_reopened_is_not_answered_for_the_one_before():
+async def test_a_reopened_sender_does_not_get_the_refusals_of_its_predecessor():
     """A refusal goes to the transport that sent the packet, not a later one at its address."""
     network, before, peer = hosts(latency=0.1)
     before.send_packet(b"under way", peer.local_address)
@@ -217,7 +217,7 @@ async def test_a_sender_that_was_reopened_is_not_answered_for_the_one_before():
     assert (before.statistics().refused, after.statistics().refused) == (1, 0)
 
 
-async def test_hosts_that_never_were_do_not_pile_up():
+async def test_sending_to_nonexistent_hosts_does_not_accumulate_state():
     network, sender, _ = hosts()
     for number in range(1000):
         sender.send_packet(b"x", Address(f"ghost-{number}", 7946))

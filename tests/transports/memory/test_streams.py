@@ -31,7 +31,7 @@ async def task(call, *arguments):
 # -- dialling ---------------------------------------------------------------------------
 
 
-async def test_a_dial_to_nobody_is_refused_after_the_round_trip():
+async def test_a_connect_to_an_unbound_address_is_refused_after_the_round_trip():
     network, dialler, _ = hosts(latency=0.1)
     started = trio.current_time()
     with pytest.raises(ConnectionRefusedError) as caught:
@@ -41,7 +41,7 @@ async def test_a_dial_to_nobody_is_refused_after_the_round_trip():
     assert network.statistics().dials_refused == 1
 
 
-async def test_the_accepted_source_has_a_port_of_its_own():
+async def test_each_accepted_stream_has_an_ephemeral_source_port():
     """As on real sockets, the source of an accepted stream is not the member's address."""
     _, left, right = hosts()
     for _ in range(3):
@@ -51,7 +51,7 @@ async def test_the_accepted_source_has_a_port_of_its_own():
     assert len({source.port for source in sources} | {7946}) == 4
 
 
-async def test_the_backlog_is_bounded_and_a_dial_waits_for_room():
+async def test_the_backlog_is_bounded_and_a_connect_waits_for_a_slot():
     _, left, right = hosts()
     for _ in range(256):
         await left.open_stream(right.local_address)
@@ -67,7 +67,7 @@ async def test_the_backlog_is_bounded_and_a_dial_waits_for_room():
 
 
 @pytest.mark.parametrize("after", [0.0, 0.05, 0.15, 5.0])
-async def test_a_dial_that_waits_is_woken_by_closing_its_own_transport(after):
+async def test_closing_a_transport_wakes_its_pending_connect(after):
     network, left, right = hosts(latency=0.1)
     if after > 1:
         network.partition("a", "b")
@@ -79,7 +79,7 @@ async def test_a_dial_that_waits_is_woken_by_closing_its_own_transport(after):
 
 @pytest.mark.parametrize("direction", [("a", "b"), ("b", "a")])
 @pytest.mark.parametrize("is_there", [True, False])
-async def test_a_dial_across_a_cut_hangs_and_goes_on_after_it(direction, is_there):
+async def test_a_connect_across_a_cut_hangs_and_resumes_after_healing(direction, is_there):
     network, left, right = hosts(latency=0.1)
     if not is_there:
         await right.aclose()
@@ -102,7 +102,7 @@ async def test_a_dial_across_a_cut_hangs_and_goes_on_after_it(direction, is_ther
     assert ended == [pytest.approx(healed + 0.2)]
 
 
-async def test_a_cut_in_the_middle_of_a_dial_hangs_it():
+async def test_a_cut_during_a_connect_makes_it_hang():
     network, left, right = hosts(latency=0.1)
     async with trio.open_nursery() as nursery:
 
@@ -135,7 +135,7 @@ async def test_the_streams_are_half_closeable(latency):
     assert not right._endpoint.streams
 
 
-async def test_time_that_moves_between_two_looks_loses_no_wake_up():
+async def test_waiting_for_an_overdue_arrival_returns_unless_the_link_is_cut():
     """On a real clock, data can become due between the check and the start of the wait."""
     path = Path(Faults(), 0, "a", "b")
     with trio.fail_after(1):
@@ -144,7 +144,7 @@ async def test_time_that_moves_between_two_looks_loses_no_wake_up():
     assert await hangs(path.wait_arrival, trio.current_time() - 0.001)
 
 
-async def test_a_host_streams_to_itself_unless_it_is_cut_off_from_itself():
+async def test_a_host_can_connect_to_itself_unless_that_link_is_cut():
     network, transport, _ = hosts()
     network.partition("a", "b")
     ours, theirs = await connect(transport, transport)
@@ -154,7 +154,7 @@ async def test_a_host_streams_to_itself_unless_it_is_cut_off_from_itself():
     assert await hangs(transport.open_stream, transport.local_address)
 
 
-async def test_a_slow_reader_holds_the_writer():
+async def test_a_slow_reader_applies_backpressure_to_the_writer():
     _, ours, theirs = await connected()
     await ours.send_all(bytes(STREAM_BUFFER_BYTES))
     assert await hangs(ours.send_all, b"x")
@@ -164,7 +164,7 @@ async def test_a_slow_reader_holds_the_writer():
     await ours.send_all(bytes(100))
 
 
-async def test_bytes_of_a_stream_take_the_latency_and_keep_their_order():
+async def test_stream_data_is_delayed_by_the_latency_and_stays_in_order():
     _, ours, theirs = await connected(latency=(0.1, 0.9))
     started = trio.current_time()
     for number in range(50):
@@ -176,7 +176,7 @@ async def test_bytes_of_a_stream_take_the_latency_and_keep_their_order():
     assert received == bytes(range(50))
 
 
-async def test_what_is_read_is_never_more_than_was_asked():
+async def test_receive_some_respects_max_bytes():
     _, ours, theirs = await connected()
     await ours.send_all(b"abc")
     await ours.send_all(b"defgh")
@@ -221,7 +221,7 @@ async def test_closing_a_transport_wakes_both_ends_of_a_stalled_stream():
             await right.aclose()
 
 
-async def test_an_end_that_was_sent_can_still_turn_into_a_break():
+async def test_closing_a_transport_breaks_a_stream_even_after_its_eof():
     _, left, right = hosts()
     ours, theirs = await connect(left, right)
     await theirs.send_eof()
@@ -236,7 +236,7 @@ async def test_an_end_that_was_sent_can_still_turn_into_a_break():
 
 
 @pytest.mark.parametrize("is_mended", [False, True], ids=["healed", "mended"])
-async def test_a_stream_stalls_silently_across_a_cut_and_goes_on_after(is_mended):
+async def test_a_stream_stalls_silently_across_a_cut_and_then_resumes(is_mended):
     network, ours, theirs = await connected(latency=0.1)
     await ours.send_all(b"before ")
     await trio.sleep(1)
@@ -298,7 +298,7 @@ async def test_the_end_of_a_stream_does_not_cross_a_cut(is_reset):
 
 
 @pytest.mark.parametrize("way", [("a", "b"), ("b", "a")], ids=["there", "back"])
-async def test_a_host_gives_up_an_idle_stream_that_it_watches_when_the_other_is_cut_off(way):
+async def test_a_watched_idle_stream_times_out_when_the_peer_is_cut_off(way):
     network, ours, theirs = await connected()
     assert watch_stream(ours, 1.0)
     for _ in range(3):

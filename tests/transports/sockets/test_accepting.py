@@ -10,7 +10,7 @@ from trio_gossip_transports._sockets.accept import ACCEPT_BATCH
 
 
 @pytest.mark.sockets
-async def test_many_are_taken_in_one_turn_and_then_other_tasks_have_theirs():
+async def test_connections_are_accepted_in_batches_with_a_yield_between_them():
     taken, seen = [], []
 
     async def look():

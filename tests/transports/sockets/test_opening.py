@@ -27,7 +27,7 @@ async def test_udp_and_tcp_get_the_same_port(here):
         assert await receive(here) == [b"x"]
 
 
-async def test_port_zero_tries_again_until_udp_agrees(monkeypatch):
+async def test_port_zero_retries_up_to_ten_times_if_the_udp_port_is_taken(monkeypatch):
     taken = [errno.EADDRINUSE] * 9
 
     class Contested(socket.socket):
@@ -58,7 +58,7 @@ async def test_a_taken_port_is_named_in_the_error(kind):
     assert caught.value.strerror == f"cannot bind {LOOPBACK}:{port}: address already in use"
 
 
-async def test_a_port_is_taken_while_it_is_open_and_free_after_that_even_with_old_connections(here):
+async def test_a_port_is_exclusive_while_open_and_reusable_despite_time_wait(here):
     with pytest.raises(OSError, match="address already in use"):
         await open_socket_transport(*here.local_address)
     ours, theirs = await connect(here, here)
@@ -70,12 +70,12 @@ async def test_a_port_is_taken_while_it_is_open_and_free_after_that_even_with_ol
 
 
 @pytest.mark.parametrize("host", ["203.0.113.7", "no-such-host.invalid"])
-async def test_an_address_that_is_not_of_this_host_is_named_in_the_error(host):
+async def test_a_non_local_bind_address_is_named_in_the_error(host):
     with pytest.raises(OSError, match=f"cannot bind {host}:7946: "):
         await open_socket_transport(host)
 
 
-async def test_names_are_looked_up(here):
+async def test_host_names_are_resolved(here):
     async with await open_socket_transport("localhost", 0) as transport:
         assert transport.local_address.host in (LOOPBACK, "::1")
     for host in ("203.0.113.9", "2001:db8::9"):
@@ -98,14 +98,14 @@ async def test_arguments_out_of_range_are_refused(arguments):
         await open_socket_transport(LOOPBACK, **{"port": 0, **arguments})
 
 
-async def test_a_port_as_text_from_a_command_line_is_named_in_the_error():
+async def test_a_string_port_raises_a_type_error_that_names_it():
     """The error names the port instead of reporting a failed comparison of int and str."""
     with pytest.raises(TypeError, match="port must be an integer, not '7946'"):
         await open_socket_transport(LOOPBACK, "7946")
 
 
 @pytest.mark.parametrize("call", ["socket", "setblocking", "bind"])
-async def test_a_second_socket_that_fails_leaves_the_first_one_not_open(monkeypatch, call):
+async def test_a_failure_during_socket_setup_closes_all_created_sockets(monkeypatch, call):
     """If the TCP socket uses the last file descriptor, it is closed when the UDP socket fails."""
     made = []
 
@@ -164,7 +164,7 @@ async def test_the_receive_buffer_is_halved_until_the_system_accepts(monkeypatch
         assert transport.statistics().receive_buffer >= 262_144
 
 
-async def test_a_long_pause_overflows_no_default_buffer(here, there):
+async def test_the_default_receive_buffer_holds_1000_unread_packets(here, there):
     """The kernel must queue 1,000 packets. Linux's default buffer holds about 250."""
     if there.statistics().receive_buffer < 1_000_000:
         pytest.skip("this system does not grant a large buffer")
@@ -176,7 +176,7 @@ async def test_a_long_pause_overflows_no_default_buffer(here, there):
 # -- advertised addresses --------------------------------------------------------------
 
 
-async def test_others_are_told_the_bound_address_or_that_of_the_route(here):
+async def test_the_bound_address_or_the_route_source_address_is_advertised(here):
     assert here.advertise_address == here.local_address
     told = set()
     for _ in range(2):
@@ -189,7 +189,7 @@ async def test_others_are_told_the_bound_address_or_that_of_the_route(here):
 
 
 @needs_ipv6
-async def test_all_interfaces_of_both_families_tell_ipv4_first():
+async def test_a_dual_stack_wildcard_bind_prefers_to_advertise_ipv4():
     async with (
         await open_socket_transport("::", 0) as both,
         await open_socket_transport("0.0.0.0", 0) as old,
@@ -197,14 +197,14 @@ async def test_all_interfaces_of_both_families_tell_ipv4_first():
         assert both.advertise_address.host == old.advertise_address.host
 
 
-def test_without_a_route_others_are_told_the_address_of_an_interface(monkeypatch):
+def test_without_a_route_an_interface_address_is_advertised(monkeypatch):
     monkeypatch.setattr(advertise, "_source_towards", lambda *_: None)
     monkeypatch.setattr(advertise, "_on_interfaces", lambda _: iter(["192.168.0.3", "10.0.0.1"]))
     found = advertise.find_advertised(Address("0.0.0.0", 5), is_dual=False)
     assert found == Address("192.168.0.3", 5)
 
 
-async def test_without_any_address_loopback_is_told_with_a_warning(monkeypatch, caplog):
+async def test_without_any_address_loopback_is_advertised_with_a_warning(monkeypatch, caplog):
     monkeypatch.setattr(advertise, "_source_towards", lambda *_: None)
     monkeypatch.setattr(advertise, "_on_interfaces", lambda _: iter(()))
     with caplog.at_level(logging.WARNING):

@@ -44,7 +44,7 @@ async def test_the_counters_add_up_and_stay_after_closing(here, there):
         sent.packets_dropped["EAGAIN"] = 1
 
 
-async def test_packets_that_wait_are_not_returned_after_closing(here):
+async def test_pending_packets_are_not_returned_after_closing(here):
     """A receiver that wakes after the close must not read: the descriptor may have been reused."""
     async with trio.open_nursery() as nursery:
 
@@ -68,9 +68,7 @@ DEFERRED_ICMP = ["ECONNREFUSED", "EMSGSIZE", "ENETUNREACH", "EHOSTUNREACH", "EAC
     ("name", "times"),
     [(name, 1) for name in ("EAGAIN", "ENOBUFS", "EPERM")] + [(name, 2) for name in DEFERRED_ICMP],
 )
-async def test_an_error_of_sending_is_a_counted_drop_as_soon_as_it_is_about_that_packet(
-    here, name, times
-):
+async def test_a_send_error_counts_as_a_drop_only_if_it_concerns_that_packet(here, name, times):
     for failures in range(1, times + 1):
         make_flaky(here, "_udp", sendto=[getattr(errno, name)] * failures)
         here.send_packet(b"first", here.local_address)
@@ -89,14 +87,14 @@ async def test_transient_errors_of_receiving_are_absorbed_in_bounded_steps_and_c
     assert await receive(here) == [b"x"]
 
 
-async def test_an_error_of_the_socket_itself_escapes(here):
+async def test_a_fatal_socket_error_propagates(here):
     here.send_packet(b"x", here.local_address)
     make_flaky(here, "_udp", recvfrom=[errno.ENOTSOCK])
     with pytest.raises(OSError, match="made up"):
         await here.receive_packets()
 
 
-async def test_a_spurious_wake_up_is_no_empty_batch(here, monkeypatch):
+async def test_a_spurious_wakeup_does_not_return_an_empty_batch(here, monkeypatch):
     """The kernel can wake a reader for a packet that it then drops for a bad checksum."""
     real = trio.lowlevel.wait_readable
     wakes = 0
@@ -123,7 +121,9 @@ async def test_a_spurious_wake_up_is_no_empty_batch(here, monkeypatch):
 # -- addresses --------------------------------------------------------------------------
 
 
-async def test_addresses_that_cannot_be_sent_to_are_counted_and_look_nothing_up(here, monkeypatch):
+async def test_packets_to_invalid_addresses_are_counted_drops_without_a_dns_lookup(
+    here, monkeypatch
+):
     def fail(*_, **__):
         raise AssertionError("a look-up would block the process")
 
@@ -145,7 +145,7 @@ async def test_the_caches_of_addresses_are_bounded(here, monkeypatch):
 
 
 @needs_ipv6
-async def test_all_interfaces_take_ipv4_too_and_tell_plain_ipv4_sources(here):
+async def test_a_dual_stack_socket_accepts_ipv4_and_reports_unmapped_sources(here):
     async with (
         await open_socket_transport("::", 0) as both,
         await open_socket_transport("0:0:0:0:0:0:0:1", 0) as new,
@@ -169,7 +169,7 @@ async def test_all_interfaces_take_ipv4_too_and_tell_plain_ipv4_sources(here):
 
 
 @needs_ipv6
-async def test_an_ipv4_address_is_sent_to_as_such_and_not_from_ipv6_alone(here, caplog):
+async def test_ipv4_mapped_targets_work_and_ipv6_only_sockets_drop_ipv4_packets(here, caplog):
     here.send_packet(b"x", Address(f"::ffff:{LOOPBACK}", here.local_address.port))
     assert await receive(here) == [b"x"]
     async with await open_socket_transport("::1", 0) as new:
@@ -188,7 +188,7 @@ async def test_a_link_local_address_keeps_its_interface_when_it_is_resolved(here
 
 
 @needs_ipv6
-async def test_an_interface_that_cannot_be_is_a_counted_drop():
+async def test_a_packet_with_an_invalid_scope_id_is_a_counted_drop():
     async with await open_socket_transport("::1", 0) as transport:
         for scope in ("no-such-if", "a\0b", "\ud800", "9" * 5000, str(2**32)):
             transport.send_packet(b"x", Address(f"fe80::1%{scope}", 7946))

@@ -55,7 +55,7 @@ async def test_a_refused_packet_wakes_the_receiver_once_and_names_its_target(hos
 
 
 @needs_linux
-async def test_refusals_cost_no_packet_and_no_packet_hides_them(here, nobody):
+async def test_interleaved_refusals_and_packets_are_both_received(here, nobody):
     received = refused = 0
     for _ in range(100):
         here.send_packet(b"anybody?", nobody)
@@ -69,7 +69,7 @@ async def test_refusals_cost_no_packet_and_no_packet_hides_them(here, nobody):
 
 
 @needs_linux
-async def test_a_refusal_that_a_later_sending_ran_into_is_told_with_the_next_packets(here, nobody):
+async def test_a_refusal_consumed_by_a_later_send_is_reported_with_the_next_packets(here, nobody):
     """Otherwise a busy member, whose socket is never empty, would never see the refusal."""
     here.send_packet(b"anybody?", nobody)
     with trio.fail_after(5):
@@ -85,7 +85,7 @@ def error(number, origin):
 
 
 @needs_linux
-def test_what_is_no_refusal_or_finds_no_room_is_counted_and_refuses_nobody(monkeypatch):
+def test_other_icmp_errors_and_excess_refusals_are_counted_but_not_reported(monkeypatch):
     monkeypatch.setattr(icmp, "REFUSALS_MAX", 2)
     level, kind, refused = socket.IPPROTO_IP, 11, error(errno.ECONNREFUSED, 2)
     targets = [(f"192.0.2.{number}", 7946) for number in range(3)]
@@ -115,7 +115,7 @@ def test_what_is_no_refusal_or_finds_no_room_is_counted_and_refuses_nobody(monke
     assert queue.others == {"EHOSTUNREACH": 1, "ECONNREFUSED": 1}
 
 
-async def test_a_system_without_an_error_queue_tells_of_no_refusals(monkeypatch, nobody):
+async def test_a_system_without_an_error_queue_reports_no_refusals(monkeypatch, nobody):
     monkeypatch.setattr(sys, "platform", "plan9")
     async with await open_socket_transport(LOOPBACK, 0) as transport:
         transport.send_packet(b"anybody?", nobody)
@@ -126,7 +126,7 @@ async def test_a_system_without_an_error_queue_tells_of_no_refusals(monkeypatch,
         assert transport.statistics().refusals == 0
 
 
-async def test_a_kernel_that_refuses_the_option_is_no_fault(monkeypatch):
+async def test_the_transport_works_if_the_kernel_rejects_ip_recverr(monkeypatch):
     class Old(socket.socket):
         def setsockopt(self, *arguments):
             if arguments[1] in (icmp._IP_RECVERR, icmp._IPV6_RECVERR):

@@ -20,7 +20,7 @@ from trio_gossip_transports._sockets import dial as dialling
 SOMEWHERE = Address("somewhere.example", 7946)
 
 
-async def test_the_streams_are_half_closeable_and_do_not_wait_to_fill_a_segment(here):
+async def test_streams_are_half_closeable_and_set_tcp_nodelay(here):
     async def maker():
         pair = await connect(here, here)
         assert all(each.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY) for each in pair)
@@ -47,7 +47,7 @@ async def test_an_aborted_stream_is_reset_for_the_peer(here):
 
 
 @needs_linux
-async def test_a_watched_stream_breaks_when_what_was_sent_is_not_taken(here):
+async def test_watch_stream_sets_tcp_user_timeout(here):
     """A path can fail for TCP only, and by default the kernel retransmits for 15 minutes."""
     ours, theirs = await connect(here, here)
     async with ours, theirs:
@@ -58,7 +58,7 @@ async def test_a_watched_stream_breaks_when_what_was_sent_is_not_taken(here):
 # -- dialling ---------------------------------------------------------------------------
 
 
-async def test_a_dial_that_connects_to_itself_is_refused(here, there):
+async def test_a_tcp_self_connect_is_refused(here, there):
     """TCP self-connects if the dialled port is free and the kernel picks it as the source port."""
 
     class BindsToTheDialledPort(trio.abc.SocketFactory):
@@ -84,13 +84,13 @@ async def test_a_dial_that_connects_to_itself_is_refused(here, there):
         ("no-such-host.invalid", 7946),
     ],
 )
-async def test_a_dial_to_an_address_that_makes_no_sense_is_unreachable(here, host, port):
+async def test_connecting_to_an_invalid_address_fails_as_unreachable(here, host, port):
     with pytest.raises(OSError) as caught:
         await here.open_stream(Address(host, port))
     assert classify_dial_error(caught.value) is DialFailure.UNREACHABLE
 
 
-async def test_a_dial_by_name_tries_each_address_also_of_a_family_that_this_host_lacks(
+async def test_connecting_by_name_tries_each_address_despite_an_unsupported_family(
     here, there, monkeypatch
 ):
     """Without kernel support for IPv6, creating the socket fails. IPv4 must still be tried."""
@@ -119,7 +119,7 @@ async def test_a_dial_by_name_tries_each_address_also_of_a_family_that_this_host
         await here.open_stream(SOMEWHERE)
 
 
-async def test_no_thread_to_look_up_a_host_is_a_dial_that_failed(here, monkeypatch):
+async def test_failing_to_start_a_lookup_thread_raises_os_error(here, monkeypatch):
     """The failure must be an ``OSError``, because any other exception stops the cluster."""
 
     async def without_thread(*_, **__):
@@ -144,7 +144,7 @@ async def test_a_stream_comes_from_the_address_that_its_transport_is_bound_to(he
             assert source.host == one.local_address.host
 
 
-async def test_a_dial_that_waits_is_woken_by_closing(here, monkeypatch):
+async def test_closing_the_transport_wakes_a_pending_connect(here, monkeypatch):
     async def hang(*_):
         await trio.sleep_forever()
 
@@ -161,7 +161,7 @@ async def test_a_dial_that_waits_is_woken_by_closing(here, monkeypatch):
             await here.aclose()
 
 
-async def test_a_dial_that_ends_as_the_transport_closes_leaks_nothing(here, monkeypatch):
+async def test_a_connect_that_completes_during_close_leaks_no_socket(here, monkeypatch):
     made = []
 
     async def finish_in_the_last_moment(*_):
@@ -188,7 +188,7 @@ async def test_the_backlog_holds_more_than_256_streams(here, there):
 
 
 @needs_linux
-async def test_a_full_backlog_answers_nothing(here, monkeypatch):
+async def test_a_connect_to_a_full_backlog_hangs(here, monkeypatch):
     monkeypatch.setattr(bind, "_BACKLOG", 0)
     connected = []
     async with await open_socket_transport(LOOPBACK, 0) as stopped:
@@ -211,7 +211,9 @@ async def test_a_connection_that_failed_in_the_queue_is_skipped_and_counted(here
 
 
 @pytest.mark.long
-async def test_out_of_files_accepting_waits_longer_each_time(here, autojump_clock, caplog):
+async def test_accept_backs_off_exponentially_when_out_of_file_descriptors(
+    here, autojump_clock, caplog
+):
     autojump_clock.autojump_threshold = 0.05  # real sockets need some real time
     lacking = [errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM] * 3
     make_flaky(here._accepter, "_tcp", accept=list(lacking))
@@ -224,7 +226,7 @@ async def test_out_of_files_accepting_waits_longer_each_time(here, autojump_cloc
     assert caplog.text.count("cannot accept a stream") == 1
 
 
-async def test_an_accepter_that_waits_for_files_is_the_only_one_and_woken_by_closing(
+async def test_an_accept_in_backoff_is_exclusive_and_is_woken_by_closing(
     here,
     mock_clock,  # never advances, so the wait does not end
 ):
@@ -245,7 +247,7 @@ async def test_an_accepter_that_waits_for_files_is_the_only_one_and_woken_by_clo
     await ours.aclose()
 
 
-async def test_an_error_of_the_listener_itself_escapes(here):
+async def test_a_fatal_listener_error_propagates(here):
     make_flaky(here._accepter, "_tcp", accept=[errno.EINVAL])
     ours = await here.open_stream(here.local_address)
     with pytest.raises(OSError, match="made up"):

@@ -26,7 +26,7 @@ async def dialled_and_silent(pair, count):
     return streams
 
 
-async def test_a_silent_peer_holds_up_nobody(pair):
+async def test_silent_peers_do_not_delay_other_handshakes(pair):
     await dialled_and_silent(pair, 20)
     began = trio.current_time()
     _, theirs = await pair.connect("b")
@@ -35,7 +35,7 @@ async def test_a_silent_peer_holds_up_nobody(pair):
     assert pair.right.statistics().handshakes == 20
 
 
-async def test_a_handshake_ends_after_its_time_even_if_the_peer_drips(pair):
+async def test_a_handshake_times_out_even_if_the_peer_trickles_bytes(pair):
     [drip] = await dialled_and_silent(pair, 1)
     began = trio.current_time()
     # Send the header of a 16,000-byte handshake record, then one byte per second.
@@ -49,7 +49,7 @@ async def test_a_handshake_ends_after_its_time_even_if_the_peer_drips(pair):
     assert pair.right.statistics().handshakes == 0
 
 
-async def test_too_many_of_one_host_end_the_oldest_of_that_host(monkeypatch, pair):
+async def test_the_per_host_handshake_limit_closes_the_oldest_from_that_host(monkeypatch, pair):
     monkeypatch.setattr(tls_accepting, "HANDSHAKES_PER_HOST_MAX", 3)
     silent = await dialled_and_silent(pair, 5)
     assert pair.right.statistics().handshakes == 3
@@ -61,7 +61,7 @@ async def test_too_many_of_one_host_end_the_oldest_of_that_host(monkeypatch, pai
     assert pair.right.statistics().accept_faults == {"crowded_out": 3}
 
 
-async def test_too_many_in_all_end_the_oldest_of_all(monkeypatch):
+async def test_the_total_handshake_limit_closes_the_oldest_handshake(monkeypatch):
     monkeypatch.setattr(tls_accepting, "HANDSHAKES_MAX", 4)
     network = MemoryNetwork()
     async with TLSTransport(network.transport("ours"), *named("b")) as ours:
@@ -80,7 +80,7 @@ async def test_too_many_in_all_end_the_oldest_of_all(monkeypatch):
         assert ours._accepter._per_host == {}
 
 
-async def test_streams_that_nobody_accepts_are_bounded_and_none_is_lost(monkeypatch, pair):
+async def test_unaccepted_streams_are_bounded_and_none_is_lost(monkeypatch, pair):
     monkeypatch.setattr(tls_accepting, "READY_MAX", 2)
     dialled = []
 
@@ -100,7 +100,7 @@ async def test_streams_that_nobody_accepts_are_bounded_and_none_is_lost(monkeypa
     assert pair.right.statistics().streams_accepted == 6
 
 
-async def test_accepting_is_a_checkpoint_and_a_cancelled_one_loses_nothing(pair):
+async def test_accept_is_a_checkpoint_and_loses_no_stream_when_cancelled(pair):
     for _ in range(2):
         await pair.dial("b")
     with trio.CancelScope() as scope:
@@ -116,7 +116,7 @@ async def test_accepting_is_a_checkpoint_and_a_cancelled_one_loses_nothing(pair)
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
-async def test_closing_ends_handshakes_and_closes_what_nobody_took(is_cancelled, pair):
+async def test_closing_aborts_handshakes_and_closes_unaccepted_streams(is_cancelled, pair):
     [silent] = await dialled_and_silent(pair, 1)
     ready = await pair.dial("b")
     [(theirs, _)] = pair.right._accepter._ready
@@ -132,7 +132,7 @@ async def test_closing_ends_handshakes_and_closes_what_nobody_took(is_cancelled,
             await theirs.send_all(b"x")
 
 
-async def test_the_socket_of_a_stream_that_nobody_took_is_closed(autojump_clock):
+async def test_closing_releases_the_socket_of_an_unaccepted_stream(autojump_clock):
     """This test needs real sockets, because the in-memory transport closes its own streams."""
     autojump_clock.autojump_threshold = 0.05  # real sockets need some real time
     async with TLSTransport(await open_socket_transport(LOOPBACK, 0), *named("a")) as ours:
@@ -144,7 +144,7 @@ async def test_the_socket_of_a_stream_that_nobody_took_is_closed(autojump_clock)
         await stream.aclose()
 
 
-async def test_a_transport_below_that_dies_is_told_to_who_accepts():
+async def test_an_inner_transport_error_propagates_to_accept_stream():
     network = MemoryNetwork()
     for error in (OSError(errno.EBADF, "gone"), ValueError("a bug")):
         inner = network.transport(f"ours-{error}")
@@ -160,7 +160,7 @@ async def test_a_transport_below_that_dies_is_told_to_who_accepts():
                     await ours.accept_stream()
 
 
-async def test_a_bug_in_one_handshake_ends_only_that_one(caplog, pair):
+async def test_an_unexpected_exception_ends_only_the_affected_handshake(caplog, pair):
     accepter = pair.right._accepter
     real = accepter._secure
 
@@ -177,7 +177,7 @@ async def test_a_bug_in_one_handshake_ends_only_that_one(caplog, pair):
     assert "ZeroDivisionError" in caplog.text
 
 
-async def test_the_end_of_a_stream_is_announced_and_a_cut_is_noticed(pair):
+async def test_a_clean_close_gives_eof_and_truncation_breaks_the_stream(pair):
     ours, theirs = await pair.connect("b")
     await ours.send_all(b"all")
     await ours.aclose()
@@ -209,7 +209,7 @@ async def test_closing_waits_a_second_at_most_for_a_peer_that_does_not_read(pair
 # -- replacing certificates ------------------------------------------------------------
 
 
-async def test_new_certificates_hold_for_what_begins_after_them():
+async def test_reloaded_certificates_apply_only_to_new_connections():
     async with Pair(expired("a"), named("b")) as pair:
         with pytest.raises(DialError):
             await pair.dial("b")
@@ -225,9 +225,7 @@ async def test_new_certificates_hold_for_what_begins_after_them():
 
 
 @pytest.mark.parametrize("who", ["left", "right"])
-async def test_a_handshake_under_way_at_a_reload_ended_well_with_a_certificate_that_is_not_trusted(
-    who, pair
-):
+async def test_a_reload_that_changes_the_ca_fails_a_handshake_in_progress(who, pair):
     pair.inner[0]._fabric.faults = pair.inner[0]._fabric.faults.__class__(latency=(0.5, 0.5))
     accepted = []
 

@@ -25,7 +25,7 @@ def write(folder, *names, ca=CA):
     return files
 
 
-async def test_contexts_from_files_make_streams(tmp_path, autojump_clock):
+async def test_contexts_loaded_from_files_establish_tls_1_3_streams(tmp_path, autojump_clock):
     ours = tls_contexts(*write(tmp_path, "a", ca=CA.create_child_ca()))
     async with Pair(ours, named("b")) as pair:
         one, other = await pair.connect("b")
@@ -52,7 +52,7 @@ def test_only_the_given_ca_is_trusted(tmp_path, monkeypatch):
         assert len(context.get_ca_certs()) == 1
 
 
-def test_files_that_are_not_what_they_should_be(tmp_path):
+def test_missing_or_mismatched_certificate_files_raise(tmp_path):
     certificate, key, ca = write(tmp_path, "a")
     with pytest.raises(FileNotFoundError):
         tls_contexts(tmp_path / "none", key, ca)
@@ -64,7 +64,7 @@ def test_files_that_are_not_what_they_should_be(tmp_path):
         tls_contexts(certificate, key, ca)
 
 
-def test_a_key_with_a_password_is_refused_and_nobody_is_asked(tmp_path):
+def test_a_password_protected_key_is_rejected_without_a_prompt(tmp_path):
     certificate, key, ca = write(tmp_path, "a")
     secret = load_pem_private_key(key.read_bytes(), None)
     sealing = BestAvailableEncryption(b"word")
@@ -90,7 +90,7 @@ OLD = ssl.TLSVersion.TLSv1_2
         (CLIENT, None, "client context must use"),
     ],
 )
-async def test_a_context_that_lets_in_too_much_is_refused(which, change, fault, autojump_clock):
+async def test_an_overly_permissive_context_is_rejected(which, change, fault, autojump_clock):
     weak = list(contexts("a"))
     if change is None:
         weak[which] = weak[1 - which]  # the other side's context
@@ -107,12 +107,12 @@ async def test_a_context_that_lets_in_too_much_is_refused(which, change, fault, 
         await transport.open_stream(transport.local_address, "a")
 
 
-def test_it_is_made_inside_of_trio():
+def test_creating_a_tls_transport_outside_trio_raises():
     with pytest.raises(RuntimeError):
         TLSTransport(MemoryNetwork().transport("a"), *named("a"))
 
 
-def test_a_certificate_that_was_not_shown_names_nobody():
+def test_names_of_returns_only_dns_names_and_none_without_a_certificate():
     assert names_of(None) == names_of({}) == ()
     subject = ((("commonName", "x"),), (("organizationName", "o"),), (("commonName", ""),))
     others = (("DNS", "y"), ("IP Address", "10.0.0.1"), ("DNS", "x"), ("URI", "z:z"))

@@ -54,7 +54,7 @@ def ends(folder, leaf, *trusted):
 
 
 @pytest.mark.long
-async def test_it_is_told_two_weeks_before_a_day_before_and_when_it_is_over(
+async def test_expiry_is_logged_two_weeks_before_a_day_before_and_on_expiry(
     tmp_path, clock, caplog, autojump_clock
 ):
     ours = tls_contexts(*files(tmp_path, CA.issue_cert("a", "a.example", not_after=days(20)), CA))
@@ -74,7 +74,7 @@ async def test_it_is_told_two_weeks_before_a_day_before_and_when_it_is_over(
     assert "so peers reject this member: renew it" in over
 
 
-async def test_a_new_one_is_seen_at_once_and_the_old_warning_not_repeated(
+async def test_a_reload_updates_the_expiry_at_once_without_repeating_the_warning(
     tmp_path, caplog, autojump_clock
 ):
     def issued(day):
@@ -92,7 +92,7 @@ async def test_a_new_one_is_seen_at_once_and_the_old_warning_not_repeated(
         assert pair.right.statistics().certificate_ends == {}, "contexts of somebody else's making"
 
 
-def test_of_those_that_vouch_for_it_the_first_to_end_counts(tmp_path, until):
+def test_the_authority_expiry_is_the_earliest_in_the_issuing_chain(tmp_path, until):
     until(40)
     root = trustme.CA()
     until(10)
@@ -107,7 +107,7 @@ def test_of_those_that_vouch_for_it_the_first_to_end_counts(tmp_path, until):
     assert ends(tmp_path, leaf, other) == {"member": 30}
 
 
-def test_a_ca_that_was_signed_anew_with_its_old_key_counts_as_it_is_now(tmp_path, until):
+def test_a_ca_renewed_with_the_same_key_uses_the_new_expiry(tmp_path, until):
     until(5)
     ca = trustme.CA()
     leaf = ca.issue_cert("a", not_after=days(30))
@@ -121,13 +121,13 @@ def test_a_ca_that_was_signed_anew_with_its_old_key_counts_as_it_is_now(tmp_path
     assert end.at == renewed.not_valid_after_utc.timestamp()
 
 
-def test_one_without_an_end_is_no_reason_to_warn(tmp_path, clock):
+def test_a_certificate_that_never_expires_causes_no_warning(tmp_path, clock):
     leaf = CA.issue_cert("a", not_after=days(0).replace(year=9999, month=12, day=31))
     (end, _) = read_ends(*files(tmp_path, leaf, CA)[::2])
     assert end.stage(clock.now) == 0
 
 
-def test_what_cannot_be_read_says_nothing(tmp_path):
+def test_read_ends_tolerates_undecodable_names_and_malformed_files(tmp_path):
     certificate, _, ca = files(tmp_path, latin(), CA)
     assert "O=trustme" in read_ends(certificate, ca)[0].name
     ca.write_bytes(b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")

@@ -36,7 +36,7 @@ in_virtual_time = pytest.mark.usefixtures("autojump_clock")
 
 @pytest.mark.long
 @given(st.lists(st.binary(max_size=300)), st.lists(st.integers(1, 700)), st.binary(max_size=1))
-def test_frames_are_the_same_however_they_are_cut(sent, cuts, rest):
+def test_frames_round_trip_in_any_chunking(sent, cuts, rest):
     reader = FrameReader()
     data = b"".join(map(frame, sent)) + rest
     got = []
@@ -54,7 +54,7 @@ async def closed(stream):
 
 
 @in_virtual_time
-async def test_a_peer_that_does_not_say_where_it_listens_is_closed(street):
+async def test_a_connection_without_a_valid_hello_is_closed(street):
     b = street.member("b")
     began = trio.current_time()
     for number, first in enumerate((b"", b"\x00", frame(b"\x02\x01\x00"), frame(b"\x01\x00"))):
@@ -72,7 +72,7 @@ async def test_a_peer_that_does_not_say_where_it_listens_is_closed(street):
 
 
 @in_virtual_time
-async def test_who_had_not_said_hello_at_a_reload_was_heard_for_an_hour_more(street):
+async def test_a_reload_drops_a_connection_that_has_not_sent_its_hello(street):
     async with TLSTransport(street.network.transport("b"), *contexts("b"), packets="streams") as b:
         stream = await connection(street, "b", "z")
         await trio.sleep(1)
@@ -84,7 +84,7 @@ async def test_who_had_not_said_hello_at_a_reload_was_heard_for_an_hour_more(str
 
 
 @in_virtual_time
-async def test_a_byte_a_second_holds_a_connection_no_longer_than_silence(street):
+async def test_trickling_bytes_does_not_extend_the_idle_timeout(street):
     b = street.member("b")
     stream = await connection(street, "b", "drip")
     await stream.send_all(hello() + b"\xff\xff")
@@ -98,7 +98,7 @@ async def test_a_byte_a_second_holds_a_connection_no_longer_than_silence(street)
 
 
 @in_virtual_time
-async def test_a_peer_that_takes_nothing_holds_up_nobody_and_is_given_up(street):
+async def test_a_peer_that_does_not_read_blocks_no_other_and_is_disconnected(street):
     b, c = street.member("b"), street.member("c")
     stream = await connection(street, "b", "slow")
     await stream.send_all(hello() + frame(b"here"))
@@ -116,7 +116,7 @@ async def test_a_peer_that_takes_nothing_holds_up_nobody_and_is_given_up(street)
 
 
 @in_virtual_time
-async def test_packets_that_nobody_receives_are_bounded_and_none_is_lost(street):
+async def test_unread_packets_are_bounded_and_none_is_lost(street):
     b = street.member("b")
     stream = await connection(street, "b", "a")
     count = 3 * inbox.INBOX_PACKETS_MAX
@@ -130,7 +130,7 @@ async def test_packets_that_nobody_receives_are_bounded_and_none_is_lost(street)
 
 
 @in_virtual_time
-async def test_too_many_connections_of_one_host_end_one_of_that_host(street, monkeypatch):
+async def test_the_per_host_connection_limit_evicts_only_from_that_host(street, monkeypatch):
     monkeypatch.setattr(table, "ACCEPTED_PER_HOST_MAX", 2)
     b, other, guest = (street.member(name) for name in ("b", "other", "guest"))
     other.send_packet(b"x", at("b"), "b")
@@ -151,7 +151,7 @@ async def test_too_many_connections_of_one_host_end_one_of_that_host(street, mon
 
 @in_virtual_time
 @pytest.mark.parametrize(("limit", "is_guest"), [("ACCEPTED_MAX", True), ("LINKS_MAX", False)])
-async def test_too_many_connections_in_all_end_the_one_used_least_lately(
+async def test_the_total_connection_limit_evicts_the_least_recently_used(
     street, monkeypatch, limit, is_guest
 ):
     monkeypatch.setattr(table, limit, 2)
@@ -171,7 +171,7 @@ async def test_too_many_connections_in_all_end_the_one_used_least_lately(
 
 
 @in_virtual_time
-async def test_closing_ends_every_connection_and_what_waits(street):
+async def test_closing_ends_all_open_and_pending_connections(street):
     a, b = street.member("a"), street.member("b")
     a.send_packet(b"x", at("b"), "b")
     assert await received(b)
@@ -194,7 +194,7 @@ async def test_closing_ends_every_connection_and_what_waits(street):
 
 
 @in_virtual_time
-async def test_a_transport_closed_before_its_tasks_began_closes(street):
+async def test_a_transport_can_be_closed_before_its_tasks_start(street):
     a = street.member("a")
     a.send_packet(b"x", at("b"), "b")
     await a.aclose()
@@ -202,7 +202,7 @@ async def test_a_transport_closed_before_its_tasks_began_closes(street):
 
 @in_virtual_time
 @pytest.mark.parametrize("step", ["_dial", "_transfer"])
-async def test_a_bug_in_one_connection_ends_only_that_one(street, caplog, step):
+async def test_an_unexpected_exception_ends_only_the_affected_connection(street, caplog, step):
     a, b = street.member("a"), street.member("b")
     real = getattr(a._pool, step)
 
@@ -225,7 +225,7 @@ async def test_a_bug_in_one_connection_ends_only_that_one(street, caplog, step):
 
 
 @in_virtual_time
-async def test_a_member_that_is_gone_without_a_word_is_noticed(street):
+async def test_a_connection_to_a_cut_off_member_is_closed_as_stalled(street):
     """The member's host is cut off, so sent data accumulates until the buffers are full."""
     a, b = street.member("a"), street.member("b")
     a.send_packet(b"x", at("b"), "b")
@@ -252,7 +252,7 @@ def deafen(stream):
 
 @pytest.mark.long
 @needs_linux
-async def test_a_connection_whose_way_was_cut_is_soon_made_anew(monkeypatch):
+async def test_a_blackholed_connection_is_soon_replaced(monkeypatch):
     """The kernel buffers megabytes and retransmits them with backoff for 15 minutes.
 
     Without a new connection, packets would resume 30 s after a 30 s cut and arrive a minute late.

@@ -31,7 +31,7 @@ async def test_one_connection_carries_packets_both_ways(street):
 # -- names ------------------------------------------------------------------------------
 
 
-async def test_what_a_peer_opened_takes_no_packets_for_another_member(street):
+async def test_an_inbound_connection_carries_no_packets_for_another_member(street):
     """A member claims the listening address of another member on the same host."""
     honest = street.member("honest", host="host", port=1)
     liar, victim = street.member("liar", host="host", port=2), street.member("victim")
@@ -43,7 +43,7 @@ async def test_what_a_peer_opened_takes_no_packets_for_another_member(street):
     assert pool(victim).opened == 1
 
 
-async def test_a_wrong_name_at_an_address_keeps_nobody_from_the_right_one(street, caplog):
+async def test_a_wrong_name_at_an_address_does_not_block_packets_for_the_right_name(street, caplog):
     a, b = street.member("a"), street.member("b")
     for _ in range(20):
         a.send_packet(b"for c", at("b"), "c")
@@ -83,7 +83,7 @@ def table_of(*links):
     return made
 
 
-def test_the_youngest_open_connection_is_taken():
+def test_the_newest_open_connection_is_selected():
     """The older connection may lead to a previous process whose host never closed it."""
     older, younger = link_to_b("b", "b"), link_to_b(None, "b")
     dialling = link_to_b("b", is_open=False)
@@ -100,7 +100,7 @@ def test_the_youngest_open_connection_is_taken():
     assert found.find(at("elsewhere"), "b") is None
 
 
-def test_what_is_placed_at_an_address_ends_the_rest_there_only():
+def test_an_inbound_connection_replaces_only_links_in_backoff_at_its_address():
     resting, open_one = link_to_b("b", is_open=False), link_to_b("c", "c")
     resting.back_off(5.0)
     found = table_of(resting, open_one)
@@ -116,7 +116,7 @@ def test_what_is_placed_at_an_address_ends_the_rest_there_only():
 # -- peers that are slow, gone or back ----------------------------------------------------
 
 
-async def test_the_oldest_packets_go_when_a_peer_is_slow(street):
+async def test_a_full_send_queue_drops_the_oldest_packets(street):
     a, b = street.member("a"), street.member("b")
     over_limit = link.QUEUE_PACKETS_MAX + 10
     for number in range(over_limit):
@@ -130,7 +130,7 @@ async def test_the_oldest_packets_go_when_a_peer_is_slow(street):
     assert len(await received(b, left)) == left
 
 
-async def test_a_dead_peer_costs_a_dial_now_and_then_and_is_answered_when_it_speaks(street):
+async def test_connects_to_a_dead_peer_back_off_until_it_connects_itself(street):
     a = street.member("a")
     for _ in range(600):
         a.send_packet(b"anybody?", at("b"), "b")
@@ -149,7 +149,7 @@ async def test_a_dead_peer_costs_a_dial_now_and_then_and_is_answered_when_it_spe
     assert (pool(a).opened, pool(a).links) == (0, 1)
 
 
-async def test_a_dial_that_hangs_is_given_up(street):
+async def test_a_hanging_connect_times_out(street):
     a, b = street.member("a"), street.member("b")
     street.network.cut("a", "b")
     a.send_packet(b"lost", at("b"), "b")
@@ -161,7 +161,7 @@ async def test_a_dial_that_hangs_is_given_up(street):
     assert await heard(b) == [b"found"]
 
 
-async def test_a_connection_that_breaks_is_made_anew(street):
+async def test_a_broken_connection_is_reopened(street):
     a, b = street.member("a"), street.member("b")
     for number in range(3):
         a.send_packet(b"%d" % number, at("b"), "b")
@@ -190,7 +190,7 @@ async def test_idle_connections_are_closed_by_the_side_that_opened_them(street):
 
 
 @pytest.mark.long
-async def test_packets_keep_a_connection_open_but_not_beyond_its_life(street):
+async def test_an_active_connection_is_replaced_only_after_its_lifetime(street):
     a, b = street.member("a"), street.member("b")
     for number in range(int(packets.LIFE_SECONDS / 30) + 10):
         a.send_packet(b"%d" % number, at("b"), "b")
@@ -200,7 +200,9 @@ async def test_packets_keep_a_connection_open_but_not_beyond_its_life(street):
     assert pool(a).dropped == {}
 
 
-async def test_a_connection_that_is_old_sends_what_waits_and_takes_nothing_new(street, monkeypatch):
+async def test_an_expired_connection_flushes_its_queue_and_takes_no_new_packets(
+    street, monkeypatch
+):
     monkeypatch.setattr(packets, "LIFE_SECONDS", 2.0)
     a, b = street.member("a"), street.member("b")
     a.send_packet(b"first", at("b"), "b")
@@ -218,7 +220,7 @@ async def test_a_connection_that_is_old_sends_what_waits_and_takes_nothing_new(s
     assert pool(a).dropped == {}
 
 
-async def test_a_connection_that_is_never_idle_grows_no_older_than_others():
+async def test_the_lifetime_also_applies_to_a_connection_that_is_never_idle():
     busy = link_to_b("b", "b")
 
     class Stream:
@@ -233,7 +235,7 @@ async def test_a_connection_that_is_never_idle_grows_no_older_than_others():
     assert not busy.serves("b")
 
 
-async def test_new_certificates_hold_for_packets_at_once(street):
+async def test_reloaded_certificates_apply_to_packet_connections_at_once(street):
     a = street.member("a")
     b = TLSTransport(street.network.transport("b"), *contexts("b"), packets="streams")
     async with b:
@@ -253,7 +255,7 @@ async def test_new_certificates_hold_for_packets_at_once(street):
 # -- routing of packets ----------------------------------------------------------------
 
 
-async def test_both_sides_say_so_when_only_one_carries_packets_in_streams(street):
+async def test_a_packets_setting_mismatch_is_reported_on_both_sides(street):
     streams = street.member("a")
     async with TLSTransport(street.network.transport("b"), *contexts("b")) as datagrams:
         text = "uses a different packets setting"
@@ -280,13 +282,13 @@ class Plain(WrappedTransport):
         self.packet_limit = packet_limit
 
 
-async def test_a_network_without_datagrams_will_do():
+async def test_the_packet_limit_follows_the_inner_transport_with_a_default_and_a_cap():
     for limit, expected in ((0, 1400), (500, 500), (100_000, 65_535)):
         async with over(Plain(limit), "a") as a:
             assert a.packet_limit == expected
 
 
-async def test_it_says_whether_it_protects_packets():
+async def test_is_protected_is_true_only_if_packets_are_encrypted():
     ring = Keyring([Key.generate()])
     async with (
         TLSTransport(Plain(), *contexts("a")) as bare,

@@ -61,7 +61,9 @@ def named_in_latin(name):
         (named_in_latin, ": it contains no name", "refused_no_name", "no_name"),
     ],
 )
-async def test_a_dialler_with_a_bad_certificate_hears_what_is_wrong(wrong, text, dialler, acceptor):
+async def test_a_client_with_a_bad_certificate_gets_the_rejection_reason(
+    wrong, text, dialler, acceptor
+):
     async with Pair(wrong("a"), named("b")) as pair:
         await check(pair, f"rejected our certificate{text}", dialler, {acceptor: 1})
 
@@ -94,7 +96,7 @@ async def check(pair, text, dialler, acceptor):
         assert found.ready == 0, "nobody who is wrong is handed out"
 
 
-async def test_a_peer_without_any_certificate_can_neither_dial_nor_accept():
+async def test_a_peer_without_a_certificate_can_neither_connect_nor_accept():
     async with Pair(no_certificate("a"), named("b")) as pair:
         text = "requires a certificate, and we have none"
         await check(pair, text, "refused_missing", {"no_certificate": 1})
@@ -104,7 +106,7 @@ async def test_a_peer_without_any_certificate_can_neither_dial_nor_accept():
         assert caught.value.failure is DialFailure.HANDSHAKE
 
 
-async def test_the_certificate_of_another_member_ends_a_dial():
+async def test_a_connect_fails_if_the_certificate_names_another_member():
     async with Pair(named("a"), named("c", "d")) as pair:
         with pytest.raises(DialError) as caught:
             await pair.dial("b")
@@ -118,14 +120,14 @@ async def test_the_certificate_of_another_member_ends_a_dial():
             await stream.receive_some(1)
 
 
-async def test_a_seed_whose_name_is_not_known_may_have_any(pair):
+async def test_a_connect_without_an_expected_name_accepts_any_member_name(pair):
     ours, theirs = await pair.connect(None)
     assert (ours.peer_names, theirs.peer_names) == (("b",), ("a",))
     assert pair.left.statistics().streams_opened == 1
     assert pair.right.statistics().streams_accepted == 1
 
 
-async def test_names_are_compared_as_they_are_and_need_not_be_those_of_hosts():
+async def test_names_are_compared_literally_and_need_not_be_host_names():
     name = "Web/7 östlich"
     async with Pair(named("a"), contexts("*.example.org", common_name=name)) as pair:
         for other in ("b.example.org", "*.EXAMPLE.org", "", name):
@@ -167,7 +169,7 @@ async def dial_to(answer):
     return caught.value, fault
 
 
-async def test_a_peer_that_answers_in_the_clear_does_not_speak_tls():
+async def test_a_plaintext_server_is_reported_as_not_speaking_tls():
     async def answer(stream):
         await stream.receive_some(10)
         await stream.send_all(b"\x83\x01\x02\x03 what is that?")
@@ -178,7 +180,7 @@ async def test_a_peer_that_answers_in_the_clear_does_not_speak_tls():
 
 
 @pytest.mark.parametrize("is_reset", [False, True])
-async def test_a_peer_that_goes_away_in_the_handshake_is_told_apart(is_reset):
+async def test_a_close_and_a_reset_during_the_handshake_are_distinguished(is_reset):
     async def go(stream):
         await stream.receive_some(10_000)
         stream.close_now(is_reset=is_reset)
@@ -194,7 +196,7 @@ def only_tls_1_2(pair):
     return pair
 
 
-async def test_a_peer_that_accepts_no_tls_1_3_is_turned_down():
+async def test_a_server_without_tls_1_3_is_rejected():
     async def answer(stream):
         old = trio.SSLStream(stream, only_tls_1_2(contexts("b"))[0], server_side=True)
         with pytest.raises(trio.BrokenResourceError):
@@ -204,7 +206,7 @@ async def test_a_peer_that_accepts_no_tls_1_3_is_turned_down():
     assert (await dial_to(answer))[0].failure is DialFailure.HANDSHAKE
 
 
-async def test_a_peer_that_dials_with_tls_1_2_hears_of_it(pair):
+async def test_a_tls_1_2_client_gets_a_protocol_version_alert(pair):
     inner = await pair.inner[0].open_stream(pair.right.local_address)
     stream = trio.SSLStream(inner, only_tls_1_2(contexts("b"))[1])
     with pytest.raises(trio.BrokenResourceError) as caught:
@@ -217,7 +219,7 @@ async def test_a_peer_that_dials_with_tls_1_2_hears_of_it(pair):
 @pytest.mark.parametrize(
     "first", [b"\x83\x01\x02\x03\x04\x05\x06", b"GET / HTTP/1.0\r\n\r\n", bytes(20), b"\xff" * 99]
 )
-async def test_a_peer_that_begins_in_the_clear_does_not_speak_tls(first, pair):
+async def test_a_plaintext_client_is_counted_as_a_plain_fault(first, pair):
     stream = await pair.inner[0].open_stream(pair.right.local_address)
     await stream.send_all(first)
     await trio.sleep(1)
@@ -246,7 +248,7 @@ def first_words(context, heard=b"", **side):
 
 
 @pytest.mark.parametrize("seed", first_quick(1, range(2)))
-async def test_garbage_from_diallers_ends_nothing_but_itself(seed, caplog, pair):
+async def test_garbage_from_a_client_ends_only_its_own_connection(seed, caplog, pair):
     rng = random.Random(seed)
     hello = first_words(named("a")[1])
     for _ in range(100):
@@ -264,7 +266,7 @@ async def test_garbage_from_diallers_ends_nothing_but_itself(seed, caplog, pair)
 
 
 @pytest.mark.long
-async def test_garbage_from_acceptors_is_an_error_of_that_dial():
+async def test_garbage_from_a_server_raises_dial_error():
     rng = random.Random(1)
 
     async def answer(stream):
@@ -278,7 +280,7 @@ async def test_garbage_from_acceptors_is_an_error_of_that_dial():
         assert error.failure in (DialFailure.HANDSHAKE, DialFailure.RESET)
 
 
-async def test_one_line_a_minute_for_each_kind_of_fault(caplog):
+async def test_each_kind_of_fault_is_logged_once_a_minute(caplog):
     caplog.set_level(logging.WARNING, "trio_gossip_transports.tls")
     async with Pair(expired("a"), named("b")) as pair:
         for _ in range(5):
