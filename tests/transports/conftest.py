@@ -23,7 +23,7 @@ ALARM_SECONDS = 60
 """Timeout for hangs that trio cannot interrupt, such as a busy loop or a stopped clock."""
 
 
-class LocalNames(trio.abc.HostnameResolver):
+class LocalhostResolver(trio.abc.HostnameResolver):
     """A resolver for the local host only. IP literals never reach it."""
 
     async def getaddrinfo(self, host, port, *kind, **options):
@@ -33,7 +33,7 @@ class LocalNames(trio.abc.HostnameResolver):
         return socket.getaddrinfo("127.0.0.1", port, *kind, **options)
 
     async def getnameinfo(self, sockaddr, flags):
-        raise AssertionError("nobody asks for the name of an address")
+        raise AssertionError("unexpected reverse DNS lookup")
 
 
 def run_bounded(function, *, clock, instruments, jumps):
@@ -42,7 +42,7 @@ def run_bounded(function, *, clock, instruments, jumps):
     limit = VIRTUAL_SECONDS_MAX if isinstance(clock, MockClock) else REAL_SECONDS_MAX
 
     async def main():
-        trio.socket.set_custom_hostname_resolver(LocalNames())
+        trio.socket.set_custom_hostname_resolver(LocalhostResolver())
         with trio.fail_after(limit):
             await function()
 

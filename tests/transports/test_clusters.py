@@ -180,10 +180,10 @@ async def test_joins_fail_both_ways_if_the_certificate_does_not_name_the_member(
     wrap, autojump_clock
 ):
     network = MemoryNetwork()
-    asked = []
+    candidates = []
 
     def admit(candidate):
-        asked.append((candidate.name, candidate.authenticated_names))
+        candidates.append((candidate.name, candidate.authenticated_names))
         return True
 
     async with (
@@ -198,10 +198,10 @@ async def test_joins_fail_both_ways_if_the_certificate_does_not_name_the_member(
             with pytest.raises(JoinError) as caught:
                 await one.join([str(seed.local.address)])
             assert "your certificate does not name b" in str(caught.value.exceptions)
-        assert asked == []
+        assert candidates == []
         await a.join([str(c.local.address)])
-        vouched = [each for each in asked if each[1]]  # packets have no certificates
-        assert vouched[0] == ("c", ("c",))
+        authenticated = [each for each in candidates if each[1]]  # packets have no certificates
+        assert authenticated[0] == ("c", ("c",))
 
 
 # -- adding and removing keys ----------------------------------------------------------
@@ -232,7 +232,7 @@ async def test_a_rolling_upgrade_to_encryption_causes_no_suspicion(autojump_cloc
             await made.start("spy", made.network.transport("spy"))
 
 
-async def rings_of_three(made):
+async def start_three_members(made):
     rings = {name: Keyring([K1]) for name in "abc"}
     for name, ring in rings.items():
         await made.start(name, sealing(made.network, name, ring=ring))
@@ -243,7 +243,7 @@ async def rings_of_three(made):
 @pytest.mark.long
 async def test_keys_are_rotated_in_a_running_cluster_without_a_suspicion(autojump_clock):
     async with town() as made:
-        rings = await rings_of_three(made)
+        rings = await start_three_members(made)
         sent = []
         for old, new in ((K1, K2), (K2, K3)):
             for change, key in (("install", new), ("use", new), ("remove", old)):
@@ -263,7 +263,7 @@ async def test_keys_are_rotated_in_a_running_cluster_without_a_suspicion(autojum
 @pytest.mark.parametrize("is_cut_off", [False, True], ids=["left", "cut off"])
 async def test_a_member_that_missed_a_key_rotation_rejoins(is_cut_off, autojump_clock):
     async with town() as made:
-        rings = await rings_of_three(made)
+        rings = await start_three_members(made)
         if is_cut_off:
             made.network.partition(["a", "b"], ["c"])
             await trio.sleep(120)

@@ -77,7 +77,7 @@ class TestMemoryWithChangingLatency(TestMemory):
 
 
 @on_autojump_clock
-class TestWrapperOfThePages(InMemory):
+class TestExampleWrapper(InMemory):
     def wrap(self, inner, name):
         return BlocklistTransport(inner, {"x"})
 

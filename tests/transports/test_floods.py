@@ -51,7 +51,7 @@ async def sealed_town():
 @pytest.mark.long
 async def test_junk_floods_are_counted_and_cause_no_suspicion(autojump_clock):
     async with sealed_town() as (made, stranger):
-        chance = random.Random(6)
+        rng = random.Random(6)
         for number in range(300):
             made.clusters["b"].send("a", b"%d" % number)
             await trio.sleep(0.02)
@@ -69,17 +69,17 @@ async def test_junk_floods_are_counted_and_cause_no_suspicion(autojump_clock):
             await trio.sleep(1)
             return counts() - before
 
-        plain = [b"\x83" + chance.randbytes(chance.randrange(100)) for _ in range(3000)]
+        plain = [b"\x83" + rng.randbytes(rng.randrange(100)) for _ in range(3000)]
         assert (await flood(plain))["unsealed"] == 3000
         sealed = [data for data in Recorded.sent if data[0] == DATA]
         assert len(sealed) > 100
-        numbers = [chance.randrange(1 << 30, 1 << 40).to_bytes(6, "big") for _ in sealed]
+        numbers = [rng.randrange(1 << 30, 1 << 40).to_bytes(6, "big") for _ in sealed]
         altered = [
             data[:13] + number + data[19:] for data, number in zip(sealed, numbers, strict=True)
         ]
         assert (await flood(altered))["forged"] == len(altered)
         found = await flood(
-            bytes((kind,)) + sealed[0][1:5] + chance.randbytes(46)
+            bytes((kind,)) + sealed[0][1:5] + rng.randbytes(46)
             for kind in range(0xE1, 0xE5)
             for _ in range(3000)
         )

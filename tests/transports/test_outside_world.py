@@ -154,7 +154,7 @@ def test_keys_that_could_not_be_written_are_written_later(tmp_path, monkeypatch,
         ring.save_again()
         assert "not saved to" in ring.unsaved
         assert "mount its folder" in ring.unsaved
-        assert len(caplog.messages) == 1, "and not for each try"
+        assert len(caplog.messages) == 1, "the failure must be logged once, not for each retry"
     ring.save_again()
     assert not ring.unsaved
     assert new in read_key_file(path).keys

@@ -76,7 +76,9 @@ def test_redirecting_a_handshake_makes_another_member_accept_the_packets():
     [(data, to)] = a.open(welcome, B, 0.0).outgoing  # it came from c
     assert to == B
     assert c.open(data, A, 0.0).packets == [b"for b"]
-    assert b.open(data, A, 0.0).packets == [], "and at that one alone"
+    assert b.open(data, A, 0.0).packets == [], (
+        "only the member that completed the handshake may accept it"
+    )
 
 
 def test_the_key_id_is_sent_in_the_clear_and_the_label_is_not():
@@ -102,14 +104,14 @@ def test_the_documented_counter_boot_id_and_nonce_limits_are_correct():
 @asynccontextmanager
 async def dialled(ours, theirs, **options):
     """Open a stream to a member that reads it, as a cluster does, and record what it receives."""
-    network, heard = MemoryNetwork(), []
+    network, chunks = MemoryNetwork(), []
 
     async def read():
         with suppress(OSError, trio.BrokenResourceError, trio.ClosedResourceError):
             while True:
                 stream, _ = await there.accept_stream()
                 with suppress(trio.BrokenResourceError):  # the other side sees it too
-                    heard.extend([data async for data in stream])
+                    chunks.extend([data async for data in stream])
 
     async with (
         sealing(network, "a", ring=ours, **options) as here,
@@ -117,7 +119,7 @@ async def dialled(ours, theirs, **options):
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(read)
-        yield await here.open_stream(there.local_address), heard
+        yield await here.open_stream(there.local_address), chunks
         nursery.cancel_scope.cancel()
 
 
@@ -129,23 +131,23 @@ async def test_a_key_holder_can_push_its_own_keys_to_a_connecting_member(autojum
 
 async def test_a_stream_that_is_open_when_its_key_is_removed_stays_open(autojump_clock):
     rings = [Keyring([K1]) for _ in "ab"]
-    async with dialled(*rings) as (stream, heard):
+    async with dialled(*rings) as (stream, chunks):
         await stream.send_all(b"before")
         for ring in rings:
             rotated(ring)
         await stream.send_all(b"after")
         await stream.aclose()
         await trio.sleep(1)
-        assert b"".join(heard) == b"beforeafter"
+        assert b"".join(chunks) == b"beforeafter"
 
 
 async def test_the_memberlist_format_sends_no_keys_after_a_missed_rotation(autojump_clock):
     away, members = Keyring([K1]), rotated(Keyring([K1]))
-    async with dialled(away, members, sealing="memberlist") as (stream, heard):
+    async with dialled(away, members, sealing="memberlist") as (stream, chunks):
         await stream.send_all(b"I was away")
         with pytest.raises(trio.BrokenResourceError):
             await stream.receive_some(1)
-        assert heard == []
+        assert chunks == []
     assert away.list() == (Key(K1),)
 
 

@@ -22,18 +22,18 @@ def sealed(inner):
 
 WRAPPERS = {
     "bare": lambda inner: inner,
-    "the wrapper of the pages": lambda inner: BlocklistTransport(inner, {"x"}),
+    "example wrapper": lambda inner: BlocklistTransport(inner, {"x"}),
     "sealed": sealed,
     "TLS": lambda inner: TLSTransport(inner, *named("a")),
     "TLS with packets in streams": lambda inner: over(inner, "a"),
     "sealed over TLS": lambda inner: sealed(TLSTransport(inner, *named("a"))),
-    "the wire of the kit": lambda inner: Wire("a", inner, Trace()),
+    "test kit wire": lambda inner: Wire("a", inner, Trace()),
 }
 
 
 @pytest.mark.parametrize("wrapper", WRAPPERS)
 async def test_a_refusal_wakes_the_receiver_once(wrapper, autojump_clock):
-    nobody = Address("b", 7946)
+    closed_port = Address("b", 7946)
     async with WRAPPERS[wrapper](MemoryNetwork().transport("a")) as transport:
         batches = []
 
@@ -44,12 +44,12 @@ async def test_a_refusal_wakes_the_receiver_once(wrapper, autojump_clock):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(receive)
                 await trio.testing.wait_all_tasks_blocked()
-                transport.send_packet(b"anybody?", nobody, "b")
+                transport.send_packet(b"anybody?", closed_port, "b")
         assert batches == [[]]
         with trio.move_on_after(0.05) as scope:
             await transport.receive_packets()
         assert scope.cancelled_caught
-        assert transport.refusals_nowait() == [Refused(nobody)]
+        assert transport.refusals_nowait() == [Refused(closed_port)]
 
 
 async def test_the_example_wrapper_drops_traffic_to_and_from_a_blocked_host(autojump_clock):

@@ -35,16 +35,16 @@ async def ask(app, path, *, headers=HERE):
         "query_string": query.encode(),
         "headers": [(name.encode(), value.encode()) for name, value in headers.items()],
     }
-    told = []
+    messages = []
 
     async def send(message):
-        told.append(message)
+        messages.append(message)
 
     async def receive():
         return {"type": "http.request", "body": b"", "more_body": False}
 
     await app(scope, receive, send)
-    start, *rest = told
+    start, *rest = messages
     found = {name.decode(): value.decode() for name, value in start["headers"]}
     return start["status"], found, b"".join(part.get("body", b"") for part in rest).decode()
 
@@ -56,20 +56,20 @@ async def test_the_api_serves_members_state_explanations_and_metrics(gossip_netw
         a.shared.set("leader", b"<i>")
         await gossip_network.run_for(5)
 
-        async def told(path):
+        async def get_json(path):
             status, _, body = await ask(app, path)
             assert status == 200
             return json.loads(body)
 
-        found = await told("/members")
+        found = await get_json("/members")
         assert (found["cluster"], found["local"], found["isolated"]) == ("shop", "a", False)
         assert found["reached"] == "yes"
         assert [each["name"] for each in found["members"]] == ["a", "b", "c"]
         assert [each["tags"] for each in found["members"]] == [{"role": "<b>"}] * 3
         assert sum(each["round_trip"] is not None for each in found["members"]) >= 1
-        assert await told("/state") == {"items": [{"key": "load", "owner": "a", "value": "1"}]}
-        assert (await told("/shared?prefix=lead"))["items"][0]["value"] == "<i>"
-        assert "b joined" in (await told("/explain?name=b"))["lines"][0]
+        assert await get_json("/state") == {"items": [{"key": "load", "owner": "a", "value": "1"}]}
+        assert (await get_json("/shared?prefix=lead"))["items"][0]["value"] == "<i>"
+        assert "b joined" in (await get_json("/explain?name=b"))["lines"][0]
         metrics = (await ask(app, "/metrics"))[2]
         assert 'trio_gossip_members{cluster="",member="a",state="alive"} 3.0' in metrics
         assert 'trio_gossip_reached{cluster="",how="yes",member="a"} 1.0' in metrics
@@ -160,24 +160,24 @@ async def test_a_token_link_sets_a_cookie_and_redirects_without_the_token(gossip
 async def test_the_event_stream_sends_member_events_and_state_changes(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         site = Site(a, "")
-        told, heard = trio.open_memory_channel(100)
+        sender, receiver = trio.open_memory_channel(100)
         gone = trio.Event()
 
         async def send(message):
-            await told.send(message)
+            await sender.send(message)
 
         async def receive():
             await gone.wait()
             return {"type": "http.disconnect"}
 
         async def until(text):
-            async for message in heard:
+            async for message in receiver:
                 if text in message.get("body", b""):
                     return
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(site.stream, receive, send)
-            headers = dict((await heard.receive())["headers"])
+            headers = dict((await receiver.receive())["headers"])
             assert headers[b"x-accel-buffering"] == b"no"  # otherwise nginx buffers the stream
             b.shared.set("leader", b"b")
             await until(b'"state_changed", "plane": "shared"')
@@ -266,11 +266,11 @@ async def test_the_page_shows_joins_failures_and_agent_outages(browser):
         with trio.fail_after(PATIENCE):
             while True:
                 async with await proxy.accept() as connection:
-                    asked = await connection.receive_some()
+                    request = await connection.receive_some()
                     await connection.send_all(
                         b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 0\r\n\r\n"
                     )
-                if b"GET /stream" in asked:
+                if b"GET /stream" in request:
                     break
     async with agent("a", "--no-control", "--http", f"127.0.0.1:{port}"):
         await shown("live", "#link")
@@ -306,7 +306,7 @@ async def test_the_page_shows_left_members_tag_filters_and_isolation(browser, mo
                 f"…9f8b6c5d-{each}" for each in "abc"
             ]
             await value("document.querySelector('.alive .tag').click()")
-            assert len(await value(names)) == 2, "zone=x is not zone=xy"
+            assert len(await value(names)) == 2, "the filter zone=x must not match zone=xy"
             await value(
                 "find('group').value = 'zone'; find('group').dispatchEvent(new Event('change'))"
             )

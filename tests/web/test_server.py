@@ -32,8 +32,8 @@ async def app(scope, receive, send):
             await send({"type": "http.response.body", "body": b"hello", "more_body": True})
             assert await receive() == {"type": "http.disconnect"}
         case path:
-            said = f"{scope['method']} {path} {scope['query_string'].decode()}"
-            await PlainTextResponse(said)(scope, receive, send)
+            echo = f"{scope['method']} {path} {scope['query_string'].decode()}"
+            await PlainTextResponse(echo)(scope, receive, send)
 
 
 @asynccontextmanager
@@ -44,10 +44,10 @@ async def serving():
     async with AsyncExitStack() as stack, trio.open_nursery() as nursery:
         nursery.start_soon(Server(app, listening).run)
 
-        async def connect(said):
+        async def connect(request_bytes):
             stream = await trio.open_tcp_stream("127.0.0.1", port)
             stack.push_async_callback(trio.aclose_forcefully, stream)
-            await stream.send_all(said)
+            await stream.send_all(request_bytes)
             return stream
 
         yield connect
@@ -61,7 +61,7 @@ async def rest(stream):
 
 
 @pytest.mark.parametrize(
-    ("said", "status", "body"),
+    ("request_bytes", "status", "body"),
     [
         (GET % b"a%20b?c=d", b"200", b"GET /a b c=d"),
         (GET.replace(b" /", b" http://there:80/") % b"a?c=d", b"200", b"GET /a c=d"),
@@ -82,13 +82,13 @@ async def rest(stream):
     ],
 )
 async def test_each_request_gets_a_response_and_the_connection_closes(
-    said, status, body, monkeypatch, caplog
+    request_bytes, status, body, monkeypatch, caplog
 ):
     # The response must end without a timeout.
     for seconds in ("LINGER_SECONDS", "CLIENT_TIMEOUT_SECONDS"):
         monkeypatch.setattr(server, seconds, math.inf)
     async with serving() as connect:
-        head, _, found = (await rest(await connect(said))).partition(b"\r\n\r\n")
+        head, _, found = (await rest(await connect(request_bytes))).partition(b"\r\n\r\n")
         assert (head.split()[1], found) == (status, body)
         assert b"connection: close" in head.lower()
     assert not caplog.records

@@ -37,8 +37,8 @@ async def test_serve_page_retries_until_the_address_is_free(gossip_network, capl
         taken.close()
         await gossip_network.run_for(BIND_RETRY_SECONDS)
         trio.lowlevel.current_clock().autojump_threshold = math.inf  # the browser is real
-        told = await read(page, "members")
-        assert (told["cluster"], told["local"]) == ("shop", "a")
+        response = await read(page, "members")
+        assert (response["cluster"], response["local"]) == ("shop", "a")
 
 
 @pytest.fixture
@@ -86,7 +86,7 @@ async def test_serve_page_raises_for_an_unusable_address(http, error, text, goss
     async with gossip_network.clusters("a") as (a,):
         with pytest.raises(error, match=text):
             async with serve_page(a, http):
-                raise AssertionError("it went on")
+                raise AssertionError("serve_page must raise before the block runs")
 
 
 async def test_without_the_extra_the_error_says_what_to_install(monkeypatch):
@@ -95,4 +95,4 @@ async def test_without_the_extra_the_error_says_what_to_install(monkeypatch):
     monkeypatch.setitem(sys.modules, "h11", None)
     with pytest.raises(ModuleNotFoundError, match=r"h11 is not installed: .* the 'web' extra"):
         async with open_member("a", HERE, http=HERE):
-            raise AssertionError("it went on")
+            raise AssertionError("open_member must raise before the block runs")

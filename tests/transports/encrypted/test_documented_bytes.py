@@ -94,11 +94,11 @@ class Side:
 def test_a_stream_built_from_the_documented_format_works_in_both_directions(key):
     acceptor = StreamSealer(Keyring([key]), LABEL, accepted=True)
     acceptor.feed_untrusted(b"\xe8" + expand(key, b"id", 4) + b"random of opener")
-    answer = acceptor.outgoing
-    assert answer[:5] == b"\xe9" + expand(key, b"id", 4)
-    randoms = b"random of opener" + answer[5:21]
+    response = acceptor.outgoing
+    assert response[:5] == b"\xe9" + expand(key, b"id", 4)
+    randoms = b"random of opener" + response[5:21]
     ours, theirs = Side(key, b"O", randoms), Side(key, b"A", randoms)
-    assert theirs.open(answer[21:]) == b"\0"
+    assert theirs.open(response[21:]) == b"\0"
     assert acceptor.feed_untrusted(ours.seal(b"\0content") + ours.seal(b"\1")) == b"content"
     assert acceptor.ended
     assert theirs.open(acceptor.seal(b"answer")) == b"\0answer"

@@ -165,5 +165,5 @@ async def test_a_key_handover_delayed_until_after_a_rotation_is_ignored(autojump
         nursery.start_soon(hold_back)
         with pytest.raises(OSError, match="closed during the handshake"):
             await one.open_stream(other.local_address)
-    assert served == [True], "it dials again, with the key of now"
+    assert served == [True], "the second dial must use the current key"
     assert ring.list() == (Key(K2),)

@@ -129,7 +129,9 @@ def test_all_keys_decrypt_and_the_primary_encrypts_during_a_rotation():
     ring.use(new)
     assert peer_new.open(sealed_by(one, b"mine"), A, 0.0).packets == [b"mine"]
     ring.remove(old)
-    assert not one.open(sealed_old, A, 0.0).packets, "also within the grace of a removed key"
+    assert not one.open(sealed_old, A, 0.0).packets, (
+        "a removed key must not decrypt, even in its grace period"
+    )
 
 
 def test_keys_are_tried_in_order_and_at_most_once_each(monkeypatch):
@@ -157,12 +159,12 @@ def test_keys_are_tried_in_order_and_at_most_once_each(monkeypatch):
     tried.clear()
     for junk in (b"\x02" + bytes(100), b"\x01" + bytes(27), bytes(44), b"\xf4\x01a" + bytes(99)):
         one.open(junk, A, 0.0)
-    assert not tried, "what cannot be sealed costs no trial"
+    assert not tried, "a malformed packet must not cause a decryption attempt"
 
 
 def test_deterministic_encryption_derives_distinct_nonces_without_entropy():
     def entropy(size):
-        raise AssertionError("a random nonce")
+        raise AssertionError("deterministic encryption must not use a random nonce")
 
     cipher = MemberlistCipher(Keyring(KEYS), entropy=entropy)
     first = cipher.seal_deterministic(b"no", b"label")
@@ -170,7 +172,7 @@ def test_deterministic_encryption_derives_distinct_nonces_without_entropy():
     assert cipher.open_untrusted(first, b"label") == b"no"
     pairs = [(b"no", b"label"), (b"no", b"lab"), (b"yes", b"label"), (b"nol", b"abel")]
     nonces = {cipher.seal_deterministic(*pair)[1:13] for pair in pairs}
-    assert len(nonces) == 4, "no nonce for two things: the tag's key would be out"
+    assert len(nonces) == 4, "reusing a nonce for different inputs leaks the authentication key"
 
 
 # -- unencrypted peers -----------------------------------------------------------------
@@ -228,8 +230,8 @@ def test_a_truncated_extended_or_modified_packet_does_not_decrypt(label, data, d
     sealed = sealed_by(one, data)
     size = draw.draw(st.integers(0, len(sealed) - 1))
     version = len(label_header(label))
-    place = draw.draw(st.integers(0, len(sealed) - 1).filter(lambda at: at != version))
+    index = draw.draw(st.integers(0, len(sealed) - 1).filter(lambda at: at != version))
     changed = bytearray(sealed)
-    changed[place] ^= 1 << draw.draw(st.integers(0, 7))
+    changed[index] ^= 1 << draw.draw(st.integers(0, 7))
     for broken in (sealed[:size], sealed + b"\0", bytes(changed)):
         assert one.open(broken, A, 0.0).packets == []

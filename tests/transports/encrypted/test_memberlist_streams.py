@@ -36,12 +36,12 @@ def frame(content, *, version=1):
     return head + bytes((version,)) + bytes(12) + AESGCM(KEY).encrypt(bytes(12), content, head)
 
 
-def broken(one, data, words):
+def assert_rejected(one, data, pattern):
     """Assert that ``data`` is rejected and that the error is permanent."""
-    with pytest.raises(SealedStreamError, match=words) as caught:
+    with pytest.raises(SealedStreamError, match=pattern) as caught:
         one.feed_untrusted(data)
     assert not one.may_end_here
-    with pytest.raises(SealedStreamError, match=words):
+    with pytest.raises(SealedStreamError, match=pattern):
         one.feed_untrusted(frame(b"data"))
     return caught.value
 
@@ -104,9 +104,9 @@ def test_all_keys_decrypt_and_the_primary_key_encrypts():
 
 def test_a_key_mismatch_is_reported_on_both_sides():
     ours, theirs = opener(KEY), end(OTHER)
-    broken(theirs, ours.seal(b"data"), "not on our keyring")
-    broken(ours, theirs.outgoing, "not on our keyring")
-    assert ours.outgoing == b"", "the one who dialled does not answer an answer"
+    assert_rejected(theirs, ours.seal(b"data"), "not on our keyring")
+    assert_rejected(ours, theirs.outgoing, "not on our keyring")
+    assert ours.outgoing == b"", "the opener must not respond to a refusal"
 
 
 @pytest.mark.parametrize(
@@ -114,17 +114,17 @@ def test_a_key_mismatch_is_reported_on_both_sides():
 )
 def test_a_label_mismatch_is_reported_on_both_sides(ours, theirs):
     one, other = opener(label=ours), end(label=theirs)
-    broken(other, one.outgoing + one.seal(b"data"), "different label")
-    broken(one, other.outgoing, "different label")
+    assert_rejected(other, one.outgoing + one.seal(b"data"), "different label")
+    assert_rejected(one, other.outgoing, "different label")
     bound = label_header(theirs) + one.seal(b"data")  # authenticated, not just compared
-    broken(end(label=theirs), bound, "different label")
+    assert_rejected(end(label=theirs), bound, "different label")
 
 
 def test_the_refusal_is_memberlists_error_message_and_always_the_same():
     refusals = set()
     for junk in (b"\x00junk", b"\x0a\xff\xff\xff\xff", b"\xf4\x01a"):
         one = end()
-        broken(one, junk, "^(does|announced|has)")
+        assert_rejected(one, junk, "^(does|announced|has)")
         refusals.add(one.outgoing)
     (refusal,) = refusals
     assert opener().feed_untrusted(refusal) == b"\x0d\x81\xa5Error\xb7cannot open this stream"
@@ -136,14 +136,14 @@ PLAIN = b"\x06\x83"
 @pytest.mark.parametrize("label", [b"", b"lab"])
 def test_plaintext_is_accepted_only_on_inbound_streams_and_if_allowed(label):
     header = label_header(label)
-    broken(end(label=label), header + PLAIN, "does not encrypt")
+    assert_rejected(end(label=label), header + PLAIN, "does not encrypt")
     dialled = end(label=label, accepted=False, accepts_plain=True)
     assert dialled.can_seal
-    assert not isinstance(broken(dialled, PLAIN, "does not encrypt"), PlainStreamError)
+    assert not isinstance(assert_rejected(dialled, PLAIN, "does not encrypt"), PlainStreamError)
     one = end(label=label, accepts_plain=True)
     for at in range(len(header)):
         assert one.feed_untrusted(header[at : at + 1]) == b""
-        assert not one.can_seal, "not before it is clear whether the peer seals"
+        assert not one.can_seal, "encrypting must wait until the peer is known to encrypt"
     with pytest.raises(PlainStreamError) as caught:
         one.feed_untrusted(PLAIN)
     assert caught.value.content == PLAIN
@@ -157,7 +157,7 @@ def test_an_encrypting_peer_stays_encrypted_when_plaintext_is_allowed():
     one.feed_untrusted(data[:1])
     assert one.can_seal
     assert one.feed_untrusted(data[1:]) == b"data"
-    broken(one, PLAIN, "not an encrypted frame")
+    assert_rejected(one, PLAIN, "not an encrypted frame")
 
 
 # -- garbage ----------------------------------------------------------------------------
@@ -165,7 +165,7 @@ def test_an_encrypting_peer_stays_encrypted_when_plaintext_is_allowed():
 
 @pytest.mark.parametrize("size", [0, 29, FRAME_BYTES_MAX + 46, 0xFFFFFFFF])
 def test_an_impossible_length_is_refused_as_soon_as_it_is_announced(size):
-    broken(end(), b"\x0a" + size.to_bytes(4, "big"), "impossible length")
+    assert_rejected(end(), b"\x0a" + size.to_bytes(4, "big"), "impossible length")
 
 
 def test_announcing_a_large_frame_allocates_no_memory():
@@ -176,29 +176,29 @@ def test_announcing_a_large_frame_allocates_no_memory():
 
 def test_version_0_frames_decrypt_only_if_padded_and_not_empty():
     assert end().feed_untrusted(frame(b"data" + b"\x0c" * 12, version=0)) == b"data"
-    broken(end(), frame(bytes(16), version=0), "padding")
-    broken(end(), frame(b"\x10" * 16, version=0), "empty")
+    assert_rejected(end(), frame(bytes(16), version=0), "padding")
+    assert_rejected(end(), frame(b"\x10" * 16, version=0), "empty")
     for version in (2, 255):
-        broken(end(), frame(b"data", version=version), "unknown encryption version")
+        assert_rejected(end(), frame(b"data", version=version), "unknown encryption version")
 
 
 def test_a_bad_frame_after_a_valid_one_is_reported_as_damaged():
     one = end()
     one.feed_untrusted(frame(b"data"))
-    broken(one, frame(b"data")[:-1] + b"\0", "forged or damaged")
+    assert_rejected(one, frame(b"data")[:-1] + b"\0", "forged or damaged")
     assert one.outgoing == b""
 
 
 @pytest.mark.long
 @given(LABELS, st.booleans(), st.booleans(), st.lists(st.binary(max_size=99), max_size=5))
 def test_garbage_yields_no_content_and_raises_only_stream_errors(
-    label, accepted, accepts_plain, pieces
+    label, accepted, accepts_plain, chunks
 ):
     for head in (b"", label_header(label), label_header(label) + b"\x0a\0\0"):
         one = end(label=label, accepted=accepted, accepts_plain=accepts_plain)
         try:
-            for piece in (head, *pieces):
-                assert one.feed_untrusted(piece) == b""
+            for chunk in (head, *chunks):
+                assert one.feed_untrusted(chunk) == b""
         except PlainStreamError:
             assert (accepts_plain, accepted) == (True, True)
         except SealedStreamError:
@@ -209,11 +209,11 @@ def test_garbage_yields_no_content_and_raises_only_stream_errors(
 @given(st.binary(min_size=1, max_size=50), st.data())
 def test_an_altered_frame_never_decrypts(content, draw):
     data = bytearray(frame(content))
-    place = draw.draw(st.integers(0, len(data) - 1).filter(lambda at: at != 5))
-    data[place] ^= 1 << draw.draw(st.integers(0, 7))
+    index = draw.draw(st.integers(0, len(data) - 1).filter(lambda at: at != 5))
+    data[index] ^= 1 << draw.draw(st.integers(0, 7))
     one = end()
     try:
         assert one.feed_untrusted(bytes(data)) == b""
     except SealedStreamError:
         return
-    assert not one.may_end_here, "waits for the rest of a longer frame"
+    assert not one.may_end_here, "the stream must wait for the rest of the longer frame"

@@ -27,14 +27,14 @@ from trio_gossip_transports._encrypted.sealing.window import WINDOW, Window
 KEY = Key(K1)
 
 
-def flipped(data, place, bit=1):
-    return data[:place] + bytes((data[place] ^ bit,)) + data[place + 1 :]
+def flipped(data, index, bit=1):
+    return data[:index] + bytes((data[index] ^ bit,)) + data[index + 1 :]
 
 
 def test_an_altered_truncated_or_extended_packet_is_rejected():
     _, a, b = session()
     data = sealed(a, "b", b"content")
-    broken = [flipped(data, place, bit) for place in range(len(data)) for bit in (1, 0x80)]
+    broken = [flipped(data, index, bit) for index in range(len(data)) for bit in (1, 0x80)]
     broken += [data[:size] for size in range(len(data))] + [data + b"\0"]
     for each in broken:
         assert b.open(each, C, 0.0).packets == [], each
@@ -45,9 +45,9 @@ def test_a_hello_with_any_altered_byte_starts_no_session():
     wire, _, b = session()
     hello = wire.recorded[0][0]
     b.after_fork()  # all sessions are dropped
-    for place in range(len(hello)):
-        outgoing = b.open(flipped(hello, place), C, float(place)).outgoing
-        assert all(data[0] == NOTICE for data, _ in outgoing), place
+    for index in range(len(hello)):
+        outgoing = b.open(flipped(hello, index), C, float(index)).outgoing
+        assert all(data[0] == NOTICE for data, _ in outgoing), index
     assert len(b._senders) == 0
     assert b.open(hello, C, 999.0).outgoing[0][0][0] == WELCOME
 
@@ -102,7 +102,7 @@ def test_the_boot_id_changes_before_counter_overflow_without_packet_loss():
     assert [data for _, data in wire.delivered] == [b"the last", b"the first"]
 
 
-@pytest.mark.skipif(not hasattr(os, "fork"), reason="nothing forks here")
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="os.fork is not available")
 @pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
 def test_a_forked_child_has_a_new_boot_id_and_no_sessions():
     _, a, b = session()
@@ -116,12 +116,12 @@ def test_a_forked_child_has_a_new_boot_id_and_no_sessions():
         finally:
             os._exit(0)
     os.waitpid(child, 0)
-    told = os.read(reading, 99)
+    report = os.read(reading, 99)
     os.close(reading)
     os.close(writing)
-    assert len(told) == 17
-    assert not {told[:8], told[8:16]} & {a._boot, b._boot}
-    assert told[16] == 1
+    assert len(report) == 17
+    assert not {report[:8], report[8:16]} & {a._boot, b._boot}
+    assert report[16] == 1
     assert b.open(data, C, 0.0).packets == [b"for the parent"]
 
 
@@ -239,10 +239,10 @@ def test_secrets_appear_in_no_repr_and_cannot_be_pickled():
 @pytest.mark.long
 @settings(max_examples=500)
 @given(st.sampled_from([HELLO, WELCOME, DATA, RESET, NOTICE]), st.booleans(), st.binary())
-def test_arbitrary_bytes_after_a_valid_header_yield_no_packets(kind, knows, rest):
+def test_arbitrary_bytes_after_a_valid_header_yield_no_packets(kind, has_token, rest):
     _, a, b = session()
     a.seal(b"waits", A, 0.0)
-    token = next(iter(b._senders.proven)) if knows else b""
+    token = next(iter(b._senders.proven)) if has_token else b""
     for receiver in (a, b):
         assert receiver.open(bytes((kind,)) + KEY.id + token + rest, A, 0.0).packets == []
 
@@ -284,10 +284,10 @@ def test_an_authentic_packet_with_any_counter_is_accepted_at_most_once(content, 
 
 def test_random_datagrams_create_no_session_state():
     b = sealer(*(bytes([number]) * 32 for number in range(1, 9)))
-    chance = random.Random(7)
+    rng = random.Random(7)
     heads = [bytes((kind,)) + KEY.id for kind in (HELLO, WELCOME, DATA, RESET, NOTICE)]
     for number in range(20_000):
-        data = chance.choice(heads) * (number % 2) + chance.randbytes(chance.randrange(80))
+        data = rng.choice(heads) * (number % 2) + rng.randbytes(rng.randrange(80))
         assert b.open(data, A, number / 1000).packets == []
     assert len(b._senders) == len(b._tokens) == len(b._receivers._waiting) == 0
     assert len(b.counts) < 20

@@ -16,9 +16,9 @@ PACKETS = 12_000
 def recorded():
     """Record a run with restarts and handshakes, and keep the members in their final state."""
     wire = Wire(a=sealer(), b=sealer(), c=sealer())
-    chance = random.Random(4)
+    rng = random.Random(4)
     for number in range(PACKETS):
-        source, target = chance.sample("abc", 2)
+        source, target = rng.sample("abc", 2)
         wire.send(source, target, b"packet %010d" % number)
         wire.now += 0.01
         if number % 3000 == 2999:
@@ -52,17 +52,19 @@ def play(wire, recording):
 def to(member):
     """Return a function that redirects to ``member`` the packets sent to other members."""
     there = Address(member, 1)
-    return lambda rows: [(data, source, there) for data, source, target in rows if target != there]
+    return lambda sent: [(data, source, there) for data, source, target in sent if target != there]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     "changed",
     [
-        pytest.param(lambda rows: rows, id="in order"),
-        pytest.param(lambda rows: random.Random(1).sample(rows, len(rows)), id="out of order"),
-        pytest.param(lambda rows: rows[::-1], id="backwards"),
-        pytest.param(lambda rows: [(row[0], Address("e", 9), row[2]) for row in rows], id="from e"),
+        pytest.param(lambda sent: sent, id="in order"),
+        pytest.param(lambda sent: random.Random(1).sample(sent, len(sent)), id="out of order"),
+        pytest.param(lambda sent: sent[::-1], id="backwards"),
+        pytest.param(
+            lambda sent: [(each[0], Address("e", 9), each[2]) for each in sent], id="from e"
+        ),
         *(pytest.param(to(member), id=f"to {member}") for member in "abc"),
     ],
 )

@@ -10,11 +10,11 @@ from trio_gossip_transports._encrypted.sealing import native, receivers, senders
 from trio_gossip_transports._encrypted.sealing.native import DATA, HELLO, NOTICE, RESET, WELCOME
 from trio_gossip_transports._encrypted.sealing.receivers import HELLO_RETRY_SECONDS, WAITING_SECONDS
 
-ENOUGH = bytes(20)
+RESET_SIZED = bytes(20)
 """Content that makes a packet as long as a reset."""
 
 
-def hello_of_a_new_boot():
+def hello_with_new_boot_id():
     [(hello, _)] = sealer().seal(b"x", B, 0.0)
     return hello
 
@@ -70,7 +70,7 @@ def test_a_receiver_that_restarted_is_reached_again_after_its_reset():
     wire, _, _ = session()
     wire.at[B] = sealer()
     wire.now = 1.0
-    wire.send("a", "b", ENOUGH)
+    wire.send("a", "b", RESET_SIZED)
     wire.send("a", "b", b"second")
     assert wire.delivered == [(B, b"second")]
     assert wire.kinds()[3:] == [DATA, RESET, HELLO, WELCOME, DATA]
@@ -82,7 +82,7 @@ def test_a_packet_from_a_restarted_receiver_also_renews_the_session():
     wire.now = 1.0
     while new._resets.try_acquire(wire.now):
         """This matters when a flood of garbage has exhausted the receiver's reset budget."""
-    wire.send("a", "b", ENOUGH)
+    wire.send("a", "b", RESET_SIZED)
     assert wire.delivered == []
     wire.send("b", "a", b"here I am")
     wire.send("a", "b", b"welcome back")
@@ -91,7 +91,7 @@ def test_a_packet_from_a_restarted_receiver_also_renews_the_session():
 
 def test_a_reset_from_a_third_member_does_not_end_the_session():
     _, a, b = session()
-    misled = sealed(a, "b", ENOUGH)
+    misled = sealed(a, "b", RESET_SIZED)
     [(reset, _)] = sealer().open(misled, A, 1.0).outgoing
     assert reset[0] == RESET
     [(hello, target)] = a.open(reset, C, 1.0).outgoing
@@ -106,7 +106,7 @@ def test_a_flood_of_hellos_fills_the_table_of_newcomers_only(monkeypatch):
     monkeypatch.setattr(senders, "NEWCOMERS_MAX", 16)
     _, a, b = session()
     for number in range(200):
-        assert b.open(hello_of_a_new_boot(), Address(f"h{number}", 1), 1.0).outgoing
+        assert b.open(hello_with_new_boot_id(), Address(f"h{number}", 1), 1.0).outgoing
     assert len(b._senders) == 17
     assert b.counts["newcomers_forgotten"] == 200 - 16
     assert b.open(sealed(a, "b", b"still known"), A, 1.0).packets == [b"still known"]
@@ -124,7 +124,7 @@ def test_the_sender_limit_evicts_the_least_recently_active_sender(monkeypatch):
     wire.send("a", "b", b"5")
     assert len(wire.delivered) == 5
     assert b.counts["unknown_token"] == 0
-    wire.send("c", "b", ENOUGH)
+    wire.send("c", "b", RESET_SIZED)
     assert b.counts["unknown_token"] == 1
 
 
@@ -140,8 +140,8 @@ def test_a_restarted_receiver_is_reached_again_at_each_of_its_addresses(left):
     wire.at = {A: wire.at[A]} | dict.fromkeys((Address(host, 1) for host in left), sealer())
     for wire.now in (1.0, 2.0):
         for target in left:
-            wire.send("a", target, ENOUGH)
-    assert {(Address(host, 1), ENOUGH) for host in left} <= set(wire.delivered)
+            wire.send("a", target, RESET_SIZED)
+    assert {(Address(host, 1), RESET_SIZED) for host in left} <= set(wire.delivered)
 
 
 def test_the_addresses_of_one_receiver_are_bounded(monkeypatch):
@@ -181,7 +181,7 @@ def test_pending_handshakes_with_unresponsive_addresses_are_bounded(monkeypatch)
 
 
 def test_a_replayed_hello_creates_no_state_and_gets_no_response():
-    b, hello = sealer(), hello_of_a_new_boot()
+    b, hello = sealer(), hello_with_new_boot_id()
     assert b.open(hello, A, 0.0).outgoing
     for number in range(1000):
         assert b.open(hello, Address("h", number), 0.0).outgoing == []
@@ -190,14 +190,14 @@ def test_a_replayed_hello_creates_no_state_and_gets_no_response():
 
 
 def test_decryptions_and_responses_for_forged_hellos_are_rate_limited():
-    b, hello = sealer(), hello_of_a_new_boot()
-    chance = random.Random(1)
-    answers = 0
+    b, hello = sealer(), hello_with_new_boot_id()
+    rng = random.Random(1)
+    responses = 0
     for number in range(6000):
-        junk = hello[:5] + chance.randbytes(len(hello) - 5)
-        answers += len(b.open(junk, Address("h", number), 0.0).outgoing)
+        junk = hello[:5] + rng.randbytes(len(hello) - 5)
+        responses += len(b.open(junk, Address("h", number), 0.0).outgoing)
     assert len(b._senders) == 0
-    assert answers <= 5
+    assert responses <= 5
     assert b.counts["handshake_forged"] == 4000
     assert b.counts["handshake_over_rate"] == 2000
     assert b.open(hello, A, 1.0).outgoing  # the rate limit has recovered a second later
@@ -215,12 +215,12 @@ def test_a_flood_of_hellos_does_not_block_outbound_handshakes():
 
 def test_resets_and_notices_are_limited_by_rate():
     _, a, _b = session()
-    data = sealed(a, "b", ENOUGH)
-    for answering, expected, junk in (
+    data = sealed(a, "b", RESET_SIZED)
+    for receiver, expected, junk in (
         (sealer(), 200, data[:5] + b"\1" * 8 + data[13:]),
         (sealer(), 5, data[:1] + b"????" + data[5:]),
     ):
-        sent = sum(len(answering.open(junk, A, 0.0).outgoing) for _ in range(1000))
+        sent = sum(len(receiver.open(junk, A, 0.0).outgoing) for _ in range(1000))
         assert sent == expected
 
 
@@ -228,7 +228,7 @@ def test_a_replayed_reset_triggers_at_most_one_hello():
     wire, a, b = session()
     b.after_fork()
     wire.now = 1.0
-    wire.send("a", "b", ENOUGH)
+    wire.send("a", "b", RESET_SIZED)
     [reset] = [data for data, _, _ in wire.recorded if data[0] == RESET]
     outgoing = [each for _ in range(1000) for each in a.open(reset, A, 2.0).outgoing]
     assert len(outgoing) <= 1
@@ -244,18 +244,16 @@ def test_no_response_is_longer_than_the_datagram_that_caused_it():
     restarted = sealer()
     other = sealer(b"9" * 16)
     labelled = sealer(label=b"x")
-    chance = random.Random(2)
-    samples = [*recording, sealed(a, "b", b""), sealed(a, "b", ENOUGH)]
-    samples += [
-        bytes((kind,)) + chance.randbytes(n) for kind in range(256) for n in range(0, 60, 3)
-    ]
+    rng = random.Random(2)
+    samples = [*recording, sealed(a, "b", b""), sealed(a, "b", RESET_SIZED)]
+    samples += [bytes((kind,)) + rng.randbytes(n) for kind in range(256) for n in range(0, 60, 3)]
     samples += [data[:size] for data in recording for size in range(len(data))]
-    answered = set()
+    response_kinds = set()
     for receiver in (b, restarted, other, labelled):
         for now, data in enumerate(samples):
             outgoing = receiver.open(data, C, float(now)).outgoing
-            assert sum(len(answer) for answer, _ in outgoing) <= len(data)
+            assert sum(len(response) for response, _ in outgoing) <= len(data)
             assert len(outgoing) <= 1
-            answered |= {answer[0] for answer, _ in outgoing}
-    assert answered == {WELCOME, RESET, NOTICE}
+            response_kinds |= {response[0] for response, _ in outgoing}
+    assert response_kinds == {WELCOME, RESET, NOTICE}
     assert len(native._NOTICES) == 3

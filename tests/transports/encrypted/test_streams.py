@@ -20,7 +20,7 @@ from trio_gossip_transports._encrypted.sealing.streams import (
 ID1, ID2 = Key(K1).id, Key(K2).id
 
 
-def taken(sealer):
+def take_outgoing(sealer):
     data, sealer.outgoing = sealer.outgoing, b""
     return data
 
@@ -32,19 +32,19 @@ def ends(*, ours=(K1,), theirs=(K1,), label=b""):
     return opener, StreamSealer(theirs, label, accepted=True)
 
 
-def shaken(**options):
+def established(**options):
     """Return an opener and an acceptor that have completed their handshake."""
     opener, acceptor = ends(**options)
-    assert acceptor.feed_untrusted(taken(opener)) == b""
-    assert opener.feed_untrusted(taken(acceptor)) == b""
+    assert acceptor.feed_untrusted(take_outgoing(opener)) == b""
+    assert opener.feed_untrusted(take_outgoing(acceptor)) == b""
     assert (opener.can_seal, acceptor.can_seal) == (True, True)
     assert (opener.ready, acceptor.ready) == (True, False)
     return opener, acceptor
 
 
-def broken(sealer, data, words):
+def assert_rejected(sealer, data, pattern):
     """Assert that ``data`` is rejected permanently, with a message that gives the reason."""
-    with pytest.raises(SealedStreamError, match=words) as caught:
+    with pytest.raises(SealedStreamError, match=pattern) as caught:
         sealer.feed_untrusted(data)
     assert "\n" not in str(caught.value)
     assert not sealer.can_seal
@@ -57,24 +57,24 @@ def broken(sealer, data, words):
 @pytest.mark.parametrize("step", [1, 3, 10_000])
 def test_content_round_trips_in_both_directions_in_chunks_of_any_size(step):
     def feed(sealer, data):
-        pieces = [data[at : at + step] for at in range(0, len(data), step)]
-        return b"".join(sealer.feed_untrusted(each) for each in pieces)
+        chunks = [data[at : at + step] for at in range(0, len(data), step)]
+        return b"".join(sealer.feed_untrusted(each) for each in chunks)
 
     opener, acceptor = ends(label=b"label")
-    acceptor.feed_untrusted(taken(opener))
-    answer = taken(acceptor) + acceptor.seal(b"early words")
-    assert b"early words" not in answer
-    assert feed(opener, answer) == b"early words"
+    acceptor.feed_untrusted(take_outgoing(opener))
+    response = take_outgoing(acceptor) + acceptor.seal(b"early words")
+    assert b"early words" not in response
+    assert feed(opener, response) == b"early words"
     long = b"question" * (100 if step < 10 else RECORD_BYTES_MAX // 4 + 1)
     assert feed(acceptor, opener.seal(long) + opener.end()) == long
     assert (acceptor.ended, opener.ended) == (True, False)
-    broken(acceptor, opener.seal(b"x"), "sent data after its end record")
+    assert_rejected(acceptor, opener.seal(b"x"), "sent data after its end record")
 
 
 def test_the_opener_encrypts_nothing_before_the_peer_is_authenticated():
     opener, acceptor = ends()
-    acceptor.feed_untrusted(taken(opener))
-    opener.feed_untrusted(taken(acceptor)[:PREFACE_BYTES])
+    acceptor.feed_untrusted(take_outgoing(opener))
+    opener.feed_untrusted(take_outgoing(acceptor)[:PREFACE_BYTES])
     assert not opener.can_seal
     with pytest.raises(AssertionError):
         ends()[0].seal(b"x")
@@ -87,50 +87,50 @@ NO_KEY = "different label, or does not hold the key that it names"
 
 
 def test_an_altered_byte_anywhere_breaks_the_stream():
-    def altered(data, place):
-        return data[:place] + bytes((data[place] ^ 1,)) + data[place + 1 :]
+    def altered(data, index):
+        return data[:index] + bytes((data[index] ^ 1,)) + data[index + 1 :]
 
-    for place in range(PREFACE_BYTES):
+    for index in range(PREFACE_BYTES):
         opener, acceptor = ends()
         with pytest.raises(SealedStreamError):  # noqa: PT012  # at one end or the other
-            acceptor.feed_untrusted(altered(taken(opener), place))
-            opener.feed_untrusted(taken(acceptor))
-    for place in range(len(shaken()[0].seal(b"content"))):
-        opener, acceptor = shaken()
+            acceptor.feed_untrusted(altered(take_outgoing(opener), index))
+            opener.feed_untrusted(take_outgoing(acceptor))
+    for index in range(len(established()[0].seal(b"content"))):
+        opener, acceptor = established()
         acceptor.feed_untrusted(opener.seal(b"proof"))
-        data = altered(opener.seal(b"content"), place)
+        data = altered(opener.seal(b"content"), index)
         with pytest.raises(SealedStreamError, match=f"{FORGED}|impossible length"):
             acceptor.feed_untrusted(data + bytes(70_000))
 
 
 @pytest.mark.parametrize("order", [(1, 2), (1, 0), (0, 0), (0, 2)])
 def test_records_that_are_left_out_swapped_or_repeated_break_the_stream(order):
-    opener, acceptor = shaken()
+    opener, acceptor = established()
     acceptor.feed_untrusted(opener.seal(b"proof"))
     records = [opener.seal(content) for content in (b"1", b"2", b"3")]
-    broken(acceptor, b"".join(records[number] for number in order), FORGED)
+    assert_rejected(acceptor, b"".join(records[number] for number in order), FORGED)
 
 
 def test_replayed_and_reflected_data_is_rejected_at_both_ends():
     opener, acceptor = ends()
-    hello = taken(opener)
-    broken(ends()[0], hello, "does not encrypt")
+    hello = take_outgoing(opener)
+    assert_rejected(ends()[0], hello, "does not encrypt")
     acceptor.feed_untrusted(hello)
-    answer = taken(acceptor)
-    opener.feed_untrusted(answer)
+    response = take_outgoing(acceptor)
+    opener.feed_untrusted(response)
     _, later = ends()
     later.feed_untrusted(hello)
-    broken(later, opener.seal(b"pay 100"), NO_KEY)
-    assert taken(later)[-6:-4] == bytes((REFUSAL, 2))
-    broken(ends()[0], answer, NO_KEY)
-    broken(opener, opener.seal(b"x"), FORGED)  # reflected to its sender
-    broken(acceptor, answer[PREFACE_BYTES:], NO_KEY)
+    assert_rejected(later, opener.seal(b"pay 100"), NO_KEY)
+    assert take_outgoing(later)[-6:-4] == bytes((REFUSAL, 2))
+    assert_rejected(ends()[0], response, NO_KEY)
+    assert_rejected(opener, opener.seal(b"x"), FORGED)  # reflected to its sender
+    assert_rejected(acceptor, response[PREFACE_BYTES:], NO_KEY)
 
 
 @pytest.mark.parametrize("size", [0, 1, 16, RECORD_BYTES_MAX + 18, 2**32 - 1])
 def test_an_impossible_length_is_rejected_before_the_record_arrives(size):
-    _, acceptor = shaken()
-    broken(acceptor, size.to_bytes(4, "big"), "impossible length")
+    _, acceptor = established()
+    assert_rejected(acceptor, size.to_bytes(4, "big"), "impossible length")
 
 
 # -- incompatible peers ----------------------------------------------------------------
@@ -138,20 +138,20 @@ def test_an_impossible_length_is_rejected_before_the_record_arrives(size):
 
 def test_an_unknown_key_is_refused_with_its_id():
     opener, acceptor = ends(ours=[K2])
-    broken(acceptor, taken(opener), "key that is not on our keyring")
-    refusal = taken(acceptor)
+    assert_rejected(acceptor, take_outgoing(opener), "key that is not on our keyring")
+    refusal = take_outgoing(acceptor)
     assert refusal == bytes((REFUSAL, 1)) + ID2
-    broken(opener, refusal, "does not know our key")
+    assert_rejected(opener, refusal, "does not know our key")
 
 
 def test_a_label_mismatch_fails_the_handshake():
     opener, acceptor = ends(label=b"one")[0], ends(label=b"other")[1]
-    acceptor.feed_untrusted(taken(opener))
-    broken(opener, taken(acceptor), NO_KEY)
+    acceptor.feed_untrusted(take_outgoing(opener))
+    assert_rejected(opener, take_outgoing(acceptor), NO_KEY)
 
 
 @pytest.mark.parametrize(
-    ("answer", "words"),
+    ("response", "pattern"),
     [
         (b"\0\0\0\5plain", "does not encrypt its streams"),
         (b"HTTP/1.1 400", "does not encrypt its streams"),
@@ -159,12 +159,12 @@ def test_a_label_mismatch_fails_the_handshake():
         (bytes((REFUSAL, 99)) + bytes(4), "refuses the stream"),  # from a later version
     ],
 )
-def test_an_unexpected_handshake_response_is_rejected(answer, words):
+def test_an_unexpected_handshake_response_is_rejected(response, pattern):
     opener, acceptor = ends()
-    broken(opener, answer, words)
-    if words.startswith("does not encrypt"):
-        broken(acceptor, answer, words)
-        assert taken(acceptor)[:2] == bytes((REFUSAL, 3))
+    assert_rejected(opener, response, pattern)
+    if pattern.startswith("does not encrypt"):
+        assert_rejected(acceptor, response, pattern)
+        assert take_outgoing(acceptor)[:2] == bytes((REFUSAL, 3))
 
 
 # -- members that missed a rotation ----------------------------------------------------
@@ -188,16 +188,16 @@ def test_a_member_that_missed_a_rotation_gets_the_keys_after_proving_the_old_key
     theirs, given_keys, why
 ):
     opener, acceptor = ends(theirs=theirs())
-    acceptor.feed_untrusted(taken(opener))
-    asked = taken(acceptor)
-    assert len(asked) < 50, "no keys in it yet"
-    assert opener.feed_untrusted(asked) == b""
+    acceptor.feed_untrusted(take_outgoing(opener))
+    challenge = take_outgoing(acceptor)
+    assert len(challenge) < 50, "no keys may be sent before the old key is proved"
+    assert opener.feed_untrusted(challenge) == b""
     assert (opener.ready, opener.can_seal) == (False, False)
     with pytest.raises(SealedStreamError, match=why):
-        acceptor.feed_untrusted(taken(opener))
+        acceptor.feed_untrusted(take_outgoing(opener))
     assert not acceptor.can_seal
     with pytest.raises(NewKeyringError) as caught:
-        opener.feed_untrusted(taken(acceptor))
+        opener.feed_untrusted(take_outgoing(acceptor))
     assert caught.value.keys == tuple(map(Key, given_keys))
     assert Key(K2).text not in f"{caught.value!r} {caught.value}"
 
@@ -206,18 +206,20 @@ def test_a_member_that_missed_a_rotation_gets_the_keys_after_proving_the_old_key
 def test_a_peer_that_knows_only_the_id_of_an_old_key_gets_no_keys(theirs):
     _, acceptor = ends(theirs=theirs())
     acceptor.feed_untrusted(bytes((OPENER,)) + ID1 + bytes(16))
-    taken(acceptor)
-    broken(acceptor, (21 + 1).to_bytes(4, "big") + bytes(22), "does not hold the key that it names")
-    assert taken(acceptor) == bytes((REFUSAL, 2)) + ID1
+    take_outgoing(acceptor)
+    assert_rejected(
+        acceptor, (21 + 1).to_bytes(4, "big") + bytes(22), "does not hold the key that it names"
+    )
+    assert take_outgoing(acceptor) == bytes((REFUSAL, 2)) + ID1
 
 
 def test_without_grace_a_removed_key_is_unknown():
     opener, acceptor = ends(theirs=removed(grace=0.0))
-    broken(acceptor, taken(opener), "not on our keyring")
+    assert_rejected(acceptor, take_outgoing(opener), "not on our keyring")
 
 
 def test_peers_with_the_same_keys_but_different_primaries_connect_normally():
-    opener, acceptor = shaken(ours=[K1, K2], theirs=[K2, K1])
+    opener, acceptor = established(ours=[K1, K2], theirs=[K2, K1])
     assert acceptor.feed_untrusted(opener.seal(b"between install and use")) == (
         b"between install and use"
     )
@@ -229,13 +231,13 @@ def test_peers_with_the_same_keys_but_different_primaries_connect_normally():
 )
 @pytest.mark.parametrize("kind", [b"\2", b"\3", b"\4", b"\5"])
 def test_an_acceptor_rejects_key_handover_records_on_a_normal_stream(theirs, kind):
-    opener, acceptor = shaken(theirs=theirs)
-    broken(acceptor, opener._ours.seal(kind, b""), "unknown kind")
-    assert not taken(acceptor)
+    opener, acceptor = established(theirs=theirs)
+    assert_rejected(acceptor, opener._ours.seal(kind, b""), "unknown kind")
+    assert not take_outgoing(acceptor)
 
 
 @pytest.mark.parametrize(
-    ("kind", "content", "words"),
+    ("kind", "content", "pattern"),
     [
         (b"\5", ID2, "unknown kind"),
         (b"\2", b"", "keyring"),
@@ -243,9 +245,9 @@ def test_an_acceptor_rejects_key_handover_records_on_a_normal_stream(theirs, kin
         (b"\2", b"\20" + bytes(15), "keyring"),
     ],
 )
-def test_an_opener_rejects_malformed_records_from_the_acceptor(kind, content, words):
-    opener, acceptor = shaken()
-    broken(opener, acceptor._ours.seal(kind, content), words)
+def test_an_opener_rejects_malformed_records_from_the_acceptor(kind, content, pattern):
+    opener, acceptor = established()
+    assert_rejected(opener, acceptor._ours.seal(kind, content), pattern)
 
 
 # -- anything ---------------------------------------------------------------------------
@@ -254,9 +256,11 @@ def test_an_opener_rejects_malformed_records_from_the_acceptor(kind, content, wo
 @pytest.mark.long
 @settings(max_examples=400)
 @given(st.booleans(), st.booleans(), st.lists(st.binary(max_size=60), max_size=6))
-def test_arbitrary_bytes_yield_no_content_or_raise_sealed_stream_error(is_shaken, accepted, pieces):
-    sealer = (shaken() if is_shaken else ends())[accepted]
-    for each in pieces:
+def test_arbitrary_bytes_yield_no_content_or_raise_sealed_stream_error(
+    is_established, accepted, chunks
+):
+    sealer = (established() if is_established else ends())[accepted]
+    for each in chunks:
         try:
             assert sealer.feed_untrusted(each) == b""
         except SealedStreamError:
@@ -269,7 +273,7 @@ def test_arbitrary_bytes_yield_no_content_or_raise_sealed_stream_error(is_shaken
 @settings(max_examples=200)
 @given(st.lists(st.tuples(st.sampled_from(b"\0\1\2\3\4"), st.binary(max_size=70)), max_size=8))
 def test_authentic_records_yield_content_or_raise_sealed_stream_error(records):
-    opener, acceptor = shaken()
+    opener, acceptor = established()
     for source, target in ((opener, acceptor), (acceptor, opener)):
         for kind, content in records:
             record = source._ours.seal(bytes((kind,)), content)

@@ -20,7 +20,7 @@ HEADER = b"\xf4\x03lab"
 """The label that memberlist's format sends in the clear."""
 
 
-async def got(transport, seconds=1.0):
+async def receive_all(transport, seconds=1.0):
     """Return all packets that arrive within ``seconds``."""
     found = []
     with trio.move_on_after(seconds):
@@ -33,15 +33,15 @@ async def deliver(one, other, data):
     """Send a packet while both transports are receiving, and return what ``other`` receives."""
     async with trio.open_nursery() as nursery:
         one.send_packet(data, other.local_address)
-        nursery.start_soon(got, one)
-        return await got(other)
+        nursery.start_soon(receive_all, one)
+        return await receive_all(other)
 
 
 def test_the_packet_limit_is_the_inner_limit_minus_the_overhead():
     network = MemoryNetwork(packet_limit=200)
     assert sealing(network, "a").packet_limit == 165
     assert sealing(network, "b", label=b"lab", sealing="memberlist").packet_limit == 200 - 29 - 5
-    for limit, options, words in (
+    for limit, options, pattern in (
         (50, {}, "no room"),
         (200, {"label": b"x" * 256}, "the limit is 255"),
         (
@@ -50,7 +50,7 @@ def test_the_packet_limit_is_the_inner_limit_minus_the_overhead():
             "sealing must be 'native' or 'memberlist', not 'memberlost'",
         ),
     ):
-        with pytest.raises(ValueError, match=words):
+        with pytest.raises(ValueError, match=pattern):
             sealing(MemoryNetwork(packet_limit=limit), "a", **options)
 
 
@@ -59,7 +59,7 @@ async def test_packets_hide_content_and_label_except_the_memberlist_label(format
     network = MemoryNetwork()
     one, spy = sealing(network, "a", label=b"lab", sealing=format_), network.transport("b")
     one.send_packet(b"a secret content", spy.local_address)
-    [data] = await got(spy)
+    [data] = await receive_all(spy)
     assert data.startswith(head)
     assert b"secret" not in data
     assert (b"lab" in data) == (format_ == "memberlist")
@@ -115,12 +115,12 @@ async def test_a_key_or_label_mismatch_is_logged_once_a_minute(
         one._sealer._cipher._entropy = bytes
     for _ in range(5):
         assert await deliver(one, other, b"x") == []
-    told = sorted([f"a:7946 {there}", *([f"b:7946 {here}"] if here else [])])
-    assert sorted(caplog.messages) == told
+    expected = sorted([f"a:7946 {there}", *([f"b:7946 {here}"] if here else [])])
+    assert sorted(caplog.messages) == expected
     assert {record.levelno for record in caplog.records} == {logging.WARNING}
     await trio.sleep(LOG_INTERVAL_SECONDS)
     await deliver(one, other, b"x")
-    assert len(caplog.records) == 2 * len(told)
+    assert len(caplog.records) == 2 * len(expected)
 
 
 async def test_plaintext_packets_to_an_encrypted_peer_are_dropped_and_logged(caplog):
@@ -217,7 +217,7 @@ async def test_junk_is_discarded_in_few_loop_iterations_and_blocks_no_receiver()
     await trio.sleep(0.1)
     assert other.receive_packets_nowait() == []  # stops after a few batches
     one.send_packet(b"good", other.local_address)
-    assert await got(other) == [b"good"]
+    assert await receive_all(other) == [b"good"]
     assert other.statistics().packets["unknown_token"] == 4000
     assert wire.waits <= 4000 / 32 / DRAIN_BATCHES_MAX + 2
 
@@ -232,7 +232,7 @@ async def test_a_label_without_keys_separates_clusters_as_in_memberlist():
     one, other, stranger = labelled("a", b"lab"), labelled("b", b"lab"), labelled("c", b"bal")
     below = network.transport("d")
     one.send_packet(PLAIN, below.local_address)
-    assert await got(below) == [HEADER + PLAIN]
+    assert await receive_all(below) == [HEADER + PLAIN]
     assert one.keyring is None
     assert not one.is_protected
     assert await deliver(one, other, b"\x08hello") == [b"\x08hello"]

@@ -60,7 +60,7 @@ def raw_pair():
     return sealed(inner, accepted=True), other, StreamSealer(Keyring([K1]), accepted=False)
 
 
-async def shaken():
+async def established():
     ours, other, peer = raw_pair()
     await other.send_all(peer.outgoing)
     await ours.do_handshake()
@@ -84,7 +84,7 @@ async def test_half_closing_leaves_the_other_direction_open(network):
 
 
 async def test_send_eof_works_over_an_inner_stream_without_half_close():
-    class Whole(trio.abc.Stream):
+    class WithoutHalfClose(trio.abc.Stream):
         peer_names = ("the name",)
 
         def __init__(self, inner):
@@ -98,7 +98,7 @@ async def test_send_eof_works_over_an_inner_stream_without_half_close():
 
         send_all = receive_some = None
 
-    one, other = map(Whole, trio.testing.memory_stream_pair())
+    one, other = map(WithoutHalfClose, trio.testing.memory_stream_pair())
     ours, theirs = sealed(one, accepted=False), sealed(other, accepted=True)
     assert (ours.peer_names, raw_pair()[0].peer_names) == (("the name",), ())
     async with trio.open_nursery() as nursery:
@@ -115,19 +115,19 @@ async def test_send_eof_works_over_an_inner_stream_without_half_close():
 
 
 @pytest.mark.parametrize(
-    ("key", "label", "words"),
+    ("key", "label", "pattern"),
     [
         (K2, b"", r"^b:7946 does not know our key$"),
         (K1, b"other", r"^b:7946 has a different label, or does not hold the key that it names$"),
     ],
 )
 async def test_a_key_or_label_mismatch_fails_the_connect_and_is_logged_once(
-    network, key, label, words, caplog
+    network, key, label, pattern, caplog
 ):
     one, other = sealing(network, "a"), sealing(network, "b", key, label=label)
     async with serving(other):
         for _ in range(3):
-            with pytest.raises(DialError, match=words) as caught:
+            with pytest.raises(DialError, match=pattern) as caught:
                 await one.open_stream(other.local_address)
             assert caught.value.failure is DialFailure.HANDSHAKE
         await trio.sleep(5)
@@ -136,37 +136,37 @@ async def test_a_key_or_label_mismatch_fails_the_connect_and_is_logged_once(
 
 
 @pytest.mark.parametrize(
-    ("key", "label", "said"),
+    ("key", "label", "reason"),
     [
         (K2, b"lab", "encrypts with a key that is not on our keyring"),
         (K1, b"bal", "different label"),
     ],
 )
 async def test_a_mismatch_in_memberlist_format_fails_both_sides_at_the_first_frame(
-    network, key, label, said, caplog
+    network, key, label, reason, caplog
 ):
     one = sealing(network, "a", label=b"lab", sealing="memberlist")
     other = sealing(network, "b", key, label=label, sealing="memberlist")
     ours = await one.open_stream(other.local_address)
     await ours.send_all(b"data")
     theirs, _ = await other.accept_stream()
-    with pytest.raises(trio.BrokenResourceError, match=said):
+    with pytest.raises(trio.BrokenResourceError, match=reason):
         await theirs.receive_some()
     with pytest.raises(trio.BrokenResourceError):
         await ours.receive_some()
     first, second = caplog.messages
     assert first.startswith("a:")
-    assert said in first
+    assert reason in first
     assert second.startswith(
         "b:7946 encrypts with a key that is not on our keyring, or has a different"
     )
 
 
 @pytest.mark.parametrize(
-    ("answer", "failure"), [(b"\0\0\0\1x", DialFailure.HANDSHAKE), (b"", DialFailure.RESET)]
+    ("response", "failure"), [(b"\0\0\0\1x", DialFailure.HANDSHAKE), (b"", DialFailure.RESET)]
 )
 async def test_connecting_to_a_plaintext_peer_that_responds_or_closes_fails(
-    network, answer, failure
+    network, response, failure
 ):
     one, plain = sealing(network, "a"), network.transport("b")
     async with trio.open_nursery() as nursery:
@@ -174,7 +174,7 @@ async def test_connecting_to_a_plaintext_peer_that_responds_or_closes_fails(
         @nursery.start_soon
         async def _():
             stream, _ = await plain.accept_stream()
-            await stream.send_all(answer)
+            await stream.send_all(response)
             await stream.aclose()
 
         with pytest.raises(DialError) as caught:
@@ -187,16 +187,16 @@ async def test_a_plaintext_stream_is_refused_and_counted_once_with_two_waiting_t
     there = await plain.open_stream(other.local_address)
     here, _ = await other.accept_stream()
 
-    async def hear(call, *arguments):
+    async def expect_broken(call, *arguments):
         with pytest.raises(trio.BrokenResourceError):
             await call(*arguments)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(hear, here.receive_some)
-        nursery.start_soon(hear, here.send_all, b"x")
-        for words in (b"\0\0\0\1x", b"\0\0\0\1y"):
+        nursery.start_soon(expect_broken, here.receive_some)
+        nursery.start_soon(expect_broken, here.send_all, b"x")
+        for data in (b"\0\0\0\1x", b"\0\0\0\1y"):
             await trio.sleep(1)
-            await there.send_all(words)
+            await there.send_all(data)
     assert (await there.receive_some())[:2] == b"\xea\3"
     assert other.statistics().streams == {"does not seal its streams": 1}
 
@@ -224,7 +224,7 @@ async def test_a_stalled_peer_blocks_no_other_and_a_connect_can_be_cancelled(net
 
 
 async def test_eof_without_the_end_record_breaks_the_stream():
-    ours, other, peer = await shaken()
+    ours, other, peer = await established()
     await other.send_all(peer.seal(b"pay 100") + peer.seal(b"0")[:-1])
     await other.send_eof()
     assert await ours.receive_some() == b"pay 100"
@@ -264,7 +264,7 @@ async def test_in_the_format_of_memberlist_a_stream_may_end_between_two_frames(n
 
 
 async def test_a_forged_record_breaks_the_stream_for_good_and_no_end_record_is_sent():
-    ours, other, peer = await shaken()
+    ours, other, peer = await established()
     await other.send_all(peer.seal(b"x") + b"\0\0\0\x20" + bytes(32))
     with pytest.raises(trio.BrokenResourceError, match="forged"):
         await ours.receive_some()
@@ -331,7 +331,7 @@ async def test_a_forked_child_sends_no_end_record_when_it_closes_a_stream(
 
     Anyone who sees two records with the same key and nonce can forge further records.
     """
-    ours, other, _ = await shaken()
+    ours, other, _ = await established()
     with monkeypatch.context() as child:
         child.setattr(os, "getpid", lambda: -1)
         await ours.aclose()

@@ -52,7 +52,7 @@ def test_key_files_are_read_in_common_encodings_and_line_endings(path, encoding,
 
 
 @pytest.mark.parametrize(
-    ("content", "words"),
+    ("content", "pattern"),
     [
         (b"", "no key found"),
         (b"# only words\n", "no key found"),
@@ -75,12 +75,12 @@ def test_key_files_are_read_in_common_encodings_and_line_endings(path, encoding,
     ],
     ids=lambda value: value if isinstance(value, str) and len(value) < 60 else "",
 )
-def test_an_invalid_file_gives_a_one_line_error_that_omits_its_content(path, content, words):
-    with pytest.raises(KeyringError, match=words) as caught:
+def test_an_invalid_file_gives_a_one_line_error_that_omits_its_content(path, content, pattern):
+    with pytest.raises(KeyringError, match=pattern) as caught:
         Keyring.load(put(path, content))
-    told = str(caught.value)
-    assert told.startswith(str(path))
-    assert not any(each in told for each in ("secret-but", ONE, "\n"))
+    message = str(caught.value)
+    assert message.startswith(str(path))
+    assert not any(each in message for each in ("secret-but", ONE, "\n"))
 
 
 @pytest.mark.long
@@ -93,8 +93,8 @@ def test_arbitrary_content_yields_valid_keys_or_raises_value_error(tmp_path_fact
 
 def test_the_key_id_line_documented_in_security_rst_is_accepted(path):
     page = (Path(__file__).parents[3] / "docs" / "security.rst").read_text()
-    [word] = re.findall(r"``(\w+) ID`` is the id of a", page)
-    assert Keyring.load(put(path, f"{ONE}\n{word} 00112233\n")).list() == (Key(K1),)
+    [keyword] = re.findall(r"``(\w+) ID`` is the id of a", page)
+    assert Keyring.load(put(path, f"{ONE}\n{keyword} 00112233\n")).list() == (Key(K1),)
 
 
 # -- permissions -----------------------------------------------------------------------
@@ -115,12 +115,12 @@ def test_a_file_of_another_user_is_refused(path, monkeypatch):
     Keyring([K1]).save(path)
     real = os.fstat
 
-    def of_another(descriptor):
+    def fstat_with_other_owner(descriptor):
         fields = list(real(descriptor))
         fields[4] = os.geteuid() + 1
         return os.stat_result(fields)
 
-    monkeypatch.setattr(module.os, "fstat", of_another)
+    monkeypatch.setattr(module.os, "fstat", fstat_with_other_owner)
     with pytest.raises(ValueError, match="another user"):
         read_keys(path)
 
@@ -180,7 +180,7 @@ def test_only_an_autosave_keyring_writes_its_file_and_only_on_changes(path):
     ring.use(K3)
     ring.replace([Key(K3), Key(K2)])
     ring.forget(Key(K2).id)
-    assert not path.exists(), "what changes no key writes nothing"
+    assert not path.exists(), "an operation that changes no key must not write the file"
 
 
 def test_a_failed_autosave_keeps_the_change_and_is_logged(tmp_path, caplog):
@@ -224,7 +224,7 @@ def test_a_loaded_grace_period_is_capped_by_its_expiry_and_the_grace_setting(pat
     assert 90.0 < load(time.time() + 100.0) <= 100.0
     assert 40.0 < load(1e300, grace=50.0) <= 50.0
     assert load(1e300, grace=0.0) == 0.0
-    assert load(1e300, key=TWO) == 0.0, "it is installed"
+    assert load(1e300, key=TWO) == 0.0, "an installed key must not be loaded as retired"
 
 
 def test_an_expired_retired_key_stays_in_the_file_until_the_next_change(path):

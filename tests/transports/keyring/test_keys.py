@@ -33,11 +33,11 @@ def test_parsing_gives_a_key_or_an_error_that_omits_the_input(text):
     try:
         key = Key.parse(text)
     except ValueError as error:
-        told, cause = str(error), error.__cause__
+        message, cause = str(error), error.__cause__
     else:
         assert len(key.secret) in (16, 24, 32)
         return
-    assert re.fullmatch(r"a key must (be base64 of|have) 16, 24 or 32 bytes(, not \d+)?", told)
+    assert re.fullmatch(r"a key must (be base64 of|have) 16, 24 or 32 bytes(, not \d+)?", message)
     assert cause is None
 
 
@@ -91,7 +91,7 @@ def test_changing_a_keyring_does_not_affect_earlier_snapshots():
 
 
 @pytest.mark.parametrize(
-    ("change", "words"),
+    ("change", "pattern"),
     [
         (lambda ring: ring.use(K3), f"key {ID3.hex()} is not installed"),
         (lambda ring: ring.remove(K3), f"key {ID3.hex()} is not installed"),
@@ -102,10 +102,10 @@ def test_changing_a_keyring_does_not_affect_earlier_snapshots():
         (lambda ring: ring.replace(map(Key, [K1, *MANY])), "at most 8"),
     ],
 )
-def test_an_invalid_change_raises_and_leaves_the_keyring_unchanged(change, words):
+def test_an_invalid_change_raises_and_leaves_the_keyring_unchanged(change, pattern):
     ring = Keyring([K1, K2])
     before = ring.snapshot
-    with pytest.raises(KeyringError, match=words):
+    with pytest.raises(KeyringError, match=pattern):
         change(ring)
     assert ring.snapshot is before
 
@@ -153,7 +153,7 @@ def test_replace_retires_only_the_old_primary_key_for_the_handover_period():
     ring.replace([K2])
     assert ring.list() == (Key(K2),)
     assert ring.find_retired(ID1) == Key(K1)
-    assert ring.find_retired(ID3) is None, "nobody was let in with that one"
+    assert ring.find_retired(ID3) is None, "only the old primary key may be retired"
     now[0] += HANDOVER_SECONDS
     assert ring.find_retired(ID1) is None
 
@@ -201,14 +201,14 @@ def test_invalid_store_operations_raise_and_the_repr_omits_the_key():
     store, full = store_of(Keyring([K1])), store_of(Keyring(MANY))
     store.check_install(ID2)
     full.check_install(full.ids()[3])
-    for call, words in (
+    for call, pattern in (
         (lambda: store.identify(b"short"), "16, 24 or 32 bytes, not 5"),
         (lambda: store.use(ID2), f"key {ID2.hex()} is not installed"),
         (lambda: store.remove(ID1, leaked=True), "primary key cannot be removed"),
         (lambda: full.check_install(ID1), "its keyring is full: 8 keys"),
         (lambda: full.install(K1), "full"),
     ):
-        with pytest.raises(ValueError, match=words):
+        with pytest.raises(ValueError, match=pattern):
             call()
     assert Key(K1).text not in repr(store)
 

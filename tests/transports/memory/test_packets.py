@@ -130,9 +130,9 @@ async def test_closing_a_sender_keeps_its_packets_in_flight_and_its_counters():
     network, left, right = hosts(latency=0.1)
     left.send_packet(b"last words", right.local_address)
     await left.aclose()
-    for look in (left.receive_packets_nowait, left.refusals_nowait):
+    for poll in (left.receive_packets_nowait, left.refusals_nowait):
         with pytest.raises(trio.ClosedResourceError):
-            look()
+            poll()
     with pytest.raises(trio.ClosedResourceError):
         await left.resolve(NOBODY)
     network.transport("a")
@@ -174,11 +174,11 @@ async def test_refusals_are_limited_to_a_burst_of_six_and_then_one_per_second():
     two.send_packet(b"x", NOBODY)
     assert len(one.refusals_nowait()) == 6
     assert len(two.refusals_nowait()) == 1  # the limit is per sending host
-    for pause, told in ((0.5, 0), (0.625, 1), (0.5, 0), (3.5, 4), (60.0, 6)):
+    for pause, expected in ((0.5, 0), (0.625, 1), (0.5, 0), (3.5, 4), (60.0, 6)):
         await trio.sleep(pause)
         for _ in range(10):
             one.send_packet(b"x", NOBODY)
-        assert len(one.refusals_nowait()) == told
+        assert len(one.refusals_nowait()) == expected
 
 
 async def test_closing_an_endpoint_refuses_packets_in_flight():

@@ -78,17 +78,17 @@ async def test_closing_a_transport_wakes_its_pending_connect(after):
 
 
 @pytest.mark.parametrize("direction", [("a", "b"), ("b", "a")])
-@pytest.mark.parametrize("is_there", [True, False])
-async def test_a_connect_across_a_cut_hangs_and_resumes_after_healing(direction, is_there):
+@pytest.mark.parametrize("is_listening", [True, False])
+async def test_a_connect_across_a_cut_hangs_and_resumes_after_healing(direction, is_listening):
     network, left, right = hosts(latency=0.1)
-    if not is_there:
+    if not is_listening:
         await right.aclose()
     network.cut(*direction)
     assert await hangs(left.open_stream, right.local_address)
     ended = []
 
     async def dial():
-        if is_there:
+        if is_listening:
             await left.open_stream(right.local_address)
         else:
             with pytest.raises(ConnectionRefusedError):
@@ -208,7 +208,7 @@ async def test_closing_a_transport_wakes_both_ends_of_a_stalled_stream():
     full = bytes(STREAM_BUFFER_BYTES)
 
     async def expect(kind, call, *arguments):
-        with pytest.raises(kind):  # noqa: PT012  # until the news arrives, calls succeed
+        with pytest.raises(kind):  # noqa: PT012  # calls succeed until the reset arrives
             while True:
                 await call(*arguments)
 
@@ -297,7 +297,7 @@ async def test_the_end_of_a_stream_does_not_cross_a_cut(is_reset):
             await ours.send_all(b"x")
 
 
-@pytest.mark.parametrize("way", [("a", "b"), ("b", "a")], ids=["there", "back"])
+@pytest.mark.parametrize("way", [("a", "b"), ("b", "a")], ids=["outbound", "inbound"])
 async def test_a_watched_idle_stream_times_out_when_the_peer_is_cut_off(way):
     network, ours, theirs = await connected()
     assert watch_stream(ours, 1.0)

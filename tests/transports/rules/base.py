@@ -69,8 +69,8 @@ class Rules(ABC):
         """Read exactly ``count`` bytes, or fewer if the stream ends."""
         data = b""
         with trio.fail_after(self.seconds_max):
-            while len(data) < count and (piece := await stream.receive_some(count - len(data))):
-                data += piece
+            while len(data) < count and (chunk := await stream.receive_some(count - len(data))):
+                data += chunk
         return data
 
     async def connect(

@@ -21,9 +21,9 @@ class ClosingRules(Rules):
         await raises_async(closed, left.receive_packets)
         await raises_async(closed, left.accept_stream)
         await raises_async(closed, lambda: left.open_stream(right.local_address))
-        for look in (left.receive_packets_nowait, left.refusals_nowait):
+        for poll in (left.receive_packets_nowait, left.refusals_nowait):
             with suppress(closed):
-                assert look() == []  # the behaviour of the default implementation
+                assert poll() == []  # the behaviour of the default implementation
         right.send_packet(b"to nobody", left.local_address)
         right.send_packet(b"me", right.local_address)
         assert await self.receive(right, 1) == [Packet(b"me", right.local_address)]
@@ -50,8 +50,8 @@ class ClosingRules(Rules):
 
     async def test_statistics_are_a_snapshot(self, left, right):
         before = left.statistics()
-        told = repr(before)
+        original = repr(before)
         left.send_packet(b"x", right.local_address)
         await self.receive(right, 1)
-        assert repr(before) == told
-        assert left.statistics() is None or repr(left.statistics()) != told
+        assert repr(before) == original
+        assert left.statistics() is None or repr(left.statistics()) != original

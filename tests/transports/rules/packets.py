@@ -25,12 +25,12 @@ class AddressRules(Rules):
         assert (left.local_address, right.local_address) == before
 
     async def test_a_peer_reaches_the_address_that_is_told_to_others(self, left, right):
-        told = right.advertise_address
-        assert not told.is_wildcard
-        assert told.port == right.local_address.port
-        left.send_packet(b"x", told)
+        advertised = right.advertise_address
+        assert not advertised.is_wildcard
+        assert advertised.port == right.local_address.port
+        left.send_packet(b"x", advertised)
         assert [packet.data for packet in await self.receive(right, 1)] == [b"x"]
-        assert right.advertise_address == told
+        assert right.advertise_address == advertised
 
     async def test_an_address_of_its_own_stands_for_itself(self, left, right):
         for each in (left, right):
@@ -39,29 +39,29 @@ class AddressRules(Rules):
 
     async def test_an_unknown_host_and_one_that_nobody_can_spell_are_oserrors(self, left, right):
         """The host name encoder raises ``UnicodeError``, which callers do not expect."""
-        names = ResolverThatKnowsNobody()
-        trio.socket.set_custom_hostname_resolver(names)
+        resolver = FailingResolver()
+        trio.socket.set_custom_hostname_resolver(resolver)
         for host in (self.unknown_host, "a..b", "x" * 64 + ".example", "\u2488com", "a\0b"):
             found = None
             with trio.fail_after(self.seconds_max), suppress(OSError):
                 found = await left.resolve(Address(host, 7946))
             assert found == ([Address(host, 7946)] if self.every_name_is_an_address else None)
         if self.every_name_is_an_address:
-            assert not names.asked, "names of its own are nobody else's business"
+            assert not resolver.queries, "a network with its own namespace must not query DNS"
 
 
-class ResolverThatKnowsNobody(trio.abc.HostnameResolver):
+class FailingResolver(trio.abc.HostnameResolver):
     """A replacement for the system resolver, so that no test makes a DNS query."""
 
     def __init__(self):
-        self.asked = []
+        self.queries = []
 
     async def getaddrinfo(self, host, *_, **__):
-        self.asked.append(host)
+        self.queries.append(host)
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
     async def getnameinfo(self, *_):
-        raise AssertionError("nobody asks for the name of an address")
+        raise AssertionError("unexpected reverse DNS lookup")
 
 
 class SendingRules(Rules):
@@ -164,10 +164,10 @@ class ReceivingRules(Rules):
         for data in sent:
             left.send_packet(data, right.local_address)
         await trio.sleep(0.05)
-        looked = right.receive_packets_nowait()
-        assert len(looked) <= self.batch_packets_max
-        rest = await self.receive(right, len(sent) - len(looked))
-        assert Counter(packet.data for packet in looked + rest) == Counter(sent)
+        polled = right.receive_packets_nowait()
+        assert len(polled) <= self.batch_packets_max
+        rest = await self.receive(right, len(sent) - len(polled))
+        assert Counter(packet.data for packet in polled + rest) == Counter(sent)
         assert right.receive_packets_nowait() == []
 
     async def test_a_cancelled_receive_loses_nothing(self, left, right):
@@ -206,7 +206,7 @@ class ReceivingRules(Rules):
             while turns < 100_000:  # bounded, since a mock clock cannot advance during this loop
                 await trio.lowlevel.checkpoint()
                 turns += 1
-            raise AssertionError(f"only {received} packets came in 100,000 turns")
+            raise AssertionError(f"only {received} packets arrived in 100,000 scheduler iterations")
 
         per_round = 4 * self.batch_packets_max
         while received < 20_000:

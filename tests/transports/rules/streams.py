@@ -26,7 +26,7 @@ class DiallingRules(Rules):
     """
 
     async def test_a_dial_tells_once_that_it_is_connected_before_it_is_open(self, left, right):
-        told, accepted = [], []
+        callbacks, accepted = [], []
 
         async def accept():
             accepted.extend(await right.accept_stream())
@@ -36,8 +36,8 @@ class DiallingRules(Rules):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(accept)
                 address = right.local_address
-                ours = await left.dial(address, "right", lambda: told.append("connected"))
-                assert told == ["connected"]
+                ours = await left.dial(address, "right", lambda: callbacks.append("connected"))
+                assert callbacks == ["connected"]
                 await ours.send_all(b"x")
         theirs, source = accepted
         assert type(source) is Address
@@ -61,9 +61,9 @@ class DiallingRules(Rules):
 
     async def test_a_dial_to_nobody_is_refused_and_was_never_connected(self, left, right):
         nobody = await self.address_of_nobody((left, right))
-        told = []
+        callbacks = []
         for dial in (
-            lambda: left.dial(nobody, None, lambda: told.append("connected")),
+            lambda: left.dial(nobody, None, lambda: callbacks.append("connected")),
             lambda: left.open_stream(nobody),
         ):
             outcome = Outcome(dial)
@@ -71,11 +71,11 @@ class DiallingRules(Rules):
                 await outcome.run()
             assert isinstance(outcome.error, OSError)
             assert classify_dial_error(outcome.error) is DialFailure.REFUSED
-        assert told == []
+        assert callbacks == []
 
     async def test_a_cancelled_dial_leaves_the_transport_in_order(self, left, right):
-        for patience in (0, 0.05):
-            with trio.move_on_after(patience):
+        for timeout in (0, 0.05):
+            with trio.move_on_after(timeout):
                 await close(await left.open_stream(right.local_address))
             with trio.move_on_after(0.2):  # a dial cancelled during its handshake may never arrive
                 await close((await right.accept_stream())[0])
@@ -151,7 +151,7 @@ class StreamRules(Rules):
             assert await self.read(theirs, len(data) + 1) == data
 
     async def test_many_streams_at_once_stay_apart(self, left, right):
-        answers = {}
+        responses = {}
 
         async def serve_one(stream):
             async with stream:
@@ -162,19 +162,19 @@ class StreamRules(Rules):
                 stream, _ = await right.accept_stream()
                 nursery.start_soon(serve_one, stream)
 
-        async def ask(number):
+        async def request(number):
             async with await left.open_stream(right.local_address) as stream:
                 await stream.send_all(bytes([number]))
-                answers[number] = await self.read(stream, 3)
+                responses[number] = await self.read(stream, 3)
 
         with trio.fail_after(self.seconds_max):
             async with trio.open_nursery() as servers:
                 servers.start_soon(serve, servers)
-                async with trio.open_nursery() as askers:
+                async with trio.open_nursery() as clients:
                     for number in range(50):
-                        askers.start_soon(ask, number)
+                        clients.start_soon(request, number)
                 servers.cancel_scope.cancel()
-        assert answers == {number: bytes([number]) * 3 for number in range(50)}
+        assert responses == {number: bytes([number]) * 3 for number in range(50)}
 
     async def test_an_idle_stream_that_is_watched_goes_on_as_any_other(self, left, right):
         ours, theirs = await self.connect(left, right)

@@ -20,7 +20,7 @@ def _has_ipv6():
 
 
 needs_ipv6 = pytest.mark.skipif(not _has_ipv6(), reason="this host has no IPv6 loopback")
-needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux does so")
+needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="requires Linux")
 
 
 class FlakySocket:

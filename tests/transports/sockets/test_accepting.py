@@ -11,22 +11,22 @@ from trio_gossip_transports._sockets.accept import ACCEPT_BATCH
 
 @pytest.mark.sockets
 async def test_connections_are_accepted_in_batches_with_a_yield_between_them():
-    taken, seen = [], []
+    accepted, seen = [], []
 
-    async def look():
+    async def sample():
         while True:
-            seen.append(len(taken))
+            seen.append(len(accepted))
             await trio.lowlevel.checkpoint()
 
     async with await open_socket_transport("127.0.0.1", 0) as transport:
-        place = ("127.0.0.1", transport.local_address.port)
-        waiting = [socket.create_connection(place) for _ in range(3 * ACCEPT_BATCH)]
+        address = ("127.0.0.1", transport.local_address.port)
+        waiting = [socket.create_connection(address) for _ in range(3 * ACCEPT_BATCH)]
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(look)
+            nursery.start_soon(sample)
             for _ in waiting:
-                taken.append((await transport.accept_stream())[0])
+                accepted.append((await transport.accept_stream())[0])
             nursery.cancel_scope.cancel()
-        for stream, connection in zip(taken, waiting, strict=True):
+        for stream, connection in zip(accepted, waiting, strict=True):
             await stream.aclose()
             connection.close()
     between = set(seen) - {0, len(waiting)}

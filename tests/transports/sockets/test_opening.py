@@ -148,19 +148,19 @@ async def test_no_socket_is_left_open_by_closing_or_by_a_failed_opening(monkeypa
 
 
 async def test_the_receive_buffer_is_halved_until_the_system_accepts(monkeypatch):
-    asked = []
+    requested = []
 
-    class Stingy(socket.socket):
+    class SmallBuffers(socket.socket):
         def setsockopt(self, *arguments):
             if arguments[1] == socket.SO_RCVBUF:
-                asked.append(arguments[2])
+                requested.append(arguments[2])
                 if arguments[2] > 300_000:
                     raise OSError(errno.ENOBUFS, "made up")
             super().setsockopt(*arguments)
 
-    monkeypatch.setattr(socket, "socket", Stingy)
+    monkeypatch.setattr(socket, "socket", SmallBuffers)
     async with await open_socket_transport(LOOPBACK, 0, receive_buffer=1_048_576) as transport:
-        assert asked == [1_048_576, 524_288, 262_144]
+        assert requested == [1_048_576, 524_288, 262_144]
         assert transport.statistics().receive_buffer >= 262_144
 
 
@@ -178,13 +178,13 @@ async def test_the_default_receive_buffer_holds_1000_unread_packets(here, there)
 
 async def test_the_bound_address_or_the_route_source_address_is_advertised(here):
     assert here.advertise_address == here.local_address
-    told = set()
+    advertised = set()
     for _ in range(2):
         async with await open_socket_transport("0.0.0.0", 0) as transport:
             assert transport.local_address.host == "0.0.0.0"
             assert transport.advertise_address.port == transport.local_address.port
-            told.add(transport.advertise_address.host)
-    [host] = told
+            advertised.add(transport.advertise_address.host)
+    [host] = advertised
     assert host != "0.0.0.0"
 
 
@@ -215,13 +215,13 @@ async def test_without_any_address_loopback_is_advertised_with_a_warning(monkeyp
 
 @needs_ipv6
 async def test_a_system_without_dual_sockets_listens_on_ipv6_only(monkeypatch):
-    class Single(socket.socket):
+    class IPv6Only(socket.socket):
         def setsockopt(self, *arguments):
             if arguments[:2] == (socket.IPPROTO_IPV6, socket.IPV6_V6ONLY) and not arguments[2]:
                 raise OSError("made up")
             super().setsockopt(*arguments)
 
-    monkeypatch.setattr(socket, "socket", Single)
+    monkeypatch.setattr(socket, "socket", IPv6Only)
     async with await open_socket_transport("::", 0) as new:
         assert ":" in new.advertise_address.host
         new.send_packet(b"x", Address(LOOPBACK, 7946))

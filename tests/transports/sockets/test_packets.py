@@ -31,9 +31,9 @@ async def test_the_counters_add_up_and_stay_after_closing(here, there):
     for stream in await connect(here, there):
         await stream.aclose()
     await here.aclose()
-    for look in (here.receive_packets_nowait, here.refusals_nowait):
+    for poll in (here.receive_packets_nowait, here.refusals_nowait):
         with pytest.raises(trio.ClosedResourceError):
-            look()
+            poll()
     sent, received = here.statistics(), there.statistics()
     assert (sent.packets_sent, sent.bytes_sent, sent.streams_opened) == (10, 45, 1)
     assert (received.packets_received, received.bytes_received) == (10, 45)
@@ -99,14 +99,14 @@ async def test_a_spurious_wakeup_does_not_return_an_empty_batch(here, monkeypatc
     real = trio.lowlevel.wait_readable
     wakes = 0
 
-    async def nervous(sock):
+    async def wake_spuriously(sock):
         nonlocal wakes
         wakes += 1
         await trio.lowlevel.checkpoint()
         if wakes > 3:
             await real(sock)
 
-    monkeypatch.setattr(trio.lowlevel, "wait_readable", nervous)
+    monkeypatch.setattr(trio.lowlevel, "wait_readable", wake_spuriously)
     async with trio.open_nursery() as nursery:
 
         @nursery.start_soon
@@ -125,7 +125,7 @@ async def test_packets_to_invalid_addresses_are_counted_drops_without_a_dns_look
     here, monkeypatch
 ):
     def fail(*_, **__):
-        raise AssertionError("a look-up would block the process")
+        raise AssertionError("sending must not do a DNS lookup, which would block the process")
 
     monkeypatch.setattr(socket, "getaddrinfo", fail)
     for host, port in (("a-name.example", 7946), (LOOPBACK, 0), ("::1", 7946)):

@@ -16,15 +16,15 @@ from trio_gossip_transports import open_socket_transport
 from trio_gossip_transports._sockets import icmp
 
 
-async def nobody_at(host):
+async def closed_address(host):
     """Return the address of a transport that has been closed."""
     async with await open_socket_transport(host, 0) as gone:
         return gone.local_address
 
 
 @pytest.fixture
-async def nobody():
-    return await nobody_at(LOOPBACK)
+async def closed_port():
+    return await closed_address(LOOPBACK)
 
 
 @needs_linux
@@ -39,14 +39,14 @@ async def nobody():
     ],
 )
 async def test_a_refused_packet_wakes_the_receiver_once_and_names_its_target(host, bound):
-    nobody = await nobody_at(host)
+    closed_port = await closed_address(host)
     async with await open_socket_transport(bound, 0) as transport:
         for _ in range(10):
-            transport.send_packet(b"anybody?", nobody)
+            transport.send_packet(b"anybody?", closed_port)
         with trio.fail_after(5):
             while transport.statistics().refusals < 10:
                 assert await transport.receive_packets() == []
-                assert transport.refusals_nowait() == [Refused(nobody)]
+                assert transport.refusals_nowait() == [Refused(closed_port)]
         assert transport.refusals_nowait() == []
         assert transport.statistics().receive_errors == {}
         with trio.move_on_after(0.05) as scope:
@@ -55,10 +55,10 @@ async def test_a_refused_packet_wakes_the_receiver_once_and_names_its_target(hos
 
 
 @needs_linux
-async def test_interleaved_refusals_and_packets_are_both_received(here, nobody):
+async def test_interleaved_refusals_and_packets_are_both_received(here, closed_port):
     received = refused = 0
     for _ in range(100):
-        here.send_packet(b"anybody?", nobody)
+        here.send_packet(b"anybody?", closed_port)
         here.send_packet(b"x", here.local_address)
     with trio.fail_after(5):
         while received < 100 or not refused:
@@ -69,14 +69,16 @@ async def test_interleaved_refusals_and_packets_are_both_received(here, nobody):
 
 
 @needs_linux
-async def test_a_refusal_consumed_by_a_later_send_is_reported_with_the_next_packets(here, nobody):
+async def test_a_refusal_consumed_by_a_later_send_is_reported_with_the_next_packets(
+    here, closed_port
+):
     """Otherwise a busy member, whose socket is never empty, would never see the refusal."""
-    here.send_packet(b"anybody?", nobody)
+    here.send_packet(b"anybody?", closed_port)
     with trio.fail_after(5):
         await trio.lowlevel.wait_readable(here._udp)  # the ICMP error has arrived
     here.send_packet(b"x", here.local_address)
     assert await receive(here) == [b"x"]
-    assert here.refusals_nowait() == [Refused(nobody)]
+    assert here.refusals_nowait() == [Refused(closed_port)]
 
 
 def error(number, origin):
@@ -98,7 +100,7 @@ def test_other_icmp_errors_and_excess_refusals_are_counted_but_not_reported(monk
         *((level, kind, refused, target) for target in (*targets, targets[1])),
     ]
 
-    class Made:
+    class FakeSocket:
         def recvmsg(self, *_):
             if not errors:
                 raise BlockingIOError(errno.EAGAIN, "empty")
@@ -108,17 +110,17 @@ def test_other_icmp_errors_and_excess_refusals_are_counted_but_not_reported(monk
     with closing(socket.socket(socket.AF_INET, socket.SOCK_DGRAM)) as udp:
         queue = icmp.ErrorQueue(udp)
     assert queue.is_enabled
-    queue._udp = Made()
+    queue._udp = FakeSocket()
     assert queue.read() == 9
     assert queue.drain() == [Refused(Address(*target)) for target in targets[:2]]
     assert (queue.refused, queue.dropped) == (5, 2)
     assert queue.others == {"EHOSTUNREACH": 1, "ECONNREFUSED": 1}
 
 
-async def test_a_system_without_an_error_queue_reports_no_refusals(monkeypatch, nobody):
+async def test_a_system_without_an_error_queue_reports_no_refusals(monkeypatch, closed_port):
     monkeypatch.setattr(sys, "platform", "plan9")
     async with await open_socket_transport(LOOPBACK, 0) as transport:
-        transport.send_packet(b"anybody?", nobody)
+        transport.send_packet(b"anybody?", closed_port)
         with trio.move_on_after(0.05) as scope:
             await transport.receive_packets()
         assert scope.cancelled_caught

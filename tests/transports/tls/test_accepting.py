@@ -19,7 +19,7 @@ from trio_gossip_transports._tls.stream import CLOSE_SECONDS
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
-async def dialled_and_silent(pair, count):
+async def open_silent_streams(pair, count):
     inner = pair.inner[0]
     streams = [await inner.open_stream(pair.right.local_address) for _ in range(count)]
     await trio.testing.wait_all_tasks_blocked()
@@ -27,7 +27,7 @@ async def dialled_and_silent(pair, count):
 
 
 async def test_silent_peers_do_not_delay_other_handshakes(pair):
-    await dialled_and_silent(pair, 20)
+    await open_silent_streams(pair, 20)
     began = trio.current_time()
     _, theirs = await pair.connect("b")
     assert trio.current_time() - began < 0.1
@@ -36,7 +36,7 @@ async def test_silent_peers_do_not_delay_other_handshakes(pair):
 
 
 async def test_a_handshake_times_out_even_if_the_peer_trickles_bytes(pair):
-    [drip] = await dialled_and_silent(pair, 1)
+    [drip] = await open_silent_streams(pair, 1)
     began = trio.current_time()
     # Send the header of a 16,000-byte handshake record, then one byte per second.
     await drip.send_all(b"\x16\x03\x01\x3e\x80")
@@ -51,7 +51,7 @@ async def test_a_handshake_times_out_even_if_the_peer_trickles_bytes(pair):
 
 async def test_the_per_host_handshake_limit_closes_the_oldest_from_that_host(monkeypatch, pair):
     monkeypatch.setattr(tls_accepting, "HANDSHAKES_PER_HOST_MAX", 3)
-    silent = await dialled_and_silent(pair, 5)
+    silent = await open_silent_streams(pair, 5)
     assert pair.right.statistics().handshakes == 3
     assert pair.right.statistics().accept_faults == {"crowded_out": 2}
     for stream in silent[:2]:
@@ -117,7 +117,7 @@ async def test_accept_is_a_checkpoint_and_loses_no_stream_when_cancelled(pair):
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
 async def test_closing_aborts_handshakes_and_closes_unaccepted_streams(is_cancelled, pair):
-    [silent] = await dialled_and_silent(pair, 1)
+    [silent] = await open_silent_streams(pair, 1)
     ready = await pair.dial("b")
     [(theirs, _)] = pair.right._accepter._ready
     with trio.CancelScope() as scope:

@@ -59,13 +59,13 @@ async def test_expiry_is_logged_two_weeks_before_a_day_before_and_on_expiry(
 ):
     ours = tls_contexts(*files(tmp_path, CA.issue_cert("a", "a.example", not_after=days(20)), CA))
     async with Pair(ours, named("b")) as pair:
-        told = []
+        log_counts = []
         for _ in range(21):
             await pair.connect("b")
-            told.append(len(caplog.messages))
-            assert len(pair.left.certificate_warnings()) == bool(told[-1])
+            log_counts.append(len(caplog.messages))
+            assert len(pair.left.certificate_warnings()) == bool(log_counts[-1])
             clock.now += DAY
-    assert told == [0] * 6 + [1] * 13 + [2] + [3]
+    assert log_counts == [0] * 6 + [1] * 13 + [2] + [3]
     soon, _, over = caplog.messages
     assert soon.startswith(f"the certificate of 'a a.example' expires on {days(20):%Y-%m-%d %H:}")
     assert f" (this host's clock reads {days(6):%Y-%m-%d}" in soon
@@ -83,13 +83,15 @@ async def test_a_reload_updates_the_expiry_at_once_without_repeating_the_warning
     async with Pair(issued(5), named("b")) as pair:
         assert len(caplog.messages) == 1
         pair.left.reload(*issued(6))
-        assert len(caplog.messages) == 1, "some are renewed each night, for a day"
+        assert len(caplog.messages) == 1, "a short-lived certificate must not warn on each renewal"
         pair.left.reload(*issued(60))
         assert pair.left.certificate_warnings() == []
         assert pair.left.statistics().certificate_ends["member"] > days(59).timestamp()
         pair.left.reload(*issued(6))
         assert len(caplog.messages) == 2
-        assert pair.right.statistics().certificate_ends == {}, "contexts of somebody else's making"
+        assert pair.right.statistics().certificate_ends == {}, (
+            "expiry is known only for contexts from tls_contexts"
+        )
 
 
 def test_the_authority_expiry_is_the_earliest_in_the_issuing_chain(tmp_path, until):

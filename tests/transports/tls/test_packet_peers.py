@@ -188,9 +188,9 @@ async def test_closing_ends_all_open_and_pending_connections(street):
     assert sum(pool(a).closed.values()) == 1
     assert b._pool._links._at == {}
     assert pool(b).links == 0
-    for look in (b.receive_packets_nowait, lambda: b.send_packet(b"x", at("a"), "a")):
+    for call in (b.receive_packets_nowait, lambda: b.send_packet(b"x", at("a"), "a")):
         with pytest.raises(trio.ClosedResourceError):
-            look()
+            call()
 
 
 @in_virtual_time
@@ -242,7 +242,7 @@ ATTACH_FILTER = 26
 """Linux's ``SO_ATTACH_FILTER``."""
 
 
-def deafen(stream):
+def drop_inbound(stream):
     """Make the kernel drop all inbound data for a socket, to simulate a network cut."""
     program = ctypes.create_string_buffer(struct.pack("=HBBI", 0x06, 0, 0, 0))  # return 0 bytes
     stream.setsockopt(
@@ -270,7 +270,7 @@ async def test_a_blackholed_connection_is_soon_replaced(monkeypatch):
     async with over(inner, "a") as a, over(other, "b") as b:
         a.send_packet(b"before", b.local_address, "b")
         await received(b)
-        deafen(streams[0])
+        drop_inbound(streams[0])
         a.send_packet(b"lost", b.local_address, "b")
         with trio.fail_after(5):
             while pool(a).opened < 2:

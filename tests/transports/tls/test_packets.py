@@ -93,7 +93,7 @@ def test_the_newest_open_connection_is_selected():
     assert found.find(at("b"), "b") is older
     older.retire()
     assert found.find(at("b"), "b") is dialling
-    assert found.find(at("b"), "c") is None, "it was dialled for another name"
+    assert found.find(at("b"), "c") is None, "a link dialled for another name must not be selected"
     assert found.find(at("b"), None) is None
     found.forget(dialling)
     assert found.find(at("b"), "b") is None
@@ -101,15 +101,15 @@ def test_the_newest_open_connection_is_selected():
 
 
 def test_an_inbound_connection_replaces_only_links_in_backoff_at_its_address():
-    resting, open_one = link_to_b("b", is_open=False), link_to_b("c", "c")
-    resting.back_off(5.0)
-    found = table_of(resting, open_one)
-    came = link_to_b(None, "b", is_accepted=True)
-    found.add_accepted(came)
-    found.set_address(came, at("b"))
-    assert set(found.all) == {open_one, came}
+    in_backoff, open_one = link_to_b("b", is_open=False), link_to_b("c", "c")
+    in_backoff.back_off(5.0)
+    found = table_of(in_backoff, open_one)
+    inbound = link_to_b(None, "b", is_accepted=True)
+    found.add_accepted(inbound)
+    found.set_address(inbound, at("b"))
+    assert set(found.all) == {open_one, inbound}
     for _ in range(2):
-        found.forget(came)
+        found.forget(inbound)
         assert found.all == (open_one,)
 
 

@@ -93,7 +93,7 @@ async def check(pair, text, dialler, acceptor):
     found = pair.right.statistics()
     assert (found.accept_faults, found.handshakes) == (acceptor, 0)
     if acceptor:
-        assert found.ready == 0, "nobody who is wrong is handed out"
+        assert found.ready == 0, "a rejected peer's stream must not be ready to accept"
 
 
 async def test_a_peer_without_a_certificate_can_neither_connect_nor_accept():
@@ -134,8 +134,8 @@ async def test_names_are_compared_literally_and_need_not_be_host_names():
             with pytest.raises(DialError):
                 await pair.dial(other)
         assert (await pair.dial("*.example.org")).peer_names == ("*.example.org",)
-    nowhere_else = signed_anew(CA.issue_cert("b", common_name=name))
-    async with Pair(named("a"), contexts(leaf=nowhere_else)) as pair:
+    common_name_only = signed_anew(CA.issue_cert("b", common_name=name))
+    async with Pair(named("a"), contexts(leaf=common_name_only)) as pair:
         assert (await pair.dial(name)).peer_names == (name,)
 
 
@@ -152,13 +152,13 @@ async def test_without_require_name_the_ca_alone_decides():
 # -- peers that do not speak TLS 1.3 ------------------------------------------------------
 
 
-async def dial_to(answer):
+async def dial_to(respond):
     """Dial a peer whose accepting side the test supplies, and return the error and dial fault."""
     network = MemoryNetwork()
     other = network.transport("other")
 
     async def accept():
-        await answer((await other.accept_stream())[0])
+        await respond((await other.accept_stream())[0])
 
     async with TLSTransport(network.transport("ours"), *named("a")) as ours:
         async with trio.open_nursery() as nursery:
@@ -170,11 +170,11 @@ async def dial_to(answer):
 
 
 async def test_a_plaintext_server_is_reported_as_not_speaking_tls():
-    async def answer(stream):
+    async def respond(stream):
         await stream.receive_some(10)
         await stream.send_all(b"\x83\x01\x02\x03 what is that?")
 
-    error, fault = await dial_to(answer)
+    error, fault = await dial_to(respond)
     assert str(error) == "other:7946 (b) does not speak TLS"
     assert (error.failure, fault) == (DialFailure.HANDSHAKE, "plain")
 
@@ -197,13 +197,13 @@ def only_tls_1_2(pair):
 
 
 async def test_a_server_without_tls_1_3_is_rejected():
-    async def answer(stream):
+    async def respond(stream):
         old = trio.SSLStream(stream, only_tls_1_2(contexts("b"))[0], server_side=True)
         with pytest.raises(trio.BrokenResourceError):
             await old.do_handshake()
         await trio.aclose_forcefully(old)
 
-    assert (await dial_to(answer))[0].failure is DialFailure.HANDSHAKE
+    assert (await dial_to(respond))[0].failure is DialFailure.HANDSHAKE
 
 
 async def test_a_tls_1_2_client_gets_a_protocol_version_alert(pair):
@@ -238,10 +238,10 @@ def altered(rng, data):
     return bytes(changed[:end]) + rng.choice((b"", b"", rng.randbytes(50)))
 
 
-def first_words(context, heard=b"", **side):
-    """Return OpenSSL's first handshake message, or its response to ``heard``."""
+def first_message(context, received=b"", **side):
+    """Return OpenSSL's first handshake message, or its response to ``received``."""
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-    incoming.write(heard)
+    incoming.write(received)
     with suppress(ssl.SSLWantReadError):
         context.wrap_bio(incoming, outgoing, **side).do_handshake()
     return outgoing.read()
@@ -250,7 +250,7 @@ def first_words(context, heard=b"", **side):
 @pytest.mark.parametrize("seed", first_quick(1, range(2)))
 async def test_garbage_from_a_client_ends_only_its_own_connection(seed, caplog, pair):
     rng = random.Random(seed)
-    hello = first_words(named("a")[1])
+    hello = first_message(named("a")[1])
     for _ in range(100):
         stream = await pair.inner[0].open_stream(pair.right.local_address)
         with suppress(trio.BrokenResourceError):
@@ -269,14 +269,16 @@ async def test_garbage_from_a_client_ends_only_its_own_connection(seed, caplog, 
 async def test_garbage_from_a_server_raises_dial_error():
     rng = random.Random(1)
 
-    async def answer(stream):
+    async def respond(stream):
         hello = await stream.receive_some(10_000)
         with suppress(trio.BrokenResourceError):
-            await stream.send_all(altered(rng, first_words(named("b")[0], hello, server_side=True)))
+            await stream.send_all(
+                altered(rng, first_message(named("b")[0], hello, server_side=True))
+            )
             await stream.send_eof()
 
     for _ in range(120):
-        error, _ = await dial_to(answer)
+        error, _ = await dial_to(respond)
         assert error.failure in (DialFailure.HANDSHAKE, DialFailure.RESET)
 
 
