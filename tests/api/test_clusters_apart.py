@@ -52,8 +52,8 @@ async def test_clusters_with_different_names_never_merge(world, caplog):
     await trio.sleep(600)
     assert names_of(a) == names_of(b) == ["a", "b"]
     assert names_of(x) == names_of(y) == ["x", "y"]
-    told = [text for text in caplog.messages if "belongs to the cluster 'shop'" in text]
-    assert told, "and its own log says so as well"
+    logged = [text for text in caplog.messages if "belongs to the cluster 'shop'" in text]
+    assert logged, "the refusal must also be logged"
 
 
 @pytest.mark.long

@@ -194,7 +194,7 @@ async def test_closing_the_transport_while_connecting_raises_a_single_error(worl
     world.network.partition("10.0.0.1", "10.0.0.2")
     transport = world.network.transport("10.0.0.1")
 
-    async def close_it():
+    async def close_transport():
         async with open_cluster(config_of("a"), transport) as a, trio.open_nursery() as nursery:
             for _ in range(3):
                 nursery.start_soon(a.join, [seed_of("b")])
@@ -203,7 +203,7 @@ async def test_closing_the_transport_while_connecting_raises_a_single_error(worl
             await trio.sleep(1)
 
     with pytest.raises(trio.ClosedResourceError):
-        await close_it()
+        await close_transport()
 
 
 @pytest.mark.parametrize("number", range(8))  # trio runs tasks in any order
@@ -212,7 +212,7 @@ async def test_a_pending_call_adds_no_error_when_the_transport_is_closed(world, 
     await world.start("b")
     transport = world.network.transport("10.0.0.1")
 
-    async def close_it():
+    async def close_transport():
         async with open_cluster(config_of("a"), transport) as a, trio.open_nursery() as nursery:
             await a.join([seed_of("b")])
             world.network.partition("10.0.0.1", "10.0.0.2")
@@ -221,7 +221,7 @@ async def test_a_pending_call_adds_no_error_when_the_transport_is_closed(world, 
             await transport.aclose()
 
     with pytest.raises(trio.ClosedResourceError):
-        await close_it()
+        await close_transport()
 
 
 async def test_a_second_cluster_on_one_transport_ends_with_one_error(world):
@@ -263,7 +263,7 @@ async def test_an_interrupted_call_stops_the_cluster_and_later_calls_do_not_hang
     def interrupted(*_, **__):
         raise KeyboardInterrupt
 
-    async def call_on():
+    async def call_after_interrupt():
         async with transport, open_cluster(config_of("a"), transport) as a:
             monkeypatch.setattr(type(a._driver.engine), "update_meta", interrupted)
             with pytest.raises(KeyboardInterrupt):
@@ -272,7 +272,7 @@ async def test_an_interrupted_call_stops_the_cluster_and_later_calls_do_not_hang
                 await soon(a.ping, "a")
 
     with pytest.raises(GossipError, match="has stopped"):
-        await call_on()
+        await call_after_interrupt()
 
 
 # -- internal errors that stop a cluster ---------------------------------------------------------
@@ -361,7 +361,7 @@ async def test_a_config_that_exceeds_the_transports_packet_limit_is_rejected(wor
             async with open_cluster(
                 config_of("a" * 255, meta=bytes(512), packet_bytes_max=900), Small(small)
             ):
-                pytest.fail("opened")
+                pytest.fail("the block must not be entered")
 
 
 class Small(WrappedTransport):

@@ -226,16 +226,16 @@ async def test_a_consumer_that_sleeps_for_a_minute_delays_no_consumer_or_member(
     """It delays neither other members, nor other consumers, nor its own member."""
     a, b, c = await world.cluster_of("abc")
     with (
-        b.events(limit=1000) as of_another,
-        c.events(limit=1000) as beside_it,
-        c.events(limit=10) as slept_over,
+        b.events(limit=1000) as other_member,
+        c.events(limit=1000) as same_member,
+        c.events(limit=10) as unread,
         c.shared.changes() as changes,
     ):
         for number in range(600):
             a.broadcast(b"%d" % number)
             a.shared.set(f"key {number % 3}", b"%d" % number)
             await trio.sleep(0.1)
-        for events in (of_another, beside_it):
+        for events in (other_member, same_member):
             assert sorted(numbers_in(await read_events(events, 600))) == list(range(600))
         for cluster in (a, b, c):
             assert cluster.statistics().engine.stalls == 0
@@ -243,7 +243,7 @@ async def test_a_consumer_that_sleeps_for_a_minute_delays_no_consumer_or_member(
             assert cluster.health_score == 0
             assert len(cluster.members()) == 3
         assert await a.ping("c") == pytest.approx(0.001)
-        assert numbers_in(await read_events(slept_over, 11))[-1] == -590
+        assert numbers_in(await read_events(unread, 11))[-1] == -590
         last = [await soon(changes.__anext__) for _ in range(3)]
         assert sorted(change.value or b"" for change in last) == [b"597", b"598", b"599"]
 
@@ -298,7 +298,7 @@ async def test_closing_inside_of_the_iteration_ends_it(world):
     assert a.statistics().subscriptions == 0
     events.close()  # closing twice is harmless
     await send_numbers(world, range(2))
-    assert [event async for event in events] == [], "nothing that came later"
+    assert [event async for event in events] == [], "a closed subscription must yield no events"
 
 
 async def test_two_tasks_may_share_a_subscription(world):
@@ -367,13 +367,13 @@ async def test_a_blocked_message_proceeds_when_the_full_subscription_is_dropped(
                 await trio.sleep(0.01)
 
 
-@pytest.mark.parametrize("waits", [True, False], ids=["an event waits", "it comes meanwhile"])
-async def test_an_iteration_cancelled_at_any_step_loses_no_event(world, waits):
+@pytest.mark.parametrize("is_queued", [True, False], ids=["already queued", "arrives later"])
+async def test_an_iteration_cancelled_at_any_step_loses_no_event(world, is_queued):
     a, _ = await world.cluster_of("ab")
     got = []
     with a.events() as events:
         for step in range(8):
-            if waits:
+            if is_queued:
                 await send_numbers(world, range(step, step + 1))
             async with trio.open_nursery() as nursery:
 
@@ -383,7 +383,7 @@ async def test_an_iteration_cancelled_at_any_step_loses_no_event(world, waits):
 
                 scope = trio.CancelScope()
                 nursery.start_soon(read, scope)
-                if not waits:
+                if not is_queued:
                     await trio.testing.wait_all_tasks_blocked()
                     a.send("a", b"%d" % step)
                     await trio.sleep(0.0005)

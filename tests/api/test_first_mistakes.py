@@ -25,7 +25,7 @@ from trio_gossip_transports import MemoryNetwork, open_socket_transport
 def test_trio_only_functions_on_asyncio_raise_an_error_that_names_trio_run():
     async def cluster():
         async with open_cluster(Config.lan(name="a"), MemoryNetwork().transport("a")):
-            raise AssertionError("it ran")
+            raise AssertionError("the block must not be entered")
 
     async def transport():
         await open_socket_transport("127.0.0.1", 0)
@@ -50,7 +50,7 @@ async def test_a_port_in_the_host_argument_raises_a_helpful_error():
 async def test_an_argument_of_the_wrong_type_raises_a_helpful_type_error(arguments, part):
     with pytest.raises(TypeError, match=part):
         async with open_member("a", **arguments):
-            raise AssertionError("it ran")
+            raise AssertionError("the block must not be entered")
 
 
 def test_packets_too_small_for_a_ping_are_refused():

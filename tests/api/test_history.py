@@ -19,7 +19,7 @@ async def test_gone_members_are_listed_with_time_and_reason_until_gone_time(goss
         await gossip_network.run_for(10)
         await gossip_network.crash("b")
         await gossip_network.run_for(200)
-        assert a.member("b") is None, "the engine has reaped it"
+        assert a.member("b") is None, "the engine must have reaped b"
         assert gone(a) == [("b", "failed"), ("c", "left")]
         failed, left = a.gone()
         assert failed.why.startswith("its host reports that the process is gone; suspected by ")
@@ -84,7 +84,7 @@ async def test_forget_removes_a_gone_member_on_all_reachable_members(gossip_netw
             assert await a.forget("b") == {"a": True, "c": True, "d": None}
         assert gone(a) == gone(c) == []
         await gossip_network.run_for(60)
-        assert gone(a) == [], "that it is reaped does not list it again"
+        assert gone(a) == [], "reaping must not list a forgotten member again"
         assert (await c.forget("b"))["a"] is False
         assert gone(d) == []
         with pytest.raises(LocalProtocolError, match="c is active"):
@@ -142,37 +142,39 @@ async def test_trouble_distinguishes_cut_off_from_slow(gossip_network, monkeypat
         assert b.trouble()[1].startswith("this process is 0.5 s late")
 
 
-def kind(cluster):
+def trouble_kind(cluster):
     return (cluster.trouble() or [None])[0]
 
 
 @pytest.fixture
-def on_time(monkeypatch):
+def no_loop_lag(monkeypatch):
     """Report no event loop lag, instead of the real lag of the test machine."""
     monkeypatch.setattr("trio_gossip._runtime.loop_lag.Lag.snapshot", lambda _: LoopLag())
 
 
 @pytest.mark.long
 async def test_trouble_reports_cut_off_after_isolation_but_not_after_a_peer_crash(
-    gossip_network, on_time
+    gossip_network, no_loop_lag
 ):
     async with gossip_network.clusters(*"abc") as (_, b, _):
         await gossip_network.crash("c")
         await gossip_network.run_for(60)
-        assert kind(b) is None
+        assert trouble_kind(b) is None
         with gossip_network.isolate("b"):
             for seconds in (5, 100):
                 await gossip_network.run_for(seconds)
-                assert kind(b) == "cut off"
+                assert trouble_kind(b) == "cut off"
         await b.wait_member("a")
-        assert kind(b) != "cut off"
+        assert trouble_kind(b) != "cut off"
 
 
-async def test_a_lone_survivor_is_not_cut_off_if_its_peers_port_is_closed(gossip_network, on_time):
+async def test_a_lone_survivor_is_not_cut_off_if_its_peers_port_is_closed(
+    gossip_network, no_loop_lag
+):
     async with gossip_network.clusters(*"ab") as (a, _):
         await gossip_network.crash("b")
         await gossip_network.run_for(60)
-        assert kind(a) is None
+        assert trouble_kind(a) is None
 
 
 async def test_two_simultaneous_crashes_are_not_reported_as_host_failures(gossip_network):
@@ -186,20 +188,20 @@ async def test_two_simultaneous_crashes_are_not_reported_as_host_failures(gossip
 @pytest.mark.long
 @pytest.mark.parametrize("detector", ["evidence", "memberlist"])
 async def test_cut_off_lasts_until_all_failed_members_are_forgotten(
-    gossip_network, on_time, detector
+    gossip_network, no_loop_lag, detector
 ):
     names = "abcdefgh"
     async with gossip_network.clusters(*names, detector=detector) as (a, *_):
         gossip_network.isolate("a")
         await gossip_network.run_for(20)
-        assert kind(a) == "cut off"
+        assert trouble_kind(a) == "cut off"
         for name in names[1:]:
             await gossip_network.crash(name)
         await gossip_network.run_for(1000)
-        assert kind(a) == "cut off"
+        assert trouble_kind(a) == "cut off"
         for name in names[1:]:
             await a.forget(name)
-        assert kind(a) is None
+        assert trouble_kind(a) is None
 
 
 async def test_forget_reports_false_for_an_older_member_without_a_gone_list(gossip_network):

@@ -55,11 +55,11 @@ async def test_a_name_moves_to_a_new_address_once_the_old_entry_is_reaped(gossip
 @pytest.mark.long
 async def test_a_foreign_member_with_a_known_name_at_a_reused_address_is_not_joined(gossip_network):
     async with gossip_network.clusters("a", "b", "c", wire="memberlist") as (a, b, _):
-        there = b.local.address
+        address = b.local.address
         await gossip_network.crash("b")
         await gossip_network.run_for(60)
         async with (
-            gossip_network.transport(there.host) as transport,
+            gossip_network.transport(address.host) as transport,
             open_cluster(Config.lan(name="c", wire="memberlist"), transport) as stranger,
         ):
             await gossip_network.run_for(200)
@@ -74,11 +74,11 @@ def test_reusing_a_dead_members_address_does_not_merge_two_clusters():
         simulation.start(name, wire="memberlist")
         simulation.join(name, simulation.processes[seed].address)
     assert simulation.run_until(simulation.agree, 30.0)
-    there = simulation.crash("b").address
+    address = simulation.crash("b").address
     simulation.run(60.0)
-    simulation.start("x", address=there, wire="memberlist")
+    simulation.start("x", address=address, wire="memberlist")
     simulation.start("y", wire="memberlist")
-    simulation.join("y", there)
+    simulation.join("y", address)
     simulation.run(600.0)
     one, stranger = (simulation.processes[name].engine for name in "ax")
     assert one.statistics().counters["look_refused"]
@@ -105,9 +105,9 @@ async def test_a_join_fails_if_the_local_table_is_too_large_to_send(gossip_netwo
         assert long.statistics().engine.counters["exchange_too_long"]
 
 
-async def answer(endpoint, answers):
+async def serve_responses(endpoint, responses):
     """Act as a seed that sends the next canned response on each connection, and then stops."""
-    for data in answers:
+    for data in responses:
         stream, _ = await endpoint.accept_stream()
         async with stream:
             await stream.receive_some()
@@ -124,11 +124,11 @@ def table(endpoint):
 async def test_a_join_fails_if_the_seed_misbehaves_refuses_or_disconnects(gossip_network):
     async with gossip_network.cluster("a", wire="memberlist") as cluster, trio.open_nursery() as n:
         other = gossip_network.transport("10.0.0.8")
-        said = MessageOpen("", "a", 3), Refusal(0, "not today")
-        n.start_soon(answer, other, map(CODEC.encode_frame, said))
+        frames = MessageOpen("", "a", 3), Refusal(0, "not today")
+        n.start_soon(serve_responses, other, map(CODEC.encode_frame, frames))
         assert "not responding as a cluster member" in await refusal(cluster, "10.0.0.8:7946")
         assert "refused us (unknown): not today" in await refusal(cluster, "10.0.0.8:7946")
         gone = gossip_network.transport("10.0.0.9")
-        n.start_soon(answer, gone, [table(gone)])
+        n.start_soon(serve_responses, gone, [table(gone)])
         assert "10.0.0.9:7946" in await refusal(cluster, "10.0.0.9:7946")
         assert len(cluster.members()) == 1

@@ -98,7 +98,7 @@ async def test_ask_owner_fails_over_from_a_draining_owner_but_not_a_busy_owner(g
         for each in clusters:
             answer_with_own_name(each, limit=1)
         key = key_of(a, "b")
-        heir = a.owners(key, 2)[1].name
+        next_owner = a.owners(key, 2)[1].name
         nursery.start_soon(a.ask_owner_json, key, "who", 3)
         await gossip_network.run_for(1)
         with pytest.raises(QuestionRefusedError, match="b: busy"):
@@ -106,7 +106,7 @@ async def test_ask_owner_fails_over_from_a_draining_owner_but_not_a_busy_owner(g
         nursery.start_soon(b.leave)
         await gossip_network.run_for(1)
         assert a.owners(key)[0].name == "b"
-        assert [await each.ask_owner_json(key, "who") for each in clusters] == [heir] * 3
+        assert [await each.ask_owner_json(key, "who") for each in clusters] == [next_owner] * 3
 
 
 async def test_ask_owner_fails_over_from_a_dead_owner_unless_the_call_may_have_run(gossip_network):

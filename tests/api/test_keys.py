@@ -22,7 +22,7 @@ from trio_gossip_transports import EncryptedTransport, Key, Keyring
 OLD, NEW, OTHER = (Key(bytes([number]) * 32) for number in (1, 2, 3))
 
 GRACE = 3600.0
-CERTAIN = {"retransmit_mult": 12}
+RELIABLE_GOSSIP = {"retransmit_mult": 12}
 """Settings that make gossip reliable enough to blame any lost broadcast on the keys.
 
 With or without encryption, about one broadcast in a thousand misses a member in a cluster of five.
@@ -43,7 +43,7 @@ class SealedWorld(World):
         inner = self.network.transport(host_of(name))
         self.rings[name] = ring
         self.transports[name] = EncryptedTransport(inner, ring)
-        return await self.start(name, transport=self.transports[name], **CERTAIN)
+        return await self.start(name, transport=self.transports[name], **RELIABLE_GOSSIP)
 
     async def cluster(self, names, *keys, grace=GRACE):
         clusters = [await self.sealed(name, *keys, grace=grace) for name in names]
@@ -72,14 +72,16 @@ async def rotate(cluster, old, new):
 @pytest.mark.long
 async def test_a_rotation_under_load_loses_no_message_and_causes_no_suspicion(sealed):
     clusters = await sealed.cluster("abcde")
-    told = {cluster.local.name: sealed.listen([cluster], MessageReceived) for cluster in clusters}
-    troubles = sealed.listen(clusters, MemberSuspected, MemberFailed)
-    sent = {name: Counter() for name in told}
+    received = {
+        cluster.local.name: sealed.listen([cluster], MessageReceived) for cluster in clusters
+    }
+    suspicions = sealed.listen(clusters, MemberSuspected, MemberFailed)
+    sent = {name: Counter() for name in received}
     ended = trio.Event()
 
     async def send_traffic(cluster):
         name = cluster.local.name
-        others = [other for other in told if other != name]
+        others = [other for other in received if other != name]
         for number in itertools.count():
             payload = f"{name} {number}".encode()
             cluster.broadcast(payload)
@@ -101,9 +103,9 @@ async def test_a_rotation_under_load_loses_no_message_and_causes_no_suspicion(se
         reports += await rotate(clusters[4], NEW, OTHER)
         await trio.sleep(5)
         ended.set()
-    await until(lambda: all(Counter(told[name]) == sent[name] for name in told), step=1.0)
-    assert troubles == []
-    assert sum(map(len, told.values())) > 2500
+    await until(lambda: all(Counter(received[name]) == sent[name] for name in received), step=1.0)
+    assert suspicions == []
+    assert sum(map(len, received.values())) > 2500
     assert [report.failed for report in reports] == [()] * 6
     assert sealed.rings_are(OTHER)
     assert reports[-1].answers["a"].keys == (OTHER.fingerprint,)

@@ -15,7 +15,7 @@ def counts(clusters, name):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("repeats", [False, True], ids=["events are not read", "programs repeat"])
+@pytest.mark.parametrize("repeats", [False, True], ids=["events unread", "apps rebroadcast"])
 async def test_a_broadcast_sent_once_reaches_all_members_and_relaying_stops(
     gossip_network, repeats
 ):

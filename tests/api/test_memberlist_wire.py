@@ -60,11 +60,11 @@ async def test_messages_arrive(gossip_network):
 @pytest.mark.long
 @pytest.mark.parametrize("kind", [Suspect, Dead])
 async def test_a_forged_claim_at_the_maximum_incarnation_removes_no_member(gossip_network, kind):
-    lie = MemberlistCodec("x", 300).encode(kind(2**32 - 1, NAMES[2], NAMES[1]))
+    forged = MemberlistCodec("x", 300).encode(kind(2**32 - 1, NAMES[2], NAMES[1]))
     async with gossip_network.clusters(*NAMES, wire="memberlist") as clusters:
         for cluster in clusters:
             driver = cluster._driver
-            driver.turn(driver.engine.receive_packet, lie, Address(NAMES[1], 7946))
+            driver.turn(driver.engine.receive_packet, forged, Address(NAMES[1], 7946))
         await gossip_network.run_for(60)
         assert all(active(cluster) == NAMES for cluster in clusters)
 
@@ -106,9 +106,9 @@ async def test_features_unsupported_on_memberlists_wire_raise_at_the_call(gossip
         for call in _calls(one).values():
             with pytest.raises(LocalProtocolError, match="memberlist's wire has no"):
                 call()
-        for asked in (one.ask(NAMES[1], "a"), one.ask_any("role", "a")):
+        for pending in (one.ask(NAMES[1], "a"), one.ask_any("role", "a")):
             with pytest.raises(LocalProtocolError, match="has no questions"):
-                await asked
+                await pending
         with pytest.raises(LocalProtocolError, match="has no questions"):
             async with one.ask_all("role", "a"):
                 pass
@@ -123,13 +123,13 @@ async def test_a_job_has_an_owner_that_is_alive(gossip_network):
         await gossip_network.crash(owner.name)
         other = next(each for each in clusters if each.local.name != owner.name)
         await other.wait_member(owner.name, state="failed")
-        (following,) = other.owners("job")
+        (next_owner,) = other.owners("job")
         ran = trio.Event()
 
         async def work():
             ran.set()
 
-        await gossip_network.cluster_of(following.name).run_while_owner("job", work)
+        await gossip_network.cluster_of(next_owner.name).run_while_owner("job", work)
         assert ran.is_set()
 
 
@@ -164,8 +164,8 @@ async def test_a_compressed_table_is_merged_without_waiting_for_more_data(gossip
         endpoint = gossip_network.transport("go")
         async with await endpoint.open_stream(gossip_network.address("a")) as stream:
             await stream.send_all(table)
-            answer = await stream.receive_some()
-        assert answer[:1] == b"\6"
+            response = await stream.receive_some()
+        assert response[:1] == b"\6"
         with cluster.events() as events:
             while len(cluster.members()) <= count:
                 await anext(events)

@@ -42,7 +42,7 @@ async def test_binding_a_wildcard_address_without_advertise_is_rejected():
     async with MemoryNetwork().transport("0.0.0.0") as transport:
         with pytest.raises(ConfigError, match="set advertise"):
             async with open_cluster(config_of("a"), transport):
-                pytest.fail("a member that nobody can reach was opened")
+                pytest.fail("a member with an unreachable address must not start")
 
 
 async def test_exiting_the_block_leaves_gracefully(world):

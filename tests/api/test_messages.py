@@ -104,7 +104,7 @@ async def test_a_datagram_reaches_one_member_only(world):
         assert second == MessageReceived("a", b"", Delivery.DATAGRAM)
         with trio.move_on_after(5):
             await next_of(at_c, MessageReceived)
-            pytest.fail("the message went astray")
+            pytest.fail("the datagram reached a member other than its recipient")
 
 
 async def test_a_member_may_send_to_itself(world):

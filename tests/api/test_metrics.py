@@ -116,11 +116,11 @@ async def test_packets_are_counted_by_the_layer_that_carries_them():
         await b.join([a.local.address])
         await trio.sleep(9)
         found = samples(generate_latest(registered(a)).decode())
-        told = a.statistics().transport
-        assert found["packets_total", "sent"] == told.inner.packets.sent > 5
+        statistics = a.statistics().transport
+        assert found["packets_total", "sent"] == statistics.inner.packets.sent > 5
         assert found["bytes_total", "received"] > 9 * found["packets_total", "received"] > 0
         # The counters show that a handshake took place and that nothing was lost.
-        assert told.packets["hello_sent"]
+        assert statistics.packets["hello_sent"]
         assert not sum(count for (name, *_), count in found.items() if "dropped" in name)
 
 
@@ -133,9 +133,9 @@ async def test_metrics_can_be_scraped_over_http_from_another_thread():
     ):
         registry = registered(cluster)
         server, thread = start_http_server(0, "127.0.0.1", registry)
-        place = f"http://127.0.0.1:{server.server_port}/metrics"
+        url = f"http://127.0.0.1:{server.server_port}/metrics"
         try:
-            data = await trio.to_thread.run_sync(lambda: urlopen(place, timeout=30).read())
+            data = await trio.to_thread.run_sync(lambda: urlopen(url, timeout=30).read())
         finally:
             server.shutdown()
             server.server_close()

@@ -19,17 +19,17 @@ async def refusal_of_join(cluster, seed):
 
 
 async def test_a_rejection_by_the_admit_hook_is_reported_to_the_joiner(world):
-    asked = []
+    checked = []
 
     def admit(member):
-        asked.append(member)
+        checked.append(member)
         return member.meta == b"friend"
 
     a = await world.start("a", admit=admit)
     b = await world.start("b", meta=b"foe")
     text = await refusal_of_join(b, seed_of("a"))
     assert text == "10.0.0.1:7946 refused us (not admitted): a does not admit b"
-    assert [(member.name, member.meta) for member in asked] == [("b", b"foe")]
+    assert [(member.name, member.meta) for member in checked] == [("b", b"foe")]
     assert names_of(a) == ["a"]
     assert a.statistics().engine.counters["exchange_refused_not_admitted"] == 1
     await trio.sleep(100)  # it is not admitted later by another route either

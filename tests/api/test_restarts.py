@@ -36,8 +36,8 @@ async def alive_everywhere_at(clusters, name, address):
             await trio.sleep(0.01)
 
 
-PLACES = {
-    "same place": address_of("b"),
+ADDRESSES = {
+    "same address": address_of("b"),
     "other port": address_of("b", 7999),
     "other host": Address("10.0.7.7", 7946),
 }
@@ -47,26 +47,26 @@ MANY = "abcdefghijklmnop"
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("place", "incarnation", "members"),
+    ("address", "incarnation", "members"),
     [
-        *product(PLACES, INCARNATIONS, ["ab", "abcde"]),
+        *product(ADDRESSES, INCARNATIONS, ["ab", "abcde"]),
         *(
-            (place, incarnation, MANY)
-            for place, incarnation in zip(PLACES, INCARNATIONS, strict=True)
+            (address, incarnation, MANY)
+            for address, incarnation in zip(ADDRESSES, INCARNATIONS, strict=True)
         ),
     ],
 )
 async def test_a_process_restarted_at_once_is_alive_everywhere_within_two_seconds(
-    world, place, incarnation, members
+    world, address, incarnation, members
 ):
-    place, incarnation = PLACES[place], INCARNATIONS[incarnation]
+    address, incarnation = ADDRESSES[address], INCARNATIONS[incarnation]
     clusters = await world.cluster_of(members)
     await trio.sleep(5)
     await world.kill("b")
     others = [cluster for cluster in clusters if cluster.local.name != "b"]
-    again = await world.start("b", host=place.host, port=place.port, incarnation=incarnation)
+    again = await world.start("b", host=address.host, port=address.port, incarnation=incarnation)
     await again.join([seed_of("a")])
-    await alive_everywhere_at([*others, again], "b", place)
+    await alive_everywhere_at([*others, again], "b", address)
     await trio.sleep(30)
     assert all(state_at(cluster, "b") is MemberState.ALIVE for cluster in others)
     assert names_of(again) == sorted(members)
@@ -157,8 +157,8 @@ async def test_a_duplicate_name_is_reported_as_a_conflict_on_both_sides(world):
 
 async def test_a_duplicate_name_on_the_same_host_does_not_replace_the_first_member(world):
     a, b, _ = await world.cluster_of("abc")
-    place = {"host": b.local.address.host, "port": 7999}
-    twin = await world.start("twin", **place, config=config_of("b", incarnation=1001))
+    same_host = {"host": b.local.address.host, "port": 7999}
+    twin = await world.start("twin", **same_host, config=config_of("b", incarnation=1001))
     with a.events() as events:
         with pytest.raises(JoinError, match="b is taken by the process at"):
             await twin.join([seed_of("a")])
@@ -193,6 +193,6 @@ async def test_two_lone_members_with_the_same_name_both_report_a_conflict(world)
     with first.events() as at_first, twin.events() as at_twin:
         with pytest.raises(JoinError):
             await twin.join([seed_of("b")])
-        told = await soon(at_first.__anext__), await soon(at_twin.__anext__)
-    assert all(isinstance(event, NameConflict) for event in told)
-    assert [event.other for event in told] == [twin.local.address, first.local.address]
+        conflicts = await soon(at_first.__anext__), await soon(at_twin.__anext__)
+    assert all(isinstance(event, NameConflict) for event in conflicts)
+    assert [event.other for event in conflicts] == [twin.local.address, first.local.address]

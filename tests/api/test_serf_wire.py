@@ -23,13 +23,13 @@ async def clusters(gossip_network):
         yield clusters
 
 
-async def answer(question):
+async def handler(question):
     return question.payload + question.sender.encode()[-1:]
 
 
 async def test_a_member_has_the_versions_and_tag_encoding_of_a_serf_agent(clusters):
     assert clusters[0].member(NAMES[1]).versions == bytes((1, 5, 2, 2, 5, 4))
-    assert clusters[0].member(NAMES[1]).meta == b"\xff\x80", "no tags, and no empty role"
+    assert clusters[0].member(NAMES[1]).meta == b"\xff\x80", "no tags must encode as an empty map"
     clusters[1].update_tags({"role": "web"})
     clusters[1].update_tags({"role": None})
     assert clusters[1].local.meta == b"\xff\x80"
@@ -49,12 +49,12 @@ async def test_events_reach_every_other_member_once(gossip_network, clusters):
 
 @pytest.mark.long
 async def test_the_trace_describes_serf_messages(gossip_network, clusters):
-    clusters[1].answers("load")(answer)
+    clusters[1].answers("load")(handler)
     clusters[0].broadcast(b"now", name="deploy")
     await clusters[0].ask(NAMES[1], "load")
     await clusters[1].leave()
     trace = "\n".join(gossip_network.trace.lines())
-    for words in (
+    for phrase in (
         "joins at",
         "leaves at",
         "event deploy at 1",
@@ -62,12 +62,12 @@ async def test_the_trace_describes_serf_messages(gossip_network, clusters):
         "receipt of",
         "answer of",
     ):
-        assert words in trace
+        assert phrase in trace
 
 
 async def test_ask_ask_all_and_ask_any_return_responses(clusters):
     for cluster in clusters[:3]:
-        cluster.answers("load")(answer)
+        cluster.answers("load")(handler)
     clusters[1].update_tags({"role": "web"})
     one = clusters[0]
     assert await one.ask(NAMES[1], "load", b"a") == b"a1"
@@ -81,7 +81,7 @@ async def test_ask_ask_all_and_ask_any_return_responses(clusters):
 
 
 async def test_identical_concurrent_calls_share_one_query(clusters):
-    clusters[0].answers("load")(answer)
+    clusters[0].answers("load")(handler)
     clock = clusters[1]._driver.engine._components.requests.find(SERF_SERVICE).queries._clock
     before = clock.time
     async with clusters[1].ask_all({}, "load") as replies:
@@ -91,7 +91,7 @@ async def test_identical_concurrent_calls_share_one_query(clusters):
 
 @pytest.mark.long
 async def test_responses_arrive_despite_packet_loss(gossip_network, clusters):
-    clusters[1].answers("load")(answer)
+    clusters[1].answers("load")(handler)
     gossip_network.set_faults(loss=0.05)
     for _ in range(100):
         assert await clusters[0].ask(NAMES[1], "load", b"a") == b"a1"
@@ -155,7 +155,7 @@ async def test_a_cancelled_call_leaves_no_pending_state(clusters):
 
 
 async def test_a_rate_limited_query_waits_and_can_be_cancelled(clusters):
-    clusters[1].answers("load")(answer)
+    clusters[1].answers("load")(handler)
     for number in range(128):
         clusters[0].broadcast(b"%d" % number)
     async with trio.open_nursery() as nursery:

@@ -26,7 +26,7 @@ async def test_a_members_key_replicates_to_all_and_is_removed_with_the_member(go
         a.state.set("load", b"0.5")
         assert a.state.get("load") == b"0.5"
         await settled(b, c, key="load", value=b"0.5", of="a")
-        assert b.state.get("load") is None, "that is b's own key"
+        assert b.state.get("load") is None, "get must default to the local member"
         assert b.state.items() == [StateItem("a", "load", b"0.5")]
         assert b.state.items("lo", a.local) == [StateItem("a", "load", b"0.5")]
         assert not b.state.items("x")
@@ -139,7 +139,7 @@ async def test_an_empty_member_name_matches_no_member(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         a.state.set("k", b"v")
         a.shared.set("k", b"v")
-        assert a.state.get("k", "") is None, "it stood for this one"
+        assert a.state.get("k", "") is None, "an empty name must not mean the local member"
         assert a.state.items(member="") == []
         assert a.state.get("k", "nobody") is None
 

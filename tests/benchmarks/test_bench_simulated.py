@@ -39,8 +39,8 @@ def figures(text: str, line: str) -> list[float]:
 def test_a_healed_partition_is_measured_until_convergence() -> None:
     printed = run("bench_heal.py", "--runs", "1", "--nodes", "6", "--cut", "90")
     contact = figures(printed, "N=6: first contact between the halves")[0]
-    whole = figures(printed, "N=6: converged")[0]
-    assert 0.0 < contact <= whole < 300.0
+    converged = figures(printed, "N=6: converged")[0]
+    assert 0.0 < contact <= converged < 300.0
     assert figures(printed, "N=6: packets per member")[0] > 10.0
 
 

@@ -33,11 +33,11 @@ async def echo(question):
 
 
 def test_every_option_of_the_agent_has_an_argument_or_a_setting():
-    of_a_process = {"log_level", "as_json", "leave_at_eof", "check_config", "on_event", "answers"}
+    agent_only = {"log_level", "as_json", "leave_at_eof", "check_config", "on_event", "answers"}
     renamed = {"seeds": "join", "packet_limit": "packet_bytes_max", "no_control": "control"}
     options = {renamed.get(each.name, each.name) for each in agent.params if each.expose_value}
-    there = {*signature(open_member).parameters, *dir(Config)}
-    assert options - there == of_a_process
+    accepted = {*signature(open_member).parameters, *dir(Config)}
+    assert options - accepted == agent_only
 
 
 async def test_settings_can_be_passed_as_keyword_arguments():
@@ -70,7 +70,7 @@ async def test_an_advertised_host_gets_the_bound_port():
 async def test_errors_name_the_argument(arguments, kind, text):
     with pytest.raises(kind, match=text):
         async with open_member("a", HERE, **arguments):
-            raise AssertionError("it went on")
+            raise AssertionError("the block must not be entered")
 
 
 @pytest.mark.long
@@ -93,7 +93,7 @@ async def test_tls_rejects_unauthenticated_members_and_reloads_certificates(tmp_
             assert await b.ask("a", "echo", b"hi") == b"hi"
         with pytest.raises(ConfigError, match="issued for 'b', not for 'c'"):
             async with open_member("c", HERE, **tls(tmp_path, "b"), **both):
-                raise AssertionError("it went on")
+                raise AssertionError("the block must not be entered")
         async with open_member("plain", HERE, **QUICK) as plain:
             with pytest.raises(JoinError):
                 await plain.join([a.local.address])
@@ -109,9 +109,9 @@ async def test_a_running_cluster_is_encrypted_one_member_at_a_time():
 
     async def run(name, switches, task_status):
         seeds = [each.local.address for each in members.values()]
-        sealing = {} if switches is None else {"keyring": Keyring([key]), **switches}
+        encryption = {} if switches is None else {"keyring": Keyring([key]), **switches}
         stop, stopped = stops[name] = trio.Event(), trio.Event()
-        async with open_member(name, HERE, join=seeds, **QUICK, **sealing) as member:
+        async with open_member(name, HERE, join=seeds, **QUICK, **encryption) as member:
             member.answers("echo")(echo)
             task_status.started(member)
             await stop.wait()
@@ -187,8 +187,8 @@ async def test_each_worker_on_a_host_has_its_own_control_socket(tmp_path, monkey
         for name in ("w1", "w2"):
             await stack.enter_async_context(open_member(name, HERE, control=True))
         for name in ("w1", "w2"):
-            answer = await ask_it(locations.find(name), "info")
-            assert tree_from(answer.rows)["member"]["name"] == name
+            response = await ask_it(locations.find(name), "info")
+            assert tree_from(response.rows)["member"]["name"] == name
     assert not list(tmp_path.glob("s/*"))
 
 

@@ -11,7 +11,7 @@ from trio_gossip._bootstrap.member import _join
 HERE = "127.0.0.1"
 
 
-def on(wire):
+def config_for(wire):
     return Config.lan(name="x", wire=wire, leave_linger=0.0)
 
 
@@ -26,22 +26,22 @@ def names(cluster):
     [("serf", "serf"), ("memberlist", "memberlist"), ("serf", "native"), ("native", "serf")],
 )
 async def test_a_member_on_the_same_host_is_not_joined_automatically(usual, first, second):
-    async with open_member("a", f"{HERE}:0", config=on(first)) as a:
+    async with open_member("a", f"{HERE}:0", config=config_for(first)) as a:
         usual(a.local.address.port)
-        async with open_member("b", HERE, config=on(second)) as b:
+        async with open_member("b", HERE, config=config_for(second)) as b:
             assert (names(a), names(b)) == (["a"], ["b"])
 
 
 @pytest.mark.parametrize("wire", ["native", "memberlist", "serf"])
 def test_the_default_port_is_tried_first_on_every_wire(wire):
-    assert ports.find_ports(HERE, on(wire))[:2] == [7946, 17946]
-    assert ports.find_ports(f"{HERE}:7946", on(wire)) == [7946]
+    assert ports.find_ports(HERE, config_for(wire))[:2] == [7946, 17946]
+    assert ports.find_ports(f"{HERE}:7946", config_for(wire)) == [7946]
 
 
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_workers_on_fallback_ports_reject_joins_from_unknown_members(usual):
-    config = on("memberlist")
+    config = config_for("memberlist")
     async with open_member("seed", f"{HERE}:0", config=config) as seed:
         usual(seed.local.address.port)
         async with (
@@ -51,7 +51,7 @@ async def test_workers_on_fallback_ports_reject_joins_from_unknown_members(usual
             assert names(b) == ["a", "b", "seed"]
             with pytest.raises(JoinError, match="a knows none of the 1 members"):
                 async with open_member("x", f"{HERE}:0", join=[a.local.address], config=config):
-                    raise AssertionError("it went on")
+                    raise AssertionError("the block must not be entered")
             assert a.member("x") is None
 
 
@@ -86,7 +86,7 @@ async def test_a_restart_on_another_port_joins_once_its_name_is_released(
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_a_name_held_by_a_live_process_raises_join_error():
-    config, where = on("memberlist"), f"{HERE}:0"
+    config, where = config_for("memberlist"), f"{HERE}:0"
     async with (
         open_member("a", where, config=config) as a,
         open_member("b", where, join=[a.local.address], config=config) as b,
@@ -95,7 +95,7 @@ async def test_a_name_held_by_a_live_process_raises_join_error():
             async with open_member(
                 "b", where, join=[a.local.address, b.local.address], config=config
             ):
-                raise AssertionError("it went on")
+                raise AssertionError("the block must not be entered")
 
 
 @pytest.mark.long

@@ -92,4 +92,4 @@ def test_threads_and_asyncio_take_a_label():
 async def test_a_bad_label_is_refused(label, error, text):
     with pytest.raises(error, match=text):
         async with open_member("a", HERE, label=label):
-            raise AssertionError("it went on")
+            raise AssertionError("the block must not be entered")

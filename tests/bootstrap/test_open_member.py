@@ -34,7 +34,7 @@ async def test_open_member_applies_seeds_keyring_tags_and_cluster_name(tmp_path)
         assert [member.name for member in b.members(tag="role=web")] == ["a"]
         with pytest.raises(JoinError, match="belongs to the cluster 'shop'"):
             async with open_member("c", HERE, join=[a.local.address], keyring=file, cluster="bank"):
-                raise AssertionError("it went on")
+                raise AssertionError("the block must not be entered")
 
 
 @pytest.mark.parametrize("form", ["{}", " {}\n", '["{}"]'])
@@ -42,7 +42,7 @@ async def test_a_key_given_as_the_keyring_path_is_omitted_from_the_error(form):
     key = Key(bytes(range(32))).text
     with pytest.raises(FileNotFoundError, match=r"use Keyring\(\[key\]\)") as caught:
         async with open_member("a", HERE, keyring=form.format(key)):
-            raise AssertionError("it went on")
+            raise AssertionError("the block must not be entered")
     assert key not in f"{caught.value} {caught.value!r}"
 
 
@@ -57,10 +57,10 @@ async def test_a_member_starts_alone_and_retries_if_no_seed_responds(caplog):
 
 @pytest.mark.long
 async def test_a_member_starts_alone_and_retries_if_its_seed_is_busy(caplog):
-    hasty = Config.local(name="b", stream_timeout=0.6)
+    short_timeout = Config.local(name="b", stream_timeout=0.6)
     async with open_member("a", HERE) as a:
         a._driver.engine._components.push_pull.responders = a.config.sync_concurrent_max
-        async with open_member("b", HERE, join=[a.local.address], config=hasty) as b:
+        async with open_member("b", HERE, join=[a.local.address], config=short_timeout) as b:
             assert len(b.members()) == 1
     assert "retrying in the background" in caplog.text
 
@@ -69,7 +69,7 @@ async def test_a_name_that_is_taken_is_an_error():
     async with open_member("a", HERE) as a:
         with pytest.raises(JoinError, match="the name a is taken"):
             async with open_member("a", HERE, join=[a.local.address]):
-                raise AssertionError("it went on")
+                raise AssertionError("the block must not be entered")
 
 
 @pytest.mark.long
@@ -91,7 +91,7 @@ async def test_config_values_apply_unless_an_argument_overrides_them():
         assert (a.local.name, a.local.tags) == ("a", {"role": "web"})
         with pytest.raises(JoinError, match="belongs to the cluster 'shop'"):
             async with open_member("b", HERE, join=[a.local.address], cluster="bank"):
-                raise AssertionError("it went on")
+                raise AssertionError("the block must not be entered")
 
 
 async def test_calls_during_the_start_wait_for_their_handlers(monkeypatch):

@@ -86,7 +86,7 @@ async def test_an_unrelated_server_on_the_default_port_is_logged_and_skipped(
 async def test_a_name_taken_on_the_same_host_raises_join_error(a):
     with pytest.raises(JoinError, match="the name a is taken") as caught:
         async with open_member("a", HERE, cluster="shop"):
-            raise AssertionError("it went on")
+            raise AssertionError("the block must not be entered")
     assert isinstance(caught.value.exceptions[0], NameTakenError)
 
 
@@ -95,13 +95,13 @@ async def test_rejection_by_a_seed_raises_despite_a_member_on_the_same_host(a):
     async with open_member("x", f"{HERE}:0", cluster="bank") as x:
         with pytest.raises(JoinError, match="belongs to the cluster 'bank'"):
             async with open_member("b", HERE, cluster="shop", join=[x.local.address]):
-                raise AssertionError("it went on")
+                raise AssertionError("the block must not be entered")
 
 
 async def test_an_explicit_port_in_use_raises_instead_of_falling_back(a):
     port = a.local.address.port
-    told = Config.lan(name="b", advertise=Address("192.0.2.1", port))
-    for settings in ({"bind": f"{HERE}:{port}"}, {"bind": HERE, "config": told}):
+    advertising = Config.lan(name="b", advertise=Address("192.0.2.1", port))
+    for settings in ({"bind": f"{HERE}:{port}"}, {"bind": HERE, "config": advertising}):
         with pytest.raises(OSError, match="in use"):
             async with open_member("b", cluster="shop", **settings):
-                raise AssertionError("it went on")
+                raise AssertionError("the block must not be entered")

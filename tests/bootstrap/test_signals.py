@@ -63,13 +63,13 @@ async def run(code, *names, prefix=()):
     return done.returncode, done.stdout.decode().splitlines(), done.stderr.decode(), ends
 
 
-USUAL = """
+ONE_MEMBER = """
 async def main():
     async with slowly_closing("around"), member("a"):
         with closing("inside"):
             terminate()
             await trio.sleep_forever()
-    print("it went on")
+    print("still running after SIGTERM")
 
 with closing("outside"):
     trio.run(main)
@@ -80,13 +80,13 @@ with closing("outside"):
 @pytest.mark.parametrize(
     ("prefix", "code"),
     [
-        pytest.param((), -signal.SIGTERM, id="usual"),
+        pytest.param((), -signal.SIGTERM, id="ordinary process"),
         pytest.param(AS_PROCESS_1, 128 + signal.SIGTERM, id="process 1", marks=needs_containers),
     ],
 )
 async def test_sigterm_leaves_and_runs_cleanup_before_the_process_exits(prefix, code):
     lines = ["closed inside", "closed around", "closed outside"]
-    assert await run(USUAL, "a", prefix=prefix) == (code, lines, "", {"a": MemberLeft})
+    assert await run(ONE_MEMBER, "a", prefix=prefix) == (code, lines, "", {"a": MemberLeft})
 
 
 SEVERAL = """
@@ -123,7 +123,7 @@ async def main():
             await trio.sleep_forever()
         finally:
             terminate()
-            print("it went on")
+            print("still running after SIGTERM")
 
 trio.run(main)
 """
@@ -134,7 +134,7 @@ async def test_a_second_sigterm_ends_the_process_without_a_leave():
     assert await run(TWICE, "a") == (-signal.SIGTERM, [], "", {"a": MemberFailed})
 
 
-MISTAKE = """
+FAILING_CLEANUP = """
 async def main():
     async with member("a"):
         with closing("inside"):
@@ -150,7 +150,7 @@ finally:
 
 @pytest.mark.long
 async def test_an_error_during_sigterm_cleanup_is_printed():
-    code, lines, errors, ends = await run(MISTAKE, "a")
+    code, lines, errors, ends = await run(FAILING_CLEANUP, "a")
     assert (code, lines, ends) == (1, ["closed inside"], {"a": MemberLeft})
     assert "FileNotFoundError" in errors
 
@@ -189,18 +189,18 @@ ELSEWHERE = """
 def show():
     print(signal.getsignal(signal.SIGTERM) == signal.SIG_DFL, flush=True)
 
-async def main(look):
+async def main(check):
     async with member("a"):
-        look()
+        check()
 
-def look_in_child():
+def show_in_child():
     child = os.fork()
     if not child:
         show()
         os._exit(0)
     os.waitpid(child, 0)
 
-trio.run(main, look_in_child)
+trio.run(main, show_in_child)
 show()
 trio.run(trio.to_thread.run_sync, trio.run, main, show)
 """
@@ -216,7 +216,7 @@ async def test_the_programs_own_handler_need_not_be_hashable():
         __hash__ = None  # as in a dataclass
 
         def __call__(self, *_):
-            pytest.fail("no signal was sent")
+            pytest.fail("the handler ran although no signal was sent")
 
     handler = Stop()
     before = signal.signal(signal.SIGTERM, handler)

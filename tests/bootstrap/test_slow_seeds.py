@@ -99,11 +99,11 @@ async def test_a_refusal_by_a_seed_that_was_down_at_first_is_logged(caplog):
 async def test_a_silent_local_member_and_a_silent_seed_share_one_timeout(monkeypatch):
     began = []
 
-    async def meet_nobody(*_):
+    async def find_no_neighbours(*_):
         began.append(trio.current_time())
         await trio.sleep(NEIGHBOUR_SECONDS)
 
-    monkeypatch.setattr(bootstrap, "meet_neighbours", meet_nobody)
+    monkeypatch.setattr(bootstrap, "meet_neighbours", find_no_neighbours)
     with trio.socket.socket() as silent:
         await silent.bind(("127.0.0.1", 0))
         silent.listen()

@@ -65,19 +65,19 @@ async def test_the_cluster_api_works_on_asyncio_and_its_waits_can_be_cancelled(a
 async def test_joining_with_a_taken_name_raises_join_error(a):
     with pytest.raises(JoinError, match="the name a is taken"):
         async with open_member("a", HERE, join=[a.local.address]):
-            raise AssertionError("it went on")
+            raise AssertionError("the block must not be entered")
 
 
 @under_asyncio
 async def test_a_start_can_be_cancelled(a, caplog):
-    async def open_in_vain(seed):
+    async def open_with_seed(seed):
         async with open_member("b", HERE, join=[seed]):
-            raise AssertionError("it went on")
+            raise AssertionError("the block must not be entered")
 
     with socket.create_server(("127.0.0.1", 0)) as silent:
         seed = f"127.0.0.1:{silent.getsockname()[1]}"
         with pytest.raises(TimeoutError):
-            await asyncio.wait_for(open_in_vain(seed), 0.1)
+            await asyncio.wait_for(open_with_seed(seed), 0.1)
     assert not caplog.text
 
 
@@ -141,7 +141,7 @@ async def test_a_job_is_cancelled_when_it_belongs_to_another_member(a):
 
 @under_asyncio
 async def test_a_member_that_dies_cancels_the_block_and_raises_the_cause(a):
-    async def wait_in_vain(swallowed):
+    async def close_transport_and_wait(swallowed):
         async with open_member("b", HERE) as b:
             b._thread.start(b._inside._driver.transport.aclose)
             with suppress(*swallowed):
@@ -149,7 +149,7 @@ async def test_a_member_that_dies_cancels_the_block_and_raises_the_cause(a):
 
     for swallowed in [(), (asyncio.CancelledError,)]:
         with pytest.raises(trio.ClosedResourceError):
-            await wait_in_vain(swallowed)
+            await close_transport_and_wait(swallowed)
         assert not asyncio.current_task().cancelling()
 
 
@@ -175,18 +175,18 @@ def test_a_member_that_outlives_its_event_loop_logs_nothing(caplog):
 @pytest.mark.long
 @under_asyncio
 async def test_a_periodic_job_in_a_thread_sees_current_job_and_its_stop_signal():
-    loop, runs, told = asyncio.get_running_loop(), asyncio.Queue(), asyncio.Queue()
+    loop, runs, stop_signals = asyncio.get_running_loop(), asyncio.Queue(), asyncio.Queue()
 
     def poll():
         run = current_job()
         loop.call_soon_threadsafe(runs.put_nowait, (run.key, run.token > 0, run.period > 0))
-        loop.call_soon_threadsafe(told.put_nowait, run.wait(SOON))
+        loop.call_soon_threadsafe(stop_signals.put_nowait, run.wait(SOON))
 
     async with open_member("b", HERE) as b:
         task = asyncio.create_task(b.run_every("tick", 0.01, asyncio.to_thread, poll))
         assert await runs.get() == ("tick", True, True)
         task.cancel()
-        assert await told.get()
+        assert await stop_signals.get()
 
 
 @under_asyncio
@@ -197,7 +197,8 @@ async def test_a_job_that_finishes_before_its_cancellation_arrives_is_not_repeat
         runs.append(current_job())
         if len(runs) == 1:
             b.update_tags({"role": None})
-            assert runs[0]._stopping.wait(SOON), "the loop is blocked until the job has to stop"
+            # Block the loop, so that the job finishes before its cancellation arrives.
+            assert runs[0]._stopping.wait(SOON), "the job must get its stop signal"
             b.update_tags({"role": "worker"})
         return len(runs)
 

@@ -104,7 +104,7 @@ def test_ask_any_tries_each_busy_member_once_and_can_wait_for_a_slot():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("times", [1, 5], ids=["as asyncio cancels", "as anyio cancels"])
+@pytest.mark.parametrize("times", [1, 5], ids=["once like asyncio", "repeatedly like anyio"])
 def test_cancellation_reaches_the_handler_and_logs_nothing(times):
     async def main():
         started, cancelled = asyncio.Event(), asyncio.Event()

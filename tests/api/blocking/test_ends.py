@@ -33,7 +33,7 @@ def block(work):
             await asyncio.sleep(60)
     asyncio.run(main())
 
-def send_when_it_waits(number):
+def signal_when_idle(number):
     # The signal arrives in another thread, so that nothing wakes the main one.
     def send():
         while sys._current_frames()[threading.main_thread().ident].f_code.co_name != "select":
@@ -113,7 +113,7 @@ loop.run_forever()
     "ctrl-c": ("start(); signal.raise_signal(signal.SIGINT)", LEFT, -signal.SIGINT),
     "ctrl-c under asyncio": ("block(partial(signal.raise_signal, 2))", LEFT, -signal.SIGINT),
     "sigterm": ("start(); signal.raise_signal(signal.SIGTERM)", LEFT, TERM),
-    "sigterm under asyncio": ("block(partial(send_when_it_waits, signal.SIGTERM))", LEFT, TERM),
+    "sigterm under asyncio": ("block(partial(signal_when_idle, signal.SIGTERM))", LEFT, TERM),
     "sigterm, main thread at its end": (
         """
 def send():
@@ -139,7 +139,7 @@ def call_all():
         except RuntimeError as error:
             assert "parent process" in str(error)
         else:
-            raise AssertionError("half alive")
+            raise AssertionError("a call in a forked child must raise")
     cluster.close()
 
 def call_for_ever():
@@ -177,12 +177,12 @@ fork(lambda: start_member("child", "127.0.0.1:0").close())
     "child": ("child = run_child(start); child.join(); sys.exit(child.exitcode)", LEFT, 0),
     "child that is terminated": (
         """
-def be():
+def run_member():
     with start():
         ready.set()
         time.sleep(60)
 ready = multiprocessing.get_context("fork").Event()
-child = run_child(be)
+child = run_child(run_member)
 ready.wait()
 child.terminate()
 child.join()

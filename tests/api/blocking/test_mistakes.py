@@ -52,7 +52,7 @@ def test_entering_the_block_of_a_stopped_member_raises():
     with start_member("b", HERE) as b:
         pass
     with pytest.raises(LocalProtocolError, match="has stopped"), b:
-        raise AssertionError("it began")
+        raise AssertionError("the block must not be entered")
 
 
 def test_features_unsupported_on_memberlists_wire_raise_on_attribute_access():
@@ -75,7 +75,7 @@ def test_misuse_of_the_asyncio_api_raises_a_clear_error():
             with pytest.raises(TypeError, match="needs 'async for'"):
                 next(b.events())
             with pytest.raises(TypeError, match="needs 'async with'"), b.ask_all("", "x"):
-                raise AssertionError("it began")
+                raise AssertionError("the block must not be entered")
             with pytest.raises(TypeError, match="expected an async function, not NoneType"):
                 b.answers("x")(None)
             with pytest.raises(TypeError, match=r"at_once must be an async function: .* bytes"):
@@ -86,7 +86,7 @@ def test_misuse_of_the_asyncio_api_raises_a_clear_error():
             with pytest.warns(RuntimeWarning, match=r"'Cluster\.leave' was never awaited"):
                 b.leave()
             assert b.is_running
-            assert b.local.is_active, "what was not awaited has not begun"
+            assert b.local.is_active, "a leave that is not awaited must not start"
 
     asyncio.run(asyncio.wait_for(main(), SOON))
 

@@ -213,9 +213,9 @@ async def test_an_agent_runs_with_closed_standard_streams(closed, tmp_path):
 
     seen = tmp_path / "seen"
     options = ["agent", "--name", "bob", "--bind", "127.0.0.1:0", "--profile", "local"]
-    tell = f"sh -c 'echo heard >&2; cat >> {seen}'"
+    hook = f"sh -c 'echo heard >&2; cat >> {seen}'"
     async with agent("ann") as (ann, address):
-        join = ["--join", address, "--on-event", tell]
+        join = ["--join", address, "--on-event", hook]
         async with running(*options, *join, stdin=None, preexec_fn=close) as bob:
             await ann.member_event("member_joined", "bob")
             bob.process.send_signal(signal.SIGTERM)
@@ -249,11 +249,11 @@ async def test_a_full_standard_error_pipe_does_not_block_the_agent():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("usual", [signal.SIG_DFL, signal.SIG_IGN], ids=["plain", "nohup"])
-async def test_sighup_causes_a_graceful_leave_except_under_nohup(usual):
-    async with pair(preexec_fn=lambda: signal.signal(signal.SIGHUP, usual)) as (ann, bob):
+@pytest.mark.parametrize("disposition", [signal.SIG_DFL, signal.SIG_IGN], ids=["plain", "nohup"])
+async def test_sighup_causes_a_graceful_leave_except_under_nohup(disposition):
+    async with pair(preexec_fn=lambda: signal.signal(signal.SIGHUP, disposition)) as (ann, bob):
         bob.process.send_signal(signal.SIGHUP)
-        if usual is signal.SIG_DFL:
+        if disposition is signal.SIG_DFL:
             await ann.member_event("member_left", "bob")
             assert await bob.end() == 0
         else:

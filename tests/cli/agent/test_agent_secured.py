@@ -16,9 +16,9 @@ from trio_gossip_transports import Keyring
 pytestmark = pytest.mark.sockets
 
 
-async def done(*words, **more):
+async def run_json(*arguments, **more):
     """Run a command that must succeed, and return the JSON object that it prints."""
-    result = await command(*words, "--json", **more)
+    result = await command(*arguments, "--json", **more)
     assert result.exit_code == 0, result.stderr
     assert result.stderr == ""
     return json.loads(result.stdout)
@@ -29,7 +29,7 @@ def fingerprints(path):
 
 
 @asynccontextmanager
-async def three(tmp_path):
+async def three_agents(tmp_path):
     """Start agents a, b and c with a shared key, each with a certificate and a control socket."""
     first = await command("keygen", "--out", tmp_path / "first.keys")
     assert first.exit_code == 0, first.stderr
@@ -53,7 +53,7 @@ async def three(tmp_path):
 
 @pytest.mark.long
 async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(tmp_path):
-    async with three(tmp_path) as (a, b, c):
+    async with three_agents(tmp_path) as (a, b, c):
         (old,) = fingerprints(tmp_path / "a.keys")
         made = await command("keygen")
         sockets = {name: ("--control", tmp_path / f"{name}.sock") for name in "abc"}
@@ -66,9 +66,9 @@ async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(tmp_path)
             )
             assert [fingerprints(tmp_path / f"{name}.keys") for name in "abc"] == [expected] * 3
 
-        await check([old], await done("keys", "list", *sockets["a"]))
+        await check([old], await run_json("keys", "list", *sockets["a"]))
         # Pass the key through a pipe, because every user can see command-line arguments.
-        report = await done("keys", "install", "-", *sockets["a"], given=made.stdout)
+        report = await run_json("keys", "install", "-", *sockets["a"], given=made.stdout)
         (new,) = {each for member in report["members"] for each in member["keys"]} - {old}
         await check([old, new], report)
 
@@ -77,14 +77,14 @@ async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(tmp_path)
         assert "refused, nothing was changed" in too_soon.stderr
         assert too_soon.stderr.count("\n") == 1
 
-        await check([new, old], await done("keys", "use", new, *sockets["b"]))
-        await check([new], await done("keys", "remove", old, *sockets["c"]))
+        await check([new, old], await run_json("keys", "use", new, *sockets["b"]))
+        await check([new], await run_json("keys", "remove", old, *sockets["c"]))
 
         # Packets and streams still work under the new key.
         await a.type(b"still here\n")
         for other in (b, c):
             assert (await other.event("message_received"))["payload"] == "still here"
-        found = await done("members", *sockets["c"])
+        found = await run_json("members", *sockets["c"])
         assert [each["state"] for each in found["members"]] == ["alive"] * 3
         for each in (a, b, c):
             assert made.stdout.strip().encode() not in each.errors
@@ -98,14 +98,14 @@ async def test_info_reload_and_leave_commands_work_on_a_tls_agent(tmp_path):
     tls = ["--tls-cert", files.certificate, "--tls-key", files.key, "--tls-ca", files.ca]
     path = tmp_path / "a.sock"
     async with agent("a", *tls, "--control", str(path)) as (a, address):
-        told = await done("info", "--control", path)
-        assert told["member"]["name"] == "a"
-        assert told["bound"] == address
-        assert told["pid"] == a.process.pid
+        info = await run_json("info", "--control", path)
+        assert info["member"]["name"] == "a"
+        assert info["bound"] == address
+        assert info["pid"] == a.process.pid
         write_member(tmp_path, "a", leaf=issued("a", last=99))
-        until = (await done("reload", "--control", path))["until"]
-        assert until > told["security"]["certificate_until"]
-        assert (await done("leave", "--control", path)) == {"acked": 0}
+        until = (await run_json("reload", "--control", path))["until"]
+        assert until > info["security"]["certificate_until"]
+        assert (await run_json("leave", "--control", path)) == {"acked": 0}
         assert await a.end() == 0
         assert (await a.rest())[-1]["event"] == "left"
         assert not path.exists()
@@ -126,9 +126,9 @@ async def test_a_cluster_with_tls_packets_works_without_udp(tmp_path):
         await a.member_event("member_joined", "b")
         await b.type(b"hello\n")
         assert (await a.event("message_received"))["payload"] == "hello"
-        told = await done("info", *control)
-        assert told["security"]["tls_packets"] is True
-        assert told["statistics"]["transport"]["inner"]["packets_sent"] == 0
+        info = await run_json("info", *control)
+        assert info["security"]["tls_packets"] is True
+        assert info["statistics"]["transport"]["inner"]["packets_sent"] == 0
 
 
 @pytest.mark.long
@@ -139,7 +139,7 @@ async def test_a_stale_control_socket_is_replaced_and_removed_on_exit(tmp_path):
         await a.end()
     assert path.is_socket()
     async with agent("a", "--control", str(path)) as (a, _):
-        assert len((await done("members", "--control", path))["members"]) == 1
+        assert len((await run_json("members", "--control", path))["members"]) == 1
         a.process.send_signal(signal.SIGTERM)
         assert await a.end() == 0
     assert not path.exists()

@@ -29,7 +29,7 @@ GET = b"GET /%s HTTP/1.1\r\nHost: localhost\r\n%s\r\n"
 UPGRADE = b"Connection: Upgrade\r\nUpgrade: %s\r\n"
 WEBSOCKET = b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
 
-SAID = [
+PAYLOADS = [
     b"",
     b"\n",
     GET % (b"livez", b"Connection: close\r\n") + b"\n",  # as "echo | nc" sends it
@@ -67,32 +67,32 @@ async def finish(stream):
     await read_all(stream)
 
 
-async def stand_still(_):
+async def stay_idle(_):
     """Leave the connection open without reading or sending anything more."""
     await trio.lowlevel.checkpoint()
 
 
-ENDINGS = [hang_up, reset, finish, stand_still]
+ENDINGS = [hang_up, reset, finish, stay_idle]
 
 
-async def call(opener, said, ending, held):
-    """Connect as one client, send ``said``, and finish with ``ending``."""
+async def run_client(opener, payload, ending, held):
+    """Connect as one client, send ``payload``, and finish with ``ending``."""
     stream = await opener()
     held.push_async_callback(trio.aclose_forcefully, stream)
     with suppress(trio.BrokenResourceError):  # the agent has already closed the connection
-        await stream.send_all(said)
+        await stream.send_all(payload)
         await ending(stream)
 
 
-async def bother(openers, gossip, chance, held):
+async def run_clients(openers, gossip, rng, held):
     """Run all clients concurrently against every socket, with whole and truncated payloads."""
-    texts = [*SAID, *(said[: chance.randrange(len(said) + 1)] for said in SAID)]
+    payloads = [*PAYLOADS, *(payload[: rng.randrange(len(payload) + 1)] for payload in PAYLOADS)]
     with trio.fail_after(PATIENCE), socket.socket(type=socket.SOCK_DGRAM) as sender:
         async with trio.open_nursery() as nursery:
-            for said in chance.sample(texts, len(texts)):
+            for payload in rng.sample(payloads, len(payloads)):
                 for opener in openers:
-                    nursery.start_soon(call, opener, said, chance.choice(ENDINGS), held)
-                sender.sendto(said[:DATAGRAM_BYTES], gossip)
+                    nursery.start_soon(run_client, opener, payload, rng.choice(ENDINGS), held)
+                sender.sendto(payload[:DATAGRAM_BYTES], gossip)
 
 
 @pytest.mark.long
@@ -112,7 +112,7 @@ async def test_misbehaving_clients_do_not_disrupt_an_agent(tmp_path):
             partial(trio.open_unix_socket, path),
         ]
         for number in range(ROUNDS):
-            await bother(openers, gossip, random.Random(number), held)
+            await run_clients(openers, gossip, random.Random(number), held)
             async with await openers[0]() as stream:
                 await stream.send_all(GET % (b"livez", b""))
                 assert (await read_all(stream)).endswith(b"alive\n")

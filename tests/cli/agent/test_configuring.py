@@ -25,7 +25,7 @@ leave-at-eof = true
 
 
 @pytest.fixture
-def given(tmp_path):
+def check_config(tmp_path):
     """Provide a function that checks a configuration file and returns the output and exit code."""
 
     def check(text, *options, encoding="utf-8"):
@@ -39,12 +39,15 @@ def given(tmp_path):
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
-def test_a_config_file_may_be_utf_8_or_utf_16_with_either_line_ending(given, encoding, end):
-    assert given(GOOD.replace("\n", end), encoding=encoding) == ("the configuration is valid\n", 0)
+def test_a_config_file_may_be_utf_8_or_utf_16_with_either_line_ending(check_config, encoding, end):
+    assert check_config(GOOD.replace("\n", end), encoding=encoding) == (
+        "the configuration is valid\n",
+        0,
+    )
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected"),
     [
         ('\nbnd = "x"', "FILE:2: unknown option 'bnd'; did you mean 'bind'?"),
         ('name = ["a"]', "FILE:1: name must be a string, not ['a']"),
@@ -76,22 +79,22 @@ def test_a_config_file_may_be_utf_8_or_utf_16_with_either_line_ending(given, enc
         ('config = "other.toml"', "FILE:1: unknown option 'config'"),
     ],
 )
-def test_a_config_error_is_reported_with_its_line_number(given, text, said):
-    output, code = given(text)
+def test_a_config_error_is_reported_with_its_line_number(check_config, text, expected):
+    output, code = check_config(text)
     assert (code, output.count("\n")) == (2, 1)
-    assert said in output
+    assert expected in output
 
 
-def test_all_errors_in_a_config_file_are_reported(given):
-    output, code = given('bnd = "x"\njoin = "::1:2:"\n')
+def test_all_errors_in_a_config_file_are_reported(check_config):
+    output, code = check_config('bnd = "x"\njoin = "::1:2:"\n')
     assert code == 2
     assert ["FILE:1" in line or "FILE:2" in line for line in output.splitlines()] == [True, True]
 
 
-def test_a_latin_1_config_file_is_reported_as_invalid_utf_8(given):
+def test_a_latin_1_config_file_is_reported_as_invalid_utf_8(check_config):
     assert (
         "FILE:3: not valid UTF-8"
-        in given(GOOD.lstrip("\n").replace("#", "#\n\n#", 1), encoding="latin-1")[0]
+        in check_config(GOOD.lstrip("\n").replace("#", "#\n\n#", 1), encoding="latin-1")[0]
     )
 
 
@@ -111,9 +114,9 @@ def test_options_override_the_environment_which_overrides_the_file(tmp_path, mon
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_on_event_passes_the_event_to_a_command_and_logs_its_exit_code(tmp_path):
-    heard = tmp_path / "heard"
+    received = tmp_path / "heard"
     handler = tmp_path / "handler"
-    handler.write_text(f"#!/bin/sh\ncat >> {heard}\necho noise\nexit 3\n")
+    handler.write_text(f"#!/bin/sh\ncat >> {received}\necho noise\nexit 3\n")
     handler.chmod(0o700)
     options = ["--bind", "127.0.0.1:0", "--name", "a", "--json", "--on-event", f"'{handler}' x"]
     async with running("agent", "--no-control", "--leave-at-eof", *options) as agent:
@@ -121,7 +124,9 @@ async def test_on_event_passes_the_event_to_a_command_and_logs_its_exit_code(tmp
         await agent.process.stdin.aclose()
         assert await agent.end() == 0
         assert {each["event"] for each in await agent.rest()} == {"member_left", "left"}
-    assert [json.loads(line)["event"] for line in heard.read_text().splitlines()] == ["member_left"]
+    assert [json.loads(line)["event"] for line in received.read_text().splitlines()] == [
+        "member_left"
+    ]
     assert b"exited with code 3 (member_left)" in agent.errors
 
 
@@ -184,6 +189,6 @@ def test_the_command_line_overrides_the_log_level_of_the_file(started):
     assert started('log-level = "info"', before=("--log-level", "warning"))[1] == "WARNING"
 
 
-def test_each_error_in_a_table_is_reported_with_its_own_line_number(given):
-    said, _ = given("[set]\nquiet = 1\nhelpers = 'x'\n\nnothing = 1")
-    assert [line.split(": ")[1] for line in said.splitlines()] == ["FILE:3", "FILE:5"]
+def test_each_error_in_a_table_is_reported_with_its_own_line_number(check_config):
+    output, _ = check_config("[set]\nquiet = 1\nhelpers = 'x'\n\nnothing = 1")
+    assert [line.split(": ")[1] for line in output.splitlines()] == ["FILE:3", "FILE:5"]

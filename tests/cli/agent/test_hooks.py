@@ -23,17 +23,17 @@ pytestmark = pytest.mark.sockets
 
 
 async def run(command, *records):
-    async def told():
+    async def events():
         for record in records:
             await trio.lowlevel.checkpoint()
             yield record
 
     with trio.fail_after(60):
         async with forward_to_stderr() as output:
-            await run_for_each(command, told(), output)
+            await run_for_each(command, events(), output)
 
 
-async def answer(*command, payload=b"", sender="ann", bytes_max=1000):
+async def run_handler(*command, payload=b"", sender="ann", bytes_max=1000):
     """Run a command as a request handler, and return its response."""
     with trio.fail_after(60):
         async with forward_to_stderr() as errors:
@@ -79,8 +79,10 @@ async def test_a_failing_event_command_is_logged_for_each_event(command, why, ca
 
 async def test_a_handler_command_responds_with_its_standard_output(capsys):
     """The command receives the caller and the request, and may leave a background process."""
-    told = "echo $TRIO_GOSSIP_ASKER $TRIO_GOSSIP_QUESTION; cat; echo noise >&2; sleep 600 & echo $!"
-    found = await answer("sh", "-c", told, payload=b"\xff /\n", sender="änn")
+    script = (
+        "echo $TRIO_GOSSIP_ASKER $TRIO_GOSSIP_QUESTION; cat; echo noise >&2; sleep 600 & echo $!"
+    )
+    found = await run_handler("sh", "-c", script, payload=b"\xff /\n", sender="änn")
     *lines, left = found.splitlines()
     os.kill(int(left), signal.SIGKILL)
     assert lines == ["änn disk".encode(), b"\xff /"]
@@ -89,7 +91,7 @@ async def test_a_handler_command_responds_with_its_standard_output(capsys):
 
 async def test_a_handler_command_may_print_up_to_the_size_limit():
     payload = bytes(300_000)
-    assert await answer("cat", payload=payload, bytes_max=300_000) == payload
+    assert await run_handler("cat", payload=payload, bytes_max=300_000) == payload
 
 
 @pytest.mark.parametrize(
@@ -103,7 +105,7 @@ async def test_a_handler_command_may_print_up_to_the_size_limit():
 )
 async def test_a_failing_handler_command_raises_with_the_reason(command, why):
     with pytest.raises(ChildProcessError, match=f"^{why}$"):
-        await answer(*command)
+        await run_handler(*command)
 
 
 @pytest.mark.long
@@ -113,7 +115,7 @@ async def test_a_timed_out_command_is_killed_with_its_child_processes(monkeypatc
     reading = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
     async with trio.lowlevel.FdStream(reading) as held:
         with pytest.raises(ChildProcessError, match=r"^sh timed out after 0\.5 s and was killed$"):
-            await answer("sh", "-c", f"sleep 600 > {pipe}; echo")
+            await run_handler("sh", "-c", f"sleep 600 > {pipe}; echo")
         with trio.fail_after(60):
             assert await held.receive_some() == b""  # no process holds it open any more
 

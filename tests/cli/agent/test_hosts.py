@@ -24,7 +24,7 @@ class Host:
     def __init__(self):
         keep = ["unshare", "--net", "sh", "-c", "ip link set lo up && echo here; exec sleep 600"]
         self.keeper = subprocess.Popen(keep, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
-        self.is_here = self.keeper.stdout.readline() == b"here\n"
+        self.is_ready = self.keeper.stdout.readline() == b"here\n"
         self.prefix = ["nsenter", "--target", str(self.keeper.pid), "--net"]
 
     def ip(self, command):
@@ -59,8 +59,8 @@ def hosts(count, addresses=None):
     try:
         for _ in range(count + 1):
             made.append(Host())
-            if not made[-1].is_here:
-                pytest.skip("this machine grants no network namespaces")
+            if not made[-1].is_ready:
+                pytest.skip("this machine does not allow creating network namespaces")
         switch, *found = made
         switch.ip("link add switch type bridge")
         switch.ip("link set switch up")
@@ -89,7 +89,9 @@ async def test_the_advertised_address_follows_changes_of_the_host_address():
         first.move("10.9.0.1")
         async with agent_on(first, "a") as a:
             started = await a.event("started")
-            assert started["member"]["address"] == "10.9.0.1:7946", "without any route further"
+            assert started["member"]["address"] == "10.9.0.1:7946", (
+                "a host without a default route must advertise its interface address"
+            )
             join = ("--join", "10.9.0.1")
             # The program starts before the network is up, as at boot.
             async with agent_on(second, "b", *join) as b:
@@ -140,8 +142,8 @@ async def test_a_member_behind_a_firewall_logs_which_port_to_open():
                 await c.error_line(b"let TCP through to port 7946")
                 await c.type(b"hello\n")
                 await a.event("message_received", payload="hello")
-                told = [json.loads(line)["event"] for line in a.lines]
-                assert told == ["started", "member_joined", "member_joined", "message_received"]
+                events = [json.loads(line)["event"] for line in a.lines]
+                assert events == ["started", "member_joined", "member_joined", "message_received"]
 
 
 @pytest.mark.long
