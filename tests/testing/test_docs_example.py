@@ -27,7 +27,7 @@ def load() -> ModuleType:
 
 
 outputs = load()
-AGAIN = "make it anew: python docs/_ext/outputs.py"
+REGENERATE = "out of date; regenerate with: python docs/_ext/outputs.py"
 
 
 def shown(name: str) -> str:
@@ -35,7 +35,7 @@ def shown(name: str) -> str:
 
 
 def test_the_api_overview_page_matches_the_code():
-    assert outputs.PAGE.read_text() == outputs.overview(), AGAIN
+    assert outputs.PAGE.read_text() == outputs.overview(), REGENERATE
 
 
 @pytest.mark.long
@@ -50,15 +50,15 @@ def test_the_fixed_example_passes_with_a_hundred_seeds():
 
 @pytest.mark.long
 def test_the_majority_version_of_the_example_passes_the_partition_test():
-    told = outputs.tests("MAJORITY", "-k", "in_a_partition")
-    assert "1 passed, 4 deselected" in told.splitlines()
+    output = outputs.tests("MAJORITY", "-k", "in_a_partition")
+    assert "1 passed, 4 deselected" in output.splitlines()
 
 
 def test_some_seeds_show_the_race_and_the_page_replays_one_of_them():
     failing = re.findall(r"^FAILED .+\[seed=(\d+)\]", shown("seeds"), re.MULTILINE)
     assert 0 < len(failing) < 20
     assert failing[0] == str(SEED_SHOWN)
-    assert "0" not in failing, "the page says that the test passes at first"
+    assert "0" not in failing, "the page says that the default seed passes"
     assert shown("replay").count(f"--gossip-seed={SEED_SHOWN}") == 1
     assert f"seed {SEED_SHOWN}; to reproduce" in shown("replay")
 
@@ -66,14 +66,14 @@ def test_some_seeds_show_the_race_and_the_page_replays_one_of_them():
 @pytest.mark.long
 @pytest.mark.parametrize("name", outputs.PROGRAMS)
 def test_the_documented_program_output_is_current(name: str):
-    assert shown(name) == outputs.program(name), AGAIN
+    assert shown(name) == outputs.program(name), REGENERATE
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", outputs.TESTS)
 def test_the_documented_pytest_output_is_current(name: str):
     version, *arguments = outputs.TESTS[name]
-    assert shown(name) == outputs.tests(version, *arguments), AGAIN
+    assert shown(name) == outputs.tests(version, *arguments), REGENERATE
 
 
 def test_every_stored_output_is_included_in_a_page():

@@ -75,7 +75,7 @@ PLUGINS = {
 @pytest.fixture
 def run(pytester, monkeypatch):
     """Return a function that runs pytest with only the named plugins and ours."""
-    pytest.importorskip("pytest_asyncio", reason="it is in the dependency group servers")
+    pytest.importorskip("pytest_asyncio", reason="needs the dependency group 'servers'")
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
 
     def run(plugins, *options):

@@ -43,7 +43,7 @@ async def test_changes_yields_the_current_list_and_then_only_the_newest(gossip_n
             with a.presence.enter("lobby", "gone again"), a.presence.enter("other", "eve"):
                 pass
             with trio.move_on_after(1):
-                pytest.fail(f"nothing has changed, but {await anext(lists)} came")
+                pytest.fail(f"received {await anext(lists)} although nothing changed")
             with a.presence.enter("lobby", "ann"), a.presence.enter("lobby", "ann"):
                 assert await anext(lists) == (ANN, ANN)
             assert await anext(lists) == ()

@@ -61,8 +61,10 @@ def test_a_planted_bug_is_found_shrunk_and_reported_as_a_scenario(
     violations, _, found = text.partition("the scenario, for --replay:")
     assert violations.strip()
     scenario = Scenario.from_json(found)
-    assert [step.kind for step in scenario.steps] == ["meta"], "it was shrunk"
-    assert play(scenario).violations, "whoever replays it sees the same"
+    assert [step.kind for step in scenario.steps] == ["meta"], (
+        "the scenario must be shrunk to one step"
+    )
+    assert play(scenario).violations, "a replay must reproduce the violation"
     monkeypatch.undo()
     assert not play(scenario).violations
 
@@ -112,7 +114,7 @@ def test_machine_hooks_track_the_start_events_and_end_of_each_member() -> None:
     Followed.runs.clear()
     run_state_machine_as_test(Followed, settings=settings(FEW, max_examples=15))
     assert len(Followed.runs) >= 10
-    assert max(Followed.runs) > 5, "somebody was restarted"
+    assert max(Followed.runs) > 5, "some run must restart a member"
 
 
 @pytest.mark.long
@@ -144,7 +146,7 @@ class FailsBetween(Failing):
             assert not self.crashed(), "somebody crashed"
 
     def settled(self) -> None:
-        assert not self.crashed(), "this would hide what has failed before"
+        assert not self.crashed(), "settled() must not run and mask an earlier failure"
 
 
 class FailsAtTheEnd(Failing):

@@ -22,19 +22,19 @@ breaks, CASES = breaking()
 
 
 @breaks("announced-to-all")
-def nobody_asks(monkeypatch):
+def announcements_are_ignored(monkeypatch):
     monkeypatch.setattr(LazyPush, "announced", nothing)
     return "form work letters rest"
 
 
 @breaks("announced-to-all")
-def answers_are_dropped(monkeypatch):
+def responses_are_dropped(monkeypatch):
     monkeypatch.setattr(LazyPush, "_on_response", nothing)
     return "form work letters time rest"
 
 
 @breaks("memory-bounds")
-def what_is_held_stays(monkeypatch):
+def held_payloads_never_expire(monkeypatch):
     monkeypatch.setattr(lazy_push, "HOLD_SECONDS", 1e9)
     return "form letters rest time time"
 
@@ -43,7 +43,7 @@ def what_is_held_stays(monkeypatch):
 
 
 @breaks("join-outcome")
-def a_join_is_done_before_it_began(monkeypatch):
+def a_join_completes_with_an_empty_result(monkeypatch):
     def make(original):
         def complete(self, exchange):
             if self._done is not None:
@@ -59,7 +59,7 @@ def a_join_is_done_before_it_began(monkeypatch):
 
 
 @breaks("delivered-whole")
-def payloads_are_cut(monkeypatch):
+def payloads_are_truncated(monkeypatch):
     encode = codec._ENCODERS[Broadcast]
     monkeypatch.setitem(
         codec._ENCODERS,
@@ -70,7 +70,7 @@ def payloads_are_cut(monkeypatch):
 
 
 @breaks("verdict-has-cause")
-def a_suspicion_is_a_verdict(monkeypatch):
+def a_suspect_is_declared_dead_at_once(monkeypatch):
     def make(original):
         def accusation(self, claim, origin, tried=()):
             if isinstance(claim, Suspect):

@@ -238,7 +238,7 @@ def rules(findings: Findings) -> set[str]:
     return {violation.checker for violation in findings.violations}
 
 
-def mourned(checkers: list[type]) -> Findings:
+def run_with_reaped_writer(checkers: list[type]) -> Findings:
     """Run four members, one of which writes, crashes and is reaped."""
     simulation, findings, attached = formed(checkers, gossip_to_dead_time=6.0, reap_time=12.0)
     for shared in (False, True):
@@ -260,7 +260,7 @@ def test_shared_keys_dropped_with_their_reaped_writer_are_detected(
             replica.drop(("", record.key))
 
     monkeypatch.setattr(State, "forget", forget)
-    assert mourned([SharedKeysStay]).counts["shared-keys-stay"] > 0
+    assert run_with_reaped_writer([SharedKeysStay]).counts["shared-keys-stay"] > 0
 
 
 def test_a_missing_shared_key_is_tolerated_after_tombstone_collection() -> None:

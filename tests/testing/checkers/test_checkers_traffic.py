@@ -69,7 +69,7 @@ def changes_are_ignored(monkeypatch):
 
 
 @breaks("quiescence")
-def news_never_end(monkeypatch):
+def updates_are_retransmitted_forever(monkeypatch):
     def make(original):
         return lambda self, room, pace, now, peer=None: original(
             self, room, attrs.evolve(pace, copies=10**6), now, peer
@@ -80,11 +80,11 @@ def news_never_end(monkeypatch):
 
 
 @breaks("quiescence")
-def answers_bring_news(monkeypatch):
-    def tell_more(self, message, source):
+def every_ping_triggers_an_update(monkeypatch):
+    def send_own_claim(self, message, source):
         self._context.outbox.packet(source, None, self._context.own_claim())
 
-    patch(monkeypatch, PingResponder, "ping", after(tell_more))
+    patch(monkeypatch, PingResponder, "ping", after(send_own_claim))
     return "form settle"
 
 
@@ -92,7 +92,7 @@ def answers_bring_news(monkeypatch):
 
 
 @breaks("sends-per-rumour")
-def once_too_often(monkeypatch):
+def one_transmission_too_many(monkeypatch):
     def make(original):
         return lambda self, room, pace, now, peer=None: original(
             self, room, attrs.evolve(pace, copies=pace.copies + 1), now, peer
@@ -109,7 +109,7 @@ def gossip_to_oneself(monkeypatch):
 
 
 @breaks("broadcast-once")
-def nothing_is_remembered(monkeypatch):
+def duplicates_are_not_filtered(monkeypatch):
     monkeypatch.setattr(DuplicateFilter, "is_new", lambda *arguments: True)
     return "form work"
 
@@ -122,12 +122,12 @@ def broadcasts_are_swallowed(monkeypatch):
 
 @breaks("reliable-delivery")
 def acknowledged_and_not_delivered(monkeypatch):
-    def lie(self, exchange):
+    def ack_only(self, exchange):
         if self._received == self._size:
             self._streams.send(exchange, MessageAck())
             self._streams.close(exchange)
 
-    monkeypatch.setattr(Receiver, "_deliver_if_complete", lie)
+    monkeypatch.setattr(Receiver, "_deliver_if_complete", ack_only)
     return "form work"
 
 
@@ -135,7 +135,7 @@ def acknowledged_and_not_delivered(monkeypatch):
 
 
 @breaks("packet-limit")
-def too_large(monkeypatch):
+def packets_are_too_large(monkeypatch):
     patch(
         monkeypatch,
         NativeCodec,
@@ -146,7 +146,7 @@ def too_large(monkeypatch):
 
 
 @breaks("well-formed")
-def cut_short(monkeypatch):
+def packets_are_truncated(monkeypatch):
     patch(
         monkeypatch,
         NativeCodec,
@@ -157,7 +157,7 @@ def cut_short(monkeypatch):
 
 
 @breaks("amplification")
-def strangers_are_told_more(monkeypatch):
+def replies_are_amplified(monkeypatch):
     def more(self, source, peer_name, message, also=()):
         for _ in range(5):
             self.outbox.packet(source, peer_name, message, piggyback=False)

@@ -13,7 +13,7 @@ from trio_gossip import Config, Transport, open_cluster
 from trio_gossip.testing import GossipNetwork
 
 
-def story(seed: int, *, loss: float = 0.1) -> GossipNetwork:
+def run_scenario(seed: int, *, loss: float = 0.1) -> GossipNetwork:
     """Run a scenario with varied traffic and faults."""
     network = GossipNetwork(seed, latency=(0.001, 0.02))
 
@@ -39,11 +39,11 @@ def story(seed: int, *, loss: float = 0.1) -> GossipNetwork:
 
 @pytest.mark.long
 def test_the_same_seed_repeats_a_run_and_different_seeds_differ() -> None:
-    first, again, other = story(1), story(1), story(2)
+    first, again, other = run_scenario(1), run_scenario(1), run_scenario(2)
     assert first.trace.diff(again.trace) == ""
     assert first.digest() == again.digest() != other.digest()
     assert "the runs first differ at record" in first.trace.diff(other.trace)
-    assert first.digest() != story(1, loss=0.2).digest()
+    assert first.digest() != run_scenario(1, loss=0.2).digest()
 
 
 @pytest.mark.long
@@ -88,7 +88,7 @@ def test_a_run_does_not_depend_on_the_hash_seed() -> None:
             check=True,
         )
         digests.add(done.stdout)
-    assert digests == {f"{story(3).digest()}\n"}
+    assert digests == {f"{run_scenario(3).digest()}\n"}
 
 
 SEEN: dict[str, str] = {}
@@ -129,4 +129,4 @@ async def test_a_run_does_not_depend_on_earlier_fixtures_and_tasks(
 
 
 if __name__ == "__main__":
-    print(story(3).digest())
+    print(run_scenario(3).digest())

@@ -87,7 +87,7 @@ async def test_heal_ends_cuts_of_open_blocks_but_keeps_packet_loss(network):
         network.heal()
         assert await missing(network) == "ca"
         network.cut("b", "c")
-    assert await missing(network) == "bc", "a block that was healed has nothing left to end"
+    assert await missing(network) == "bc", "exiting a healed block must not end a later cut"
 
 
 async def test_ending_a_fault_twice_does_not_end_another_fault(network):
@@ -110,7 +110,7 @@ async def test_a_fault_ends_when_its_with_block_raises(network):
     assert await missing(network) == ""
 
 
-async def deaf(network: GossipNetwork) -> str:
+async def blocked_streams(network: GossipNetwork) -> str:
     """Return the directions in which no stream can be opened."""
     hanging = []
     for one, other in itertools.permutations(network.ends, 2):
@@ -122,12 +122,15 @@ async def deaf(network: GossipNetwork) -> str:
 
 async def test_firewalls_block_datagrams_or_connections_and_can_be_combined(network):
     with network.firewall(target="a"):
-        assert (await missing(network), await deaf(network)) == ("ba ca", "ba ca")
+        assert (await missing(network), await blocked_streams(network)) == ("ba ca", "ba ca")
     with network.firewall(streams=True):
-        assert (await missing(network), await deaf(network)) == ("ab ac ba bc ca cb", "")
+        assert (await missing(network), await blocked_streams(network)) == ("ab ac ba bc ca cb", "")
         with network.firewall(datagrams=True, source="a", target="b"), network.lossy(0.0):
-            assert (await missing(network), await deaf(network)) == ("ab ac ba bc ca cb", "ab")
-    assert (await missing(network), await deaf(network)) == ("", "")
+            assert (await missing(network), await blocked_streams(network)) == (
+                "ab ac ba bc ca cb",
+                "ab",
+            )
+    assert (await missing(network), await blocked_streams(network)) == ("", "")
 
 
 async def test_a_firewall_spares_open_streams_and_delays_connects_until_it_ends(network):
@@ -147,7 +150,7 @@ async def test_a_firewall_spares_open_streams_and_delays_connects_until_it_ends(
     await there.accept_stream()
 
 
-async def heard_from(network: GossipNetwork, source: str, target: str) -> list[str]:
+async def apparent_sources(network: GossipNetwork, source: str, target: str) -> list[str]:
     """Return the apparent source hosts of a packet and a stream from ``source``."""
     network.ends[source].send_packet(b"", network.ends[target].local_address)
     [packet] = await network.ends[target].receive_packets()
@@ -159,7 +162,7 @@ async def heard_from(network: GossipNetwork, source: str, target: str) -> list[s
 async def test_the_latest_second_address_is_the_source_and_all_addresses_receive(network):
     first = network.second_address("a", "a-today")
     with network.second_address("a", "a-tomorrow"):
-        assert await heard_from(network, "a", "b") == ["a-tomorrow", "a-tomorrow"]
+        assert await apparent_sources(network, "a", "b") == ["a-tomorrow", "a-tomorrow"]
         for host in ("a", "a-today", "a-tomorrow"):
             network.ends["b"].send_packet(host.encode(), Address(host, 7946))
         assert [data for data, _ in await network.ends["a"].receive_packets()] == [
@@ -167,10 +170,10 @@ async def test_the_latest_second_address_is_the_source_and_all_addresses_receive
         ]
         with network.cut("b", "a"):
             network.ends["b"].send_packet(b"", Address("a-today", 7946))
-        assert network.statistics().cut == 1, "faults are those of the host, not of its address"
-    assert await heard_from(network, "a", "b") == ["a-today", "a-today"]
+        assert network.statistics().cut == 1, "a fault must apply to every address of a host"
+    assert await apparent_sources(network, "a", "b") == ["a-today", "a-today"]
     first.end()
-    assert await heard_from(network, "a", "b") == ["a", "a"]
+    assert await apparent_sources(network, "a", "b") == ["a", "a"]
     network.ends["b"].send_packet(b"", Address("a-today", 7946))
     await network.run_for(1)
     assert network.ends["b"].refusals_nowait() == [(Address("a-today", 7946),)]
@@ -182,8 +185,8 @@ async def test_a_packet_to_a_shared_second_address_loops_back_to_its_sender(netw
     for host in "abc":
         network.ends[host].send_packet(host.encode(), Address("bridge", 7946))
     await network.run_for(1)
-    heard = {host: network.ends[host].receive_packets_nowait() for host in "abc"}
-    assert heard == {
+    received = {host: network.ends[host].receive_packets_nowait() for host in "abc"}
+    assert received == {
         "a": [(b"a", Address("a", 7946)), (b"c", Address("c", 7946))],
         "b": [(b"b", Address("b", 7946))],
         "c": [],
@@ -252,9 +255,9 @@ async def test_active_faults_override_link_settings(network):
         assert await missing(network) == ""
     assert await missing(network) == "ab ac bc ca"
     network.set_faults(loss=0.0)
-    assert await missing(network) == "ab", "a link with settings of its own keeps them"
+    assert await missing(network) == "ab", "a link must keep its own settings"
     network.set_link("a", "b", latency=0.1)
-    assert await missing(network) == "ab", "what is not named stays as it is"
+    assert await missing(network) == "ab", "settings that are not named must not change"
 
 
 async def test_active_faults_override_the_network_options(autojump_clock):
@@ -266,32 +269,32 @@ async def test_active_faults_override_the_network_options(autojump_clock):
 
 
 def test_links_makes_no_redundant_calls_to_the_network() -> None:
-    told = []
+    calls = []
 
-    class Telling(MemoryNetwork):
+    class RecordingNetwork(MemoryNetwork):
         def set_link(self, *pair, **settings):
-            told.append(pair)
+            calls.append(pair)
 
         def cut(self, *pair):
-            told.append(pair)
+            calls.append(pair)
 
         def mend(self, *pair):
-            told.append(pair)
+            calls.append(pair)
 
-    links = Links(Telling(), Faults())
+    links = Links(RecordingNetwork(), Faults())
     for name in "abc":
         links.add_host(name)
         links.add_host(name)
     fault = links.start(EVERYWHERE, {"loss": 0.5})
     links.end(fault)
     links.set_everywhere(loss=0.1)
-    assert told == [], "all links follow what is said of all links"
+    assert calls == [], "a network-wide fault must need no per-link calls"
     links.start([("a", "b")])
     links.start([("a", "b")])
     links.start([("a", "c")], {"loss": 0.2})
-    assert told == [("a", "b"), ("a", "c")]
+    assert calls == [("a", "b"), ("a", "c")]
     links.heal()
-    assert told == [("a", "b"), ("a", "c"), ("a", "b")]
+    assert calls == [("a", "b"), ("a", "c"), ("a", "b")]
     assert links.hosts == ["a", "b", "c"]
 
 

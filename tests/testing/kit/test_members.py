@@ -130,7 +130,9 @@ async def test_a_paused_member_is_silent_and_catches_up_on_resume(gossip_network
                 await a.wait_member("b", state="failed")
                 await c.wait_member("b", state="failed")
                 during = list(gossip_network.trace)
-        assert [m.state for m in b.members()] == ["alive"] * 3, "its own timers stood still"
+        assert [m.state for m in b.members()] == ["alive"] * 3, (
+            "timers must not fire during a pause"
+        )
         assert not [
             record
             for record in during
@@ -139,12 +141,12 @@ async def test_a_paused_member_is_silent_and_catches_up_on_resume(gossip_network
         assert events is not None
         await gossip_network.run_for(0.001)
         resumed = gossip_network.now
-        taken = [
+        delivered = [
             record
             for record in gossip_network.trace
             if record[0] >= resumed - 0.001 and record[1:3] == ("deliver", "b")
         ]
-        assert len(taken) >= 3
+        assert len(delivered) >= 3
         assert b.statistics().engine.stalls == 1
         await gossip_network.wait_agreed()
         assert gossip_network.injected == {"pause": 1, "resume": 1}

@@ -228,11 +228,11 @@ def test_an_unchanged_fastapi_app_runs_deterministically_as_three_members():
             with network.pause("web-2"), pytest.raises(TimeoutError):
                 await asyncio.wait_for(members("web-2"), 3)
 
-            under_way = asyncio.create_task(client.get("http://web-3/shorten/gossip"))
+            in_flight = asyncio.create_task(client.get("http://web-3/shorten/gossip"))
             await asyncio.sleep(1)
             await network.crash("web-3")
             with pytest.raises(ConnectionResetError):
-                await under_way
+                await in_flight
             await network.cluster_of("web-1").wait_member("web-3", state="failed")
             assert await members("web-1") == ["10.0.0.2", "web-1", "web-2"]
 

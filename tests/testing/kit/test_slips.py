@@ -57,7 +57,7 @@ def test_a_link_from_a_host_to_itself_is_rejected(act) -> None:
 async def test_a_collection_of_names_gives_a_one_line_type_error(gossip_network, names):
     with pytest.raises(TypeError, match="pass separate names") as caught:
         async with gossip_network.clusters(names):
-            raise AssertionError("not reached")
+            raise AssertionError("the block must not be entered")
     assert "\n" not in str(caught.value)
 
 
@@ -74,12 +74,12 @@ async def test_a_collection_of_names_gives_a_one_line_type_error(gossip_network,
 async def test_an_unknown_setting_is_named_in_the_error(gossip_network, changes, message):
     with pytest.raises(TypeError, match=message) as caught:
         async with gossip_network.clusters("a", **changes):
-            raise AssertionError("not reached")
+            raise AssertionError("the block must not be entered")
     assert "\n" not in str(caught.value)
     with pytest.raises(TypeError, match=message):
         async with gossip_network.cluster("a", **changes):
-            raise AssertionError("not reached")
+            raise AssertionError("the block must not be entered")
     with pytest.raises(ValueError, match="without spaces or colons, not 'a b'"):
         async with gossip_network.cluster("a b", **changes):
-            raise AssertionError("not reached")
+            raise AssertionError("the block must not be entered")
     assert gossip_network.running == ()

@@ -122,7 +122,7 @@ async def test_transport_calls_of_a_paused_member_block_until_it_resumes(autojum
 
             nursery.start_soon(wait)
             await trio.sleep(5)
-            assert not done.is_set(), f"{call} saw its cancellation"
+            assert not done.is_set(), f"{call} must block while paused, even if cancelled"
             b.resume()
             await trio.sleep(0.1)
             assert done.is_set()

@@ -45,7 +45,7 @@ class Browser:
 
     def __init__(self, program: str, profile: Path) -> None:
         theirs_in, self._commands = self._pipe()
-        self._answers, theirs_out = self._pipe()
+        self._responses, theirs_out = self._pipe()
         command = [sys.executable, "-c", TRAMPOLINE, str(theirs_in), str(theirs_out), program]
         self._process = subprocess.Popen(
             [*command, *OPTIONS, f"--user-data-dir={profile}", "about:blank"],
@@ -80,7 +80,7 @@ class Browser:
 
     def close(self) -> None:
         os.close(self._commands)
-        os.close(self._answers)
+        os.close(self._responses)
         self._process.kill()
         self._process.wait()
 
@@ -96,10 +96,10 @@ class Browser:
         while data:
             data = data[os.write(self._commands, data) :]
         while True:
-            answer = self._next()
-            if answer.get("id") == self._last_id:
-                assert "error" not in answer, f"{method}: {answer['error']}"
-                return answer["result"]
+            response = self._next()
+            if response.get("id") == self._last_id:
+                assert "error" not in response, f"{method}: {response['error']}"
+                return response["result"]
 
     def wait_for(self, method: str) -> None:
         """Wait for the browser event named ``method``."""
@@ -108,23 +108,23 @@ class Browser:
 
     def _next(self) -> dict[str, Any]:
         while b"\0" not in self._rest:
-            ready, _, _ = select.select([self._answers], [], [], PATIENCE)
-            assert ready, "the browser is silent"
-            data = os.read(self._answers, 1 << 16)
-            assert data, "the browser is gone"
+            ready, _, _ = select.select([self._responses], [], [], PATIENCE)
+            assert ready, "timed out waiting for the browser"
+            data = os.read(self._responses, 1 << 16)
+            assert data, "the browser closed its pipe"
             self._rest += data
         raw, self._rest = self._rest.split(b"\0", 1)
         message = json.loads(raw)
         self._record_event(message.get("method"), message.get("params", {}))
         return message
 
-    def _record_event(self, method: str | None, told: dict[str, Any]) -> None:
+    def _record_event(self, method: str | None, params: dict[str, Any]) -> None:
         if method == "Runtime.exceptionThrown":
-            self.problems.append(json.dumps(told["exceptionDetails"]))
-        elif method == "Log.entryAdded" and told["entry"]["level"] == "error":
-            self.problems.append(told["entry"]["text"])
+            self.problems.append(json.dumps(params["exceptionDetails"]))
+        elif method == "Log.entryAdded" and params["entry"]["level"] == "error":
+            self.problems.append(params["entry"]["text"])
         elif method == "Network.requestWillBeSent":
-            self.requests.append(told["request"]["url"])
+            self.requests.append(params["request"]["url"])
 
     # -- user actions ----------------------------------------------------------------------
 
@@ -143,12 +143,12 @@ class Browser:
         """Evaluate an expression in the page and return its value, awaiting it if it is a
         promise.
         """
-        answer = self.call(
+        response = self.call(
             "Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True
         )
-        if "exceptionDetails" in answer:
-            raise PageError(json.dumps(answer["exceptionDetails"]))
-        return answer["result"].get("value")
+        if "exceptionDetails" in response:
+            raise PageError(json.dumps(response["exceptionDetails"]))
+        return response["result"].get("value")
 
     def press(self, key: str, *, shift: bool = False) -> None:
         modifiers = 8 if shift else 0

@@ -22,7 +22,7 @@ from trio_gossip.testing.scenarios.player import play
 from trio_gossip.testing.scenarios.scenario import Scenario
 from trio_gossip.testing.scenarios.step import Step
 
-PLACE = Address("10.0.0.1", 7946)
+ADDRESS = Address("10.0.0.1", 7946)
 
 
 def story_of(trace: Trace) -> Story:
@@ -173,10 +173,10 @@ def test_page_data_columns_match_the_trace():
     assert found["names"] == ["a", "b", "c"]
     assert found["packets"]["times"] == [15_000, 10, 9_990]
     assert found["packets"]["took"] == [10, -1, -1]
-    assert found["packets"]["targets"] == [1, 0, 2], "the last flies to where c stood"
+    assert found["packets"]["targets"] == [1, 0, 2], "the last packet must target the crashed c"
     assert sum(found["load"]) == 3
     assert found["shares"][-1] == 1000
-    assert min(found["shares"][200:]) == 500, "after the crash half of the beliefs are wrong"
+    assert min(found["shares"][200:]) == 500, "the crash must make half of the views wrong"
     assert found["rumours"][0]["known"] == 60_000
     assert found["end"] == 80_000
 
@@ -215,7 +215,7 @@ def test_packets_over_the_limit_are_sampled_with_a_note(monkeypatch):
     assert found["packets"]["times"] == [15_000, 10_000]
     assert (found["packets"]["every"], found["packets"]["total"]) == (2, 3)
     assert found["notes"] == ["Only one in 2 of 3 packets is drawn."]
-    assert sum(found["load"]) == 3, "the load is that of all packets"
+    assert sum(found["load"]) == 3, "the load must count all packets, not only the sample"
 
 
 def test_changes_over_the_limit_are_truncated_with_a_note(monkeypatch):
@@ -242,7 +242,7 @@ def test_a_trace_that_dropped_its_first_records_gets_a_note():
     found = data_of(make_page(trace))
     (note,) = found["notes"]
     assert note.startswith("The first 11 records were not kept")
-    assert found["names"] == ["c", "a", "b"], "who acts is there, in the order of acting"
+    assert found["names"] == ["c", "a", "b"], "members must be in order of first activity"
 
 
 def test_too_many_members_are_refused():

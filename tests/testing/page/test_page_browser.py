@@ -61,7 +61,7 @@ def move_slider(browser: Browser, time: float) -> None:
     )
 
 
-STORY = [
+TIMELINE = [
     (0.5, ["alive", "alive", "alive"]),
     (1.9, ["alive", "alive", "alive"]),
     (2.1, ["alive", "alive", "down"]),
@@ -74,7 +74,7 @@ STORY = [
 
 def test_the_slider_shows_the_states_of_its_time_forwards_and_backwards(browser, page):
     browser.open(page)
-    for time, expected in [*STORY, *reversed(STORY)]:
+    for time, expected in [*TIMELINE, *reversed(TIMELINE)]:
         move_slider(browser, time)
         assert clock(browser) == pytest.approx(time, abs=1e-3)
         assert states(browser) == expected, time
@@ -92,7 +92,7 @@ def test_the_view_of_a_crashed_member_no_longer_counts_in_the_overview(browser, 
     move_slider(browser, 9.0)
     assert states(browser) == ["alive", "down", "failed"]
     browser.open(path, "t=9&node=b")
-    assert states(browser) == ["suspect", "down", "failed"], "what it believed last"
+    assert states(browser) == ["suspect", "down", "failed"], "b's last view must be shown"
 
 
 def test_the_slider_can_be_dragged_with_the_mouse(browser, page):
@@ -110,7 +110,7 @@ def test_the_slider_can_be_dragged_with_the_mouse(browser, page):
 def test_the_url_sets_the_time_and_the_observer(browser, page):
     browser.open(page, "t=3.2&node=b")
     assert clock(browser) == pytest.approx(3.2)
-    assert states(browser) == ["alive", "alive", "alive"], "b does not suspect c before 3.5 s"
+    assert states(browser) == ["alive", "alive", "alive"], "b must not suspect c before 3.5 s"
     move_slider(browser, 3.6)
     assert states(browser) == ["alive", "alive", "suspect"]
 
@@ -119,7 +119,7 @@ def test_clicking_a_member_toggles_its_membership_view(browser, page):
     browser.open(page, "t=5.5")
     browser.click("[data-name=b] .core")
     assert browser.value("document.body.dataset.observer") == "b"
-    assert states(browser) == ["alive", "alive", "suspect"], "b learns of the failure at 6 s"
+    assert states(browser) == ["alive", "alive", "suspect"], "b must not see c as failed before 6 s"
     assert "As b sees it" in browser.value("document.getElementById('states-title').textContent")
     browser.click("[data-name=b] .core")
     assert browser.value("document.body.dataset.observer") == ""
@@ -147,7 +147,7 @@ def test_the_keyboard_moves_through_time_and_selects_members(browser, page):
     browser.press("End")
     assert clock(browser) == 8.0
     browser.press(",")
-    assert clock(browser) == pytest.approx(6.0), "all others know that c has failed"
+    assert clock(browser) == pytest.approx(6.0), "the key must seek to the previous milestone"
     for expected in ("a", "b", "c", ""):
         browser.press("ArrowDown")
         assert browser.value("document.body.dataset.observer") == expected
@@ -160,11 +160,11 @@ def test_the_space_key_starts_and_pauses_playback(browser, page):
     browser.open(page, "t=1")
     browser.press(" ")
     assert browser.value("document.body.dataset.playing") == "true"
-    went_on = (
+    advanced = (
         "new Promise((done) => { const look = () => Number(document.body.dataset.time) > 1.05"
         " ? done(true) : requestAnimationFrame(look); look(); })"
     )
-    assert browser.value(went_on)
+    assert browser.value(advanced)
     browser.press(" ")
     assert browser.value("document.body.dataset.playing") == "false"
     stopped = clock(browser)
@@ -228,12 +228,12 @@ def test_restarted_and_recovered_members_are_labelled_back_and_cleared(browser, 
     path = tmp_path / "back.html"
     path.write_text(make_page(trace), encoding="utf-8")
     browser.open(path)
-    told = browser.value(
+    labels = browser.value(
         "[...document.querySelectorAll('.rumour .facts :last-child')].map((e) => e.textContent)"
     )
-    assert told == ["+4.00 s", "back +0.25 s", "cleared +0.50 s"]
+    assert labels == ["+4.00 s", "back +0.25 s", "cleared +0.50 s"]
     axis = browser.value("document.querySelector('#axis :last-child').textContent")
-    assert float(axis.removesuffix(" s")) < 12, "nothing of it is open to the end"
+    assert float(axis.removesuffix(" s")) < 12, "a closed rumour must not extend the axis"
     verdict = browser.value("document.getElementById('verdict').textContent")
     assert "1 of 1 ended members" in verdict
 

@@ -14,7 +14,7 @@ from trio_gossip.codec.messages import Ack, Alive, IndirectPing, Leave, Nack, Pi
 from trio_gossip.testing.page.story import LOST, Journeys, Kind, Story, kind_of
 from trio_gossip.testing.trace import Trace
 
-PLACE = Address("10.0.0.1", 7946)
+ADDRESS = Address("10.0.0.1", 7946)
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ PLACE = Address("10.0.0.1", 7946)
         (Ping(1, "b", "c"), Kind.INDIRECT),
         (Ack(1), Kind.PROBE),
         (Nack(1), Kind.INDIRECT),
-        (IndirectPing(1, "b", PLACE, "a", 500), Kind.INDIRECT),
+        (IndirectPing(1, "b", ADDRESS, "a", 500), Kind.INDIRECT),
         (Suspect(1, "b", "a"), Kind.GOSSIP),
         (Leave(1, 1, "a"), Kind.OTHER),
     ],
@@ -35,7 +35,7 @@ def test_a_packet_has_the_kind_of_its_message(message, kind):
 
 def test_a_ping_with_a_piggybacked_update_is_classified_as_a_probe():
     codec = NativeCodec()
-    alive = Alive(1, "c", PLACE, b"", VERSIONS_DEFAULT)
+    alive = Alive(1, "c", ADDRESS, b"", VERSIONS_DEFAULT)
     both = codec.pack([codec.encode(Ping(1, "b", "a")), codec.encode(alive)])
     assert kind_of(both, "a", codec) is Kind.PROBE
 
@@ -81,9 +81,9 @@ def test_every_packet_of_a_simulation_has_arrived_or_was_lost():
     assert len(journeys) == sum(kind == "send" for _, kind, *_ in trace)
     # Packets in flight at the end, or sent to a process that then crashed, count as lost.
     lost = [each for each in journeys if each.took == LOST]
-    told = sum(kind == "lose" for _, kind, *_ in trace)
+    traced_losses = sum(kind == "lose" for _, kind, *_ in trace)
     assert simulation.injected["loss"] > 10
-    assert told <= len(lost) <= told + 4
+    assert traced_losses <= len(lost) <= traced_losses + 4
     assert all(0 < each.took <= 0.0011 for each in journeys if each.took != LOST)
 
 

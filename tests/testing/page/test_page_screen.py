@@ -91,7 +91,7 @@ def test_on_a_narrow_screen_the_legends_are_below_the_ring(browser, page):
     assert ring["height"] > 500
     for legend in ("#states", "#kinds", "#chosen"):
         assert browser.box(legend)["y"] >= ring["y"] + ring["height"], legend
-    assert browser.box("#flights") == ring, "packets fly from member to member"
+    assert browser.box("#flights") == ring, "the packet canvas must cover the ring exactly"
     cards = ("header", "#picture", "#news", "#log", "footer")
     boxes = [browser.box(card) for card in cards]
     for above, below in pairwise(boxes):
@@ -99,7 +99,7 @@ def test_on_a_narrow_screen_the_legends_are_below_the_ring(browser, page):
     browser.call("Emulation.clearDeviceMetricsOverride")
 
 
-CUT = (
+TRUNCATED_CELLS = (
     "[...document.querySelectorAll('#rumours .facts > *')]"
     ".filter((cell) => cell.scrollWidth > cell.clientWidth).map((cell) => cell.textContent)"
 )
@@ -115,7 +115,7 @@ def test_no_timing_in_the_rumour_list_is_truncated(browser, tmp_path, width):
     path.write_text(make_page(trace), encoding="utf-8")
     show(browser, path, width, 800)
     assert "cleared +16.60 s" in browser.value("document.getElementById('rumours').textContent")
-    assert browser.value(CUT) == []
+    assert browser.value(TRUNCATED_CELLS) == []
     browser.call("Emulation.clearDeviceMetricsOverride")
 
 
@@ -134,7 +134,9 @@ def test_violations_are_listed_and_marked_on_the_slider(browser, tmp_path, width
     listed = browser.value("document.querySelector('#breaches ol').innerText")
     assert "some-rule: too early" in listed
     assert HOSTILE in listed
-    assert browser.value("document.body.dataset.time") == "2.0000", "it opens where it matters"
+    assert browser.value("document.body.dataset.time") == "2.0000", (
+        "must open at the first violation"
+    )
     slider = browser.box("#slider")
     for at, time in enumerate((2.0, 6.0), 1):
         x, _ = browser.middle(f"#marks i:nth-child({at})")

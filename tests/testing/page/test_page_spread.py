@@ -162,5 +162,5 @@ def test_a_restart_closes_the_rumour_of_the_crash():
     (rumour,) = spread.rumours
     assert (rumour.ended_at, rumour.restarted_at, rumour.known_at) == (1.0, 2.5, None)
     spread.believe(3.0, "a", "c", State.SUSPECT)
-    assert len(spread.rumours) == 2, "what comes after it is another story"
+    assert len(spread.rumours) == 2, "a suspicion after the restart must start a new rumour"
     assert spread.rumours[1].is_false

@@ -13,7 +13,7 @@ from trio_gossip.testing.scenarios.scenario import Scenario
 from trio_gossip.testing.scenarios.step import loss_of
 
 SEEDS = 1000
-OFTEN = 40
+DRAWS_MIN = 40
 """Minimum number of times that each step kind must occur in a thousand seeds."""
 
 
@@ -35,8 +35,8 @@ def test_every_step_kind_is_drawn_often_and_half_of_the_scenarios_are_gentle(
     kinds = Counter(step.kind for scenario in drawn for step in scenario.steps)
     profiles = Counter(scenario.profile for scenario in drawn)
     assert set(kinds) == set(KINDS)
-    rare = {kind: count for kind, count in kinds.items() if count < OFTEN}
-    assert not rare, "a kind that never comes proves nothing"
+    rare = {kind: count for kind, count in kinds.items() if count < DRAWS_MIN}
+    assert not rare, "every step kind must be drawn often enough to be tested"
     assert {scenario.nodes for scenario in drawn} == set(range(3, 21))
     gentle = sum(scenario.is_gentle for scenario in drawn)
     assert 0.4 * SEEDS < gentle < 0.65 * SEEDS

@@ -18,7 +18,7 @@ from trio_gossip.testing.sealed import NativeSealing, key_of
 
 BASE = LinkFaults(loss=0.01, duplicate=0.2, latency=(0.001, 0.003))
 NODES = 7
-ENDS_THE_SECOND = ("too-late", "half-said", "join-leaver")
+STOPS_SECOND_MEMBER = ("too-late", "half-said", "join-leaver")
 WITH_KEYS = frozenset(kind.name for kind in keys.ROTATIONS.kinds)
 
 
@@ -64,7 +64,7 @@ def test_each_kind_is_applied_undone_and_leaves_the_links_as_they_were(name: str
     before = state(made)
     running = set(simulation.processes)
     step = attrs.evolve(drawn(name, made), seconds=min(2.0, KINDS[name].seconds.high))
-    assert KINDS[name].fault_of(step) is None, "what is drawn at random is allowed"
+    assert KINDS[name].fault_of(step) is None, "a randomly drawn step must be valid"
     hits, records = sum(simulation.injected.values()), simulation.trace.count
     undo = KINDS[name].begin(made, step)
     simulation.run(step.seconds + 4.0)
@@ -72,7 +72,7 @@ def test_each_kind_is_applied_undone_and_leaves_the_links_as_they_were(name: str
     if undo is not None:
         undo()
     simulation.run(10.0)
-    if name in ("crash", "host-gone", "leave", "alias", *ENDS_THE_SECOND):
+    if name in ("crash", "host-gone", "leave", "alias", *STOPS_SECOND_MEMBER):
         assert set(simulation.processes) == running - set(step.names[-1:])
     else:
         assert set(simulation.processes) == running
@@ -81,7 +81,16 @@ def test_each_kind_is_applied_undone_and_leaves_the_links_as_they_were(name: str
 
 
 LAYERED = ("loss", "heavy-loss", "burst-loss", "duplication", "heavy-tail", "delay", "mtu")
-HURTING = ("one-way-cut", "halves", "ring", "bridge", "lossy-link", "streams-cut", "deaf", "mute")
+LINK_FAULTS = (
+    "one-way-cut",
+    "halves",
+    "ring",
+    "bridge",
+    "lossy-link",
+    "streams-cut",
+    "deaf",
+    "mute",
+)
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -91,7 +100,7 @@ def test_overlapping_steps_can_be_undone_in_any_order(seed: int) -> None:
     before = state(made)
     made.simulation.excuses.excuse(None, 1e9)
     undo = []
-    for name in rng.choices(LAYERED + HURTING, k=8):
+    for name in rng.choices(LAYERED + LINK_FAULTS, k=8):
         step = KINDS[name].draw(rng, made.names, 1.0)
         undo.append(KINDS[name].begin(made, attrs.evolve(step, seconds=5.0)))
     assert state(made) != before
@@ -181,10 +190,12 @@ def test_each_restart_kind_starts_with_the_expected_incarnation() -> None:
         undo()
         first = made.simulation.processes["n03"].first_incarnation
         if kind == "restart":
-            assert first == before + 1, "within the same second, and still higher"
+            assert first == before + 1, "the incarnation must rise even within the same second"
         else:
             expected = {"restart-lost": 1, "restart-back": before - 1000}[kind]
-            assert first == pytest.approx(expected, abs=1), "clocks show whole seconds"
+            assert first == pytest.approx(expected, abs=1), (
+                "must match within the clock's 1 s resolution"
+            )
 
 
 def test_a_move_to_an_occupied_port_uses_the_next_free_port() -> None:

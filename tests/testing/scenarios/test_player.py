@@ -85,13 +85,13 @@ def test_the_report_counts_applied_and_skipped_steps() -> None:
     assert report.node_seconds == pytest.approx(5 * 30.0, rel=0.5)
     assert report.steps > 100
     assert not report.violations
-    assert "amplification" in report.idle, "a run without strangers says nothing about them"
+    assert "amplification" in report.idle, "the checker must be idle without unknown senders"
     assert next(iter(report.lines())).startswith("seed 1: 5 members, digest ")
 
 
 @pytest.mark.long
 def test_unfinished_faults_are_undone_before_the_calm_phase() -> None:
-    class Look(Checker):
+    class LinksRestored(Checker):
         name = "look"
 
         def calm(self) -> None:
@@ -107,9 +107,9 @@ def test_unfinished_faults_are_undone_before_the_calm_phase() -> None:
         Step(at=2.0, kind="isolated", names=("n02",), seconds=3000.0),
         Step(at=3.0, kind="pause", names=("n03",), seconds=1.5),
     )
-    report = play(short(*steps, calm=60.0), checkers=(Look,))
+    report = play(short(*steps, calm=60.0), checkers=(LinksRestored,))
     assert report.findings.checked["look"] == 1
-    assert not report.violations, "and everybody is back"
+    assert not report.violations, "all members must have rejoined"
 
 
 def test_an_engine_exception_is_reported_as_a_violation(monkeypatch) -> None:
@@ -158,6 +158,6 @@ def test_only_a_severe_step_starts_an_excused_period() -> None:
 
     pause = Step(at=1.0, kind="pause", names=("n03",), seconds=1.5)
     mild = play(short(pause), checkers=(Excused,))
-    grave = play(short(Step(at=1.0, kind="ring", seconds=1.0)), checkers=(Excused,))
+    severe = play(short(Step(at=1.0, kind="ring", seconds=1.0)), checkers=(Excused,))
     assert mild.violations[0].text == "False"
-    assert grave.violations[0].text == "True"
+    assert severe.violations[0].text == "True"

@@ -93,7 +93,7 @@ def test_a_saved_scenario_loads_back_and_has_one_line_per_step(tmp_path) -> None
     scenario.save(path)
     assert Scenario.load(path) == scenario
     lines = path.read_text().splitlines()
-    assert sum("crash" in line for line in lines) == 1, "one line for each step"
+    assert sum("crash" in line for line in lines) == 1, "each step must take one line"
     assert json.loads(path.read_text())["seed"] == 7
 
 
@@ -102,7 +102,7 @@ def step(**changes: object) -> Step:
 
 
 @pytest.mark.parametrize(
-    ("changes", "words"),
+    ("changes", "message"),
     [
         ({"nodes": 0}, "nodes must be from 1"),
         ({"nodes": 2.5}, "nodes must be from 1"),
@@ -165,16 +165,16 @@ def step(**changes: object) -> Step:
         ({"steps": (step(kind="x\ny" * 999),)}, "unknown kind of step: 'x\\ny"),
     ],
 )
-def test_an_invalid_scenario_is_rejected_with_a_one_line_error(changes, words: str) -> None:
+def test_an_invalid_scenario_is_rejected_with_a_one_line_error(changes, message: str) -> None:
     with pytest.raises(ScenarioError) as caught:
         Scenario(**{"seed": 1, **changes})
-    assert words in str(caught.value)
+    assert message in str(caught.value)
     assert "\n" not in str(caught.value)
     assert len(str(caught.value)) < 200
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("", "not JSON"),
         ("{" * 100_000, "not JSON"),
@@ -227,13 +227,13 @@ def test_an_invalid_scenario_is_rejected_with_a_one_line_error(changes, words: s
         (f'{{"scenario": {"9" * 400}, "seed": 1}}', "unsupported scenario format 999"),
     ],
 )
-def test_an_invalid_file_gives_a_one_line_error_with_its_path(tmp_path, text, words) -> None:
+def test_an_invalid_file_gives_a_one_line_error_with_its_path(tmp_path, text, message) -> None:
     path = tmp_path / "bad.json"
     path.write_text(text)
     with pytest.raises(ScenarioError) as caught:
         Scenario.load(path)
     assert str(caught.value).startswith(f"{path}: ")
-    assert words in str(caught.value)
+    assert message in str(caught.value)
     assert "\n" not in str(caught.value)
     assert len(str(caught.value)) < 200 + len(str(path))
 
@@ -259,7 +259,8 @@ def test_a_pipe_or_device_is_rejected_without_being_opened(tmp_path, monkeypatch
     """Reading a pipe that has no writer would block forever."""
     os.mkfifo(tmp_path / "pipe")
     monkeypatch.setattr(
-        "pathlib.Path.open", lambda *arguments: pytest.fail("opened what may never end")
+        "pathlib.Path.open",
+        lambda *arguments: pytest.fail("opened a file whose read may block forever"),
     )
     for path in (tmp_path / "pipe", "/dev/zero"):
         with pytest.raises(ScenarioError, match="not a regular file"):
@@ -270,11 +271,11 @@ def test_a_file_that_grows_while_it_is_read_is_read_to_the_limit_only(
     tmp_path, monkeypatch
 ) -> None:
     monkeypatch.setattr("trio_gossip.testing.scenarios.scenario.FILE_BYTES_MAX", 100)
-    asked = []
+    read_sizes = []
 
     class File(io.BytesIO):
         def read(self, count: int = -1) -> bytes:
-            asked.append(count)
+            read_sizes.append(count)
             return super().read(count)
 
     path = tmp_path / "grows.json"
@@ -282,7 +283,7 @@ def test_a_file_that_grows_while_it_is_read_is_read_to_the_limit_only(
     monkeypatch.setattr("pathlib.Path.open", lambda *arguments: File(b" " * 1000))
     with pytest.raises(ScenarioError, match="larger than 100 bytes"):
         Scenario.load(path)
-    assert asked == [101]
+    assert read_sizes == [101]
 
 
 def test_a_path_with_a_null_byte_raises_scenario_error() -> None:

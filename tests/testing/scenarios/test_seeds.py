@@ -38,7 +38,7 @@ def test_random_scenarios_violate_no_invariant(first: int) -> None:
         assert sum(report.injected.values()) + sum(report.applied.values()) > 0
         applied.update(report.applied)
         checked.update(report.findings.checked)
-    assert len(applied) > len(KINDS) // 2, "runs in which little happens prove little"
+    assert len(applied) > len(KINDS) // 2, "more than half of the step kinds must be applied"
     # So few seeds may not include an encrypted cluster.
     idle = {name for name, count in checked.items() if not count}
     assert idle <= OF_SEALED | RARE
@@ -50,7 +50,7 @@ def test_a_saved_regression_scenario_plays_without_violations(path: Path) -> Non
     scenario = Scenario.load(path)
     report = play(scenario)
     assert not report.violations, "\n".join([scenario.about, *report.lines()])
-    assert not report.skipped, "every step of a regression has to be played"
+    assert not report.skipped, "every step of a regression scenario must be applied"
 
 
 def test_regression_scenarios_exist_and_each_has_a_description() -> None:

@@ -61,7 +61,7 @@ def test_trials_omit_the_steps_and_time_after_the_failure() -> None:
     assert all("flood" not in kinds(s) for s in tried)
     assert all(s.seconds <= 10.0 and s.calm == BRIEF_CALM for s in tried[:-1])
     assert small.calm == small.calm_needed()
-    assert small == tried[-1], "with the whole calm it fails as well"
+    assert small == tried[-1], "the result must be confirmed with the full calm phase"
 
 
 def test_a_failure_in_the_calm_phase_keeps_the_full_calm_phase() -> None:
@@ -93,7 +93,7 @@ def test_shrinking_keeps_the_settings_and_faults_that_the_failure_needs() -> Non
     assert small.links == LinkFaults(loss=0.04)
     assert dict(small.config) == {"gossip_nodes": 2}
     (step,) = small.steps
-    assert step.amount == 32.0, "half of it would not do"
+    assert step.amount == 32.0, "halving must stop at the smallest amount that fails"
 
 
 def test_a_step_is_made_shorter_and_names_fewer_members() -> None:
@@ -113,7 +113,7 @@ def test_shrinking_respects_the_trial_limit_and_repeats_no_trial() -> None:
 
     small = shrink(large(CRASH, FLOOD, ISOLATED), fails, trials=25)
     assert len(calls) == 25
-    assert len(set(calls)) == 25, "nothing is tried twice"
+    assert len(set(calls)) == 25, "no scenario may be tried twice"
     assert fails(small)
 
 

@@ -40,7 +40,7 @@ def test_zero_minutes_succeeds_and_prints_the_clock_derived_first_seed(
 
 
 @pytest.mark.parametrize(
-    ("arguments", "words"),
+    ("arguments", "message"),
     [
         (["--seeds", "-1"], "--seeds: must be at least 0, not -1"),
         (["--seeds", "x"], "--seeds: must be a whole number, not 'x'"),
@@ -53,13 +53,13 @@ def test_zero_minutes_succeeds_and_prints_the_clock_derived_first_seed(
         (["--jobs", "100000"], "--jobs: must be at most 1024"),
     ],
 )
-def test_an_invalid_option_gives_a_one_line_error(capsys, arguments, words: str) -> None:
+def test_an_invalid_option_gives_a_one_line_error(capsys, arguments, message: str) -> None:
     with pytest.raises(SystemExit) as caught:
         soak.main(arguments)
     assert caught.value.code == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert line.startswith("soak: ")
-    assert words in line
+    assert message in line
     assert len(line) < 150
 
 
@@ -106,13 +106,13 @@ def failing_play(scenario: Scenario) -> Report:
 def test_a_failing_run_is_shrunk_shown_and_saved(monkeypatch, tmp_path) -> None:
     monkeypatch.setattr(soak, "play", failing_play)
     seed = next(n for n in range(100) if soak.run_seed(n).violations)
-    said: list[str] = []
-    soak.show_failures(totals_with(soak.run_seed(seed)), tmp_path / "new", said.append)
+    printed: list[str] = []
+    soak.show_failures(totals_with(soak.run_seed(seed)), tmp_path / "new", printed.append)
     saved = Scenario.load(tmp_path / "new" / f"seed-{seed}.json")
     assert [step.kind for step in saved.steps] == ["crash"]
     assert saved.nodes == 2
     assert saved.about == f"seed {seed}: t=1.000 rule: with 2 members"
-    text = "\n".join(said)
+    text = "\n".join(printed)
     assert f"crash {saved.steps[0].names[0]}" in text
     assert f"trio-gossip simulate --replay {tmp_path / 'new' / f'seed-{seed}.json'}" in text
 
@@ -147,20 +147,20 @@ def test_failing_seeds_make_the_command_fail(monkeypatch, capsys, tmp_path) -> N
 @pytest.mark.long
 def test_an_interrupt_ends_the_runs_and_prints_the_totals(monkeypatch, capsys, tmp_path) -> None:
     """The test simulates Ctrl-C after the first run."""
-    told: list[str] = []
+    printed: list[str] = []
 
     def print_line(line: str) -> None:
-        told.append(line)
-        if len(told) == 2:
+        printed.append(line)
+        if len(printed) == 2:
             raise KeyboardInterrupt
 
     monkeypatch.setattr(soak, "_PROGRESS_SECONDS", 0.0)
     monkeypatch.setattr(soak, "print_line", print_line)
     arguments = ["--seeds", "50", "--first", "7", "--jobs", "1", "--save", str(tmp_path)]
     assert soak.main(arguments) == soak.EXIT_INTERRUPTED == 130
-    assert told[2].startswith("1 runs, ")
-    assert told[-2].startswith("failing seeds: ")
-    assert told[-1] == "interrupted"
+    assert printed[2].startswith("1 runs, ")
+    assert printed[-2].startswith("failing seeds: ")
+    assert printed[-1] == "interrupted"
     assert not multiprocessing.active_children()
 
 
@@ -188,8 +188,8 @@ sys.exit(soak.main(["--jobs", "2"]))
 
 @pytest.mark.long
 @pytest.mark.sockets
-@pytest.mark.skipif(os.name != "posix", reason="needs a group of processes")
-@pytest.mark.parametrize("lines", [1, 2], ids=["while it begins", "in the middle of runs"])
+@pytest.mark.skipif(os.name != "posix", reason="needs POSIX process groups")
+@pytest.mark.parametrize("lines", [1, 2], ids=["during startup", "in the middle of runs"])
 def test_sigint_to_the_process_group_exits_with_130_and_empty_stderr(lines: int) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", VERBOSE_SOAK],
@@ -197,10 +197,10 @@ def test_sigint_to_the_process_group_exits_with_130_and_empty_stderr(lines: int)
         stderr=subprocess.PIPE,
         start_new_session=True,
     ) as soaking:
-        told = [soaking.stdout.readline() for _ in range(lines)]
+        printed = [soaking.stdout.readline() for _ in range(lines)]
         os.killpg(soaking.pid, signal.SIGINT)
         out, err = soaking.communicate(timeout=60)
-    assert told[0].startswith(b"seeds from ")
+    assert printed[0].startswith(b"seeds from ")
     assert (soaking.returncode, err) == (130, b"")
     assert out.endswith(b"interrupted\n")
 
@@ -223,7 +223,7 @@ def test_a_scenario_that_cannot_be_saved_is_printed(monkeypatch, tmp_path) -> No
     monkeypatch.setattr(soak, "play", failing_play)
     seed = next(n for n in range(100) if soak.run_seed(n).violations)
     (tmp_path / "taken").write_text("")
-    said: list[str] = []
-    soak.show_failures(totals_with(soak.run_seed(seed)), tmp_path / "taken", said.append)
-    assert said[-1].startswith(f"cannot save {tmp_path / 'taken' / f'seed-{seed}.json'}: ")
-    assert Scenario.from_json(said[-1].split("the scenario:")[1]).steps
+    printed: list[str] = []
+    soak.show_failures(totals_with(soak.run_seed(seed)), tmp_path / "taken", printed.append)
+    assert printed[-1].startswith(f"cannot save {tmp_path / 'taken' / f'seed-{seed}.json'}: ")
+    assert Scenario.from_json(printed[-1].split("the scenario:")[1]).steps

@@ -42,7 +42,7 @@ class Outcome:
     broadcasts: dict[bytes, str] = attrs.Factory(dict)
     reliables: dict[int, tuple[str, str, bytes]] = attrs.Factory(dict)
     errors: list[str] = attrs.Factory(list)
-    heard: Counter[tuple[str, bytes]] = attrs.Factory(Counter)
+    broadcasts_received: Counter[tuple[str, bytes]] = attrs.Factory(Counter)
     received: Counter[tuple[str, str, bytes]] = attrs.Factory(Counter)
     suspicions: list[str] = attrs.Factory(list)
     failures: list[str] = attrs.Factory(list)
@@ -59,7 +59,7 @@ class Outcome:
             (name, payload)
             for payload, origin in self.broadcasts.items()
             for name in NAMES
-            if name != origin and self.heard[name, payload] != 1
+            if name != origin and self.broadcasts_received[name, payload] != 1
         ]
 
     @property
@@ -81,7 +81,7 @@ class Listener(Observer):
         elif isinstance(event, MemberFailed):
             outcome.failures.append(f"{process.name} gives up {event.member.name}")
         elif isinstance(event, MessageReceived) and event.delivery is Delivery.BROADCAST:
-            outcome.heard[process.name, event.payload] += 1
+            outcome.broadcasts_received[process.name, event.payload] += 1
         elif isinstance(event, MessageReceived):
             outcome.received[event.sender, process.name, event.payload] += 1
 

@@ -25,7 +25,7 @@ CODEC = NativeCodec()
 NAMES = tuple("abcdefghij")
 
 
-class Rumours(Observer):
+class GossipTimes(Observer):
     """An observer that records when a member sends packets that are not pings or acks."""
 
     def __init__(self, simulation: Simulation, name: str) -> None:
@@ -81,26 +81,26 @@ def test_no_accepted_broadcast_is_lost_at_a_thousand_attempts_per_second(
     simulation.observe(watch)
     simulation.start_converged(names)
     simulation.run(1.0)
-    taken: list[bytes] = []
+    accepted: list[bytes] = []
 
     def broadcast(number: int) -> None:
         payload = (b"%d" % number).ljust(size, b".")
         with suppress(BroadcastRateError):
             simulation.do("n07", "broadcast", payload)
-            taken.append(payload)
+            accepted.append(payload)
 
     for number in range(5000):
         simulation.at(number / 1000, partial(broadcast, number))
     simulation.run(20.0)
-    assert len(taken) == pytest.approx((400 + 5 * 200) * 100 / size, rel=0.02)
-    assert counted(simulation, "broadcast_refused") == 5000 - len(taken)
+    assert len(accepted) == pytest.approx((400 + 5 * 200) * 100 / size, rel=0.02)
+    assert counted(simulation, "broadcast_refused") == 5000 - len(accepted)
     assert watch.user <= Config.lan(name="x").broadcast_queue_max
     assert counted(simulation, "broadcast_dropped") == 0
     assert watch.suspected == []
     assert counted(simulation, "broadcast_retold") > 0
     for name in names:
         got = received(simulation.processes[name])
-        assert sorted(got) == (sorted(taken) if name != "n07" else []), name
+        assert sorted(got) == (sorted(accepted) if name != "n07" else []), name
         assert simulation.processes[name].engine.statistics().user_queue == 0
 
 
@@ -117,7 +117,7 @@ def test_a_join_storm_converges_quickly_without_suspicions(newcomers: int) -> No
     assert len(simulation.processes) == newcomers + 1
     while not simulation.agree():
         simulation.run(0.1)
-        assert simulation.now < 5.0, "all know all"
+        assert simulation.now < 5.0, "the cluster must converge within 5 s"
     simulation.run(8.0)
     assert watch.suspected == []
     assert watch.membership <= newcomers + 1
@@ -137,12 +137,12 @@ def test_accepted_broadcasts_reach_existing_members_during_a_join_storm(newcomer
     simulation.observe(watch)
     simulation.start_converged(names)
     simulation.run(1.0)
-    taken: list[bytes] = []
+    accepted: list[bytes] = []
 
     def broadcast(number: int) -> None:
         with suppress(BroadcastRateError):
             simulation.do("m07", "broadcast", b"%d" % number)
-            taken.append(b"%d" % number)
+            accepted.append(b"%d" % number)
 
     for number in range(1000):
         simulation.at(number / 1000, partial(broadcast, number))
@@ -150,10 +150,10 @@ def test_accepted_broadcasts_reach_existing_members_during_a_join_storm(newcomer
         simulation.at(number / newcomers, partial(_start, simulation, f"n{number:03}", "m00"))
     simulation.run(10.0)
     assert simulation.agree()
-    assert len(taken) == pytest.approx(600, abs=5)
+    assert len(accepted) == pytest.approx(600, abs=5)
     for name in names:
         got = received(simulation.processes[name])
-        assert sorted(got) == (sorted(taken) if name != "m07" else []), name
+        assert sorted(got) == (sorted(accepted) if name != "m07" else []), name
     assert watch.suspected == []
     assert watch.user <= Config.lan(name="x").broadcast_queue_max
     assert watch.membership <= len(simulation.processes)
@@ -172,7 +172,7 @@ def test_a_lagging_member_pauses_eager_gossip_until_it_catches_up() -> None:
     """At 20 ms per turn, packets and timers are delayed by seconds."""
     simulation = cluster(*NAMES)
     simulation.run(20.0)
-    seen = Rumours(simulation, "a")
+    seen = GossipTimes(simulation, "a")
     simulation.observe(seen)
     simulation.slow("a", 0.02)
     for number in range(30):
@@ -182,7 +182,7 @@ def test_a_lagging_member_pauses_eager_gossip_until_it_catches_up() -> None:
     assert simulation.processes["a"].engine.statistics().counters["eager_paused"] > 0
     interval = Config.lan(name="x").cold_interval
     rounds = sorted({time for time in seen.times if time > began + 0.1})
-    assert len(rounds) > 3, "it goes on telling what it knows"
+    assert len(rounds) > 3, "a lagging member must keep gossiping"
     assert all(later - earlier > interval - 1e-6 for earlier, later in pairwise(rounds))
     for name in NAMES:
         assert len(received(simulation.processes[name])) == (0 if name == "b" else 30)
@@ -192,7 +192,7 @@ def test_a_lagging_member_pauses_eager_gossip_until_it_catches_up() -> None:
     seen.times.clear()
     simulation.do("a", "broadcast", b"soon")
     simulation.run(0.01)
-    assert len(seen.times) == Config.lan(name="x").transmit_floor // 2, "it is fast again"
+    assert len(seen.times) == Config.lan(name="x").transmit_floor // 2, "eager gossip must resume"
 
 
 def test_a_member_that_keeps_up_never_pauses_eager_gossip() -> None:

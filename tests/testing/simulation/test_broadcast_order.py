@@ -24,7 +24,7 @@ def send_broadcasts(simulation: Simulation, count: int, rate: float) -> None:
     simulation.run(count / rate)
 
 
-def heard(simulation: Simulation, name: str, sender: str) -> list[int]:
+def received(simulation: Simulation, name: str, sender: str) -> list[int]:
     events = simulation.processes[name].seen(MessageReceived)
     return [int(event.payload) for event in events if event.sender == sender]
 
@@ -44,7 +44,7 @@ def test_each_member_gets_all_broadcasts_of_each_sender_in_order(seed: int) -> N
     simulation.run(HOLD_BACK_SECONDS)
     for sender in SENDERS:
         for name in {*NAMES} - {sender}:
-            assert heard(simulation, name, sender) == list(range(200)), (name, sender)
+            assert received(simulation, name, sender) == list(range(200)), (name, sender)
 
 
 @pytest.mark.long
@@ -61,4 +61,4 @@ def test_a_member_gets_missed_broadcasts_in_order_after_a_partition() -> None:
     send_broadcasts(simulation, 100, 50.0)
     simulation.run(HOLD_BACK_SECONDS)
     for sender in SENDERS:
-        assert heard(simulation, "n0", sender) == list(range(100)) * 3
+        assert received(simulation, "n0", sender) == list(range(100)) * 3

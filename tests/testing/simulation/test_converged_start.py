@@ -32,7 +32,7 @@ def converged(seed: int = 1) -> tuple[Simulation, TableBase]:
     return simulation, processes[0].engine._context.table._base
 
 
-def private_rows(process: Process) -> list[str]:
+def private_entries(process: Process) -> list[str]:
     return list(process.engine._context.table._entries)
 
 
@@ -61,7 +61,7 @@ def test_an_idle_cluster_only_probes_and_copies_no_shared_entries() -> None:
         assert statistics.counters["sync_skipped"] > 0  # digests match, so no tables are sent
         assert [event.member.name for _, event in process.events] == [process.name]
         assert process.engine.version == 1
-        assert private_rows(process) == [process.name]
+        assert private_entries(process) == [process.name]
 
 
 @pytest.mark.long
@@ -75,7 +75,7 @@ def test_all_members_detect_a_crash_and_later_reap_the_member() -> None:
 
     assert world.run_until(known, 30.0)
     for process in world.processes.values():
-        assert private_rows(process) == [process.name, "n7"]
+        assert private_entries(process) == [process.name, "n7"]
         (suspected,), (failed,) = process.seen(MemberSuspected), process.seen(MemberFailed)
         assert suspected.member == attrs.evolve(base.rows["n7"].member, state="suspect")
         assert failed.member == attrs.evolve(base.rows["n7"].member, state="failed")
@@ -98,7 +98,7 @@ def test_members_see_a_metadata_update_and_a_graceful_leave() -> None:
         (updated,), (left,) = process.seen(MemberUpdated), process.seen(MemberLeft)
         assert (updated.member.meta, updated.previous) == (b"new", base.rows["n2"].member)
         assert left.member == attrs.evolve(base.rows["n5"].member, state="left")
-        assert sorted(private_rows(process)) == sorted(["n2", "n5", name])
+        assert sorted(private_entries(process)) == sorted(["n2", "n5", name])
 
 
 @pytest.mark.long
@@ -111,7 +111,7 @@ def test_a_reaped_member_rejoins_and_a_new_member_joins() -> None:
         world.start(name, address=Address(at, 7946))
         world.join(name, "n0")
     world.run(10.0)
-    assert "n4" not in world.processes, "it has left"
+    assert "n4" not in world.processes, "a member that left must have exited"
     assert states(world, "n3") == states(world, "newcomer") == {"alive"}
     assert states(world, "n4") == {"left", "unknown"}  # the last to join never saw it
     for name in NAMES[5:]:

@@ -41,27 +41,29 @@ class StreamProbe(Session):
             self.outcome = "stalled" if exchange.connected else f"silent, {failure.value}"
 
 
-def ask(simulation: Simulation, asker: str, target: str, count: int = 1) -> list[StreamProbe]:
+def stream_ping(
+    simulation: Simulation, source: str, target: str, count: int = 1
+) -> list[StreamProbe]:
     """Start ``count`` concurrent stream pings to a member, each with a 0.5 s timeout."""
-    process = simulation.processes[asker]
+    process = simulation.processes[source]
     engine = process.engine
     streams = engine._components.streams
     address = engine.member(target).address
-    asked: list[StreamProbe] = []
+    probes: list[StreamProbe] = []
 
     def start(*, now: float) -> list[Any]:
         engine._start_turn(now)
         for _ in range(count):
-            asked.append(StreamProbe(streams, target))
-            streams.dial(asked[-1], address, target, 0.5)
+            probes.append(StreamProbe(streams, target))
+            streams.dial(probes[-1], address, target, 0.5)
         return engine._context.outbox.drain()
 
     simulation._runtime.give(process, start)
-    return asked
+    return probes
 
 
 def outcome(simulation: Simulation) -> str:
-    [probe] = ask(simulation, "a", "b")
+    [probe] = stream_ping(simulation, "a", "b")
     simulation.run(1.0)
     return probe.outcome
 
@@ -119,7 +121,7 @@ def test_a_connection_times_out_if_either_direction_is_cut(
 
 def test_a_connection_is_refused_if_the_process_dies_while_connecting(two: Simulation) -> None:
     two.links.change(latency=0.1)
-    [probe] = ask(two, "a", "b")
+    [probe] = stream_ping(two, "a", "b")
     two.run(0.05)
     two.crash("b")
     two.run(1.0)
@@ -128,9 +130,9 @@ def test_a_connection_is_refused_if_the_process_dies_while_connecting(two: Simul
 
 def test_a_paused_process_accepts_connections_up_to_the_backlog_limit(two: Simulation) -> None:
     two.pause("b")
-    asked = ask(two, "a", "b", BACKLOG_MAX + 40)
+    probes = stream_ping(two, "a", "b", BACKLOG_MAX + 40)
     two.run(1.0)
-    outcomes = [each.outcome for each in asked]
+    outcomes = [each.outcome for each in probes]
     assert outcomes.count("stalled") == BACKLOG_MAX
     assert outcomes.count("silent, timed_out") == 40
     assert two.injected["backlog_full"] >= 40
@@ -144,13 +146,13 @@ class Refusals(Observer):
 
     def __init__(self, simulation: Simulation) -> None:
         self.simulation = simulation
-        self.words: list[tuple[float, float]] = []
+        self.notices: list[tuple[float, float]] = []
 
     def refused(self, process: object, address: object, due: float) -> None:
-        self.words.append((self.simulation.now, due))
+        self.notices.append((self.simulation.now, due))
 
 
-def told(simulation: Simulation) -> int:
+def refusal_count(simulation: Simulation) -> int:
     return simulation.processes["a"].engine.statistics().counters.get("packet_refused", 0)
 
 
@@ -168,17 +170,17 @@ def test_port_unreachable_is_limited_to_a_burst_of_six_then_one_per_second() -> 
     simulation.crash("b")
     send(simulation, 20)
     simulation.run(0.01)
-    assert told(simulation) == 6
+    assert refusal_count(simulation) == 6
     simulation.run(0.49)
     send(simulation, 20)
     simulation.run(0.01)
-    assert told(simulation) == 6
+    assert refusal_count(simulation) == 6
     simulation.run(0.5)
     send(simulation, 20)
     simulation.run(0.01)
-    assert told(simulation) == 7
+    assert refusal_count(simulation) == 7
     assert simulation.injected["refusal_withheld"] >= 14 + 20 + 19
-    assert len(watch.words) >= 7
+    assert len(watch.notices) >= 7
 
 
 def test_port_unreachable_arrives_after_one_round_trip() -> None:
@@ -187,14 +189,14 @@ def test_port_unreachable_arrives_after_one_round_trip() -> None:
     simulation.crash("b")
     watch = Refusals(simulation)
     simulation.observe(watch)
-    before = told(simulation)
+    before = refusal_count(simulation)
     send(simulation, 1)
     simulation.run(0.19)
-    assert told(simulation) == before
-    [(sent, due), *_] = watch.words
+    assert refusal_count(simulation) == before
+    [(sent, due), *_] = watch.notices
     assert due - sent == pytest.approx(0.2)
     simulation.run(0.02)
-    assert told(simulation) > before
+    assert refusal_count(simulation) > before
 
 
 def test_a_packet_in_flight_when_its_target_dies_causes_port_unreachable() -> None:
@@ -207,8 +209,8 @@ def test_a_packet_in_flight_when_its_target_dies_causes_port_unreachable() -> No
     watch = Refusals(simulation)
     simulation.observe(watch)
     simulation.run(0.15)
-    words = [pytest.approx(word) for word in watch.words]
-    assert (arrival, arrival + 0.1) in words
+    notices = [pytest.approx(notice) for notice in watch.notices]
+    assert (arrival, arrival + 0.1) in notices
 
 
 def test_port_unreachable_is_delayed_while_the_return_link_is_clogged() -> None:
@@ -220,7 +222,7 @@ def test_port_unreachable_is_delayed_while_the_return_link_is_clogged() -> None:
     simulation.links.clog([("b", "a")], simulation.now + 5.0)
     until = simulation.now + 5.0
     send(simulation, 1)
-    assert watch.words[0][1] == pytest.approx(until)
+    assert watch.notices[0][1] == pytest.approx(until)
 
 
 @pytest.mark.parametrize("how", ["host", "cut", "config", "loss"])
@@ -239,7 +241,7 @@ def test_port_unreachable_is_not_reported_when_undeliverable_or_disabled(how: st
     simulation.crash("b", host=how == "host")
     send(simulation, 20)
     simulation.run(1.0)
-    assert told(simulation) == len(watch.words) == 0
+    assert refusal_count(simulation) == len(watch.notices) == 0
 
 
 def test_a_stream_times_out_on_a_host_crash_but_ends_quickly_on_a_process_crash() -> None:

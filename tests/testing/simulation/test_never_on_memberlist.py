@@ -51,7 +51,9 @@ class GoMember(Observer):
                 self.packet(output.data)
             elif isinstance(output, SendFrame) and output.data:
                 self.writes[process, output.exchange] += 1
-                assert self.writes[process, output.exchange] == 1, "only one frame is read"
+                assert self.writes[process, output.exchange] == 1, (
+                    "memberlist reads only one frame per stream"
+                )
                 self.stream(output.data)
 
     def packet(self, data):
@@ -60,7 +62,7 @@ class GoMember(Observer):
         if kind == COMPOUND:
             sizes = [int.from_bytes(data[at : at + 2]) for at in range(2, 2 + 2 * data[1], 2)]
             at = 2 + 2 * data[1]
-            assert at + sum(sizes) == len(data), "a number or a length has no room in its bytes"
+            assert at + sum(sizes) == len(data), "a compound count or length overflowed its field"
             for size in sizes:
                 self.packet(data[at : at + size])
                 at += size
@@ -80,11 +82,15 @@ class GoMember(Observer):
             verdict = name, found[b"Incarnation"]
             if verdict not in self.verdicts:
                 waited = now - self.suspected.get(name, now)
-                assert waited >= SUSPICION - 0.002, "others believe it at once"
+                assert waited >= SUSPICION - 0.002, (
+                    "dead was sent before the suspicion timeout, and memberlist accepts it at once"
+                )
                 self.verdicts.add(verdict)
 
     def member(self, name, found):
-        assert len(found[b"Vsn"]) == 6, "this ends old members, and blocks joins in new ones"
+        assert len(found[b"Vsn"]) == 6, (
+            "a Vsn of another length crashes old memberlist versions and blocks joins in new ones"
+        )
         assert 0 < found[b"Port"] < 65536
         assert len(found[b"Addr"]) in (4, 16)
         self.addresses[name].add((found[b"Addr"], found[b"Port"]))
@@ -115,7 +121,7 @@ def formed(seed=1, **faults):
     return simulation, go
 
 
-def told(claim):
+def encode_as_go(claim):
     """Encode an alive message as a Go member announces itself, with a 16-byte address."""
     data = CODEC.encode(claim)
     short = b"\xa4" + bytes(map(int, claim.address.host.split(".")))
@@ -145,7 +151,7 @@ def test_a_16_byte_address_keeps_its_encoding_in_gossip_and_push_pull():
     """A Serf agent that sees its own address in the other form starts a vote and exits."""
     simulation, go = formed()
     there = Address("10.9.9.9", 7946)
-    simulation.inject(NAMES[0], told(Alive(7, "go", there, b"", VERSIONS)), there)
+    simulation.inject(NAMES[0], encode_as_go(Alive(7, "go", there, b"", VERSIONS)), there)
     simulation.run(0.3)
     simulation.start("late", wire="memberlist")
     simulation.join("late", NAMES[2])

@@ -27,13 +27,13 @@ class Agent(GoMember):
     """A ``GoMember`` that also parses the content of user messages.
 
     Attributes:
-        told: The distinct messages seen, by clock.
+        by_clock: The distinct messages seen, by clock.
         leaves: The time at which each member first announced that it is leaving.
     """
 
     def __init__(self, simulation):
         super().__init__(simulation)
-        self.told = {"members": set(), "events": set(), "queries": set()}
+        self.by_clock = {"members": set(), "events": set(), "queries": set()}
         self.leaves = {}
         self.sender = ""
 
@@ -56,13 +56,13 @@ class Agent(GoMember):
             return
         found = msgpack.unpackb(data, unicode_errors="replace")
         if kind in CLOCKS:
-            told = self.told[CLOCKS[kind]]
-            told.add(data)
-            assert found["LTime"] <= len(told), "all later news would be too old"
+            seen = self.by_clock[CLOCKS[kind]]
+            seen.add(data)
+            assert found["LTime"] <= len(seen), "an inflated LTime makes later updates stale"
         if kind == LEAVE:
             assert found["Prune"] is False
             if found["Node"] not in self.leaves:
-                assert found["Node"] == self.sender, "nobody leaves for somebody else"
+                assert found["Node"] == self.sender, "a member may announce only its own leave"
                 self.leaves[found["Node"]] = self.simulation.now
         assert len(data) < {EVENT: 512, QUERY: 1024, RESPONSE: 1024}.get(kind, 400)
 

@@ -46,14 +46,16 @@ def check(outcome: Outcome) -> None:
 def check_lossless(seed: int) -> None:
     outcome = rotate_under_load(seed)
     check(outcome)
-    assert not outcome.drops, "no packet was sealed with a key that its receiver lacked"
+    assert not outcome.drops, "no packet may use a key that its receiver lacks"
     assert outcome.packets > 3000
 
 
 def check_lossy(seed: int) -> None:
     outcome = rotate_under_load(seed, loss=LOSS)
     check(outcome)
-    assert set(outcome.drops) <= {"waiting_dropped"}, "what waited for a hello that was lost"
+    assert set(outcome.drops) <= {"waiting_dropped"}, (
+        "only packets that awaited a lost handshake may be dropped"
+    )
 
 
 @pytest.mark.parametrize("seed", SOME)
@@ -87,17 +89,17 @@ def rotated_without(simulation: Simulation, *away: str) -> Outcome:
     outcome = Outcome(simulation.seed)
     others = set(NAMES) - set(away)
 
-    def know() -> bool:
+    def all_detected() -> bool:
         processes = simulation.processes
         return all(processes[name].active_names() == others for name in others)
 
-    assert simulation.run_until(know, 60.0)
+    assert simulation.run_until(all_detected, 60.0)
     rotate(simulation, "n0", 1, outcome, random.Random(f"{simulation.seed} rotation"))
     assert all(each.endswith(": None") for each in outcome.changes)
     return outcome
 
 
-def back_with_the_new_key(simulation: Simulation, limit: float = 90.0) -> None:
+def assert_rejoins_with_new_key(simulation: Simulation, limit: float = 90.0) -> None:
     new = (key_of(simulation.seed, 1).fingerprint,)
 
     def is_back() -> bool:
@@ -115,7 +117,7 @@ def test_a_member_down_during_a_rotation_gets_the_new_key_when_it_joins(seed: in
     rotated_without(simulation, "n4")
     simulation.start("n4")
     simulation.join("n4", "n1")
-    back_with_the_new_key(simulation, 5.0)
+    assert_rejoins_with_new_key(simulation, 5.0)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -125,7 +127,7 @@ def test_a_member_partitioned_during_a_rotation_gets_the_new_key(seed: int) -> N
     simulation.links.cut(cut)
     rotated_without(simulation, "n4")
     simulation.links.heal()
-    back_with_the_new_key(simulation)
+    assert_rejoins_with_new_key(simulation)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -134,7 +136,7 @@ def test_a_member_paused_during_a_rotation_gets_the_new_key(seed: int) -> None:
     simulation.pause("n4")
     rotated_without(simulation, "n4")
     simulation.resume("n4")
-    back_with_the_new_key(simulation)
+    assert_rejoins_with_new_key(simulation)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -150,7 +152,7 @@ def test_members_that_missed_a_rotation_do_not_declare_each_other_failed(
     listened = Outcome(seed)
     simulation.observe(Listener(listened))
     simulation.links.heal()
-    back_with_the_new_key(simulation)
+    assert_rejoins_with_new_key(simulation)
     assert not [each for each in listened.failures if set(each.split(" gives up ")) <= away]
 
 
@@ -172,7 +174,7 @@ def test_a_member_that_comes_back_before_the_old_key_is_removed_gets_the_new_one
     primaries = {process.seal.key_ids[0] for process in simulation.processes.values()}
     assert primaries == {key_of(2, 1).fingerprint}
     simulation.run(60.0)
-    assert simulation.agree(), "and it stays"
+    assert simulation.agree(), "the member must stay in the cluster"
 
 
 def test_a_member_with_only_a_leaked_key_cannot_rejoin() -> None:
@@ -190,7 +192,7 @@ def test_a_member_with_only_a_leaked_key_cannot_rejoin() -> None:
     counts = Counter[str]()
     for process in simulation.processes.values():
         counts.update(process.seal.counts)
-    assert counts["senders_admitted"], "the others still talk"
+    assert counts["senders_admitted"], "the other members must still communicate"
 
 
 def test_a_key_change_is_rejected_while_a_member_is_unresponsive() -> None:

@@ -18,20 +18,20 @@ OVERHEAD = 35
 HELLO = 0xE1
 
 
-class Looking(Observer):
+class Capture(Observer):
     """An observer that records plaintext sent and received, and bytes on links and streams."""
 
     def __init__(self) -> None:
-        self.clear: list[bytes] = []
-        self.came: list[bytes] = []
+        self.plaintext: list[bytes] = []
+        self.received: list[bytes] = []
         self.on_links: list[bytes] = []
         self.on_streams: list[bytes] = []
 
     def sent(self, process: Process, data: bytes, address: Address) -> None:
-        self.clear.append(data)
+        self.plaintext.append(data)
 
     def arrived(self, process: Process, data: bytes, source: Address) -> None:
-        self.came.append(data)
+        self.received.append(data)
 
     def carried(self, process: Process, data: bytes, address: Address) -> None:
         self.on_links.append(data)
@@ -40,38 +40,38 @@ class Looking(Observer):
         self.on_streams.append(data)
 
 
-def two(**sealing: object) -> tuple[Simulation, Looking]:
+def two(**sealing: object) -> tuple[Simulation, Capture]:
     """Return two members that have not communicated yet and may have different keys."""
     keys = NativeSealing([key_of(1)])
     for name, number in sealing.items():
         keys.give(name, [key_of(1, number).secret])
     simulation = Simulation(1, sealing=keys)
-    looking = Looking()
-    simulation.observe(looking)
+    capture = Capture()
+    simulation.observe(capture)
     simulation.start("a")
     simulation.start("b")
-    return simulation, looking
+    return simulation, capture
 
 
 def test_observers_see_plaintext_packets_but_links_carry_only_ciphertext() -> None:
-    simulation, looking = two()
+    simulation, capture = two()
     simulation.join("b", "a")
     simulation.run(20.0)
     assert simulation.agree()
-    assert looking.came
-    assert set(looking.came) <= set(looking.clear)
+    assert capture.received
+    assert set(capture.received) <= set(capture.plaintext)
     handshakes = sum(each.handshakes_sent for each in simulation.processes.values())
-    assert handshakes >= 4, "a hello and a welcome in both directions"
-    assert len(looking.on_links) == len(looking.clear) + handshakes
-    assert not set(looking.on_links) & set(looking.clear)
+    assert handshakes >= 4, "each direction needs a hello and a welcome"
+    assert len(capture.on_links) == len(capture.plaintext) + handshakes
+    assert not set(capture.on_links) & set(capture.plaintext)
     simulation.do("a", "send", "b", b"in the clear")
     simulation.run(1.0)
-    assert any(b"in the clear" in each for each in looking.clear)
-    assert not any(b"in the clear" in each for each in looking.on_links)
+    assert any(b"in the clear" in each for each in capture.plaintext)
+    assert not any(b"in the clear" in each for each in capture.on_links)
 
 
 def test_a_reliable_message_arrives_intact_and_is_encrypted_on_the_stream() -> None:
-    simulation, looking = two()
+    simulation, capture = two()
     simulation.join("b", "a")
     simulation.run(2.0)
     payload = b"a word in the clear " * 20_000
@@ -80,28 +80,28 @@ def test_a_reliable_message_arrives_intact_and_is_encrypted_on_the_stream() -> N
     assert simulation.processes["a"].results[token].error is None
     (message,) = simulation.processes["b"].seen(MessageReceived)
     assert message.payload == payload
-    assert sum(map(len, looking.on_streams)) > len(payload)
-    assert not any(b"a word in the clear" in each for each in looking.on_streams)
+    assert sum(map(len, capture.on_streams)) > len(payload)
+    assert not any(b"a word in the clear" in each for each in capture.on_streams)
 
 
 @pytest.mark.long
 def test_packets_stay_within_the_limit_including_encryption_overhead() -> None:
     simulation = Simulation(1, sealing=NativeSealing([key_of(1)]))
-    looking = Looking()
-    simulation.observe(looking)
+    capture = Capture()
+    simulation.observe(capture)
     for name in NAMES:
         simulation.start(name, packet_limit=1000)
         simulation.join(name, "a")
     for number in range(60):
         simulation.do("a", "broadcast", b"%d" % number * 300)
     simulation.run(10.0)
-    assert max(map(len, looking.clear)) <= 1000 - OVERHEAD
-    assert 900 < max(map(len, looking.on_links)) <= 1000
+    assert max(map(len, capture.plaintext)) <= 1000 - OVERHEAD
+    assert 900 < max(map(len, capture.on_links)) <= 1000
 
 
 @pytest.mark.parametrize("joiner", ["a", "b"])
 def test_a_join_with_a_different_key_fails_with_a_handshake_error(joiner: str) -> None:
-    simulation, looking = two(b=7)
+    simulation, capture = two(b=7)
     other = {"a": "b", "b": "a"}[joiner]
     (token,) = simulation.join(joiner, other)
     simulation.run(20.0)
@@ -109,48 +109,48 @@ def test_a_join_with_a_different_key_fails_with_a_handshake_error(joiner: str) -
     assert "handshake" in str(process.results[token].error).lower()
     assert process.active_names() == {joiner}
     assert simulation.processes[other].active_names() == {other}
-    assert not looking.came
+    assert not capture.received
 
 
 def test_an_unencrypted_packet_is_counted_and_never_reaches_the_engine() -> None:
     plain = Simulation(5)
     plain.start("stranger")
-    looking = Looking()
-    plain.observe(looking)
+    capture = Capture()
+    plain.observe(capture)
     plain.join("stranger", Address("h-nobody", 7946))
     simulation = sealed_cluster(1, NAMES)
     before = simulation.processes["a"].engine.statistics().counters
-    watcher = Looking()
+    watcher = Capture()
     simulation.observe(watcher)
     simulation.inject("a", b"\x81\x83\x01\x01\x01", Address("stranger", 1))
-    assert not watcher.came
+    assert not watcher.received
     assert simulation.processes["a"].seal.counts["unsealed"] == 1
     assert simulation.processes["a"].engine.statistics().counters == before
 
 
 def test_replayed_packets_are_dropped() -> None:
     simulation = sealed_cluster(1, NAMES)
-    looking = Looking()
-    simulation.observe(looking)
+    capture = Capture()
+    simulation.observe(capture)
     simulation.run(10.0)
-    recorded = list(looking.on_links)
+    recorded = list(capture.on_links)
     assert len(recorded) > 50
     simulation.pause("b")  # so that nothing else arrives meanwhile
     simulation.run(0.1)
-    came = len(looking.came)
+    before = len(capture.received)
     for data in (*recorded, *reversed(recorded)):
         for name in ("a", "c"):
             simulation.inject(name, data, simulation.processes["b"].address)
-    assert len(looking.came) == came
+    assert len(capture.received) == before
 
 
 def test_a_paused_member_handles_no_handshake_or_packet_until_resumed() -> None:
-    simulation, looking = two()
+    simulation, capture = two()
     simulation.pause("b")
     (token,) = simulation.join("a", "b")
     simulation.run(2.0)
     assert token not in simulation.processes["a"].results
-    assert not looking.came
+    assert not capture.received
     simulation.resume("b")
     simulation.run(2.0)
     assert simulation.processes["a"].results[token].error is None
@@ -158,7 +158,7 @@ def test_a_paused_member_handles_no_handshake_or_packet_until_resumed() -> None:
 
 
 def test_a_restarted_member_keeps_its_keys_and_gets_a_new_boot_id() -> None:
-    simulation, looking = two()
+    simulation, capture = two()
     simulation.join("b", "a")
     simulation.run(2.0)
     for operation in ("install", "use"):
@@ -171,8 +171,8 @@ def test_a_restarted_member_keeps_its_keys_and_gets_a_new_boot_id() -> None:
     assert simulation.processes["a"].seal.key_ids == ids
     simulation.join("a", "b")
     assert simulation.run_until(simulation.agree, 30.0)
-    boots = {each[5:13] for each in looking.on_links if each[0] == HELLO}
-    assert len(boots) == 3, "one of b, and one of each life of a"
+    boots = {each[5:13] for each in capture.on_links if each[0] == HELLO}
+    assert len(boots) == 3, "expected one boot ID for b and one for each process of a"
 
 
 def test_a_stream_that_is_cut_in_its_handshake_fails_at_both_ends() -> None:

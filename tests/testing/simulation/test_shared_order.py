@@ -21,7 +21,7 @@ def test_each_probe_round_visits_every_member_once(size: int, more: int, seed: i
     walk(table, rng, more)  # new members were appended to the current round
     for _ in range(3):
         names = walk(table, rng, size + more)
-        assert sorted(names) == sorted(row.member.name for row in table)
+        assert sorted(names) == sorted(entry.member.name for entry in table)
 
 
 def test_each_probe_round_has_a_different_order() -> None:
@@ -36,17 +36,17 @@ def test_a_new_member_is_visited_by_the_next_round_and_no_member_is_skipped(
     size: int, pauses: list[int], seed: int
 ) -> None:
     table, rng = table_of(size, seed)
-    met: list[str] = []
-    come = members(size + 9)[size:]
+    visited: list[str] = []
+    newcomers = members(size + 9)[size:]
     for pause in pauses:
-        if len(met) + pause >= size:
+        if len(visited) + pause >= size:
             break
-        met += walk(table, rng, pause)
-        table.insert(come.pop(), now=0.0, rng=rng)
-    met += walk(table, rng, len(table) - len(met))  # the rest of this round
-    assert set(met) >= {f"n{number}" for number in range(size)}
-    everybody = {row.member.name for row in table}
-    assert set(walk(table, rng, len(table))) == everybody
+        visited += walk(table, rng, pause)
+        table.insert(newcomers.pop(), now=0.0, rng=rng)
+    visited += walk(table, rng, len(table) - len(visited))  # the rest of this round
+    assert set(visited) >= {f"n{number}" for number in range(size)}
+    all_names = {entry.member.name for entry in table}
+    assert set(walk(table, rng, len(table))) == all_names
 
 
 @pytest.mark.long
@@ -79,12 +79,12 @@ def test_removing_a_member_during_a_round_skips_no_other_member(
     walk(table, rng, size + more)
     total = size + more
     walked %= total
-    met = walk(table, rng, walked)
+    visited = walk(table, rng, walked)
     dead = f"n{victim % total}"
     table.bury(table.get(dead), now=0.0, keep=10.0)
-    met += walk(table, rng, total - walked - (dead not in met))
-    assert set(met) | {dead} == {f"n{number}" for number in range(total)}
-    assert sorted(walk(table, rng, total - 1)) == sorted(row.member.name for row in table)
+    visited += walk(table, rng, total - walked - (dead not in visited))
+    assert set(visited) | {dead} == {f"n{number}" for number in range(total)}
+    assert sorted(walk(table, rng, total - 1)) == sorted(entry.member.name for entry in table)
 
 
 def test_the_first_two_targets_of_a_round_are_random() -> None:
@@ -100,11 +100,11 @@ def test_a_removed_base_member_can_be_reinserted_and_removed_again() -> None:
     table.bury(table.get("n2"), now=0.0, keep=9.0)
     assert sorted(walk(table, rng, 4)) == ["n0", "n1", "n3", "n4"]
     back = Member("n2", Address("other", 1), MemberState.ALIVE, 6)
-    row = table.insert(back, now=1.0, rng=rng)
-    assert table.get("n2") is row
+    entry = table.insert(back, now=1.0, rng=rng)
+    assert table.get("n2") is entry
     assert len(table) == len(list(table)) == 5
     assert set(walk(table, rng, 9)) == {"n0", "n1", "n2", "n3", "n4"}
-    table.bury(row, now=2.0, keep=9.0)
+    table.bury(entry, now=2.0, keep=9.0)
     assert table.get("n2") is None
     assert len(table) == len(list(table)) == 4
 
@@ -120,7 +120,7 @@ def test_new_members_reuse_the_slots_of_removed_members() -> None:
     assert len(table._order) == 4
     assert len(table._swaps) <= 8
     walk(table, rng, 13)
-    assert sorted(walk(table, rng, 13)) == sorted(row.member.name for row in table)
+    assert sorted(walk(table, rng, 13)) == sorted(entry.member.name for entry in table)
 
 
 def test_selection_returns_nothing_if_no_member_matches_or_none_is_requested() -> None:
@@ -138,7 +138,7 @@ def test_every_member_is_picked_about_equally_often() -> None:
     for name in ("n3", "n11", "n30", "n32"):
         table.bury(table.get(name), now=0.0, keep=1.0)
     table.replace(table.get("n5"), Member("n5", PLACES[5], MemberState.ALIVE, 9), now=1.0)
-    counts = {row.member.name: 0 for row in table}
+    counts = {entry.member.name: 0 for entry in table}
     for _ in range(3000):
         for entry in table.pick(3, anybody, rng):
             counts[entry.member.name] += 1

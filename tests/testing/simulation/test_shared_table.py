@@ -32,10 +32,10 @@ def table_of(size: int, seed: int = 1) -> tuple[SharedTable, random.Random]:
 
 
 def snapshot(base: TableBase) -> object:
-    def rows(entries) -> list:
-        return [(id(row), row.member, row.proven, row.changed_at) for row in entries]
+    def fields(entries) -> list:
+        return [(id(entry), entry.member, entry.proven, entry.changed_at) for entry in entries]
 
-    return rows(base.entries), list(base.rows), rows(base.rows.values()), dict(base.names)
+    return fields(base.entries), list(base.rows), fields(base.rows.values()), dict(base.names)
 
 
 def anybody(_: Entry) -> bool:
@@ -79,9 +79,9 @@ class Pair:
     def replace(self, member: Member) -> None:
         if self.plain.get(member.name) is not None:
             for table in (self.shared, self.plain):
-                row = table.replace(table.get(member.name), member, now=self.now)
-                assert row is table.get(member.name)
-                assert row.member is member
+                entry = table.replace(table.get(member.name), member, now=self.now)
+                assert entry is table.get(member.name)
+                assert entry.member is member
 
     def witness(self, member: Member) -> None:
         if self.plain.get(member.name) is not None:
@@ -103,8 +103,8 @@ class Pair:
 
         for table in (self.shared, self.plain):
             chosen = table.pick(wanted, even, self.rng)
-            assert len({row.member.name for row in chosen}) == len(chosen) <= wanted
-            assert all(even(row) and row is table.get(row.member.name) for row in chosen)
+            assert len({entry.member.name for entry in chosen}) == len(chosen) <= wanted
+            assert all(even(entry) and entry is table.get(entry.member.name) for entry in chosen)
             if len(table) < 3 * wanted:
                 assert len(chosen) == min(wanted, sum(map(even, table)))
 
@@ -117,16 +117,20 @@ class Pair:
         shared, plain = self.shared, self.plain
         views = []
         for table in (shared, plain):
-            rows = {row.member.name: (row.member, row.proven, row.changed_at) for row in table}
-            assert len(rows) == len(table)
+            entries = {
+                entry.member.name: (entry.member, entry.proven, entry.changed_at) for entry in table
+            }
+            assert len(entries) == len(table)
             for name in NAMES:
-                assert (table.get(name) is None) == (name not in rows)
-            owners = [(table.name_at(place), table.knows_address(place)) for place in PLACES]
-            stones = [table.tombstone(name, now=self.now) for name in NAMES]
-            views.append((rows, owners, stones, table.active, list(table.tombstones())))
+                assert (table.get(name) is None) == (name not in entries)
+            owners = [(table.name_at(address), table.knows_address(address)) for address in PLACES]
+            tombstones = [table.tombstone(name, now=self.now) for name in NAMES]
+            views.append((entries, owners, tombstones, table.active, list(table.tombstones())))
         assert views[0] == views[1]
         assert shared.get(self.me.member.name) is self.me
-        assert {id(row) for row in shared} == {id(shared.get(row.member.name)) for row in shared}
+        assert {id(entry) for entry in shared} == {
+            id(shared.get(entry.member.name)) for entry in shared
+        }
 
 
 CLAIMS = st.builds(
@@ -166,11 +170,11 @@ def test_operations_on_a_stale_entry_apply_to_the_current_entry() -> None:
     table, _ = table_of(3)
     stale = table.get("n1")
     moved = Member("n1", Address("other", 1), MemberState.ALIVE, 6)
-    row = table.replace(stale, moved, now=1.0)
+    entry = table.replace(stale, moved, now=1.0)
     assert stale.member.incarnation == 5
     table.touch(stale, now=7.0)
     table.witness(stale, 9)
-    assert (row.changed_at, row.proven) == (7.0, 9)
+    assert (entry.changed_at, entry.proven) == (7.0, 9)
     table.bury(stale, now=8.0, keep=9.0)
     assert table.get("n1") is None
     assert table.tombstone("n1", now=8.0).incarnation == 9
@@ -208,10 +212,10 @@ def bad_bases() -> list[tuple[list[Member], str]]:
     ]
 
 
-@pytest.mark.parametrize(("those", "message"), bad_bases())
-def test_an_invalid_base_table_is_rejected(those: list[Member], message: str) -> None:
+@pytest.mark.parametrize(("base_members", "message"), bad_bases())
+def test_an_invalid_base_table_is_rejected(base_members: list[Member], message: str) -> None:
     with pytest.raises(ValueError, match=message):
-        TableBase.of(those)
+        TableBase.of(base_members)
 
 
 def test_another_subclass_can_be_mixed_in_and_sees_every_change() -> None:
@@ -229,6 +233,6 @@ def test_another_subclass_can_be_mixed_in_and_sees_every_change() -> None:
     table = Both(TableBase.of(members(2)), rng)
     table.seen = []
     newer = Member("n1", Address("h1", 1), MemberState.FAILED, 6)
-    row = table.replace(table.get("n1"), newer, now=1.0)
-    table.replace(row, members(2)[1], now=2.0)
+    entry = table.replace(table.get("n1"), newer, now=1.0)
+    table.replace(entry, members(2)[1], now=2.0)
     assert table.seen == [(5, 6), (6, 5)]

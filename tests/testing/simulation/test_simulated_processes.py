@@ -76,7 +76,7 @@ def test_a_slow_process_builds_no_backlog_and_the_cluster_converges() -> None:
     simulation = cluster("a", "b", "c", "d")
     simulation.slow("a", 0.02)
     simulation.run(60.0)
-    assert len(simulation.processes["a"].waiting) < 10, "what waits does not pile up"
+    assert len(simulation.processes["a"].waiting) < 10, "pending inputs must not accumulate"
     simulation.slow("a", 0.0)
     simulation.run(60.0)
     assert simulation.agree()

@@ -73,14 +73,14 @@ def test_the_run_digest_is_determined_by_the_seed() -> None:
 
 @pytest.mark.long
 def test_the_by_reference_codec_gives_the_same_events_as_the_native_codec() -> None:
-    told = []
+    events_by_codec = []
     for codec in (None, ByReferenceCodec()):
         simulation = cluster("a", "b", "c", "d", codec=codec, loss=0.1)
         simulation.do("a", "broadcast", b"hello")
         simulation.crash("d")
         simulation.run(60.0)
-        told.append([list(process.events) for process in simulation.processes.values()])
-    assert told[0] == told[1]
+        events_by_codec.append([list(process.events) for process in simulation.processes.values()])
+    assert events_by_codec[0] == events_by_codec[1]
 
 
 def test_the_by_reference_codec_parses_real_bytes() -> None:
@@ -112,7 +112,7 @@ def test_each_fault_occurs_at_about_its_configured_rate(
     links = links_with(**{fault: 0.3})
     fates(links)
     assert low < links.injected[fault] / 2000 < high
-    assert set(links.injected) == {fault}, "nothing else was injected"
+    assert set(links.injected) == {fault}, "no other fault may be injected"
 
 
 def test_losses_come_in_bursts() -> None:
@@ -228,7 +228,7 @@ def test_a_converged_start_sends_only_probes_and_handles_a_crash_and_rejoin() ->
     simulation.run(10.0)
     assert simulation.agree()
     packets = sum(process.packets_sent for process in simulation.processes.values())
-    assert packets <= 20 * 10 * 4 + 80, "only probes of two loops and their answers"
+    assert packets <= 20 * 10 * 4 + 80, "only the pings and acks of two probe loops may be sent"
     simulation.crash("n3")
     assert simulation.run_until(simulation.agree, 60.0)
     simulation.start("n3")
@@ -264,7 +264,7 @@ def test_the_cluster_converges_after_a_forged_alive_for_an_unknown_member() -> N
     forged = Alive(5, "ghost", Address("h-ghost", 7946), b"", bytes((1, 1, 1, 0, 0, 0)))
     simulation.inject("a", CODEC.pack([CODEC.encode(forged)]), Address("h-ghost", 7946))
     simulation.run(60.0)
-    assert simulation.agree(), "nobody answers there, so that it is failed by now"
+    assert simulation.agree(), "the forged member never responds, so it must have failed"
     assert simulation.injected["hostile"] == 1
 
 
@@ -305,11 +305,11 @@ def test_do_and_command_reject_unlisted_engine_methods() -> None:
             ValueError, match=r"command\(\) accepts join, leave, ping, send_reliable"
         ):
             simulation.command("a", call)
-    assert simulation.processes["a"].tokens == 0, "none was used up"
+    assert simulation.processes["a"].tokens == 0, "a rejected command must not consume a token"
 
 
 @pytest.mark.parametrize(
-    ("call", "arguments", "words"),
+    ("call", "arguments", "message"),
     [
         ("broadcast", ("text",), "broadcast takes bytes, not 'text'"),
         ("broadcast", (bytearray(b"x"),), "broadcast takes bytes, not bytearray(b'x')"),
@@ -321,13 +321,13 @@ def test_do_and_command_reject_unlisted_engine_methods() -> None:
     ],
 )
 def test_do_validates_its_arguments_even_for_a_paused_process(
-    call: str, arguments, words: str
+    call: str, arguments, message: str
 ) -> None:
     simulation = cluster("a", "b")
     simulation.pause("a")
     with pytest.raises(TypeError) as caught:
         simulation.do("a", call, *arguments)
-    assert str(caught.value) == words
+    assert str(caught.value) == message
 
 
 def test_command_rejects_a_payload_that_is_not_bytes() -> None:

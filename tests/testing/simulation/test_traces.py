@@ -93,7 +93,7 @@ def test_every_observer_hook_is_called_and_observing_does_not_change_the_run() -
         digests.append(simulation.digest())
     assert digests[0] == digests[1]
     assert set(watched.calls) == {name for name in vars(Observer) if not name.startswith("_")}, (
-        "each hook was called"
+        "every hook must be called"
     )
 
 
@@ -140,9 +140,13 @@ def test_diff_reports_a_difference_among_dropped_records() -> None:
     dropped = "the runs differ in a record that was dropped"
     assert notes(50, 10).diff(notes(50, 10, other=3)) == dropped
     assert notes(50, 0).diff(notes(50, 0, other=3)) == dropped
-    assert notes(50, 10).diff(notes(50, 20, other=35)) == dropped, "only one has kept it"
+    assert notes(50, 10).diff(notes(50, 20, other=35)) == dropped, (
+        "a record that only one trace kept cannot be compared"
+    )
     assert notes(50, 10).diff(notes(50, 10)) == ""
-    assert notes(50, 10).diff(notes(50, 40)) == "", "the same run, kept in part"
+    assert notes(50, 10).diff(notes(50, 40)) == "", (
+        "traces of one run must match whatever they keep"
+    )
 
 
 def test_diff_numbers_records_from_the_start_of_the_run() -> None:
@@ -161,7 +165,7 @@ def test_diff_numbers_records_from_the_start_of_the_run() -> None:
         .diff(notes(50, 30, other=45))
         .splitlines()[0]
         .startswith("the runs first differ at record 45 ")
-    ), "aligned, though one has kept more"
+    ), "traces that keep different numbers of records must be aligned"
 
 
 def test_diff_ignores_time_differences_below_the_digest_precision() -> None:
