@@ -128,8 +128,8 @@ def test_an_event_record_has_the_documented_fields(event, fields):
 def test_the_started_record_has_the_bound_and_advertised_addresses():
     about = {"profile": "lan", "pid": 3}
     found = started_record(BOB, bound="0.0.0.0:7001", **about)
-    told = {"member": BOB_RECORD, "address": "0.0.0.0:7001"}
-    assert found == {"event": "started", **told, **about}
+    expected = {"member": BOB_RECORD, "address": "0.0.0.0:7001"}
+    assert found == {"event": "started", **expected, **about}
     assert "listening on 0.0.0.0:7001 (advertised as 127.0.0.1:7001)" in line(found)
 
 

@@ -20,16 +20,16 @@ from trio_gossip.cli.terminal import DEBOUNCE_SECONDS, LineOutput, LineSplitter,
 
 
 @pytest.mark.long
-@given(st.lists(st.binary(max_size=8).map(lambda piece: piece.replace(b"\r", b"")), max_size=20))
-def test_line_splitting_does_not_depend_on_chunk_boundaries(pieces):
-    whole = b"".join(pieces)
+@given(st.lists(st.binary(max_size=8).map(lambda chunk: chunk.replace(b"\r", b"")), max_size=20))
+def test_line_splitting_does_not_depend_on_chunk_boundaries(chunks):
+    whole = b"".join(chunks)
     splitter = LineSplitter()
-    found = [line for piece in pieces for line in splitter.feed(piece)] + splitter.feed(b"\n")
+    found = [line for chunk in chunks for line in splitter.feed(chunk)] + splitter.feed(b"\n")
     assert found == [line for line in whole.split(b"\n") if line]
 
 
 @pytest.mark.parametrize(
-    ("pieces", "lines"),
+    ("chunks", "lines"),
     [
         ([b"one\r\ntwo\r\n"], [b"one", b"two"]),
         ([b"1234\r\n", b"123", b"4\r", b"\n"], [b"1234", b"1234"]),
@@ -38,9 +38,9 @@ def test_line_splitting_does_not_depend_on_chunk_boundaries(pieces):
         ([b"one\ntwo"], [b"one"]),
     ],
 )
-def test_a_line_over_the_limit_is_skipped(pieces, lines):
+def test_a_line_over_the_limit_is_skipped(chunks, lines):
     splitter = LineSplitter(limit=4)
-    assert [line for piece in pieces for line in splitter.feed(piece)] == lines
+    assert [line for chunk in chunks for line in splitter.feed(chunk)] == lines
 
 
 def test_an_unterminated_line_uses_bounded_memory():
@@ -81,7 +81,7 @@ def pipe():
 
 
 def never(error: Exception) -> None:
-    raise AssertionError("no write fails here") from error
+    raise AssertionError("a write failed unexpectedly") from error
 
 
 @pytest.mark.parametrize("blocking", [True, False])
@@ -129,8 +129,8 @@ async def test_a_reader_that_comes_back_gets_whole_lines_again(tmp_path):
     reader = os.open(tmp_path / "pipe", os.O_RDONLY | os.O_NONBLOCK)
     writer = os.open(tmp_path / "pipe", os.O_WRONLY | os.O_NONBLOCK)
     fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
-    told = []
-    output = LineOutput(writer, told.append)
+    errors = []
+    output = LineOutput(writer, errors.append)
     long = "x" * (2 * PIPE_BYTES)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(output.write_line, long)
@@ -139,7 +139,7 @@ async def test_a_reader_that_comes_back_gets_whole_lines_again(tmp_path):
     assert output.failure is None
     assert [await output.write_line("nobody hears it") for _ in range(3)] == [False] * 3
     assert isinstance(output.failure, BrokenPipeError)
-    assert told == [told[0]]
+    assert errors == [errors[0]]
     reader = os.open(tmp_path / "pipe", os.O_RDONLY)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(output.write_line, "after")

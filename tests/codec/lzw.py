@@ -12,9 +12,9 @@ def compress(data: bytes) -> bytes:
     highest, width = END, 9
     last = b""
 
-    def put(piece: bytes, longer: bytes) -> None:
+    def put(sequence: bytes, longer: bytes) -> None:
         nonlocal highest, width
-        codes.append((table[piece], width))
+        codes.append((table[sequence], width))
         highest += 1
         width += highest == 1 << width
         if highest == FULL:
@@ -35,16 +35,16 @@ def compress(data: bytes) -> bytes:
     if last:
         put(last, b"")
     codes.append((END, width))
-    bits = place = 0
+    bits = bit_count = 0
     out = bytearray()
     for code, size in codes:
-        bits |= code << place
-        place += size
-        while place >= 8:
+        bits |= code << bit_count
+        bit_count += size
+        while bit_count >= 8:
             out.append(bits & 255)
             bits >>= 8
-            place -= 8
-    return bytes(out) + (bytes((bits,)) if place else b"")
+            bit_count -= 8
+    return bytes(out) + (bytes((bits,)) if bit_count else b"")
 
 
 def compressed(message: bytes) -> bytes:

@@ -35,5 +35,5 @@ def stream_outcome(data):
 def known(error, reasons, held=0):
     assert str(error) == error.reason
     assert error.reason in reasons
-    assert not held, "after an error nothing of the stream is kept"
+    assert not held, "the decoder must discard its buffer after an error"
     return error.reason

@@ -99,7 +99,7 @@ def with_field(name, at, value):
     return outcome(name, [*items[:at], value, *items[at + 1 :]])
 
 
-def places_of(*values):
+def fields_with(*values):
     """Return (name, index) for every field whose valid example has one of ``values``."""
     return [
         (name, at)
@@ -142,7 +142,7 @@ def test_a_field_of_another_type_is_refused(name):
 
 @pytest.mark.parametrize("bad", NAMES_BAD, ids=ascii)
 def test_a_bad_name_is_rejected_in_every_name_field(bad):
-    for name, at in places_of("a", "b"):
+    for name, at in fields_with("a", "b"):
         assert with_field(name, at, bad) == "field", name
     if bad:  # the voucher is optional
         assert with_field("alive", 6, bad) == "field"
@@ -150,7 +150,7 @@ def test_a_bad_name_is_rejected_in_every_name_field(bad):
 
 @pytest.mark.parametrize("bad", ADDRESSES_BAD, ids=ascii)
 def test_a_bad_address_is_rejected_in_every_address_field(bad):
-    for name, at in places_of(IPV4, IPV6):
+    for name, at in fields_with(IPV4, IPV6):
         assert with_field(name, at, bad) == "field", name
     if bad is not None:  # null is valid where the address is optional
         assert with_field("ping", 4, bad) == "field"
@@ -159,7 +159,7 @@ def test_a_bad_address_is_rejected_in_every_address_field(bad):
 
 @pytest.mark.parametrize("bad", VERSIONS_BAD, ids=bytes.hex)
 def test_invalid_version_bytes_are_rejected(bad):
-    for name, at in places_of(VERSIONS):
+    for name, at in fields_with(VERSIONS):
         assert with_field(name, at, bad) == "field", name
 
 
@@ -227,14 +227,18 @@ def test_the_summary_of_an_ack_is_a_flag_or_a_list_of_planes_with_rising_codes()
 
 @pytest.mark.parametrize("bad", [-1, 3, 256, 2**32, True, None, "0", b"", 0.0], ids=ascii)
 def test_evidence_in_a_nack_or_suspect_must_be_silent_stalled_or_refused(bad):
-    def told(found):
+    def outcomes(found):
         suspect = MESSAGES["suspect"]
         yield outcome("nack", [*MESSAGES["nack"], found])
         yield outcome("suspect", [*suspect, found, 0, "c", 0])
         yield outcome("suspect", [*suspect, 0, 0, "c", found])
 
-    assert [[*told(good)] for good in range(3)] == [["field", "ok", "ok"], ["ok"] * 3, ["ok"] * 3]
-    assert [*told(bad)] == ["field"] * 3
+    assert [[*outcomes(good)] for good in range(3)] == [
+        ["field", "ok", "ok"],
+        ["ok"] * 3,
+        ["ok"] * 3,
+    ]
+    assert [*outcomes(bad)] == ["field"] * 3
 
 
 def test_an_accusation_is_at_most_ten_minutes_old():
@@ -250,7 +254,9 @@ def test_an_accusation_names_nine_accusers_and_no_more():
     for number in range(ACCUSERS_MAX - 1):
         suspect += [f"n{number}", 0]
         assert outcome("suspect", suspect) == "ok"
-        assert outcome("suspect", suspect[:-1]) == "shape", "each of them with what it found"
+        assert outcome("suspect", suspect[:-1]) == "shape", (
+            "each accuser must come with its evidence"
+        )
     assert outcome("suspect", [*suspect, "one more", 0]) == "shape"
 
 

@@ -49,7 +49,7 @@ def test_a_frame_of_maximum_length_is_accepted():
     frame = MessageChunk(b"c" * (FRAME_BYTES_MAX - 8))
     encoded = codec.encode_frame(frame)
     assert encoded[:4] == FRAME_BYTES_MAX.to_bytes(4, "big")
-    assert codec.chunk_bytes <= len(frame.data), "a chunk of a reliable message fits"
+    assert codec.chunk_bytes <= len(frame.data), "a chunk of a reliable message must fit a frame"
     decoder = FrameDecoder()
     assert decoder.feed_untrusted(encoded[:-1]) == []
     assert decoder.buffered == len(encoded) - 1
@@ -57,11 +57,11 @@ def test_a_frame_of_maximum_length_is_accepted():
 
 
 def test_the_decoder_never_holds_more_than_one_frame():
-    piece = codec.encode_frame(MessageChunk(b"c" * 60_000)) * 3
+    data = codec.encode_frame(MessageChunk(b"c" * 60_000)) * 3
     decoder = FrameDecoder()
     count = 0
-    for start in range(0, len(piece), 4096):
-        count += len(decoder.feed_untrusted(piece[start : start + 4096]))
+    for start in range(0, len(data), 4096):
+        count += len(decoder.feed_untrusted(data[start : start + 4096]))
         assert decoder.buffered < 60_000 + 20
     assert count == 3
 

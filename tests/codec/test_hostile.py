@@ -68,7 +68,7 @@ def test_a_single_byte_change_in_a_trial_is_rejected_or_changes_its_value():
 def test_a_packet_cut_off_anywhere_is_refused(packet):
     for length in range(len(packet)):
         assert packet_outcome(packet[:length]) == "cbor"
-    assert packet_outcome(packet) == "ok", "the codec is as it was"
+    assert packet_outcome(packet) == "ok", "a rejected packet must not affect the next one"
 
 
 @pytest.mark.parametrize("packet", PACKETS, ids=bytes.hex)
@@ -138,7 +138,7 @@ def test_valid_values_are_accepted_at_the_injection_points():
 TAGS = (*range(6), 25, 28, 29, 30, 35, 36, 37, 52, 54, 100, 256, 258, 260, 261, 1004, 43000, 55799)
 FLOATS = (0.0, 1.0, -0.0, 1.5, math.nan, math.inf, -math.inf, 1e300)
 SIMPLE = [number for number in range(256) if number not in (20, 21, 22)]
-WEAPONS = {
+DANGEROUS_ITEMS = {
     "indefinite lengths": unhex("9fff 9f01ff 5fff 5f4161ff 7fff 7f6161ff bfff bf0000ff"),
     "stray breaks": unhex("ff 1f 3f df00"),
     "reserved heads": [bytes((m << 5 | i,)) + bytes(16) for m in range(8) for i in (28, 29, 30)],
@@ -161,7 +161,7 @@ WEAPONS = {
 }
 
 
-@pytest.mark.parametrize("items", WEAPONS.values(), ids=WEAPONS)
+@pytest.mark.parametrize("items", DANGEROUS_ITEMS.values(), ids=DANGEROUS_ITEMS)
 def test_dangerous_cbor_items_are_rejected_in_every_position(items):
     assert [item.hex() for item in items if not refused_everywhere(item)] == []
 
@@ -297,14 +297,14 @@ def test_pings_acks_and_nacks_are_decoded_by_load_short_array(message):
     assert load_short_array(codec.encode(message), 0) is not None
 
 
-AT_REST = [
+STEADY_STATE = [
     Ping(2**16, "a", "b" * 23, None, bytes(range(8))),
     Ping(2**32 - 1, "b" * 23, "a~ ", None, b"\xff" * 8),
     Ack(2**16, summary=b"\x00"),
 ]
 
 
-@pytest.mark.parametrize("message", AT_REST, ids=lambda message: type(message).__name__)
+@pytest.mark.parametrize("message", STEADY_STATE, ids=lambda message: type(message).__name__)
 def test_steady_state_pings_and_acks_take_the_fast_path(message):
     write = write_ping if type(message) is Ping else write_ack
     assert read_probe(write(message), 0) == message
@@ -320,7 +320,7 @@ def test_the_probe_fast_path_encodes_the_same_bytes_as_cbor2(number, name):
         assert codec.encode(ack) == dumps([2, number, payload, summary])
 
 
-@pytest.mark.parametrize("message", AT_REST, ids=lambda message: type(message).__name__)
+@pytest.mark.parametrize("message", STEADY_STATE, ids=lambda message: type(message).__name__)
 def test_the_probe_fast_path_agrees_with_the_general_decoder(message):
     good = codec.encode(message)
     damaged = [
@@ -340,10 +340,10 @@ def test_the_probe_fast_path_agrees_with_the_general_decoder(message):
 @pytest.mark.parametrize("service", [0, 23, 24, 255])
 @pytest.mark.parametrize("size", [0, 23, 24, 255, 256])
 def test_service_updates_encode_like_cbor2_with_or_without_the_fast_path(service, size):
-    news = ServiceNews(service, bytes(size))
-    part = codec.encode(news)
-    assert part == dumps([14, service, news.payload])
-    assert codec.unpack_untrusted(codec.pack([part, part])) == [news, news]
+    update = ServiceNews(service, bytes(size))
+    part = codec.encode(update)
+    assert part == dumps([14, service, update.payload])
+    assert codec.unpack_untrusted(codec.pack([part, part])) == [update, update]
     assert (read_updates(part, 0, 1) is not None) == (service < 24 <= size < 256)
 
 

@@ -44,10 +44,10 @@ VECTORS = [
 ]
 
 
-@pytest.mark.parametrize(("message", "told"), VECTORS, ids=lambda value: type(value).__name__)
-def test_messages_are_written_and_read_as_in_go(message, told):
-    assert CODEC.encode(message).hex() == told
-    assert CODEC.unpack_untrusted(bytes.fromhex(told)) == [message]
+@pytest.mark.parametrize(("message", "encoded"), VECTORS, ids=lambda value: type(value).__name__)
+def test_messages_are_written_and_read_as_in_go(message, encoded):
+    assert CODEC.encode(message).hex() == encoded
+    assert CODEC.unpack_untrusted(bytes.fromhex(encoded)) == [message]
 
 
 def test_a_ping_without_a_target_is_for_the_local_member():
@@ -77,8 +77,8 @@ def test_a_leave_is_encoded_as_a_dead_message_and_a_ping():
 
 def test_an_ipv4_mapped_address_is_reencoded_in_its_original_form():
     long = Address("127.0.0.1", 7946)
-    told = CODEC.encode(Alive(1, "a", long, b"", VERSIONS))
-    mapped = told.replace(b"\xa4\x7f\0\0\1", b"\xb0" + bytes(10) + b"\xff\xff\x7f\0\0\1")
+    encoded = CODEC.encode(Alive(1, "a", long, b"", VERSIONS))
+    mapped = encoded.replace(b"\xa4\x7f\0\0\1", b"\xb0" + bytes(10) + b"\xff\xff\x7f\0\0\1")
     (read,) = CODEC.unpack_untrusted(mapped)
     assert read.address == long
     assert CODEC.encode(read) == mapped

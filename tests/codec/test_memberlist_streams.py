@@ -70,8 +70,8 @@ def test_lzw_round_trips_when_fed_and_read_in_chunks(letters):
     expander, found = Expander(), b""
     at = 0
     while not expander.has_ended:
-        if piece := expander.read(rng.randint(1, 500)):
-            found += piece
+        if chunk := expander.read(rng.randint(1, 500)):
+            found += chunk
         else:
             expander.feed(packed[at : at + 97])
             at += 97
@@ -99,14 +99,14 @@ def test_a_highly_compressed_message_is_decoded_in_bounded_memory():
     tracemalloc.start()
     try:
         frames = reader.feed_untrusted(data)
-        come = 0
+        received = 0
         while reader.is_behind:
             frames = reader.feed_untrusted(b"")
-            come += sum(len(frame.data) for frame in frames if isinstance(frame, MessageChunk))
+            received += sum(len(frame.data) for frame in frames if isinstance(frame, MessageChunk))
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert size - 2 * SLICE_BYTES < come <= size
+    assert size - 2 * SLICE_BYTES < received <= size
     assert peak < size * 3 // 4
 
 

@@ -158,8 +158,8 @@ def test_the_claim_cache_does_not_bypass_field_type_checks(incarnation):
 
 
 def test_an_encoded_address_drops_ipv4_mapping_and_ipv6_zone():
-    for told, heard in (("::ffff:10.0.0.1", "10.0.0.1"), ("fe80::1%eth0", "fe80::1")):
-        assert read_address(pack_address(Address(told, 80))) == Address(heard, 80)
+    for host, decoded in (("::ffff:10.0.0.1", "10.0.0.1"), ("fe80::1%eth0", "fe80::1")):
+        assert read_address(pack_address(Address(host, 80))) == Address(decoded, 80)
 
 
 # -- urgent packets are recognised by their first bytes --------------------------------------------
@@ -173,13 +173,13 @@ def test_only_pings_ping_reqs_acks_and_nacks_are_urgent(message, packet):
 
 @pytest.mark.parametrize("others", [1, 21, 22, 23, 126])
 def test_a_ping_makes_a_packet_urgent_only_when_it_comes_first(others):
-    ping, rumours = codec.encode(Ping(1, "b", "a")), [codec.encode(Suspect(2, "b", "a"))] * others
-    assert codec.is_urgent(codec.pack([ping, *rumours]))
-    assert not codec.is_urgent(codec.pack([*rumours, ping]))
+    ping, updates = codec.encode(Ping(1, "b", "a")), [codec.encode(Suspect(2, "b", "a"))] * others
+    assert codec.is_urgent(codec.pack([ping, *updates]))
+    assert not codec.is_urgent(codec.pack([*updates, ping]))
 
 
 def test_is_urgent_handles_truncated_and_malformed_packets():
     whole = codec.pack([codec.encode(Ack(1, b""))])
     assert [codec.is_urgent(whole[:size]) for size in range(6)] == [False] * 4 + [True] * 2
-    assert not codec.is_urgent(bytes([whole[0], 9]) + whole[2:]), "of another version"
+    assert not codec.is_urgent(bytes([whole[0], 9]) + whole[2:]), "other versions are never urgent"
     assert not codec.is_urgent(b"\x98")

@@ -30,7 +30,7 @@ def _fill(limit, parts):
         free = room.free
         assert room.take(len(part)) == would_fit
         if would_fit:
-            assert len(part) <= free, "free promises to be an upper bound"
+            assert len(part) <= free, "room.free must be an upper bound on the size of a part"
             taken.append(part)
         assert len(codec.pack(taken)) <= limit
         assert room.free <= limit - len(codec.pack(taken))

@@ -19,29 +19,29 @@ from trio_gossip_transports._keyring.keyring import Keyring
 
 codec = NativeCodec()
 RING = Keyring([Key.generate()])
-PLACE = ("10.0.0.1", 7946)
+ADDRESS = ("10.0.0.1", 7946)
 
 
-def fault(data):
+def packet_error(data):
     with pytest.raises(DecodeError) as caught:
         codec.unpack_untrusted(data)
     return caught.value.reason
 
 
-def stream_fault(data):
+def stream_error(data):
     with pytest.raises(DecodeError) as caught:
         FrameDecoder().feed_untrusted(data)
     return caught.value.reason
 
 
-def one_that_shows(label):
+def recognisable_packet(label):
     """Return a packet in memberlist's encrypted format that is recognisable as encrypted.
 
     One nonce in fourteen starts like a plaintext message, which makes its packet unrecognisable.
     """
     at = 2 + len(label) + 1 if label else 1
     while True:
-        sealed = MemberlistSealer(RING, label).seal(b"x", PLACE, 0.0)
+        sealed = MemberlistSealer(RING, label).seal(b"x", ADDRESS, 0.0)
         first = sealed[0][0][at]
         if not 0x80 <= first <= 0x8F and first not in (0xDE, 0xDF):
             return list(sealed)
@@ -49,13 +49,13 @@ def one_that_shows(label):
 
 @pytest.mark.parametrize("label", [b"", b"town"])
 def test_encrypted_packets_and_notices_are_recognised(label):
-    hello = NativeSealer(RING, label).seal(b"x", PLACE, 0.0)
-    for data, _ in (*hello, *one_that_shows(label)):
-        assert fault(data) == "sealed"
+    hello = NativeSealer(RING, label).seal(b"x", ADDRESS, 0.0)
+    for data, _ in (*hello, *recognisable_packet(label)):
+        assert packet_error(data) == "sealed"
     stranger = NativeSealer(Keyring([Key.generate()]), label)
-    notices = [out for data, _ in hello for out, _ in stranger.open(data, PLACE, 0.0)[1]]
+    notices = [out for data, _ in hello for out, _ in stranger.open(data, ADDRESS, 0.0)[1]]
     assert notices
-    assert [fault(data) for data in notices] == ["sealed"] * len(notices)
+    assert [packet_error(data) for data in notices] == ["sealed"] * len(notices)
 
 
 def test_every_native_encrypted_packet_type_is_recognised():
@@ -76,13 +76,13 @@ def test_plaintext_memberlist_packets_are_not_classed_as_encrypted():
 
 
 def test_the_start_of_an_encrypted_stream_is_recognised():
-    assert stream_fault(StreamSealer(RING, b"", accepted=False).outgoing) == "sealed"
-    assert stream_fault(MemberlistStreamSealer(RING, b"", accepted=False).seal(b"x")) == "sealed"
+    assert stream_error(StreamSealer(RING, b"", accepted=False).outgoing) == "sealed"
+    assert stream_error(MemberlistStreamSealer(RING, b"", accepted=False).seal(b"x")) == "sealed"
     for first in (0xE8, 0xE9, 0xEA, 0x0A):
-        assert stream_fault(bytes((first, 0, 1, 2, 3))) == "sealed"
-        assert stream_fault(label_header(b"town") + bytes((first, 0, 1, 2, 3))) == "sealed"
+        assert stream_error(bytes((first, 0, 1, 2, 3))) == "sealed"
+        assert stream_error(label_header(b"town") + bytes((first, 0, 1, 2, 3))) == "sealed"
     for first in (0xE7, 0xEB, 0x09, 0xF4, 0xF5):
-        assert stream_fault(bytes((first, 0, 1, 2, 3))) == "frame_length"
+        assert stream_error(bytes((first, 0, 1, 2, 3))) == "frame_length"
     assert not is_sealed_stream(b"\xf4\x04town")
 
 

@@ -40,8 +40,8 @@ class Room(AsyncJsonWebsocketConsumer):
         await self.send_json(event["text"])
 
     async def disconnect(self, code):
-        last_words = {"type": "said", "text": self.channel_name}
-        await self.channel_layer.group_send("departures", last_words)
+        departure = {"type": "said", "text": self.channel_name}
+        await self.channel_layer.group_send("departures", departure)
 
 
 app = ProtocolTypeRouter({"websocket": Room.as_asgi()})

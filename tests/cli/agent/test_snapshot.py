@@ -66,7 +66,7 @@ async def test_a_different_member_at_a_saved_address_is_not_joined(gossip_networ
         async with restarted(gossip_network, file) as me:
             await gossip_network.run_for(100)
             assert len(me.members()) == len(stranger.members()) == 1
-            assert names_in(file) == ["a"], "nobody is lost while it is alone"
+            assert names_in(file) == ["a"], "an agent without peers must keep its saved members"
 
 
 @pytest.mark.long
@@ -199,16 +199,16 @@ def test_unusual_member_names_round_trip_through_the_snapshot(file, name):
 
 
 def test_an_invalid_snapshot_file_is_rejected_and_not_modified(file, tmp_path):
-    def said(path):
+    def error_for(path):
         return refusal("agent", "--bind", "127.0.0.1:0", "--snapshot", path, "--check-config")
 
     for line in ('bind = "10.0.0.1"', "10.0.0.1:7946", "dear reader", "10.0.0.1:0 a"):
         file.write_text(f"\n{line}")
-        assert f"{file}:2: expected HOST:PORT NAME" in said(file)
+        assert f"{file}:2: expected HOST:PORT NAME" in error_for(file)
         assert file.read_text() == f"\n{line}"
-    assert "not a regular file" in said(tmp_path)
-    assert "not a regular file" in said("/dev/null")
-    assert "not a writable directory" in said(tmp_path / "missing" / "members")
+    assert "not a regular file" in error_for(tmp_path)
+    assert "not a regular file" in error_for("/dev/null")
+    assert "not a writable directory" in error_for(tmp_path / "missing" / "members")
 
 
 @pytest.mark.long

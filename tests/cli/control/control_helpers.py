@@ -24,8 +24,8 @@ async def echo(command: str, arguments: list[Any]) -> list[tuple[Any, ...]]:
 @asynccontextmanager
 async def serving(path, answer=echo):
     """Run a control server at ``path`` for the duration of the block, and yield it."""
-    with open_locations(str(path), "") as places:
-        server = ControlServer(places, answer)
+    with open_locations(str(path), "") as locations:
+        server = ControlServer(locations, answer)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(server.run)
             yield server

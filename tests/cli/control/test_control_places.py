@@ -84,10 +84,10 @@ def test_an_agent_is_found_despite_different_environment_variables(
 
 
 def test_a_login_adds_a_socket_in_the_session_directory_for_older_commands(machine):
-    with open_locations(None, "a") as places:
+    with open_locations(None, "a") as locations:
         folder = machine.log_in() / "trio-gossip"
-        for place in places:
-            place.ensure_listening()
+        for location in locations:
+            location.ensure_listening()
         assert [each.name for each in folder.iterdir()] == ["a.sock"]
 
 
@@ -127,8 +127,8 @@ def test_a_folder_that_others_can_write_to_is_not_used(machine):
     folder = machine.root / "shm" / f"trio-gossip-{os.geteuid()}"
     folder.mkdir()
     folder.chmod(0o777)
-    with open_locations(None, "a") as places:
-        assert places[0].error == f"{folder}: writable by other users"
+    with open_locations(None, "a") as locations:
+        assert locations[0].error == f"{folder}: writable by other users"
         assert find().startswith(str(machine.root / "tmp"))
         assert os.listdir(folder) == []
     assert f"; skipped {folder}: writable by other users" in refusal()
@@ -139,9 +139,10 @@ def test_nothing_is_created_in_the_runtime_directory_of_another_user(machine, mo
     folder = machine.log_in()
     machine.environment(XDG_RUNTIME_DIR=folder)
     monkeypatch.setattr(module.os, "geteuid", lambda: folder.stat().st_uid + 1)
-    with open_locations(None, "a") as places:
+    with open_locations(None, "a") as locations:
         assert (
-            places[0].error == f"{folder}/trio-gossip: the parent directory belongs to another user"
+            locations[0].error
+            == f"{folder}/trio-gossip: the parent directory belongs to another user"
         )
     assert os.listdir(folder) == []
 
@@ -159,9 +160,9 @@ async def test_a_deleted_control_socket_is_recreated(tmp_path, autojump_clock, c
     folder.mkdir()
     path = folder / "a.sock"
 
-    async def until(is_so):
+    async def until(condition):
         with trio.fail_after(10_000):
-            while not is_so():
+            while not condition():
                 await trio.sleep(1)
 
     async with serving(path):

@@ -67,9 +67,9 @@ async def test_a_long_response_is_complete_and_yields_to_other_tasks(path):
 
     async with serving(path, many), trio.open_nursery() as nursery:
         nursery.start_soon(count)
-        answer = await ask_it(path, "members")
+        response = await ask_it(path, "members")
         nursery.cancel_scope.cancel()
-    assert answer.rows == tuple([number] for number in range(5_000))
+    assert response.rows == tuple([number] for number in range(5_000))
     assert turns > 5_000 / 64
 
 
@@ -86,8 +86,8 @@ async def test_a_handler_exception_is_logged_and_the_server_keeps_running(path, 
         raise ZeroDivisionError
 
     async with serving(path, fail) as server:
-        answer = await ask_it(path, "info\x1b")
-        assert answer.error == "internal error while handling the request; see the member's log"
+        response = await ask_it(path, "info\x1b")
+        assert response.error == "internal error while handling the request; see the member's log"
         assert (await ask_it(path, "info")).error is not None
         assert server.statistics.control_failed == 2
     assert "the control request info\\x1b failed" in caplog.text
@@ -170,7 +170,7 @@ async def test_hundreds_of_stalled_clients_do_not_block_a_new_request(path):
         await trio.lowlevel.checkpoint()
         return [("fine",)] if command == "short" else iter(lambda: ("x" * 500,), None)
 
-    def crowd(stack):
+    def connect_clients(stack):
         for number in range(200):
             client = stack.enter_context(socket.socket(socket.AF_UNIX))
             client.connect(str(path))
@@ -178,21 +178,21 @@ async def test_hundreds_of_stalled_clients_do_not_block_a_new_request(path):
 
     async with serving(path, endless) as server:
         with ExitStack() as stack:
-            await trio.to_thread.run_sync(crowd, stack)
+            await trio.to_thread.run_sync(connect_clients, stack)
             assert (await ask_it(path, "short")).rows == (["fine"],)
             assert server.statistics.control_refused_busy >= 200 - CONNECTIONS_MAX
         assert server.statistics.control_failed == server.statistics.control_garbage == 0
 
 
 async def test_a_connection_with_a_running_request_is_not_evicted(path):
-    asked, finish = trio.Event(), trio.Event()
+    requested, finish = trio.Event(), trio.Event()
     count = 0
 
     async def slow(command, arguments):
         nonlocal count
         count += 1
         if count == CONNECTIONS_MAX:
-            asked.set()
+            requested.set()
         await finish.wait()
         return await echo(command, arguments)
 
@@ -202,7 +202,7 @@ async def test_a_connection_with_a_running_request_is_not_evicted(path):
             streams.append(await stack.enter_async_context(await connect(path)))
             await streams[-1].send_all(pack("keys"))
             await streams[-1].send_eof()
-        await asked.wait()
+        await requested.wait()
         await trio.testing.wait_all_tasks_blocked()
         assert server.statistics.control_connections == CONNECTIONS_MAX
         finish.set()
@@ -228,10 +228,10 @@ async def test_a_client_of_another_user_is_rejected(path, monkeypatch):
 
 
 async def test_a_client_disconnect_is_not_counted_as_a_failure(path):
-    begun = trio.Event()
+    started = trio.Event()
 
     async def slow(_, __):
-        begun.set()
+        started.set()
         await trio.lowlevel.checkpoint()
         return [("x" * 500,)] * 5_000
 
@@ -240,7 +240,7 @@ async def test_a_client_disconnect_is_not_counted_as_a_failure(path):
             stream = await connect(path)
             await stream.send_all(request) if request else None
             await stream.aclose()
-        await begun.wait()
+        await started.wait()
         await wait_until(lambda: server.statistics.control_connections == 0)
         assert (await ask_it(path, "members")).error is None
         assert server.statistics.control_failed == 0
@@ -262,17 +262,17 @@ async def test_an_accept_that_fails_is_tried_again(path, monkeypatch, autojump_c
 
 
 async def test_shutdown_closes_idle_connections_and_finishes_running_requests(path):
-    asked, finish = trio.Event(), trio.Event()
+    requested, finish = trio.Event(), trio.Event()
 
     async def slow(command, arguments):
-        asked.set()
+        requested.set()
         await finish.wait()
         return await echo(command, arguments)
 
     async with serving(path, slow) as server, await connect(path) as idle:
         busy = await connect(path)
         await busy.send_all(pack("leave"))
-        await asked.wait()
+        await requested.wait()
         server.end()
         assert await read_all(idle) == []
         finish.set()

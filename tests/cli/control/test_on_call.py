@@ -37,7 +37,7 @@ def member(name, state="alive", why=WHY, age=150, **tags):
     return found | end | ({"tags": tags} if tags else {})
 
 
-async def told(*options, code=0):
+async def output_of(*options, code=0):
     done = await command(*options)
     assert done.exit_code == code, done.output
     return done.output
@@ -116,7 +116,9 @@ async def test_members_works_with_an_agent_of_an_earlier_version(tmp_path):
         return [("b", "10.0.0.2:7946", "failed", 1, b"")]
 
     async with serving(tmp_path / "a.sock", earlier):
-        assert "10.0.0.2:7946  failed" in await told("members", "--control", tmp_path / "a.sock")
+        assert "10.0.0.2:7946  failed" in await output_of(
+            "members", "--control", tmp_path / "a.sock"
+        )
 
 
 @pytest.mark.long
@@ -125,30 +127,32 @@ async def test_a_failed_member_is_listed_explained_and_forgotten():
     a, b, c = (POD + each for each in "abc")
     reaping = ("--set", "reap_time=0.1", "--set", "gossip-to-dead-time=0.1")
     async with agent(a, *reaping) as (first, at), agent(b) as (second, _):
-        assert f"joined through {at}" in await told("join", at, "--control", b)
-        assert "could not join through" in await told("join", "127.0.0.1:1", "--control", b, code=1)
+        assert f"joined through {at}" in await output_of("join", at, "--control", b)
+        assert "could not join through" in await output_of(
+            "join", "127.0.0.1:1", "--control", b, code=1
+        )
         async with agent(c, "--join", at) as (third, _):
             for each in (first, second):
                 await each.member_event("member_joined", c)
             third.process.kill()
             await second.member_event("member_failed", c)
             await first.member_event("member_reaped", c)
-        assert "2 members are running on this host" in await told("members", code=2)
-        assert f"no such member on this host; found {a}" in await told(
+        assert "2 members are running on this host" in await output_of("members", code=2)
+        assert f"no such member on this host; found {a}" in await output_of(
             "info", "--control", "x", code=2
         )
         ours = ("--control", "...-a")
-        found = json.loads(await told("members", "--json", *ours))["members"][-1]
+        found = json.loads(await output_of("members", "--json", *ours))["members"][-1]
         assert (found["name"], found["state"]) == (c, "failed")
         assert found["why"].startswith(WHY)
-        assert "2 of 3 active" in await told("info", *ours)
-        assert f"{c} failed: {WHY}" in await told("explain", *ours)
-        assert (await told("explain", "pay...-c", "-v", *ours)).rstrip().endswith(")")
-        assert "is ambiguous: it matches" in await told("forget", "pay...", *ours, code=2)
-        assert "is active" in await told("forget", b, *ours, code=1)
-        assert await told("forget", "...-c", *ours) == f"{c} was forgotten by 2 members\n"
-        assert c not in await told("members", "--control", b)
-        assert "no member that responded lists" in await told("forget", c, *ours, code=1)
+        assert "2 of 3 active" in await output_of("info", *ours)
+        assert f"{c} failed: {WHY}" in await output_of("explain", *ours)
+        assert (await output_of("explain", "pay...-c", "-v", *ours)).rstrip().endswith(")")
+        assert "is ambiguous: it matches" in await output_of("forget", "pay...", *ours, code=2)
+        assert "is active" in await output_of("forget", b, *ours, code=1)
+        assert await output_of("forget", "...-c", *ours) == f"{c} was forgotten by 2 members\n"
+        assert c not in await output_of("members", "--control", b)
+        assert "no member that responded lists" in await output_of("forget", c, *ours, code=1)
 
 
 @pytest.mark.long
@@ -159,7 +163,7 @@ async def test_monitor_prints_the_events_of_an_agent_until_it_ends():
 
             async def change():  # nothing signals when the command has subscribed
                 for number in range(10**6):
-                    await told("tags", f"n={number}")
+                    await output_of("tags", f"n={number}")
 
             nursery.start_soon(change)
             await monitor.event("member_updated")
@@ -182,9 +186,11 @@ async def test_the_monitor_limit_leaves_slots_for_other_commands(folder):
             await stream.send_all(pack("monitor"))
         with trio.fail_after(PATIENCE):
             while True:
-                found = json.loads(await told("info", "--json"))
+                found = json.loads(await output_of("info", "--json"))
                 if found["statistics"]["subscriptions"] > MONITORS_MAX:
                     break
-        assert f"already serves {MONITORS_MAX} monitor commands" in await told("monitor", code=1)
+        assert f"already serves {MONITORS_MAX} monitor commands" in await output_of(
+            "monitor", code=1
+        )
         for stream in streams:
             await stream.aclose()

@@ -32,7 +32,7 @@ async def cluster():
             cluster = await stack.enter_async_context(open_cluster(config, transport))
             if name != "web-1":
                 await cluster.join(["web-1"])
-            answer(cluster)
+            register_handlers(cluster)
         with trio.fail_after(60):
             while len(cluster.members()) < len(WORKERS):
                 await trio.lowlevel.checkpoint()
@@ -40,7 +40,7 @@ async def cluster():
 
 
 @pytest.fixture
-async def asked(tmp_path, cluster):
+async def run_ask(tmp_path, cluster):
     """Provide a function that runs the command, making its calls through ``cluster``."""
     path = tmp_path / "a.sock"
 
@@ -56,7 +56,7 @@ async def asked(tmp_path, cluster):
         yield ask
 
 
-def answer(cluster):
+def register_handlers(cluster):
     """Register handlers with various behaviours on a member."""
 
     @cluster.answers("echo")
@@ -77,16 +77,16 @@ def answer(cluster):
 
 
 @pytest.mark.long
-async def test_a_single_response_is_piped_byte_for_byte(asked):
-    result = await asked("web-1", "echo", "-", given="\x1b[2J\r\n" * 20_000)
+async def test_a_single_response_is_piped_byte_for_byte(run_ask):
+    result = await run_ask("web-1", "echo", "-", given="\x1b[2J\r\n" * 20_000)
     assert result.exit_code == 2
-    result = await asked("web-1", "echo", "-", given="\x1b[2J\r\n" * 9_000)
+    result = await run_ask("web-1", "echo", "-", given="\x1b[2J\r\n" * 9_000)
     assert (result.exit_code, result.stdout_bytes) == (0, b"\x1b[2J\r\n" * 9_000)
 
 
 @pytest.mark.long
-async def test_responses_by_tag_are_prefixed_per_line_and_escaped(asked):
-    result = await asked("--tag", "role=web", "echo", "one\x1b[2J\n\ttwo\rweb-3: false")
+async def test_responses_by_tag_are_prefixed_per_line_and_escaped(run_ask):
+    result = await run_ask("--tag", "role=web", "echo", "one\x1b[2J\n\ttwo\rweb-3: false")
     lines = ["one\\x1b[2J", "        two", "web-3: false"]
     assert sorted(result.stdout.splitlines()) == sorted(
         f"{name}: {line}" for name in ("web-1", "web-2") for line in lines
@@ -95,31 +95,31 @@ async def test_responses_by_tag_are_prefixed_per_line_and_escaped(asked):
 
 
 @pytest.mark.long
-async def test_failed_calls_are_reported_on_standard_error_with_exit_code_1(asked):
+async def test_failed_calls_are_reported_on_standard_error_with_exit_code_1(run_ask):
     why = "trio-gossip: web-2: ValueError: no \\x1b way\n"
-    result = await asked("--tag", "role=web", "fail on 2")
+    result = await run_ask("--tag", "role=web", "fail on 2")
     assert (result.exit_code, result.stdout, result.stderr) == (1, "web-1: fine\n", why)
-    result = await asked("web-2", "fail on 2")
+    result = await run_ask("web-2", "fail on 2")
     assert (result.exit_code, result.stdout, result.stderr) == (1, "", why)
 
 
-@pytest.mark.parametrize("whom", [(True, "role=db"), (False, "db")])
-async def test_a_call_to_a_hung_handler_ends_at_the_given_timeout(cluster, autojump_clock, whom):
-    told = []
+@pytest.mark.parametrize("target", [(True, "role=db"), (False, "db")])
+async def test_a_call_to_a_hung_handler_ends_at_the_given_timeout(cluster, autojump_clock, target):
+    rows = []
 
     async def record_row(row):
         await trio.lowlevel.checkpoint()
-        told.append(row)
+        rows.append(row)
 
     before = trio.current_time()
-    await ask_members(cluster, [*whom, "hang", b"", 7], record_row)
-    assert told == [("db", "db: no response within 7 s")]
+    await ask_members(cluster, [*target, "hang", b"", 7], record_row)
+    assert rows == [("db", "db: no response within 7 s")]
     assert trio.current_time() == before + 7
 
 
 @pytest.mark.long
-async def test_json_output_has_unescaped_responses_and_errors(asked):
-    result = await asked("--tag", "role=web", "fail on 2", "--json")
+async def test_json_output_has_unescaped_responses_and_errors(run_ask):
+    result = await run_ask("--tag", "role=web", "fail on 2", "--json")
     found = [json.loads(line) for line in result.stdout.splitlines()]
     assert found == [
         {"name": "web-1", "answer": "fine"},
@@ -138,8 +138,8 @@ async def test_json_output_has_unescaped_responses_and_errors(asked):
         (["web-1", "what"], "web-1: no handler named 'what'"),
     ],
 )
-async def test_an_unknown_member_tag_or_handler_gives_a_one_line_error(asked, options, why):
-    result = await asked(*options)
+async def test_an_unknown_member_tag_or_handler_gives_a_one_line_error(run_ask, options, why):
+    result = await run_ask(*options)
     assert (result.exit_code, result.stdout, result.stderr.count("\n")) == (1, "", 1)
     assert why in result.stderr
 
@@ -149,10 +149,10 @@ def test_ask_with_too_few_arguments_is_rejected():
 
 
 async def test_a_client_disconnect_cancels_its_call(tmp_path):
-    begun, ended = trio.Event(), trio.Event()
+    started, ended = trio.Event(), trio.Event()
 
     async def stream_rows(_):
-        begun.set()
+        started.set()
         try:
             await trio.sleep_forever()
         finally:
@@ -166,6 +166,6 @@ async def test_a_client_disconnect_cancels_its_call(tmp_path):
         with trio.fail_after(60):
             async with await connect(tmp_path / "a.sock") as stream:
                 await stream.send_all(pack("ask"))
-                await begun.wait()
+                await started.wait()
             await ended.wait()
         assert server.statistics.control_failed == 0

@@ -103,16 +103,16 @@ async def test_bad_input_is_refused_in_one_line(path):
                 assert (kind, "argument" in text) == ("error", True)
 
 
-@pytest.mark.parametrize("words", [("publish", "t", "x"), ("subscribe", "t")])
-async def test_topic_commands_fail_on_a_member_without_topic_support(path, words):
+@pytest.mark.parametrize("argv", [("publish", "t", "x"), ("subscribe", "t")])
+async def test_topic_commands_fail_on_a_member_without_topic_support(path, argv):
     async def old_agent(name, _arguments):
         raise RequestError(f"this agent knows no request {name!r} of this form")
 
     async with serving(path, old_agent):
-        done = await command(*words, "--control", path)
+        done = await command(*argv, "--control", path)
         assert (done.exit_code, "without topics: upgrade it" in done.stderr) == (1, True)
     async with program(path, wire="memberlist"):
-        done = await command(*words, "--control", path)
+        done = await command(*argv, "--control", path)
         assert (done.exit_code, "wire" in done.stderr) == (1, True)
 
 

@@ -29,12 +29,12 @@ class Printed:
         self.lines.append(line)
 
 
-class Play:
+class FakeAgents:
     """Fake agents with realistic output, in which a test can suppress or add lines."""
 
-    def __init__(self, keep_back: Callable[[Seen], bool] = lambda _: False) -> None:
+    def __init__(self, suppress: Callable[[Seen], bool] = lambda _: False) -> None:
         self.lines = InOrder()
-        self._keep_back = keep_back
+        self._suppress = suppress
         self._lives = dict.fromkeys(NAMES, 0)
         self.calls: list[tuple[str, str]] = []
 
@@ -43,9 +43,9 @@ class Play:
             life = self._lives[subject]
             address = f"127.0.0.1:{7000 + life}"
             fields["member"] = {"name": subject, "incarnation": life, "address": address}
-        said = {"event": event, **fields}
-        if not self._keep_back(Seen(observer, trio.current_time(), said)):
-            self.lines.add(observer, said)
+        record = {"event": event, **fields}
+        if not self._suppress(Seen(observer, trio.current_time(), record)):
+            self.lines.add(observer, record)
 
     async def start(self, name: str, seeds=()) -> None:
         self.calls.append(("start", name))
@@ -77,21 +77,21 @@ class Play:
         self.emit(name, ENDED, code=0)
 
 
-async def perform(play: Play, report_class: type[Report] = JsonReport) -> list[str]:
+async def perform(agents: FakeAgents, report_class: type[Report] = JsonReport) -> list[str]:
     """Run the demo to completion, and return its output lines."""
     printed = Printed()
     report = report_class(printed, trio.current_time)
-    passed = await Demo(play, play.lines, report, nodes=3, limits=LIMITS["lan"]).run()
+    passed = await Demo(agents, agents.lines, report, nodes=3, limits=LIMITS["lan"]).run()
     await report.end(passed=passed, nodes=3, profile="lan")
     return printed.lines
 
 
-async def steps(play: Play) -> dict[str, list[Any]]:
+async def steps(agents: FakeAgents) -> dict[str, list[Any]]:
     """Return the demo's output by step name: the text of each record if any, else the record."""
     found: dict[str, list[Any]] = defaultdict(list)
-    for line in await perform(play):
-        told = json.loads(line)
-        found[told["step"]].append(told.get("text", told))
+    for line in await perform(agents):
+        record = json.loads(line)
+        found[record["step"]].append(record.get("text", record))
     return found
 
 
@@ -110,9 +110,9 @@ def line(observer: str, event: str, subject: str | None = None, life: int | None
 
 
 async def test_the_demo_passes_when_all_expected_events_are_observed(autojump_clock):
-    play = Play()
-    found = await steps(play)
-    assert play.calls == [
+    agents = FakeAgents()
+    found = await steps(agents)
+    assert agents.calls == [
         ("start", "node-1"),
         ("start", "node-2"),
         ("start", "node-3"),
@@ -144,24 +144,26 @@ MISSING = [
 ]
 
 
-@pytest.mark.parametrize(("keep_back", "words"), MISSING, ids=[words for _, words in MISSING])
+@pytest.mark.parametrize(
+    ("suppress", "description"), MISSING, ids=[description for _, description in MISSING]
+)
 async def test_a_demo_in_which_one_line_is_missing_fails_and_names_it(
-    autojump_clock, keep_back, words
+    autojump_clock, suppress, description
 ):
-    found = await steps(Play(keep_back))
-    assert words in " | ".join(found["problem"])
+    found = await steps(FakeAgents(suppress))
+    assert description in " | ".join(found["problem"])
     assert found["summary"][0]["passed"] is False
     assert trio.current_time() <= 60  # virtual seconds; the clock starts at 0
 
 
 async def test_the_demo_fails_if_the_restarted_member_does_not_see_its_peers(autojump_clock):
     sees = line("node-2", "member_joined", "node-3")
-    play = Play(lambda seen: sees(seen) and ("kill", "node-2") in play.calls)
-    assert (await steps(play))["problem"] == ["not observed within 9 s: node-2 sees node-3"]
+    agents = FakeAgents(lambda seen: sees(seen) and ("kill", "node-2") in agents.calls)
+    assert (await steps(agents))["problem"] == ["not observed within 9 s: node-2 sees node-3"]
 
 
 @pytest.mark.parametrize(
-    ("call", "said", "fields", "problem"),
+    ("call", "emitted", "fields", "problem"),
     [
         (
             "kill",
@@ -179,23 +181,23 @@ async def test_the_demo_fails_if_the_restarted_member_does_not_see_its_peers(aut
     ],
 )
 async def test_a_false_failure_or_a_bad_exit_code_fails_the_demo(
-    autojump_clock, call, said, fields, problem
+    autojump_clock, call, emitted, fields, problem
 ):
-    play = Play()
-    usual = getattr(play, call)
+    agents = FakeAgents()
+    usual = getattr(agents, call)
 
-    def first_say(name: str) -> Any:
-        play.emit(*said, **fields)
+    def emit_first(name: str) -> Any:
+        agents.emit(*emitted, **fields)
         return usual(name)
 
-    setattr(play, call, first_say)
-    found = await steps(play)
+    setattr(agents, call, emit_first)
+    found = await steps(agents)
     assert found["problem"] == [problem]
     assert found["summary"][0]["passed"] is False
 
 
 async def test_an_agent_that_ends_by_itself_fails_the_demo_at_once(autojump_clock):
-    class Broken(Play):
+    class Broken(FakeAgents):
         async def start(self, name: str, seeds=()) -> None:
             self.emit(name, NOTE, text="cannot bind")
             self.emit(name, ENDED, code=2)
@@ -231,7 +233,7 @@ async def test_without_a_terminal_there_is_no_colour_and_every_line_is_whole(
 ):
     monkeypatch.setattr("sys.stdout", io.TextIOWrapper(io.BytesIO(), encoding="ascii"))
 
-    class Chatty(Play):
+    class Chatty(FakeAgents):
         def terminate(self, name: str) -> None:
             self.emit("node-1", NOTE, text="x" * 200 + "\x1b[2J")
             super().terminate(name)
@@ -253,7 +255,7 @@ async def test_without_a_terminal_there_is_no_colour_and_every_line_is_whole(
 async def test_an_unconfirmed_suspicion_is_shown_with_its_single_accuser(autojump_clock):
     """With three agents, the suspicion may expire before the other survivor's probe fails."""
 
-    class Alone(Play):
+    class Alone(FakeAgents):
         async def kill(self, name: str) -> None:
             by = {"accusers": ["node-1"]}
             self.emit("node-1", "member_suspected", name, reason="probe_failed", **by)
@@ -270,7 +272,7 @@ async def test_an_unconfirmed_suspicion_is_shown_with_its_single_accuser(autojum
 
 async def test_a_gossiped_suspicion_is_not_shown_as_a_confirmation(autojump_clock):
     """An agent that only repeats node-1's suspicion is not shown as suspecting node-2 too."""
-    found = await steps(Play())
+    found = await steps(FakeAgents())
     assert found["suspected"] == [
         "node-1 suspects node-2: probe failed (tried: direct, stream)",
         "node-3 hears that node-1 suspects node-2",
@@ -280,7 +282,7 @@ async def test_a_gossiped_suspicion_is_not_shown_as_a_confirmation(autojump_cloc
 
 
 async def test_a_second_probe_that_fails_is_a_confirmation(autojump_clock):
-    class Both(Play):
+    class Both(FakeAgents):
         async def kill(self, name: str) -> None:
             await trio.sleep(1)
             self.emit("node-1", "member_suspected", name, reason="probe_failed")
@@ -298,7 +300,7 @@ async def test_a_second_probe_that_fails_is_a_confirmation(autojump_clock):
 async def test_lines_are_shown_in_timestamp_order(autojump_clock):
     """The order of pipe reads must not show a gossiped suspicion before the original."""
 
-    class Late(Play):
+    class Late(FakeAgents):
         async def kill(self, name: str) -> None:
             now = self.lines._began_at + self.lines.elapsed()
             self.emit("node-3", "member_suspected", name, reason="accused", time=now)

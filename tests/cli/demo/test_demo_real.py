@@ -45,15 +45,15 @@ def test_the_demo_really_works_and_leaves_nothing_running():
 
 
 async def test_a_deliberate_kill_is_not_reported_as_an_agent_exit():
-    told = []
+    events = []
     async with trio.open_nursery() as nursery:
-        children = Children(nursery, "local", lambda _, event: told.append(event["event"]))
+        children = Children(nursery, "local", lambda _, event: events.append(event["event"]))
         for name in ("killed", "asked to leave"):
             await children.start(name)
         await children.kill("killed")
-        assert ENDED not in told
+        assert ENDED not in events
         children.terminate("asked to leave")
-    assert told.count(ENDED) == 1
+    assert events.count(ENDED) == 1
 
 
 STARTS_ONE_AND_DIES = """
@@ -90,7 +90,9 @@ async def test_an_interrupted_demo_ends_its_agents_and_exits_with_1(number):
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="waits for a process of somebody else")
+@pytest.mark.skipif(
+    not hasattr(os, "pidfd_open"), reason="needs pidfd_open to wait for a non-child"
+)
 async def test_an_agent_does_not_outlive_a_demo_that_is_killed():
     """A lone agent prints nothing, so it cannot rely on a broken pipe to notice."""
     command = [sys.executable, "-c", STARTS_ONE_AND_DIES]

@@ -58,7 +58,7 @@ def test_recording_and_time_slice_length_do_not_change_the_digest(monkeypatch):
 def test_different_seeds_give_different_digests_and_victims():
     runs = [Scene(attrs.evolve(PLAN, seed=seed, kill=1)).play() for seed in range(4)]
     assert len({outcome.digest for outcome in runs}) == 4
-    assert len({rumour.subject for outcome in runs for rumour in outcome.deaths}) > 1
+    assert len({death.subject for outcome in runs for death in outcome.deaths}) > 1
 
 
 # -- the report -------------------------------------------------------------------------
@@ -75,30 +75,30 @@ def test_reported_figures_match_the_delivered_events():
     ]
     victims = {process.name: process.ended_at for process in scene.simulation.graves}
     assert len(outcome.deaths) == len(victims) == 3
-    for rumour in outcome.deaths:
-        assert rumour.ended_at == victims[rumour.subject]
-        heard = {
+    for death in outcome.deaths:
+        assert death.ended_at == victims[death.subject]
+        event_times = {
             kind: [
                 time
                 for time, _, event in events
-                if isinstance(event, kind) and event.member.name == rumour.subject
+                if isinstance(event, kind) and event.member.name == death.subject
             ]
             for kind in (MemberSuspected, MemberFailed)
         }
-        assert rumour.suspected_at == min(heard[MemberSuspected]) > rumour.ended_at
-        assert rumour.failed_at == min(heard[MemberFailed]) >= rumour.suspected_at
+        assert death.suspected_at == min(event_times[MemberSuspected]) > death.ended_at
+        assert death.failed_at == min(event_times[MemberFailed]) >= death.suspected_at
         survivors = set(scene.simulation.processes)
-        told = {
+        notified_at = {
             name: time
             for time, name, event in events
-            if isinstance(event, MemberFailed) and event.member.name == rumour.subject
+            if isinstance(event, MemberFailed) and event.member.name == death.subject
         }
-        assert survivors <= set(told)
-        assert rumour.known_at == max(told.values()), "with those who were killed later"
+        assert survivors <= set(notified_at)
+        assert death.known_at == max(notified_at.values()), "members killed later must count too"
         for name in survivors:
-            assert scene.watch.spread.view(name, rumour.subject) is State.FAILED
+            assert scene.watch.spread.view(name, death.subject) is State.FAILED
     # The run ends some quiet seconds after the last member has learned of the failures.
-    assert outcome.seconds >= max(rumour.known_at for rumour in outcome.deaths) + 5.0
+    assert outcome.seconds >= max(death.known_at for death in outcome.deaths) + 5.0
     joins = [time for time, _, event in events if isinstance(event, MemberJoined)]
     assert outcome.formed_at == max(joins)
     assert outcome.started_at == max(process.started_at for process in processes)
@@ -124,12 +124,12 @@ def test_reported_traffic_matches_the_trace():
 @pytest.mark.long
 def test_text_and_json_reports_have_the_same_figures():
     outcome = Scene(PLAN).play()
-    told = summarize_plan(outcome)
-    text, record = "\n".join(told.lines()), told.record
+    summary = summarize_plan(outcome)
+    text, record = "\n".join(summary.lines()), summary.record
     assert record["digest"] in text
-    for rumour, crash in zip(outcome.deaths, record["crashes"], strict=True):
-        assert crash["member"] == rumour.subject
-        assert crash["failed_after"] == pytest.approx(rumour.failed_at - rumour.ended_at, abs=1e-6)
+    for death, crash in zip(outcome.deaths, record["crashes"], strict=True):
+        assert crash["member"] == death.subject
+        assert crash["failed_after"] == pytest.approx(death.failed_at - death.ended_at, abs=1e-6)
         row = next(line for line in text.splitlines() if line.startswith(f"{crash['member']} "))
         assert f"+{crash['suspected_after']:.3f} s" in row
         assert f"+{crash['failed_after']:.3f} s" in row

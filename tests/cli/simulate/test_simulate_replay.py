@@ -66,7 +66,7 @@ def test_a_replay_reproduces_the_digest_and_writes_html_and_trace(file, tmp_path
     assert result.exit_code == 0, result.output
     digest = play(CALM).digest
     assert result.stdout.splitlines()[-1] == f"digest: {digest}"
-    assert "nothing happens" in result.stdout, "what it is about, on one line"
+    assert "nothing happens" in result.stdout, "the description must be printed on one line"
     assert "passed: no rule was broken" in result.stdout
     assert digest in page.read_text()
     assert " start    n00 " in trace.read_text()
@@ -152,7 +152,7 @@ def test_checking_does_not_change_the_digest_and_idle_checkers_are_listed():
     assert result.exit_code == 0
     assert re.search(r"^rules +\d\d checked, no violations$", result.stdout, re.MULTILINE)
     idle = re.search(r"\nnothing to check +for \d+: (.+?)\n\n", result.stdout, re.DOTALL)[1]
-    assert "broadcast-once" in idle, "nothing is broadcast here"
+    assert "broadcast-once" in idle, "its checker must be idle in a run without broadcasts"
     assert "detection-bound" not in idle
     unchecked = simulate(*SMALL, "--no-check")
     assert result.stdout.splitlines()[-1] == unchecked.stdout.splitlines()[-1]
@@ -181,7 +181,7 @@ def test_a_replay_without_checks_does_not_report_a_pass(file):
     assert "passed" not in result.stdout
     record = json.loads(simulate("--replay", file, "--no-check", "--json").stdout)
     assert (record["checked"], record["nothing_to_check"]) == (None, None)
-    assert record["violations"] == [], "what the run itself looks at"
+    assert record["violations"] == [], "the player's own checks must still be reported"
 
 
 def test_a_replay_without_checks_still_fails_if_the_cluster_never_forms(file, monkeypatch):

@@ -15,13 +15,13 @@ from trio_gossip.services._changelog import ChangeLog
 from trio_gossip.testing.checkers.inside import context_of
 
 
-def sums_of(made, **changed):
+def digests_of(made, **changed):
     """Return the bench's bucket digests, with an offset added to each named member's bucket."""
-    sums = list(made.engine._context.table.tally.buckets)
+    digests = list(made.engine._context.table.tally.buckets)
     for name, more in changed.items():
         at = bucket_of(mark_of(name))
-        sums[at] = (sums[at] + more) % 2**32
-    return pack(f">{BUCKETS}I", *sums)
+        digests[at] = (digests[at] + more) % 2**32
+    return pack(f">{BUCKETS}I", *digests)
 
 
 def bits(*names):
@@ -31,7 +31,7 @@ def bits(*names):
     return found
 
 
-def row(name, incarnation):
+def packed_entry(name, incarnation):
     return id_of(mark_of(name)).to_bytes(3, "big") + (incarnation % 2**32).to_bytes(4, "big")
 
 
@@ -45,17 +45,17 @@ def start_comparison(made, peer="a"):
     ended = []
     made.engine._components.buckets.start(peer, ended.append)
     made.handle_outputs(made.engine._context.outbox.drain())
-    ((sent, sums),) = [(sent, message) for sent in made.sent for message in sent.messages]
+    ((sent, request),) = [(sent, message) for sent in made.sent for message in sent.messages]
     assert sent.address == address_of(peer)
-    assert sums == BucketSums(sums.sequence, "me", sums_of(made))
+    assert request == BucketSums(request.sequence, "me", digests_of(made))
     made.clear()
-    return sums.sequence, ended
+    return request.sequence, ended
 
 
-def answered(made, *changed):
+def responses_to(made, *changed):
     """Return the responses to a peer whose table differs in the ``changed`` members."""
     made.clear()
-    made.receive("a", BucketSums(1, "a", sums_of(made, **dict.fromkeys(changed, 1))))
+    made.receive("a", BucketSums(1, "a", digests_of(made, **dict.fromkeys(changed, 1))))
     return made.messages(BucketRows, "a")
 
 
@@ -66,13 +66,13 @@ def test_many_entries_are_split_into_packets_of_whole_buckets():
     made = settled("a")
     names = [f"n{number}" for number in range(400)]
     made.know(*names)
-    answers = answered(made, *names)
-    assert 2 < len(answers) <= buckets.ROW_PACKETS_MAX
-    assert sum(len(answer.rows) for answer in answers) == 7 * 402
+    responses = responses_to(made, *names)
+    assert 2 < len(responses) <= buckets.ROW_PACKETS_MAX
+    assert sum(len(response.rows) for response in responses) == 7 * 402
     together = 0
-    for answer in answers:
-        assert not together & answer.buckets
-        together |= answer.buckets
+    for response in responses:
+        assert not together & response.buckets
+        together |= response.buckets
     for sent in made.sent:
         assert sent.size <= 1400
 
@@ -85,25 +85,25 @@ def test_an_oversized_difference_requests_a_full_push_pull(most, monkeypatch):
     made = settled("a")
     names = [f"n{number}" for number in range(400)]
     made.know(*names)
-    assert answered(made, *names) == [BucketRows(1, "me", ALL_BUCKETS, b"")]
+    assert responses_to(made, *names) == [BucketRows(1, "me", ALL_BUCKETS, b"")]
 
 
 def test_comparisons_are_limited_to_members_and_rate_limited():
     made = settled("a", "b")
-    sums = sums_of(made, b=1)
-    made.receive("stranger", BucketSums(1, "stranger", sums))
-    made.receive("b", BucketSums(1, "a", sums))
+    digests = digests_of(made, b=1)
+    made.receive("stranger", BucketSums(1, "stranger", digests))
+    made.receive("b", BucketSums(1, "a", digests))
     assert not made.sent
     assert made.count("repair_refused") == 2
     for number in range(6):
-        made.receive("a", BucketSums(number, "a", sums))
+        made.receive("a", BucketSums(number, "a", digests))
     assert len(made.messages(BucketRows)) == ANSWERS_PER_SECOND
     assert made.count("repair_busy") == 2
 
 
-def wants(made, wanted=b"", told=b"", sequence=1):
+def wants(made, wanted=b"", offered=b"", sequence=1):
     made.clear()
-    made.receive("a", BucketWants(sequence, "a", wanted, told))
+    made.receive("a", BucketWants(sequence, "a", wanted, offered))
     return [message for sent in made.sent for message in sent.messages]
 
 
@@ -111,9 +111,9 @@ def test_the_responder_sends_wanted_entries_and_missed_departures():
     made = settled("a", "b", "c", "d", "e")
     made.receive("d", Leave(1, 1, "d"))
     made.receive("a", Dead(1, "e", "a"))
-    answered(made, "b")
-    told = wants(made, ids("b", "nobody"), ids("c", "d", "e"))
-    assert told == [alive("b"), Dead(1, "d", "d"), Dead(1, "e", "me")]
+    responses_to(made, "b")
+    messages = wants(made, ids("b", "nobody"), ids("c", "d", "e"))
+    assert messages == [alive("b"), Dead(1, "d", "d"), Dead(1, "e", "me")]
     assert made.count("repair_told") == 3
     # A peer may request entries only once for each packet of entries that it was sent.
     assert wants(made, ids("b")) == []
@@ -126,15 +126,15 @@ def test_the_leave_of_a_reaped_member_is_sent_from_its_tombstone():
     made.answer("a")
     made.wait(60.0)
     assert made.engine.member("b") is None
-    answered(made, "b")
-    assert wants(made, told=ids("b")) == [Dead(1, "b", "b")]
+    responses_to(made, "b")
+    assert wants(made, offered=ids("b")) == [Dead(1, "b", "b")]
 
 
 def test_each_packet_of_entries_allows_one_request_for_claims():
     made = settled("a")
     names = [f"n{number}" for number in range(400)]
     made.know(*names)
-    count = len(answered(made, *names))
+    count = len(responses_to(made, *names))
     for _ in range(count):
         assert len(wants(made, ids(*names))) == RECORDS_MAX
     assert wants(made, ids(*names)) == []
@@ -144,10 +144,10 @@ def test_a_request_for_claims_without_a_comparison_is_rejected(monkeypatch):
     monkeypatch.setattr(buckets, "COMPARISONS_MAX", 1)
     made = settled("a", "b")
     assert wants(made, ids("b")) == []
-    answered(made, "b")
+    responses_to(made, "b")
     assert wants(made, ids("b"), sequence=2) == []
     made.receive("b", BucketWants(1, "a", ids("b"), b""))
-    made.receive("b", BucketSums(5, "b", sums_of(made, b=1)))  # evicts the first comparison
+    made.receive("b", BucketSums(5, "b", digests_of(made, b=1)))  # evicts the first comparison
     assert wants(made, ids("b")) == []
     assert made.count("repair_refused") == 4
     assert made.count("repair_told") == 0
@@ -161,12 +161,18 @@ def test_the_initiator_sends_newer_entries_and_requests_missing_ones():
     for name, incarnation in (("a", 1), ("b", 5), ("c", 5), ("d", 5)):
         made.know(name, incarnation=incarnation)
     sequence, ended = start_comparison(made)
-    everybody = bits("me", "a", "b", "c", "d", "new")
-    rows = row("me", 10) + row("a", 1) + row("b", 4) + row("c", 6) + row("new", 1)
-    made.receive("a", BucketRows(sequence, "a", everybody, rows))
-    told = [message for sent in made.sent for message in sent.messages]
-    assert told[:-1] == [alive("b", 5), alive("d", 5)]
-    want = told[-1]
+    all_buckets = bits("me", "a", "b", "c", "d", "new")
+    entries = (
+        packed_entry("me", 10)
+        + packed_entry("a", 1)
+        + packed_entry("b", 4)
+        + packed_entry("c", 6)
+        + packed_entry("new", 1)
+    )
+    made.receive("a", BucketRows(sequence, "a", all_buckets, entries))
+    messages = [message for sent in made.sent for message in sent.messages]
+    assert messages[:-1] == [alive("b", 5), alive("d", 5)]
+    want = messages[-1]
     assert want == BucketWants(sequence, "me", want.wanted, ids("b", "d"))
     assert want.wanted == ids("c", "new")
     assert ended == [True]
@@ -176,7 +182,7 @@ def test_incarnations_are_compared_as_serial_numbers():
     made = Bench()
     made.know("a", incarnation=2**32 + 5)
     sequence, _ = start_comparison(made)
-    made.receive("a", BucketRows(sequence, "a", bits("a"), row("a", 2**32 - 5)))
+    made.receive("a", BucketRows(sequence, "a", bits("a"), packed_entry("a", 2**32 - 5)))
     (want,) = made.messages(BucketWants)
     assert (want.wanted, want.told[:3]) == (b"", ids("a"))
 
@@ -205,14 +211,14 @@ def test_unsolicited_or_excess_entry_packets_are_rejected(monkeypatch):
     made = settled("a", "b")
     start_comparison(made)
     sequence, ended = start_comparison(made)
-    rows = BucketRows(sequence, "a", bits("new"), row("new", 1))
-    made.receive("a", BucketRows(sequence + 1, "a", bits("new"), row("new", 1)))
-    made.receive("b", BucketRows(sequence, "b", bits("new"), row("new", 1)))
-    made.receive("b", rows)
+    entries = BucketRows(sequence, "a", bits("new"), packed_entry("new", 1))
+    made.receive("a", BucketRows(sequence + 1, "a", bits("new"), packed_entry("new", 1)))
+    made.receive("b", BucketRows(sequence, "b", bits("new"), packed_entry("new", 1)))
+    made.receive("b", entries)
     assert made.count("repair_refused") == 3
     assert not made.sent
     for _ in range(buckets.ROW_PACKETS_MAX + 2):
-        made.receive("a", rows)
+        made.receive("a", entries)
     assert made.count("repair_refused") == 5
     assert len(ended) == buckets.ROW_PACKETS_MAX
 

@@ -39,21 +39,21 @@ def names_in(frames):
     ]
 
 
-def next_exchange(bench, *answer, mode):
-    """Wait for the periodic push/pull, respond with ``answer``, and return the frames sent."""
+def next_exchange(bench, *names, mode):
+    """Wait for the periodic push/pull, respond with ``names``, and return the frames sent."""
     before = len(bench.opened())
     bench.wait(10.0)
     opened = bench.opened()[before]
     bench.do("exchange_opened", opened.exchange)
     sent = bench.frames_sent(opened.exchange)
     peer = opened.address.host.removeprefix("h-")
-    opening, *rest = table(record(peer), *map(record, answer), source=peer)
+    opening, *rest = table(record(peer), *map(record, names), source=peer)
     opening.mode = mode
     bench.frames(opened.exchange, opening, *rest)
     return sent
 
 
-def answered(bench, *names, mode):
+def response_to(bench, *names, mode):
     """Accept a push/pull from a peer, and return the frames of our response."""
     exchange = bench.accept("b")
     opening, *rest = table(*map(record, names), source="b")
@@ -72,7 +72,7 @@ def test_a_push_sends_the_whole_table_first_and_then_only_changes():
         sizes.append(len(names_in(next_exchange(bench, mode=PUSH))))
     bench.receive("a", alive("a", 2))
     bench.receive("c", alive("c"))
-    assert sizes[-1] == 1, "by then everybody knows"
+    assert sizes[-1] == 1, "old changes must no longer be pushed: only the local entry remains"
     assert names_in(next_exchange(bench, mode=PUSH)) == ["me", "a", "c"]
 
 
@@ -97,9 +97,9 @@ def test_a_pull_sends_only_the_local_entry_and_merges_the_peer_table():
 
 def test_a_push_is_merged_and_answered_with_only_the_local_entry():
     bench = bench_in("push-pull", "a", "b")
-    answer = answered(bench, "b", "x", mode=PUSH)
-    assert answer[0] == SyncOpen("me", bench.engine._context.me.member.address, False, PUSH)
-    assert names_in(answer) == ["me"]
+    response = response_to(bench, "b", "x", mode=PUSH)
+    assert response[0] == SyncOpen("me", bench.engine._context.me.member.address, False, PUSH)
+    assert names_in(response) == ["me"]
     assert bench.state("x") is MemberState.ALIVE
 
 
@@ -240,7 +240,7 @@ def test_consecutive_equal_digests_mean_agreement_until_one_differs():
             probe(bench, EQUAL)
         assert agrees(bench)
         probe(bench, b"")
-        assert agrees(bench), "a member without sums says nothing"
+        assert agrees(bench), "an ack without a digest must not end the agreement"
         probe(bench, summary)
         assert not agrees(bench)
 

@@ -20,23 +20,23 @@ def learn(made, number):
 
 def test_a_mass_join_gossips_a_few_members_and_starts_a_comparison():
     made = settled("a", "b")
-    told = len(made.engine._context.queue.membership)
-    assert learn(made, 40) == told + ANNOUNCED_IN_A_ROW
+    queued = len(made.engine._context.queue.membership)
+    assert learn(made, 40) == queued + ANNOUNCED_IN_A_ROW
     made.clear()
     made.wait(2 * COMPARE_SECONDS)
     [packet] = [sent for sent in made.sent if type(sent.messages[-1]) is BucketSums]
-    assert type(packet.messages[0]) is Alive, "who does not know us would not answer"
+    assert type(packet.messages[0]) is Alive, "our claim must come first: peers ignore strangers"
     assert packet.messages[0].name == "me"
     made.clear()
     made.wait(4 * COMPARE_SECONDS)
-    assert not made.messages(BucketSums), "there was no news since"
+    assert not made.messages(BucketSums), "an unchanged table must not be compared again"
 
 
 @pytest.mark.parametrize("setting", [{"summaries": False}, {"exchange": "push"}])
 def test_every_join_is_gossiped_when_comparisons_are_disabled(setting):
     made = settled("a", "b", **setting)
-    told = len(made.engine._context.queue.membership)
-    assert learn(made, 40) == told + 40
+    queued = len(made.engine._context.queue.membership)
+    assert learn(made, 40) == queued + 40
 
 
 def test_a_batch_uses_a_stream_when_datagrams_reach_no_peer():
@@ -74,5 +74,5 @@ def test_a_simultaneous_start_converges_with_few_redundant_updates(loss):
     assert world.run_until(world.agree, 10.0)
     world.run(5.0)
     assert not any(process.seen(MemberFailed) for process in world.processes.values())
-    again = sum(context_of(each).counters["alive_stale"] for each in world.processes.values())
-    assert again / len(names) < 3 * len(names), "told one by one it would be twelve times"
+    redundant = sum(context_of(each).counters["alive_stale"] for each in world.processes.values())
+    assert redundant / len(names) < 3 * len(names), "gossiping each join would give a factor of 12"

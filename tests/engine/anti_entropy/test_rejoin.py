@@ -50,7 +50,7 @@ def dials(bench, seconds):
     return times
 
 
-def tries(bench, seconds):
+def retries(bench, seconds):
     before = bench.count("rejoin_tried")
     bench.wait(seconds)
     return bench.count("rejoin_tried") - before
@@ -84,7 +84,7 @@ def test_a_lost_member_may_ack_from_any_source_address():
 
 def test_a_newly_failed_member_is_retried_frequently():
     """Most failed members are being restarted, and those without seeds wait to be contacted."""
-    assert tries(lonely("c"), 15.0) >= 5
+    assert retries(lonely("c"), 15.0) >= 5
 
 
 @pytest.mark.long
@@ -93,14 +93,14 @@ def test_the_cluster_wide_retry_rate_is_independent_of_cluster_size():
     for size in (2, 20):
         others = [f"n{number}" for number in range(size - 2)]
         benches = [lonely("c", others=others, seed=seed) for seed in range(400 // size)]
-        counts.append(size * sum(tries(bench, 60.0) for bench in benches) / len(benches))
+        counts.append(size * sum(retries(bench, 60.0) for bench in benches) / len(benches))
     assert counts == [pytest.approx(48.3, rel=0.2)] * 2, "(sqrt(60) - sqrt(0.25)) / 0.15"
 
 
 def test_retries_slow_to_one_per_interval_across_the_cluster():
     bench = lonely("c", rejoin_interval=5.0)
     bench.wait(3600.0)
-    assert tries(bench, 3600.0) == pytest.approx(3600 / 2 / 5.0, rel=0.2)
+    assert retries(bench, 3600.0) == pytest.approx(3600 / 2 / 5.0, rel=0.2)
 
 
 @pytest.mark.long
@@ -108,26 +108,26 @@ def test_each_lost_member_is_retried_less_often_when_many_are_lost():
     names = [f"n{number}" for number in range(3 * rejoin.SLOWDOWN_SCALE)]
     bench = lonely(*names, rejoin_interval=5.0)
     bench.wait(3600.0)
-    assert tries(bench, 600.0) == pytest.approx(len(names) * 600 / 2 / 10.0, rel=0.2)
+    assert retries(bench, 600.0) == pytest.approx(len(names) * 600 / 2 / 10.0, rel=0.2)
 
 
 def test_retries_stop_after_rejoin_memory():
     bench = lonely("c", rejoin_memory=100.0)
     bench.wait(200.0)
-    assert not tries(bench, 1000.0)
+    assert not retries(bench, 1000.0)
 
 
 def test_a_member_that_returned_or_left_is_not_retried():
     for claim in (alive("c", 2), Dead(1, "c", "c")):
         bench = lonely("c")
         bench.receive("c", claim)
-        assert not tries(bench, 10.0)
+        assert not retries(bench, 10.0)
 
 
 def test_an_address_reused_by_a_live_member_is_not_retried():
     bench = lonely("c")
     bench.receive("c", alive("successor", address=address_of("c")))
-    assert not tries(bench, 10.0)
+    assert not retries(bench, 10.0)
 
 
 def test_the_lost_member_limit_evicts_the_oldest(monkeypatch):
@@ -198,7 +198,9 @@ def test_a_connected_seed_exchange_is_not_interrupted_by_retries():
     assert already == len(bench.opened())
     bench.do("exchange_connected", opened.exchange)
     bench.wait(5.0)
-    assert len(bench.opened()) == bench.count("rejoin_tried") == already, "and no try is counted"
+    assert len(bench.opened()) == bench.count("rejoin_tried") == already, (
+        "no retry may start or be counted"
+    )
     bench.do("exchange_failed", opened.exchange, DialFailure.RESET)
     bench.wait(10.0)
     assert len(bench.opened()) > already

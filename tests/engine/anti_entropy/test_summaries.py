@@ -52,7 +52,7 @@ def term(made, name):
     return term_of(made.member(name))
 
 
-def ask(made, name, less):
+def reply_to_ping(made, name, less):
     """Receive a ping whose digest is ours minus ``less``; return the messages sent in reply."""
     made.clear()
     total = total_of(made.engine._components.planes)
@@ -79,13 +79,13 @@ class State:
         self.digest = 99
         self.changed_at = 0.0
         self.known = {}
-        self.asked = []
+        self.reconciled = []
 
     def explain(self, difference):
         return [self.known[difference]] if difference in self.known else []
 
     def reconcile(self, peer, ended):
-        self.asked.append(peer)
+        self.reconciled.append(peer)
 
 
 def with_state(made):
@@ -98,12 +98,12 @@ def with_state(made):
 
 
 def test_an_equal_digest_is_acked_with_the_equal_marker():
-    assert ask(settled("a", "b"), "a", 0) == [Ack(7, b"", EQUAL)]
+    assert reply_to_ping(settled("a", "b"), "a", 0) == [Ack(7, b"", EQUAL)]
 
 
 def test_a_missed_join_is_piggybacked_on_the_ack():
     made = settled("a", "b")
-    assert ask(made, "a", term(made, "b")) == [Ack(7, b"", EXPLAINED), alive("b")]
+    assert reply_to_ping(made, "a", term(made, "b")) == [Ack(7, b"", EXPLAINED), alive("b")]
     assert made.count("repair_explained") == made.count("repair_told") == 1
 
 
@@ -111,14 +111,14 @@ def test_a_missed_leave_failure_or_suspicion_is_piggybacked_on_the_ack():
     made = settled("a", "b", "c", "d")
     lost = term(made, "b")
     made.receive("b", Leave(1, 1, "b"))
-    assert ask(made, "a", -lost) == [Ack(7, b"", EXPLAINED), Dead(1, "b", "b")]
+    assert reply_to_ping(made, "a", -lost) == [Ack(7, b"", EXPLAINED), Dead(1, "b", "b")]
     lost = term(made, "c")
     made.receive("a", Dead(1, "c", "a"))
-    assert ask(made, "a", -lost) == [Ack(7, b"", EXPLAINED), Dead(1, "c", "me")]
+    assert reply_to_ping(made, "a", -lost) == [Ack(7, b"", EXPLAINED), Dead(1, "c", "me")]
     before = term(made, "d")
     made.receive("a", Suspect(2, "d", "a"))
-    told = ask(made, "a", term(made, "d") - before)
-    assert told == [Ack(7, b"", EXPLAINED), Suspect(2, "d", "a")]
+    reply = reply_to_ping(made, "a", term(made, "d") - before)
+    assert reply == [Ack(7, b"", EXPLAINED), Suspect(2, "d", "a")]
 
 
 def test_an_old_failure_is_sent_as_a_suspicion():
@@ -128,13 +128,13 @@ def test_an_old_failure_is_sent_as_a_suspicion():
     made.receive("a", Dead(1, "b", "a"))
     made.answer("a")
     made.wait(9.0)
-    assert ask(made, "a", -lost)[1] == Dead(1, "b", "me")
+    assert reply_to_ping(made, "a", -lost)[1] == Dead(1, "b", "me")
     made.wait(2.0)
-    assert ask(made, "a", -lost)[1] == Suspect(1, "b", "me")
+    assert reply_to_ping(made, "a", -lost)[1] == Suspect(1, "b", "me")
     made.wait(30.0)
     assert made.engine.member("b") is None
     made.wait(IGNORE_SECONDS)
-    assert ask(made, "a", -lost)[1] == Suspect(1, "b", "me")
+    assert reply_to_ping(made, "a", -lost)[1] == Suspect(1, "b", "me")
 
 
 def test_no_update_is_sent_after_the_tombstone_expires():
@@ -143,17 +143,17 @@ def test_no_update_is_sent_after_the_tombstone_expires():
     made.receive("a", Dead(1, "b", "a"))
     made.answer("a")
     made.wait(70.0)
-    assert [type(message) for message in ask(made, "a", -lost)] == [Ack]
+    assert [type(message) for message in reply_to_ping(made, "a", -lost)] == [Ack]
 
 
 def test_an_unexplained_difference_is_acked_with_digests_and_their_age():
     made = settled("a", "b")
-    (ack,) = ask(made, "a", ODD)
-    age, sums = unpack_sums(ack.summary)
-    assert sums == {0: digest(made)}
+    (ack,) = reply_to_ping(made, "a", ODD)
+    age, digests = unpack_sums(ack.summary)
+    assert digests == {0: digest(made)}
     assert age == 13  # 4,096 to 8,191 milliseconds since the members joined
     made.know("c")
-    (ack, *_) = ask(made, "a", ODD)
+    (ack, *_) = reply_to_ping(made, "a", ODD)
     assert unpack_sums(ack.summary)[0] == 0
 
 
@@ -162,9 +162,9 @@ def test_many_records_take_several_packets():
     known = digest(made)
     for number in range(20):
         made.receive(f"n{number}", alive(f"n{number}", meta=bytes(200)))
-    told = ask(made, "a", digest(made) - known)
-    assert told[0] == Ack(7, b"", EXPLAINED)
-    assert [message.name for message in told[1:]] == [f"n{number}" for number in range(20)]
+    reply = reply_to_ping(made, "a", digest(made) - known)
+    assert reply[0] == Ack(7, b"", EXPLAINED)
+    assert [message.name for message in reply[1:]] == [f"n{number}" for number in range(20)]
     assert len(made.sent) == 4
     assert max(sent.size for sent in made.sent) <= 1400
 
@@ -176,7 +176,7 @@ def test_a_record_over_the_packet_limit_is_not_sent():
     made.receive("a", alive(name, address=where, meta=bytes(500)))
     assert made.member(name).address == where
     before = made.count("message_too_large")
-    assert ask(made, "a", term(made, name)) == [Ack(7, b"", EXPLAINED)]
+    assert reply_to_ping(made, "a", term(made, name)) == [Ack(7, b"", EXPLAINED)]
     while probe(made, term(made, name)) != "a":
         pass
     assert not made.sent
@@ -188,28 +188,28 @@ def test_unknown_failed_or_misaddressed_senders_get_no_repair():
     difference = term(made, "b")
     summary = pack_sum((digest(made) - difference) & SUM_MASK)
 
-    def told(name, source):
+    def ack_summaries(name, source):
         made.clear()
         made.receive(source, Ping(7, "me", name, None, summary))
         assert not made.messages(Alive)
         return [ack.summary for ack in made.messages(Ack)]
 
-    assert told("stranger", "stranger") == [b""]
-    assert told("a", "elsewhere") == [b""]
-    assert told("a", "b") == [b""]
-    assert told("me", "a") == [b""]
+    assert ack_summaries("stranger", "stranger") == [b""]
+    assert ack_summaries("a", "elsewhere") == [b""]
+    assert ack_summaries("a", "b") == [b""]
+    assert ack_summaries("me", "a") == [b""]
     # A ping with a different reply address triggers no anti-entropy at that address.
     made.clear()
     made.receive("a", Ping(7, "me", "a", address_of("b"), summary))
     assert [sent.messages for sent in made.sent] == [[Ack(7)]]
     made.receive("b", Dead(1, "a", "b"))
-    assert told("a", "a") == [b""]
+    assert ack_summaries("a", "a") == [b""]
 
 
 def test_a_leaving_member_acks_without_a_digest():
     made = settled("a", "b")
     made.do("leave", token=1)
-    (ack,) = [each for each in ask(made, "a", ODD) if isinstance(each, Ack)]
+    (ack,) = [each for each in reply_to_ping(made, "a", ODD) if isinstance(each, Ack)]
     assert ack.summary == b""
 
 
@@ -230,8 +230,8 @@ def test_an_intermediary_sends_missing_updates_to_the_target():
     [ping] = made.messages(Ping, to="b")
     assert ping.summary == pack_sum(total_of(made.engine._components.planes))
     made.clear()
-    sums = pack_sums(OLD, {0: (digest(made) - term(made, "c")) & SUM_MASK})
-    made.receive("b", Ack(ping.sequence, b"", sums))
+    digests = pack_sums(OLD, {0: (digest(made) - term(made, "c")) & SUM_MASK})
+    made.receive("b", Ack(ping.sequence, b"", digests))
     assert made.messages(Ack, to="a") == [Ack(5)]
     assert [claim.name for claim in made.messages(Alive, to="b")] == ["c"]
 
@@ -239,8 +239,8 @@ def test_an_intermediary_sends_missing_updates_to_the_target():
 def test_a_difference_between_stable_tables_starts_a_comparison_at_once():
     made = settled("a")
     probe(made, ODD)
-    (sums,) = made.messages(BucketSums)
-    assert sums.source == "me"
+    (request,) = made.messages(BucketSums)
+    assert request.source == "me"
     assert made.count("repair_started") == made.count("repair_unexplained") == 1
 
 
@@ -281,14 +281,14 @@ def test_comparisons_back_off_until_one_finds_a_difference():
     for wait in (2.0, 4.0, 8.0, 16.0, 30.0, 30.0):
         while not made.messages(BucketSums):
             probe(made, int(ODD + made.now * 1000))
-        (sums,) = made.messages(BucketSums)
-        made.receive("a", BucketRows(sums.sequence, "a", 0, b""))
+        (request,) = made.messages(BucketSums)
+        made.receive("a", BucketRows(request.sequence, "a", 0, b""))
         assert made.engine._components.anti_entropy._backoff == wait
     assert made.count("repair_vain") == 6
     while not made.messages(BucketSums):
         probe(made, int(ODD + made.now * 1000))
-    (sums,) = made.messages(BucketSums)
-    made.receive("a", BucketRows(sums.sequence, "a", 2**64 - 1, bytes(7)))
+    (request,) = made.messages(BucketSums)
+    made.receive("a", BucketRows(request.sequence, "a", 2**64 - 1, bytes(7)))
     assert made.engine._components.anti_entropy._backoff == 1.0
 
 
@@ -296,17 +296,18 @@ def test_a_record_that_a_peer_rejects_is_resent_with_backoff():
     made = settled("a", "b")
     refused = term(made, "b")
     for _ in range(TRIES):
-        assert len(ask(made, "a", refused)) == 2
+        assert len(reply_to_ping(made, "a", refused)) == 2
     for _ in range(3):
-        assert [type(message) for message in ask(made, "a", refused)] == [Ack]
+        assert [type(message) for message in reply_to_ping(made, "a", refused)] == [Ack]
     assert made.count("repair_held") == 3
-    assert len(ask(made, "b", refused)) == 2  # another peer may simply have missed the update
+    # Another peer may simply have missed the update.
+    assert len(reply_to_ping(made, "b", refused)) == 2
     made.answer("a", "b")
     for wait in (IGNORE_SECONDS, 2 * IGNORE_SECONDS, 4 * IGNORE_SECONDS):
         made.wait(wait - 1.0)
-        assert len(ask(made, "a", refused)) == 1
+        assert len(reply_to_ping(made, "a", refused)) == 1
         made.wait(2.0)
-        assert len(ask(made, "a", refused)) == 2
+        assert len(reply_to_ping(made, "a", refused)) == 2
 
 
 def test_a_persistent_difference_suspends_comparisons():
@@ -334,26 +335,26 @@ def test_each_plane_is_compared_and_repaired_separately():
     made = settled("a", "b")
     state = with_state(made)
     state.known[7] = UserMessage("me", b"record")
-    assert ask(made, "a", 7) == [Ack(7, b"", EXPLAINED), UserMessage("me", b"record")]
-    (ack,) = ask(made, "a", ODD)
+    assert reply_to_ping(made, "a", 7) == [Ack(7, b"", EXPLAINED), UserMessage("me", b"record")]
+    (ack,) = reply_to_ping(made, "a", ODD)
     assert unpack_sums(ack.summary)[1] == {0: digest(made), 5: 99}
     # Membership and state both differ, and the change logs explain both differences.
-    sums = {0: (digest(made) - term(made, "b")) & SUM_MASK, 5: 92}
-    probe(made, 1, summary=pack_sums(OLD, sums))
+    digests = {0: (digest(made) - term(made, "b")) & SUM_MASK, 5: 92}
+    probe(made, 1, summary=pack_sums(OLD, digests))
     assert [each for sent in made.sent for each in sent.messages] == [
         alive("b"),
         UserMessage("me", b"record"),
     ]
     # State differs, and its change log does not explain the difference.
     target = probe(made, 1, summary=pack_sums(OLD, {0: digest(made), 5: 1}))
-    assert state.asked == [target]
+    assert state.reconciled == [target]
     assert not made.messages(BucketSums)
 
 
 def test_planes_that_only_one_side_has_are_ignored():
     made = settled("a")
-    for sums in ({0: digest(made), 9: 5}, {9: 5}):
-        probe(made, 1, summary=pack_sums(OLD, sums))
+    for digests in ({0: digest(made), 9: 5}, {9: 5}):
+        probe(made, 1, summary=pack_sums(OLD, digests))
     assert made.count("repair_unexplained") == 0
     with_state(made)
     probe(made, 1, summary=pack_sums(OLD, {0: digest(made)}))
@@ -376,11 +377,11 @@ def test_acks_without_a_digest_trigger_rate_limited_introductions():
     made = Bench()
     made.know("a")
     began = made.now
-    told = [probed(made) for _ in range(30)]
+    replies = [probed(made) for _ in range(30)]
     most = INTRODUCTIONS + INTRODUCTIONS_PER_SECOND * (made.now - began)
-    introductions = [messages for messages in told if messages]
+    introductions = [messages for messages in replies if messages]
     assert introductions == [[made.engine._context.own_claim()]] * len(introductions)
-    assert told[0]
+    assert replies[0]
     assert most - 1 <= len(introductions) <= most
 
 
@@ -394,24 +395,26 @@ def test_a_forwarded_ack_triggers_no_introduction():
     """A forwarded ack has no summary, even if the intermediary knows us."""
     made = watching("x", *OTHERS, summaries=True)
     ping = look(made)
-    helper = helpers_of(made, ping.sequence)[0].address
-    made.receive(helper, Ack(ping.sequence))
-    assert not made.messages(Alive, to=helper)
+    intermediary = helpers_of(made, ping.sequence)[0].address
+    made.receive(intermediary, Ack(ping.sequence))
+    assert not made.messages(Alive, to=intermediary)
 
 
 def test_a_restarted_suspect_with_an_empty_table_can_refute():
     accuser = accusing(summaries=True, scan_interval=1.0)
-    reborn = Bench(name="x", meta=b"longer than what a stranger is answered" * 5)
+    restarted = Bench(name="x", meta=b"longer than what a stranger is answered" * 5)
     while not accuser.messages(Alive, to="x"):
         ping, _ = accuser.wait_for(Ping)
-        reborn.clear()
+        restarted.clear()
         if ping.address == address_of("x"):
-            reborn.receive("me", *ping.messages)
-            assert not reborn.messages(Alive), "it was accused in the same packet"
-            accuser.receive("x", *reborn.messages(Ack))
+            restarted.receive("me", *ping.messages)
+            assert not restarted.messages(Alive), (
+                "the refutation is too large for an unknown sender"
+            )
+            accuser.receive("x", *restarted.messages(Ack))
     assert is_suspected(accuser, "x")
-    reborn.receive("me", *accuser.messages(Alive, to="x"))
-    reborn.clear()
-    reborn.receive("me", accuse("x", "me"))
-    accuser.receive("x", *reborn.messages(Alive, to="me"))
+    restarted.receive("me", *accuser.messages(Alive, to="x"))
+    restarted.clear()
+    restarted.receive("me", accuse("x", "me"))
+    accuser.receive("x", *restarted.messages(Alive, to="me"))
     assert not is_suspected(accuser, "x")

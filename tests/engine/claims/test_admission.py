@@ -13,7 +13,7 @@ from trio_gossip.codec.messages import Refusal, SyncMembers
 NEW = Address("h-new-place", 9)
 
 
-class Asked:
+class RecordingHook:
     """An admission hook that records its calls."""
 
     def __init__(self):
@@ -40,24 +40,24 @@ def dial(bench, *names):
 
 
 def test_the_hook_gets_all_certificate_names_of_an_incoming_peer():
-    asked = Asked()
-    bench = Bench(admit=asked)
+    hook = RecordingHook()
+    bench = Bench(admit=hook)
     exchange = accept(bench, "peer", "peer.example")
     bench.frames(exchange, *table(record("peer"), record("b")))
     bench.do("exchange_failed", exchange, DialFailure.RESET)
     vouched = ("peer", ("peer", "peer.example"))
     # The hook sees the peer before its table is read, and again for its own record in that table.
     # The record of "b" is second-hand.
-    assert asked.names == [vouched, vouched, ("b", ())]
+    assert hook.names == [vouched, vouched, ("b", ())]
 
 
 def test_certificate_names_do_not_apply_to_second_hand_entries():
-    asked = Asked()
-    bench = Bench(admit=asked)
+    hook = RecordingHook()
+    bench = Bench(admit=hook)
     bench.know("b")
-    asked.names.clear()
+    hook.names.clear()
     bench.frames(dial(bench, "peer"), *table(record("peer"), record("b", 2, meta=b"new")))
-    assert asked.names[-1] == ("b", ())
+    assert hook.names[-1] == ("b", ())
     assert bench.member("b").meta == b"new"
 
 
@@ -98,18 +98,18 @@ def test_a_hook_requiring_certificate_names_rejects_second_hand_entries():
 
 @pytest.mark.parametrize("later", [False, True])
 def test_the_hook_gets_certificate_names_for_an_address_change(later):
-    asked = Asked()
-    bench = Bench(admit=asked)
+    hook = RecordingHook()
+    bench = Bench(admit=hook)
     bench.know("peer", "b")
     if later:  # a second-hand claim first, and then one from the member itself
         bench.receive("b", alive("peer", 2, address=NEW))
     exchange = accept(bench, "peer")
-    asked.names.clear()
+    hook.names.clear()
     bench.frames(exchange, *table(record("peer", 3, address=NEW)))
     bench.do("exchange_failed", exchange, DialFailure.RESET)
     bench.wait(0.6)
     assert bench.member("peer").address == NEW
-    assert set(asked.names) == {("peer", ("peer",))}
+    assert set(hook.names) == {("peer", ("peer",))}
 
 
 def test_a_flood_of_new_names_stops_at_the_cap():

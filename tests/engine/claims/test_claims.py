@@ -42,7 +42,7 @@ def test_a_duplicate_alive_claim_changes_nothing():
     bench = bench_with("a")
     bench.receive("a", alive("a"))
     assert not bench.events
-    assert not bench.sent, "an echo is not answered"
+    assert not bench.sent, "a duplicate claim must get no response"
 
 
 @pytest.mark.parametrize(
@@ -54,12 +54,12 @@ def test_conflicting_claims_at_one_incarnation_are_sent_to_their_subject(other):
     bench = bench_with("a", "b")
     claim = alive("a", 1, **other)
     bench.receive("b", claim)
-    assert bench.messages(Alive, to="a") == [claim], "it has to outbid both"
+    assert bench.messages(Alive, to="a") == [claim], "the subject must get the claim to refute it"
     assert not bench.messages(Alive, to="b")
     assert not bench.events
     bench.clear()
     bench.receive("b", Suspect(1, "a", "b"), Suspect(1, "a", "me"), Dead(1, "a", "b"), claim)
-    assert not bench.messages(Alive, to="a"), "a failed one is told what is held against it"
+    assert not bench.messages(Alive, to="a"), "a failed member must refute its dead claim instead"
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_an_equal_incarnation_does_not_clear_a_suspicion_and_a_higher_one_does()
     assert bench.state("a") is MemberState.ALIVE
     [event] = bench.seen(MemberRecovered)
     assert (event.reason, event.accusers) == (Reason.REFUTED, ("b",))
-    assert len(bench.seen(MemberUpdated)) == 1, "recovered, and with another meta"
+    assert len(bench.seen(MemberUpdated)) == 1, "a recovery with new meta must also emit an update"
     bench.wait(60.0 - 35.0)
     assert not bench.seen(MemberFailed)
 
@@ -101,8 +101,8 @@ def test_a_stale_accusation_is_ignored_and_answered_with_the_alive_claim():
     bench.receive("b", Suspect(6, "a", "b"))
     bench.receive("b", Dead(6, "a", "b"))
     assert bench.state("a") is MemberState.ALIVE
-    told = [message for message in bench.messages(Alive, to="b") if message.name == "a"]
-    assert [message.incarnation for message in told][:2] == [7, 7]
+    claims_sent = [message for message in bench.messages(Alive, to="b") if message.name == "a"]
+    assert [message.incarnation for message in claims_sent][:2] == [7, 7]
     assert bench.count("accusation_stale") == 2
 
 
@@ -142,7 +142,7 @@ def test_a_dead_member_returns_with_a_higher_incarnation():
     assert bench.state("a") is MemberState.ALIVE
     assert len(bench.seen(MemberJoined)) == 1
     bench.wait(bench.config.reap_time + 1.0)
-    assert not bench.seen(MemberReaped), "a timer of the former death went off"
+    assert not bench.seen(MemberReaped), "the reap timer of the earlier failure fired"
 
 
 @pytest.mark.parametrize("first", ["failed", "left"])
@@ -175,7 +175,7 @@ def test_an_accusation_at_a_higher_incarnation_starts_the_suspicion_anew():
     bench.receive("d", Suspect(2, "a", "d"))
     bench.receive("e", Suspect(2, "a", "e"))
     bench.wait(3.9)
-    assert bench.state("a") is MemberState.SUSPECT, "four seconds from the new accusation"
+    assert bench.state("a") is MemberState.SUSPECT, "the 4 s timeout must start anew"
     bench.wait(0.8)  # a member that is not an accuser briefly waits for the accusers' verdict
     assert bench.state("a") is MemberState.FAILED
 
@@ -187,11 +187,15 @@ def test_a_large_incarnation_jump_is_capped():
     assert bench.state("a") is MemberState.SUSPECT
     assert bench.member("a").incarnation == 1 + INCARNATION_JUMP_MAX
     bench.receive("b", alive("a", far))
-    assert bench.member("a").incarnation == 1 + 2 * INCARNATION_JUMP_MAX, "which refutes it"
+    assert bench.member("a").incarnation == 1 + 2 * INCARNATION_JUMP_MAX, (
+        "a capped claim must still refute the suspicion"
+    )
     assert bench.state("a") is MemberState.ALIVE
     bench.receive("b", Dead(far, "a", "b"))
     assert bench.member("a").incarnation == 1 + 3 * INCARNATION_JUMP_MAX
-    assert {opened.address for opened in bench.opened()} == {address_of("a")}, "it is asked itself"
+    assert {opened.address for opened in bench.opened()} == {address_of("a")}, (
+        "a jump must be verified with the member itself"
+    )
     bench.receive("x", alive("x", far))
     assert bench.member("x").incarnation == INCARNATION_JUMP_MAX
     assert bench.count("incarnation_far") == 4
@@ -206,7 +210,7 @@ def test_a_reaped_member_is_not_revived_by_a_stale_update():
     bench.clear()
     bench.receive("b", alive("a", 5))
     assert bench.engine.member("a") is None
-    assert not bench.messages(Dead), "who only passes it on is not answered"
+    assert not bench.messages(Dead), "a member that only relays the claim must get no response"
     bench.receive("a", alive("a", 5))
     assert [(m.incarnation, m.accuser) for m in bench.messages(Dead, to="a")] == [(5, "me")]
     bench.receive("a", alive("a", 6))
@@ -237,8 +241,8 @@ def test_a_restarted_member_is_sent_the_claim_it_must_refute(claims, kind):
     bench.receive("b", *claims)
     bench.clear()
     bench.receive("a", alive("a", 2))
-    answers = [message for message in bench.messages(kind, to="a") if message.name == "a"]
-    assert answers[0].incarnation == 3
+    responses = [message for message in bench.messages(kind, to="a") if message.name == "a"]
+    assert responses[0].incarnation == 3
 
 
 def test_a_reply_to_an_unknown_address_is_no_larger_than_the_request():
@@ -281,7 +285,7 @@ def test_a_failed_member_pinging_from_another_port_is_sent_its_dead_claim():
     bench.receive(Address("h-a", 7999), ping)
     [accusation] = bench.messages(Dead)
     assert (accusation.name, accusation.incarnation) == ("a", 1)
-    assert bench.count("answer_withheld") == 1, "a stranger gets no more bytes than it sent"
+    assert bench.count("answer_withheld") == 1, "a stranger must get no more bytes than it sent"
 
 
 # -- claims about ourselves -------------------------------------------------------------
@@ -294,9 +298,9 @@ def test_an_accusation_is_refuted_with_the_next_incarnation():
     for number, claim in enumerate((Suspect(10, "me", "a"), Dead(11, "me", "a"))):
         bench.receive("a", claim)
         assert bench.engine.local.incarnation == 11 + number
-        told = [message for message in bench.messages(Alive, to="a") if message.name == "me"]
-        assert told[-1].incarnation == 11 + number
-    assert bench.engine.health_score == 1, "once between two probes"
+        claims_sent = [message for message in bench.messages(Alive, to="a") if message.name == "me"]
+        assert claims_sent[-1].incarnation == 11 + number
+    assert bench.engine.health_score == 1, "the penalty must apply at most once between two probes"
     assert bench.count("refuted") == 2
 
 
@@ -308,9 +312,9 @@ def test_a_refutation_goes_directly_to_the_sender_and_the_first_accusers():
     bench.clear()
     others = (("a", 0), ("n1", 0), *((name, 0) for name in names[2:6]))
     bench.receive("a", Suspect(10, "me", names[0], 0, 0, others))
-    told = [sent.address for sent in bench.sent if alive("me", 11, life=10) in sent.messages]
-    assert told == [address_of(name) for name in ("a", "n0", "n2")], (
-        "the one that told us, and of the first four accusers those who are there"
+    recipients = [sent.address for sent in bench.sent if alive("me", 11, life=10) in sent.messages]
+    assert recipients == [address_of(name) for name in ("a", "n0", "n2")], (
+        "the refutation must go to the sender, and to the active ones of the first four accusers"
     )
 
 
@@ -343,7 +347,7 @@ def test_a_claim_with_our_former_meta_or_address_is_refuted():
     bench.receive("a", alive("me", 10, meta=b"former"))
     assert bench.engine.local.incarnation == 11
     bench.receive("a", alive("me", 20, address=address_of("old")))
-    assert bench.engine.local.incarnation == 11, "not in a hurry"
+    assert bench.engine.local.incarnation == 11, "these refutations must be rate-limited"
     bench.wait(0.2)
     bench.receive("a", alive("me", 20, address=address_of("old")))
     assert bench.engine.local.incarnation == 21
@@ -423,8 +427,8 @@ def test_a_reaped_member_pinging_from_a_new_address_is_sent_its_dead_claim(left)
     bench.clear()
     elsewhere = Address("h-elsewhere", 7946)
     bench.receive(elsewhere, Ping(1, "me", "a", None))
-    (told,) = bench.messages(Dead, to=elsewhere)
-    assert (told.incarnation, told.name, told.is_goodbye) == (7, "a", left)
+    (claim,) = bench.messages(Dead, to=elsewhere)
+    assert (claim.incarnation, claim.name, claim.is_goodbye) == (7, "a", left)
     bench.receive(elsewhere, alive("a", 8, address=elsewhere))
     assert bench.member("a").address == elsewhere
     bench.clear()

@@ -48,9 +48,9 @@ def test_a_takeover_update_names_the_member_that_verified_it():
     bench = claimed()
     bench.clear()
     bench.wait(1.0)
-    news = [m for m in bench.messages(Alive, to="b") if m.name == "a" and m.address == NEW]
-    assert news
-    assert all(message.vouched_by == "me" for message in news)
+    updates = [m for m in bench.messages(Alive, to="b") if m.name == "a" and m.address == NEW]
+    assert updates
+    assert all(message.vouched_by == "me" for message in updates)
 
 
 def test_an_ack_from_the_old_address_keeps_the_name_and_notifies_both():
@@ -90,8 +90,8 @@ def test_a_stream_ack_from_the_old_address_keeps_the_name():
     bench = claimed()
     exchange = bench.opened()[0].exchange
     bench.do("exchange_opened", exchange)
-    [question] = bench.frames_sent(exchange)
-    bench.frames(exchange, StreamAck(question.sequence))
+    [request] = bench.frames_sent(exchange)
+    bench.frames(exchange, StreamAck(request.sequence))
     assert len(bench.seen(NameConflict)) == 1
     bench.wait(1.0)
     assert bench.member("a").address == address_of("a")
@@ -185,7 +185,7 @@ def test_an_address_change_is_trusted_only_if_another_member_vouches():
     bench.receive("b", alive("a", 9, address=Address("h-new", 1), vouched_by="b"))
     assert bench.member("a").address == Address("h-new", 1)
     bench.receive("b", alive("b", 9, address=Address("h-new", 2), vouched_by="b"))
-    assert bench.member("b").address == address_of("b"), "nobody vouches for itself"
+    assert bench.member("b").address == address_of("b"), "a member cannot vouch for itself"
     bench.receive("a", alive("b", 9, address=Address("h-new", 2), vouched_by="ghost"))
     assert bench.member("b").address == address_of("b")
     assert isinstance(bench.sent[-1].messages[0], Ping | Alive)
@@ -215,8 +215,8 @@ def moved_meanwhile(incarnation=3, address=THIRD):
     return bench
 
 
-def asked_there(bench, place=THIRD):
-    return len([ping for ping in bench.messages(Ping, to=place) if ping.target == "a"])
+def pings_sent(bench, address=THIRD):
+    return len([ping for ping in bench.messages(Ping, to=address) if ping.target == "a"])
 
 
 def test_a_timeout_at_a_former_address_probes_the_current_address():
@@ -224,7 +224,7 @@ def test_a_timeout_at_a_former_address_probes_the_current_address():
     bench.wait(0.51)
     assert bench.member("a").address == THIRD
     bench.wait(0.51)
-    assert asked_there(bench) >= 3
+    assert pings_sent(bench) >= 3
     assert bench.member("a").address == NEW
 
 
@@ -237,7 +237,7 @@ def test_an_ack_from_a_former_address_probes_the_current_address():
     bench.clear()
     bench.receive("a", Ack(ping.sequence))
     assert not bench.seen(NameConflict)
-    assert asked_there(bench) == 1
+    assert pings_sent(bench) == 1
     bench.receive(THIRD, Ack(bench.messages(Ping, to=THIRD)[-1].sequence))
     [event] = bench.seen(NameConflict)
     assert (event.existing.address, event.other) == (THIRD, NEW)
@@ -246,7 +246,7 @@ def test_an_ack_from_a_former_address_probes_the_current_address():
 def test_a_further_claim_probes_the_current_address_at_once():
     bench = moved_meanwhile()
     bench.receive("b", alive("a", 6, address=NEW))
-    assert asked_there(bench) == 1
+    assert pings_sent(bench) == 1
     bench.wait(0.3)
     assert bench.member("a").address == THIRD
     bench.wait(0.3)
@@ -311,7 +311,7 @@ def test_a_member_reclaims_its_hijacked_name(way):
     bench.receive("v", alive("v", 3))
     assert bench.member("v").address == address_of("v")
     bench.receive(THIEF, alive("v", 4, address=THIEF))
-    assert bench.member("v").address == address_of("v"), "now it is asked"
+    assert bench.member("v").address == address_of("v"), "the owner must now be probed first"
 
 
 def test_reclaiming_a_name_after_the_grace_period_requires_a_probe():
@@ -375,7 +375,9 @@ def test_a_large_incarnation_jump_is_accepted_over_a_stream():
     bench.know("v")
     far = 3 * INCARNATION_JUMP_MAX
     bench.receive("v", alive("v", far))
-    assert bench.member("v").incarnation == 1 + INCARNATION_JUMP_MAX, "anybody can send a packet"
+    assert bench.member("v").incarnation == 1 + INCARNATION_JUMP_MAX, (
+        "a packet may be forged, so its jump must be capped"
+    )
     (opened,) = bench.opened()
     assert opened.address == address_of("v")
     bench.do("exchange_opened", opened.exchange)
