@@ -13,11 +13,11 @@ def _update(chunk):
     """Return a well-formed update: one byte each for session, base, progress and every entry."""
     session, base, progress = chunk.ljust(3, b"\0")[:3]
     upto = base + progress % 16
-    rows = tuple(
+    entries = tuple(
         Row(byte % (upto + 1), *(("xy"[byte >> 5 & 1], "uv"[byte >> 6 & 1]) if byte < 192 else ()))
         for byte in chunk[3:60]
     )
-    return encode(Update(1, session, base, upto, upto + progress // 128, rows))
+    return encode(Update(1, session, base, upto, upto + progress // 128, entries))
 
 
 def presence_messages(data):

@@ -92,7 +92,7 @@ class Link:
         try:
             timed(receiver.receive_data, data)
         except DecodeError:
-            assert not self.is_honest, "two honest ends disagree"
+            assert not self.is_honest, "decoding failed although no bytes were forged"
             self.close()
         else:
             if self.caller.is_refused:
@@ -117,7 +117,7 @@ class Link:
         if isinstance(result, bytes):
             assert (runs, result) == (1, payload_of(number, len(result)))
         elif isinstance(result, QuestionRefusedError):
-            assert runs == 0, "a refused call has run"
+            assert runs == 0, "a refused call must not run"
         else:
             assert isinstance(result, PeerUnreachableError)
             assert runs <= result.may_have_begun

@@ -77,7 +77,7 @@ def fuzz(target, options, seconds):
     new = [path for path in broken(folder) if path.stat().st_mtime_ns != before.get(path)]
     outcome.crash = ", ".join(path.name for path in new)
     if not outcome.runs and not outcome.crash:
-        outcome.crash = f"no run at all, see {log}"
+        outcome.crash = f"no input was run, see {log}"
     if not outcome.crash:
         outcome.replay = replay(target)
     return outcome
@@ -114,23 +114,25 @@ def print_table(outcomes):
     print(f"{head} {'peak MB':>7} {'slowest ms':>10} {'grown kB':>8}  outcome")
     for each in outcomes:
         rate = each.runs / max(each.seconds, 0.001)
-        again = each.replay
-        over = f"{len(again.get('over', ()))} over {LIMIT_MS:g} ms" if again.get("over") else ""
-        words = [each.crash, over, "grows" if each.has_grown else ""]
+        replayed = each.replay
+        over = (
+            f"{len(replayed.get('over', ()))} over {LIMIT_MS:g} ms" if replayed.get("over") else ""
+        )
+        problems = [each.crash, over, "grows" if each.has_grown else ""]
         print(
             f"{each.target:20} {each.runs:10,} {rate:8,.0f} {each.edges:6} {each.features:6} "
-            f"{each.corpus:6} {each.peak_mb:7} {again.get('slowest_ms', 0.0):10.3f} "
-            f"{again.get('grown_kb', 0):8}  {', '.join(filter(None, words)) or 'ok'}",
+            f"{each.corpus:6} {each.peak_mb:7} {replayed.get('slowest_ms', 0.0):10.3f} "
+            f"{replayed.get('grown_kb', 0):8}  {', '.join(filter(None, problems)) or 'ok'}",
             flush=True,
         )
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--target", choices=TARGETS, action="append", help="only this one")
-    parser.add_argument("--minutes", type=float, default=10.0, help="for all together (default 10)")
-    parser.add_argument("--runs", type=int, default=0, help="of each target, instead of a time")
-    parser.add_argument("--seed", type=int, default=1, help="of the fuzzer's chance")
+    parser.add_argument("--target", choices=TARGETS, action="append", help="run only this target")
+    parser.add_argument("--minutes", type=float, default=10.0, help="total time (default 10)")
+    parser.add_argument("--runs", type=int, default=0, help="runs per target, instead of a time")
+    parser.add_argument("--seed", type=int, default=1, help="the fuzzer's random seed")
     parser.add_argument("--json", type=Path, help="also write the figures to this file")
     options = parser.parse_args()
     targets = options.target or list(TARGETS)
@@ -143,7 +145,7 @@ def main():
     print_table(outcomes)
     if options.json:
         options.json.write_text(json.dumps([attrs.asdict(each) for each in outcomes], indent=1))
-    print(f"{sum(each.runs for each in outcomes):,} inputs; {WORK} has the slow and broken ones")
+    print(f"{sum(each.runs for each in outcomes):,} inputs; {WORK} has the slow and failing ones")
     return 0 if all(each.is_good for each in outcomes) else 1
 
 

@@ -54,7 +54,7 @@ class NativeWorld:
         self.opened = set()
         self.datagrams = []
         self.deliver(self.peer, self.us, self.peer.seal(b"first", US, self.now), PEER, 0)
-        assert self.opened, "the session did not open"
+        assert self.opened, "the session was not established"
 
     def arrive(self, data):
         """Deliver a datagram from the peer's address and return the decrypted packets."""
@@ -66,7 +66,7 @@ class NativeWorld:
 
     def deliver(self, source, target, outgoing, address, depth):
         """Deliver datagrams and their replies, and check that the exchange terminates."""
-        assert depth < 8, "two ends answer one another for ever"
+        assert depth < 8, "the exchange of replies does not terminate"
         for data, _ in outgoing:
             found = timed(target.open, data, address, self.now)
             if target is self.us:
@@ -77,7 +77,7 @@ class NativeWorld:
 
     def _check(self, data, found):
         if found.packets:
-            assert data not in self.opened, "a datagram was opened twice"
+            assert data not in self.opened, "a replayed datagram was accepted"
             self.opened.add(data)
             for each in found.packets:
                 packet(each)
@@ -162,7 +162,7 @@ def memberlist_packets(data):
             is_good = version == 1 and header == own and bound == LABEL and key in KEYS[:2]
             expected = [body] if is_good else None
         found = timed(sealer.open, datagram, PEER, 0.0)
-        assert not found.outgoing, "this format answers nobody"
+        assert not found.outgoing, "the memberlist sealer must not send replies"
         assert found.packets == expected if expected is not None else len(found.packets) <= 1
         if what == 0:
             assert not found.packets
@@ -193,7 +193,7 @@ class Reader:
         except SealedStreamError as error:
             self._record_error(error)
             return b""
-        assert self.error is None, "a broken stream was read on"
+        assert self.error is None, "the stream accepted data after an error"
         try:
             self._decoder.feed_untrusted(content)
         except DecodeError:
@@ -202,7 +202,7 @@ class Reader:
 
     def _record_error(self, error):
         assert "\n" not in str(error)
-        assert self.error is None or str(self.error) == str(error), "the reason has changed"
+        assert self.error is None or str(self.error) == str(error), "the error must not change"
         assert not isinstance(error, NewKeyringError) or error.keys
         self.error = error
 
@@ -246,7 +246,7 @@ class NativePair:
                     """The peer aborts, but the bytes that it has already sent still arrive."""
             if theirs:
                 self.us.feed(theirs)
-        raise AssertionError("two ends shake hands for ever")
+        raise AssertionError("the handshake does not terminate")
 
 
 def native_streams(data):
@@ -276,7 +276,7 @@ def native_streams(data):
             fine = us.error is None and not us.sealer.ended and not us.sealer._is_retired
             content = us.feed(sealed[:at]) + us.feed(sealed[at:])
             if fine and us.error is None:
-                assert content in (chunk, b""), "other content came out than went in"
+                assert content in (chunk, b""), "decryption changed the content"
         elif what == 3:  # end of stream
             is_between = not us.sealer._buffer  # no partial record is buffered
             us.feed(theirs.seal(b"\1", b""))

@@ -50,10 +50,10 @@ MESSAGES = [
     wire.ServiceNews(2, b"\x88\x01\x00aa\x05\x01ak\x05Av"),
 ]
 
-_ROW = wire.Record("c", Address("10.0.0.7", 7946), b"meta", VERSIONS_DEFAULT, 3, 1)
+_RECORD = wire.Record("c", Address("10.0.0.7", 7946), b"meta", VERSIONS_DEFAULT, 3, 1)
 
 STREAM_FRAMES = {
-    "sync": [wire.SyncOpen("d", STRANGER, True), wire.SyncMembers([_ROW]), wire.SyncEnd(1, b"")],
+    "sync": [wire.SyncOpen("d", STRANGER, True), wire.SyncMembers([_RECORD]), wire.SyncEnd(1, b"")],
     "ping": [wire.StreamPing(4, "me", "a")],
     "message": [wire.MessageOpen("a", "me", 5), wire.MessageChunk(b"hello")],
     "answers": [wire.StreamAck(4), wire.MessageAck()],
@@ -110,8 +110,8 @@ def _serf_members():
     yield "state", step(1, SERF_STATE)
     key = "a" * 44
     for result in (True, False):
-        answer = write_map(KEY_RESPONSE, Result=result, Message="no", Keys=[key], PrimaryKey=key)
-        yield f"keys{result:d}", step(2, answer)
+        response = write_map(KEY_RESPONSE, Result=result, Message="no", Keys=[key], PrimaryKey=key)
+        yield f"keys{result:d}", step(2, response)
 
 
 def _bodies(sequence):
@@ -130,7 +130,7 @@ def _frames():
         yield f"{name}_name", step(0, dumps([1, 19, 4, value, "a"]))
 
 
-def _conversations():
+def _exchanges():
     for name, sequence in STREAM_FRAMES.items():
         for first in (0, 1):
             steps = b"".join(step(0, body) for body in _bodies(sequence))
@@ -164,12 +164,12 @@ def _control():
     for name, items in requests.items():
         yield name, step(1, pack(*items))
     tree = {"name": "me", "load": 0.5, "counters": {"a": 1, "b": {"c": [1, "x", None, b"y"]}}}
-    answer = [pack(ROW, *row) for row in rows_of(tree)]
-    yield "answer", b"".join(step(1, each) for each in [*answer, pack(DONE)])
-    yield "one_read", step(1, b"".join(answer))
+    response = [pack(ROW, *row) for row in rows_of(tree)]
+    yield "answer", b"".join(step(1, each) for each in [*response, pack(DONE)])
+    yield "one_read", step(1, b"".join(response))
     yield "error", step(1, pack(ERROR, "no such key"))
-    yield "split", step(1, answer[0][:7]) + step(1, answer[0][7:])
-    yield "body", step(0, answer[0][4:])
+    yield "split", step(1, response[0][:7]) + step(1, response[0][7:])
+    yield "body", step(0, response[0][4:])
     yield (
         "clash",
         b"".join(step(1, pack(ROW, "value", *r)) for r in ([1, "a", 1], [2, "a", "b", 2])),
@@ -193,9 +193,9 @@ def _key_requests():
     yield "rotation", b"".join(step(1, chunk) for chunk in phases) + step(1, b"\3\0\0\1")
     yield "others", step(1, phases[0]) + step(3, phases[0]) + step(9, phases[1])
     yield "secret", step(1, phases[0]) + step(1, phases[1] + b"\0" + bytes(15))
-    answer = encode_answer("", (KEYS[0].id, KEYS[1].id))
+    response = encode_answer("", (KEYS[0].id, KEYS[1].id))
     for what in range(8):
-        yield f"change{what}", step(16 | what << 5, answer) + step(16 | what << 5, b"\x80")
+        yield f"change{what}", step(16 | what << 5, response) + step(16 | what << 5, b"\x80")
     yield "few", b"".join(step(0, dumps([1] * count)) for count in range(9))
     for name, value in ODD_VALUES.items():
         yield (
@@ -299,8 +299,8 @@ SEEDS = {
     "go_members": _go_members,
     "serf_members": _serf_members,
     "engine_packets": _engine_packets,
-    "engine_accepted": _conversations,
-    "engine_dialled": _conversations,
+    "engine_accepted": _exchanges,
+    "engine_dialled": _exchanges,
     "address": _addresses,
     "key_file": _key_files,
 }

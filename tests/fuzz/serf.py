@@ -41,9 +41,9 @@ def serf_members(data):
         else:
             host.told.clear()
             keys.call(KeyCommand(KeyOperation.LIST), number)
-            (asked,) = map(read_untrusted, host.told.values())
-            answer = {"LTime": asked.time, "ID": asked.number, "From": OTHER, "Payload": chunk}
-            timed(serf.news_untrusted, write_map(RESPONSE, **answer), OTHER)
+            (query,) = map(read_untrusted, host.told.values())
+            response = {"LTime": query.time, "ID": query.number, "From": OTHER, "Payload": chunk}
+            timed(serf.news_untrusted, write_map(RESPONSE, **response), OTHER)
         assert 1 <= len(ring.list()) <= KEYS_MAX
-        assert all(len(told) <= host.room for told in host.told.values())
+        assert all(len(message) <= host.room for message in host.told.values())
         hosts.now += 1.0

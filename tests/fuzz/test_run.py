@@ -7,7 +7,7 @@ from tests.fuzz.distil import steps_of
 from tests.fuzz.steps import Meter, timed
 from tests.fuzz.targets import TARGETS
 
-WORDS = """
+LOG = """
 #2      INITED cov: 12 ft: 20 corp: 2/9b exec/s: 0 rss: 64Mb
 #1500   NEW    cov: 205 ft: 451 corp: 71/2030b lim: 71 exec/s: 0 rss: 65Mb L: 20/71
 #2000   DONE   cov: 205 ft: 452 corp: 72/2041b lim: 80 exec/s: 500 rss: 65Mb
@@ -17,7 +17,7 @@ stat::peak_rss_mb:              65
 
 
 def test_read_log_returns_the_final_statistics():
-    outcome = run.read_log("packet", WORDS)
+    outcome = run.read_log("packet", LOG)
     assert (outcome.runs, outcome.edges, outcome.features) == (2000, 205, 452)
     assert (outcome.corpus, outcome.peak_mb) == (72, 65)
 
@@ -29,7 +29,7 @@ def test_crash_timeout_and_oom_files_count_as_findings(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("crash", "again", "is_good"),
+    ("crash", "replayed", "is_good"),
     [
         ("", {"over": [], "grown_kb": 100}, True),
         ("crash-1", {}, False),
@@ -38,9 +38,9 @@ def test_crash_timeout_and_oom_files_count_as_findings(tmp_path):
     ],
 )
 def test_a_run_passes_only_without_crashes_slow_calls_or_memory_growth(
-    crash, again, is_good, capsys
+    crash, replayed, is_good, capsys
 ):
-    outcome = run.Outcome("packet", runs=1, seconds=1.0, crash=crash, replay=again)
+    outcome = run.Outcome("packet", runs=1, seconds=1.0, crash=crash, replay=replayed)
     assert outcome.is_good == is_good
     run.print_table([outcome])
     assert (capsys.readouterr().out.rstrip().endswith("  ok")) == is_good

@@ -49,7 +49,7 @@ def test_targets_do_not_use_os_urandom(target, monkeypatch):
     """Findings must be reproducible, so no target uses the system's randomness."""
 
     def refuse(_):
-        raise AssertionError("random bytes of the operating system")
+        raise AssertionError("a target called os.urandom")
 
     monkeypatch.setattr("os.urandom", refuse)
     for path in corpus_of(target)[:5]:
@@ -68,17 +68,17 @@ STEPS = st.builds(step, st.integers(0, 255), st.binary(max_size=60))
 
 
 @functools.cache
-def wounded(target):
+def mutated(target):
     """Return a strategy for corpus inputs with some bytes replaced, inserted or removed."""
     inputs = [path.read_bytes() for path in corpus_of(target)]
-    wounds = st.lists(st.tuples(st.integers(0, 1023), st.integers(0, 6), st.binary(max_size=6)))
-    return st.builds(_wound, st.sampled_from(inputs), wounds)
+    mutations = st.lists(st.tuples(st.integers(0, 1023), st.integers(0, 6), st.binary(max_size=6)))
+    return st.builds(_mutate, st.sampled_from(inputs), mutations)
 
 
-def _wound(data, wounds):
-    for at, gone, new in wounds:
+def _mutate(data, mutations):
+    for at, removed, new in mutations:
         start = at % (len(data) + 1)
-        data = data[:start] + new + data[start + gone :]
+        data = data[:start] + new + data[start + removed :]
     return data
 
 
@@ -87,7 +87,7 @@ def _wound(data, wounds):
 @SLOW
 @given(st.data())
 def test_mutated_corpus_inputs_pass_their_target(target, data):
-    TARGETS[target](data.draw(wounded(target)))
+    TARGETS[target](data.draw(mutated(target)))
 
 
 @pytest.mark.long

@@ -54,7 +54,7 @@ def test_limits_are_those_of_memberlist():
 
 def test_incarnation_limits_leave_headroom_for_refutation():
     # A refutation is one above an accepted accusation, and both must remain plausible.
-    assert INCARNATION_JUMP_MAX > 2**32, "seconds since 1970, for another eighty years"
+    assert INCARNATION_JUMP_MAX > 2**32, "Unix time must fit for another eighty years"
     assert INCARNATION_MAX + INCARNATION_JUMP_MAX < 2**63
 
 

@@ -48,10 +48,10 @@ def config(name: str, **changes: Any) -> Config:
     return Config.lan(name=name, **{"wire": "memberlist", "versions": SERF, **changes})
 
 
-async def until(told: Callable[[], object]) -> Any:
-    """Poll ``told`` until its result is truthy, since other processes send no notifications."""
+async def until(condition: Callable[[], object]) -> Any:
+    """Poll ``condition`` until it is truthy, since other processes send no notifications."""
     with trio.fail_after(PATIENCE):
-        while not (found := await trio.to_thread.run_sync(told)):
+        while not (found := await trio.to_thread.run_sync(condition)):
             await trio.sleep(0.1)
     return found
 
@@ -89,10 +89,10 @@ class Peer:
 
 
 class SerfAgent(Peer):
-    def ask(self, command: str, *words: str) -> str:
+    def ask(self, command: str, *arguments: str) -> str:
         """Run a ``serf`` command, and return its output, which is empty on failure."""
         done = subprocess.run(
-            ["serf", command, f"-rpc-addr={self.host}:17373", *words],
+            ["serf", command, f"-rpc-addr={self.host}:17373", *arguments],
             capture_output=True,
             text=True,
             check=False,
@@ -103,8 +103,8 @@ class SerfAgent(Peer):
         """Return the result of ``serf members`` by name, or an empty dict if there is no
         response.
         """
-        told = self.ask("members", "-format=json")
-        return {each["name"]: each for each in json.loads(told or '{"members": []}')["members"]}
+        output = self.ask("members", "-format=json")
+        return {each["name"]: each for each in json.loads(output or '{"members": []}')["members"]}
 
     def sees(self, name: str, status: str = "alive") -> bool:
         return self.members().get(name, {}).get("status") == status
@@ -117,15 +117,15 @@ class Alertmanager(Peer):
     def peers(self) -> set[str]:
         """Return the names of the peers that the status API lists."""
         try:
-            with urllib.request.urlopen(f"http://{self.host}:19093/api/v2/status") as answer:
-                return {peer["name"] for peer in json.load(answer)["cluster"]["peers"]}
+            with urllib.request.urlopen(f"http://{self.host}:19093/api/v2/status") as response:
+                return {peer["name"] for peer in json.load(response)["cluster"]["peers"]}
         except OSError:
             return set()
 
     def silence(self) -> None:
         url = f"--alertmanager.url=http://{self.host}:19093"
-        words = ["silence", "add", "alertname=Test", "--comment=test", "--author=test"]
-        subprocess.run(["amtool", *words, url], check=True, capture_output=True)
+        arguments = ["silence", "add", "alertname=Test", "--comment=test", "--author=test"]
+        subprocess.run(["amtool", *arguments, url], check=True, capture_output=True)
 
 
 @asynccontextmanager

@@ -27,7 +27,7 @@ MEMBERLIST = Config.lan(name="py", wire="memberlist")
 
 @needs_serf
 async def test_a_serf_agent_on_the_same_host_is_not_merged_into_the_joined_cluster(tmp_path):
-    assert PORT in ports.NEXT_PORTS, "the agent has to listen where neighbours are looked for"
+    assert PORT in ports.NEXT_PORTS, "the agent must use a port that is searched for neighbours"
     async with (
         serf("here", tmp_path) as here,
         serf("wanted", tmp_path) as wanted,

@@ -35,8 +35,8 @@ def call(peer, path, body=None):
     data = None if body is None else json.dumps(body).encode()
     url = f"http://{peer.host}:19093/api/v2/{path}"
     request = urllib.request.Request(url, data, {"Content-Type": "application/json"})
-    with urllib.request.urlopen(request, timeout=PATIENCE) as answer:
-        return json.loads(answer.read() or "null")
+    with urllib.request.urlopen(request, timeout=PATIENCE) as response:
+        return json.loads(response.read() or "null")
 
 
 async def post(peer, path, body):
@@ -86,7 +86,7 @@ def python_member(name, seed, wire="memberlist", **more):
     return open_member(name, f"{new_host()}:{PORT}", join=[seed.address], config=config, **more)
 
 
-async def take_page(pages, stream):
+async def receive_page(pages, stream):
     """Serve one webhook request, and record the name of its alert."""
     request = b""
     async for data in stream:
@@ -106,7 +106,9 @@ async def test_python_members_lose_no_silence_and_duplicate_no_page(tmp_path, co
     pages = []
     pager = new_host()
     async with trio.open_nursery() as nursery, AsyncExitStack() as stack:
-        await nursery.start(partial(trio.serve_tcp, partial(take_page, pages), 19094, host=pager))
+        await nursery.start(
+            partial(trio.serve_tcp, partial(receive_page, pages), 19094, host=pager)
+        )
         start = partial(paging_alertmanager, tmp_path, f"{pager}:19094")
         one = await stack.enter_async_context(start("a1"))
         two = await stack.enter_async_context(start("a2", f"--cluster.peer={one.address}"))
@@ -158,9 +160,9 @@ async def test_tag_patterns_select_python_members_as_they_select_agents(tmp_path
     acks = {}
 
     async def query(tag, pattern):
-        words = ("query", "-format=json", "-timeout=3s", f"-tag={tag}={pattern}", "load")
-        told = await trio.to_thread.run_sync(agent.ask, *words)
-        acks[tag, pattern] = set(json.loads(told)["Acks"] or ())
+        arguments = ("query", "-format=json", "-timeout=3s", f"-tag={tag}={pattern}", "load")
+        output = await trio.to_thread.run_sync(agent.ask, *arguments)
+        acks[tag, pattern] = set(json.loads(output)["Acks"] or ())
 
     def query_time():
         return json.loads(agent.ask("info", "-format=json"))["serf"]["query_time"]

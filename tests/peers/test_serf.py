@@ -22,8 +22,8 @@ pytestmark = [pytest.mark.peers, needs_serf]
 
 def user_event(name):
     """Encode a Serf user event message."""
-    told = {"LTime": 50, "Name": name, "Payload": b"", "CC": False}
-    return b"\x03" + write(dict(sorted(told.items())))
+    fields = {"LTime": 50, "Name": name, "Payload": b"", "CC": False}
+    return b"\x03" + write(dict(sorted(fields.items())))
 
 
 async def test_python_and_serf_members_exchange_tags_messages_and_leaves(tmp_path):
@@ -84,7 +84,7 @@ async def test_a_killed_member_is_detected_as_failed_and_can_rejoin(tmp_path):
 
 
 @attrs.define(eq=False)
-class Deaf:
+class DatagramFilter:
     """A transport wrapper that drops all datagrams to and from one host."""
 
     transport: object
@@ -114,12 +114,12 @@ async def test_indirect_probes_work_through_a_serf_intermediary(tmp_path):
         serf("s2", tmp_path, join=one.address) as two,
         await open_socket_transport(new_host(), PORT) as transport,
     ):
-        Deaf(transport, two.host).install()
+        DatagramFilter(transport, two.host).install()
         async with open_cluster(config("py", stream_pings=False), transport) as member:
             await member.join([one.address])
             await until(lambda: two.sees("py"))
-            counted = partial(trio.from_thread.run_sync, member.statistics)
-            await until(lambda: counted().engine.counters.get("probe_acked_indirectly", 0) >= 3)
+            statistics = partial(trio.from_thread.run_sync, member.statistics)
+            await until(lambda: statistics().engine.counters.get("probe_acked_indirectly", 0) >= 3)
             assert two.sees("py")
             assert member.member("s2").state == "alive"
             # Check before leaving: if we leave during a probe, the intermediary's ping goes

@@ -14,23 +14,23 @@ from trio_gossip_transports import Key, Keyring
 
 pytestmark = [pytest.mark.peers, needs_serf]
 
-ANSWER = "-event-handler=query:load=cat >/dev/null; echo $SERF_SELF_NAME"
+QUERY_HANDLER = "-event-handler=query:load=cat >/dev/null; echo $SERF_SELF_NAME"
 
 
-def opened(agent, **options):
+def open_python_member(agent, **options):
     where = f"{new_host()}:{PORT}"
     settings = Config.lan(name="py", wire="serf")
     return open_member("py", where, join=[agent.address], config=settings, **options)
 
 
-def ask(agent, command, *words):
-    return trio.to_thread.run_sync(lambda: agent.ask(command, *words))
+def ask(agent, command, *arguments):
+    return trio.to_thread.run_sync(lambda: agent.ask(command, *arguments))
 
 
 async def test_serf_agents_see_a_member_join_leave_and_rejoin(tmp_path):
     async with serf("s1", tmp_path) as one, serf("s2", tmp_path, join=one.address) as two:
         for _ in range(2):
-            async with opened(one):
+            async with open_python_member(one):
                 await until(lambda: one.sees("py") and two.sees("py"))
             await until(lambda: one.sees("py", "left") and two.sees("py", "left"))
         assert "EventMemberFailed" not in one.log + two.log
@@ -39,9 +39,9 @@ async def test_serf_agents_see_a_member_join_leave_and_rejoin(tmp_path):
 
 async def test_user_events_and_queries_work_in_both_directions(tmp_path):
     async with (
-        serf("s1", tmp_path, ANSWER) as one,
-        serf("s2", tmp_path, ANSWER, join=one.address) as two,
-        opened(one, tags={"role": "python"}) as member,
+        serf("s1", tmp_path, QUERY_HANDLER) as one,
+        serf("s2", tmp_path, QUERY_HANDLER, join=one.address) as two,
+        open_python_member(one, tags={"role": "python"}) as member,
     ):
         await member.wait_member("s2")
         await until(lambda: one.sees("py") and two.sees("py"))
@@ -61,9 +61,9 @@ async def test_user_events_and_queries_work_in_both_directions(tmp_path):
         await until(lambda: all("user-event: from-python" in each.log for each in (one, two)))
 
         filters = ["-tag=role=^py", "-relay-factor=1", "-timeout=1s"]
-        told = await ask(one, "query", *filters, "hello", "!")
-        assert "Response from 'py': to s1!" in told
-        assert "Total Acks: 1" in told
+        output = await ask(one, "query", *filters, "hello", "!")
+        assert "Response from 'py': to s1!" in output
+        assert "Total Acks: 1" in output
         assert "Successfully contacted all live nodes" in await ask(two, "reachability")
         with trio.fail_after(PATIENCE):
             assert await member.ask("s2", "load") == b"s2\n"
@@ -83,21 +83,21 @@ async def test_keys_can_be_rotated_from_serf_and_from_python(tmp_path):
     async with (
         serf("s1", tmp_path, key=key) as one,
         serf("s2", tmp_path, key=key, join=one.address) as two,
-        opened(one, keyring=ring) as member,
+        open_python_member(one, keyring=ring) as member,
     ):
         await member.wait_member("s2")
         await until(lambda: one.sees("py") and two.sees("py"))
-        for word, keys in (
+        for option, keys in (
             (f"-install={text}", (first, second)),
             (f"-use={text}", (second, first)),
             (f"-remove={key}", (second,)),
         ):
-            assert await ask(one, "keys", word)
+            assert await ask(one, "keys", option)
             assert ring.list() == keys
         assert not (await member.keys.install(third)).failed
         assert not (await member.keys.use(third)).failed
         assert not (await member.keys.remove(second)).failed
-        told = await ask(two, "keys", "-list")
-        assert f"{base64.b64encode(third.secret).decode()}  [3/3]" in told
-        assert text not in told
+        output = await ask(two, "keys", "-list")
+        assert f"{base64.b64encode(third.secret).decode()}  [3/3]" in output
+        assert text not in output
         assert [*one.complaints(), *two.complaints()] == []

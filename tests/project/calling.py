@@ -20,9 +20,9 @@ async def call_many(cluster, tag, count, request, response):
 
     async def call():
         try:
-            answer = await cluster.ask_any(tag, "work", payload, wait=True)
-            assert len(answer) == int(response)
-            results[answer.decode().strip()] += 1
+            reply = await cluster.ask_any(tag, "work", payload, wait=True)
+            assert len(reply) == int(response)
+            results[reply.decode().strip()] += 1
         except GossipError as error:
             results[repr(error)] += 1
 
@@ -66,12 +66,12 @@ async def main(name, *seeds):
         print(json.dumps(str(cluster.local.address)), flush=True)
         while line := await trio.to_thread.run_sync(sys.stdin.readline):
             match line.split():
-                case ["send", *words]:
-                    result = await send_many(cluster, *words)
+                case ["send", *arguments]:
+                    result = await send_many(cluster, *arguments)
                 case ["read", count]:
                     result = await read_many(events, count)
-                case words:
-                    result = await call_many(cluster, *words)
+                case arguments:
+                    result = await call_many(cluster, *arguments)
             print(json.dumps(result), flush=True)
 
 

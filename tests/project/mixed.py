@@ -27,7 +27,7 @@ def unpack(commit, folder, paths=("trio_gossip", "transports")):
     try:
         done = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     except FileNotFoundError:
-        pytest.skip("the older version is in the history of the project, and there is no git")
+        pytest.skip("needs git to extract the older version from the history")
     if done.returncode != 0:
         why = done.stderr.decode().strip()
         pytest.skip(f"no history with {commit[:7]}, as in a source archive or shallow clone: {why}")
@@ -47,7 +47,7 @@ def lasting_port():
             tcp.bind((HOST, port))
             udp.bind((HOST, port))
             return port
-    raise AssertionError(f"no port of {HOST} can be had")
+    raise AssertionError(f"found no free port on {HOST}")
 
 
 class Life:
@@ -58,17 +58,17 @@ class Life:
         number: The sequence number of this process. With the name, it forms the ``id``.
         port: The port to listen on.
         code: The directory that holds the version to run.
-        news: A condition that is notified on each report, and when the process exits.
+        changed: A condition that is notified on each report, and when the process exits.
     """
 
-    def __init__(self, name, number, port, code, news):
+    def __init__(self, name, number, port, code, changed):
         self.name = name
         self.id = f"{name}#{number}"
         self.port = port
-        self.told = []
+        self.events = []
         self.counted = []
         self.has_ended = False
-        self._news = news
+        self._changed = changed
         packages = (code / "trio_gossip", code / "transports" / "trio_gossip_transports")
         self._runs = [("Runs", str(package / "__init__.py")) for package in packages]
         self._process = subprocess.Popen(
@@ -82,20 +82,20 @@ class Life:
         self._reader.start()
 
     def __repr__(self):
-        told = ", ".join(f"{event} {about[:40]}" for event, about in self.told)
-        return f"\n{self.id} counts {self.counted} and told: {told}"
+        events = ", ".join(f"{event} {about[:40]}" for event, about in self.events)
+        return f"\n{self.id} lists {self.counted} and reported: {events}"
 
     @property
     def is_up(self):
         """Return whether the member is listening. Fail if it runs code other than ``code``."""
-        runs = [each for each in self.told if each[0] == "Runs"]
+        runs = [each for each in self.events if each[0] == "Runs"]
         if len(runs) < len(self._runs):
             return False
-        assert runs == self._runs, f"{self.id}: {runs} and not {self._runs}"
+        assert runs == self._runs, f"{self.id} runs {runs} instead of {self._runs}"
         return True
 
-    def do(self, *words):
-        os.write(self._process.stdin.fileno(), f"{' '.join(words)}\n".encode())
+    def do(self, *arguments):
+        os.write(self._process.stdin.fileno(), f"{' '.join(arguments)}\n".encode())
 
     def kill(self):
         """Kill the process without a graceful leave, if it is still running."""
@@ -113,13 +113,13 @@ class Life:
     def _read(self):
         for line in self._process.stdout:
             found = json.loads(line)
-            with self._news:
-                self.told.append((found["event"], found["about"]))
+            with self._changed:
+                self.events.append((found["event"], found["about"]))
                 self.counted = found["counted"]
-                self._news.notify_all()
-        with self._news:
+                self._changed.notify_all()
+        with self._changed:
             self.has_ended = True
-            self._news.notify_all()
+            self._changed.notify_all()
 
 
 class MixedCluster:
@@ -143,8 +143,8 @@ class MixedCluster:
         self._lives = []
         self._living = {}
         self._killed = set()
-        self._news = threading.Condition()
-        self._is_spoilt = False
+        self._changed = threading.Condition()
+        self._is_broken = False
 
     def close(self):
         """Kill all remaining processes."""
@@ -155,7 +155,7 @@ class MixedCluster:
 
     def complete(self):
         """Start every member that is not running, and wait until all members list each other."""
-        if self._is_spoilt:
+        if self._is_broken:
             self.close()
         self._start([name for name in self.names if name not in self._living])
         self.all_count_each_other()
@@ -185,14 +185,14 @@ class MixedCluster:
         self._updated[name] = version
         self.start(name)
 
-    def do(self, name, *words):
+    def do(self, name, *arguments):
         """Send a command to a member; see ``reporting_member.py``."""
-        self._living[name].do(*words)
+        self._living[name].do(*arguments)
 
     def wait_all_report(self, event, about, *, but=""):
         """Wait until every member except ``but`` has reported this event."""
         reporters = [life for name, life in self._living.items() if name != but]
-        self._wait(lambda: all((event, about) in life.told for life in reporters))
+        self._wait(lambda: all((event, about) in life.events for life in reporters))
 
     def all_count_each_other(self):
         """Wait until every member lists exactly the processes that are running."""
@@ -205,32 +205,34 @@ class MixedCluster:
             before = [life for life in self._lives if life.name == name]
             port = before[0].port if before else lasting_port()
             code = self._versions[self._version_of(name)]
-            life = Life(name, len(before) + 1, port, code, self._news)
+            life = Life(name, len(before) + 1, port, code, self._changed)
             self._lives.append(life)
             self._living[name] = life
         self._wait(lambda: all(self._living[name].is_up for name in names))
         for name in names:
             version = self._version_of(name)
-            strangers = [each for each in self._living if self._version_of(each) != version]
-            seeds = strangers or [each for each in self._living if each != name]
+            of_other_versions = [each for each in self._living if self._version_of(each) != version]
+            seeds = of_other_versions or [each for each in self._living if each != name]
             self.do(name, "join", *(f"{HOST}:{self._living[each].port}" for each in seeds))
 
     def _version_of(self, name):
         return self._updated.get(name, name.partition("-")[0])
 
     def _wait(self, condition):
-        with self._news:
-            self._news.wait_for(lambda: self._faults() or condition(), PATIENCE)
+        with self._changed:
+            self._changed.wait_for(lambda: self._faults() or condition(), PATIENCE)
             faults = self._faults()
-            self._is_spoilt = bool(faults) or not condition()
-            assert not self._is_spoilt, f"{faults or 'it did not happen'}: {self._lives}"
+            self._is_broken = bool(faults) or not condition()
+            assert not self._is_broken, f"{faults or 'the wait timed out'}: {self._lives}"
 
     def _faults(self):
-        ended = [f"{life.id} has ended" for life in self._living.values() if life.has_ended]
+        ended = [
+            f"{life.id} exited unexpectedly" for life in self._living.values() if life.has_ended
+        ]
         wrong = [
-            f"{life.id} called {about} failed"
+            f"{life.id} declared {about} failed"
             for life in self._lives
-            for event, about in life.told
+            for event, about in life.events
             if event == "MemberFailed" and about not in self._killed
         ]
         return ended + wrong

@@ -50,31 +50,31 @@ async def report_shared_values(cluster):
                 report(cluster, "StateChange", f"{change.key} {change.value.decode()}")
 
 
-async def do(cluster, command, *words):
+async def do(cluster, command, *arguments):
     """Run one command. Commands run concurrently, so a slow command delays no other."""
     match command:
         case "join":
             try:
-                await cluster.join(words)
+                await cluster.join(arguments)
             except JoinError as error:  # seeds are retried indefinitely
                 report(cluster, "JoinError", str(error))
         case "broadcast":
-            cluster.broadcast(words[0].encode())
+            cluster.broadcast(arguments[0].encode())
         case "write":
-            cluster.shared.set(words[0], words[1].encode())
+            cluster.shared.set(arguments[0], arguments[1].encode())
         case "delete":
-            cluster.shared.delete(words[0])
+            cluster.shared.delete(arguments[0])
         case "write-own":
-            cluster.state.set(words[0], words[1].encode())
+            cluster.state.set(arguments[0], arguments[1].encode())
         case "delete-own":
-            cluster.state.delete(words[0])
+            cluster.state.delete(arguments[0])
         case "hold":
-            await hold(cluster, words[0])
+            await hold(cluster, arguments[0])
         case "ping":
-            await ping(cluster, words[0])
+            await ping(cluster, arguments[0])
         case "ask":
             try:
-                await cluster.ask(words[0], "load")
+                await cluster.ask(arguments[0], "load")
             except GossipError as error:
                 report(cluster, type(error).__name__, str(error))
 
@@ -84,7 +84,7 @@ async def hold(cluster, expected):
     with cluster.state.changes() as own, cluster.shared.changes() as shared:
         async with trio.open_nursery() as nursery:
 
-            async def look(changes):
+            async def watch(changes):
                 async for _ in changes:
                     items = [*cluster.state.items(), *cluster.shared.items()]
                     held = sorted(
@@ -93,8 +93,8 @@ async def hold(cluster, expected):
                     if ",".join(held) == expected:
                         nursery.cancel_scope.cancel()
 
-            nursery.start_soon(look, own)
-            nursery.start_soon(look, shared)
+            nursery.start_soon(watch, own)
+            nursery.start_soon(watch, shared)
     report(cluster, "Holds", expected)
 
 
@@ -106,14 +106,14 @@ async def ping(cluster, name):
             return report(cluster, "Answered", name)
 
 
-def spoil_gossip(transport):
+def corrupt_gossip(transport):
     """Make the key ``unheard`` invalid UTF-8 in each datagram, so that only streams carry it."""
     send = type(transport).send_packet
 
-    def send_spoilt(self, data, *arguments, **keywords):
+    def send_corrupted(self, data, *arguments, **keywords):
         send(self, bytes(data).replace(b"unheard", b"\xffnheard"), *arguments, **keywords)
 
-    type(transport).send_packet = send_spoilt
+    type(transport).send_packet = send_corrupted
 
 
 async def main(name, life, port):
@@ -123,7 +123,7 @@ async def main(name, life, port):
         open_cluster(Config.lan(name=name, meta=life.encode(), **settings), transport) as cluster,
         trio.open_nursery() as nursery,
     ):
-        spoil_gossip(transport)
+        corrupt_gossip(transport)
         await nursery.start(report_events, cluster)
         nursery.start_soon(report_shared_values, cluster)
         for package in (trio_gossip, trio_gossip_transports):

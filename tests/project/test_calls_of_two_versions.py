@@ -45,8 +45,8 @@ def start(versions):
         yield start
 
 
-def send(process, *words):
-    print(*words, file=process.stdin, flush=True)
+def send(process, *arguments):
+    print(*arguments, file=process.stdin, flush=True)
 
 
 def result(process):

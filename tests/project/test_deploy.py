@@ -51,9 +51,9 @@ def needs(tool: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(shutil.which(tool) is None, reason=f"{tool} is not installed")
 
 
-def tool(*words: object, **more: object) -> str:
+def tool(*command: object, **more: object) -> str:
     """Run a program that must succeed, and return its output."""
-    done = subprocess.run(list(map(str, words)), capture_output=True, text=True, **more)
+    done = subprocess.run(list(map(str, command)), capture_output=True, text=True, **more)
     assert done.returncode == 0, done.stderr + done.stdout
     return done.stdout
 
@@ -148,16 +148,16 @@ def test_the_agent_accepts_the_compose_service_options(monkeypatch, tmp_path, na
 def test_the_agent_accepts_the_systemd_unit_options(monkeypatch, secrets):
     unit = dict(re.findall(r"^(\w+)=(.+)$", text("trio-gossip.service"), re.MULTILINE))
     _, *start = shlex.split(unit["ExecStart"])
-    _, *again = shlex.split(unit["ExecReload"])
+    _, *reload = shlex.split(unit["ExecReload"])
     assert start == ["agent", "--config", "/etc/trio-gossip/agent.toml"]
     settings = text("agent.toml")
-    assert again == ["reload", "--control", tomllib.loads(settings)["control"]]
-    assert again[-1].startswith(f"/run/{unit['RuntimeDirectory']}/")
+    assert reload == ["reload", "--control", tomllib.loads(settings)["control"]]
+    assert reload[-1].startswith(f"/run/{unit['RuntimeDirectory']}/")
     (secrets / "agent.toml").write_text(settings.replace("/etc/trio-gossip", str(secrets)))
     check_agent(monkeypatch, {}, secrets, "--config", secrets / "agent.toml")
 
 
-def told_commands() -> list[str]:
+def documented_commands() -> list[str]:
     """Return the arguments of each trio-gossip command in the page and in the files."""
     found = []
     for path in (DOCS / "deploy.rst", *project_files(FILES)):
@@ -173,7 +173,7 @@ def told_commands() -> list[str]:
 
 
 def test_every_documented_command_line_parses():
-    found = told_commands()
+    found = documented_commands()
     assert len(found) > 8
     for line in found:
         command: click.Command = commands
@@ -252,9 +252,9 @@ def test_names_are_consistent_across_deployment_files():
 def probes() -> set[str]:
     """Return the HTTP paths that the recipes' health checks request."""
     (container,) = pod()["containers"]
-    asked = {container[f"{name}Probe"]["httpGet"]["path"] for name in ("readiness", "liveness")}
+    paths = {container[f"{name}Probe"]["httpGet"]["path"] for name in ("readiness", "liveness")}
     services = yaml.safe_load(text("compose.yaml"))["services"].values()
-    return asked | {
+    return paths | {
         urlsplit(url).path
         for each in services
         for url in re.findall(r"http:[^']+", each["healthcheck"]["test"][-1])
@@ -264,8 +264,8 @@ def probes() -> set[str]:
 def read(address: str, token: str = "") -> str:
     """Return the body of the response to a GET request."""
     request = Request(address, headers={"Authorization": f"Bearer {token}"} if token else {})
-    with urlopen(request, timeout=PATIENCE) as answer:
-        return answer.read().decode()
+    with urlopen(request, timeout=PATIENCE) as response:
+        return response.read().decode()
 
 
 @pytest.mark.long
@@ -274,8 +274,8 @@ async def test_the_agent_serves_health_checks_without_a_token(monkeypatch, tmp_p
     monkeypatch.setenv(TOKEN, SECRET)
     control = str(tmp_path / "a.sock")
     async with agent("a", "--http", "127.0.0.1:0", "--control", control):
-        told = await in_thread(run_to_end, "info", "--json", "--control", control)
-        address = json.loads(told.stdout)["http"]
+        info = await in_thread(run_to_end, "info", "--json", "--control", control)
+        address = json.loads(info.stdout)["http"]
         assert probes() == {"/livez", "/readyz"}
         for path in probes():
             assert await in_thread(read, address.rstrip("/") + path)
@@ -302,7 +302,7 @@ def exposed(metrics: str) -> dict[str, dict[str, set[str]]]:
     return found
 
 
-async def of_a_member_that_misses_another():
+async def metrics_with_a_failed_member():
     network, registry = MemoryNetwork(), CollectorRegistry()
     async with (
         network.transport("a") as one,
@@ -321,7 +321,7 @@ async def of_a_member_that_misses_another():
         return {name: exposed(generate_latest(registry).decode())[name]}
 
 
-async def of_a_member_with_jobs():
+async def metrics_with_jobs():
     registry = CollectorRegistry()
     async with (
         MemoryNetwork().transport("a") as transport,
@@ -347,15 +347,15 @@ async def test_an_agent_exposes_the_metrics_used_by_the_alerts_and_dashboard(tmp
     options = ["--http", "127.0.0.1:0", "--control", control, "--keyring", "cluster.keys"]
     options += ["--tls-cert", "member.pem", "--tls-key", "member.key", "--tls-ca", "ca.pem"]
     async with agent("a.example", *options, cwd=secrets) as (_, address):
-        told = await in_thread(run_to_end, "info", "--json", "--control", control)
+        info = await in_thread(run_to_end, "info", "--json", "--control", control)
         host, port = address.split(":")
         with socket.socket(type=socket.SOCK_DGRAM) as stranger:
             stranger.sendto(b"not sealed", (host, int(port)))
         dropped, known = f"{PREFIX}packets_dropped_total", {}
         with trio.fail_after(PATIENCE):
             while dropped not in known:
-                known = exposed(await in_thread(read, json.loads(told.stdout)["http"] + "metrics"))
-    known |= await of_a_member_that_misses_another() | await of_a_member_with_jobs()
+                known = exposed(await in_thread(read, json.loads(info.stdout)["http"] + "metrics"))
+    known |= await metrics_with_a_failed_member() | await metrics_with_jobs()
     for query, shown in queries():
         labels = {"instance", "job"}
         for name, chosen in re.findall(rf"({PREFIX}\w+)(?:{{(.+?)}})?", query):
@@ -372,14 +372,14 @@ async def test_the_health_check_ignores_the_http_proxy(tmp_path):
     control = str(tmp_path / "a.sock")
     kind, program, *rest = yaml.safe_load(text("compose.yaml"))["x-member"]["healthcheck"]["test"]
     assert (kind, program) == ("CMD", "python")
-    with socket.socket() as nobody:
-        nobody.bind(("127.0.0.1", 0))
-        proxy = {"http_proxy": f"http://127.0.0.1:{nobody.getsockname()[1]}", "no_proxy": ""}
+    with socket.socket() as closed_port:
+        closed_port.bind(("127.0.0.1", 0))
+        proxy = {"http_proxy": f"http://127.0.0.1:{closed_port.getsockname()[1]}", "no_proxy": ""}
         async with agent("a", "--http", "127.0.0.1:0", "--control", control):
-            told = await in_thread(run_to_end, "info", "--json", "--control", control)
-            address = json.loads(told.stdout)["http"].rstrip("/")
-            words = [word.replace("http://127.0.0.1:7980", address) for word in rest]
-            await in_thread(partial(tool, sys.executable, *words, env=os.environ | proxy))
+            info = await in_thread(run_to_end, "info", "--json", "--control", control)
+            address = json.loads(info.stdout)["http"].rstrip("/")
+            arguments = [word.replace("http://127.0.0.1:7980", address) for word in rest]
+            await in_thread(partial(tool, sys.executable, *arguments, env=os.environ | proxy))
 
 
 @pytest.mark.long

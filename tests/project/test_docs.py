@@ -73,9 +73,9 @@ def test_every_make_target_is_phony_and_documented():
     makefile = (ROOT / "Makefile").read_text()
     phony = set(re.search(r"^\.PHONY: (.+)$", makefile, re.MULTILINE)[1].split())
     assert phony == targets()
-    told = makefile + (ROOT / "CONTRIBUTING.md").read_text()
+    text = makefile + (ROOT / "CONTRIBUTING.md").read_text()
     for target in targets() - {"help", "clean"}:
-        assert f"make {target}" in told, target
+        assert f"make {target}" in text, target
 
 
 def test_the_readme_opens_with_features_non_goals_and_make_commands():
@@ -152,8 +152,8 @@ def test_the_code_in_the_pages_is_python_and_uses_names_that_exist(path: Path):
         for node in ast.walk(tree):
             if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
                 owner = public.get(node.value.id)
-                there = owner is None or hasattr(owner, node.attr) or node.attr == "members"
-                assert there, ast.unparse(node)
+                exists = owner is None or hasattr(owner, node.attr) or node.attr == "members"
+                assert exists, ast.unparse(node)
             elif isinstance(node, ast.ImportFrom) and node.module in known:
                 assert {alias.name for alias in node.names} <= {*known[node.module]}
 
@@ -186,22 +186,22 @@ def test_the_commands_in_the_pages_have_names_and_options_that_exist(monkeypatch
             for part in re.split(r" [|&]", line):
                 name, *words = shlex.split(part, comments=True) or [""]
                 if name == "trio-gossip":
-                    told = CliRunner().invoke(commands, [*words, "--help"])
-                    assert told.exit_code == 0, f"{path.name}: {line}: {told.output}"
+                    result = CliRunner().invoke(commands, [*words, "--help"])
+                    assert result.exit_code == 0, f"{path.name}: {line}: {result.output}"
                     tried += 1
     assert tried > 25
 
 
 async def test_the_in_memory_example_reports_a_failure_as_documented(autojump_clock):
     example = load("examples", "first_cluster")
-    story = await example.main()
-    assert [line.split()[4] for line in story] == ["joined:", "suspected:", "failed:"]
+    history = await example.main()
+    assert [line.split()[4] for line in history] == ["joined:", "suspected:", "failed:"]
     # Either member may detect the failure first, so the page and the output match a pattern.
     why = "its host reports that the process is gone; suspected by [ab](, confirmed by [ab])?"
     shape = re.compile(rf" *\d+ s ago: c (joined: [a-z ]+|(suspected|failed): {why})")
     shown = re.findall(r"^   (.+ s ago: .+)$", (DOCS / "quickstart.rst").read_text(), re.MULTILINE)
-    assert len(shown) == len(story)
-    for line in (*shown, *story):
+    assert len(shown) == len(history)
+    for line in (*shown, *history):
         assert shape.fullmatch(line), line
 
 
@@ -210,7 +210,7 @@ def test_the_example_that_drives_the_engine_prints_what_the_page_shows():
     lines = example.main()
     page = (DOCS / "engine.rst").read_text()
     assert "\n".join(f"    {line}" for line in lines) in page
-    assert example.main() == lines, "the same seed gives the same run"
+    assert example.main() == lines, "the same seed must give the same run"
 
 
 # -- names ------------------------------------------------------------------------------
@@ -229,8 +229,8 @@ def test_architecture_md_names_every_engine_part_and_only_existing_files():
     text = (ROOT / "ARCHITECTURE.md").read_text()
     engine = ROOT / "trio_gossip" / "engine"
     inside = project_files(engine, ".py")
-    themes = {path.relative_to(engine).parts[0].removesuffix(".py") for path in inside}
-    assert themes - {"__init__"} <= set(re.findall(r"\w+", text))
+    parts = {path.relative_to(engine).parts[0].removesuffix(".py") for path in inside}
+    assert parts - {"__init__"} <= set(re.findall(r"\w+", text))
     files = [f"/{path.relative_to(ROOT)}" for path in project_files(ending=".py")]
     for named in re.findall(r"`([\w/]+\.py)", text):
         assert any(file.endswith(f"/{named}") for file in files), named
@@ -317,24 +317,24 @@ def test_lookup_of_an_unknown_limit_or_counter_fails():
     assert not bounds.is_counter("no_such_counter")
 
 
-def counters_with_a_meaning() -> dict[str, str]:
-    themes = bounds.meanings().values()
-    found = {name: meaning for theme in themes for name, meaning in theme.items()}
-    assert len(found) == sum(map(len, themes)), "a counter has two meanings"
+def counter_descriptions() -> dict[str, str]:
+    groups = bounds.meanings().values()
+    found = {name: meaning for group in groups for name, meaning in group.items()}
+    assert len(found) == sum(map(len, groups)), "a counter is described twice"
     return found
 
 
 def test_every_counter_in_the_pages_exists_in_the_code():
     named = {name for path in PAGES for name in re.findall(r":counter:`([^`]+)`", path.read_text())}
     assert named
-    for name in named | set(counters_with_a_meaning()):
+    for name in named | set(counter_descriptions()):
         assert bounds.is_counter(name), name
 
 
 def test_every_engine_counter_is_described_on_the_limits_page():
     plain = {name for name in bounds.counters() if "{}" not in name}
-    assert plain, "none found"
-    assert plain <= set(counters_with_a_meaning())
+    assert plain, "no counters were found in the code"
+    assert plain <= set(counter_descriptions())
     assert set(re.findall(r"counters-table:: (\w+)", LIMITS)) == set(bounds.meanings())
 
 
@@ -348,11 +348,11 @@ def test_every_counter_named_after_a_failure_reason_has_a_description():
         expected |= {f"dial_{failure.value}", f"lifeline_{failure.value}"}
     ours = set(RefusalReason) - {RefusalReason.UNKNOWN}  # only a peer can send UNKNOWN
     expected |= {f"exchange_refused_{reason.name.lower()}" for reason in ours}
-    assert expected <= set(counters_with_a_meaning())
+    assert expected <= set(counter_descriptions())
 
 
 def test_limits_named_in_counter_descriptions_exist_and_are_unambiguous():
-    for counter, meaning in counters_with_a_meaning().items():
+    for counter, meaning in counter_descriptions().items():
         for named in re.findall(r"``((?:\w+\.)*[A-Z_]+)``", meaning):
             found = [name for name in bounds.limits() if f".{name}".endswith(f".{named}")]
             assert len(found) == 1, (counter, named)
@@ -388,7 +388,7 @@ def test_the_engine_follows_the_documented_memberlist_probe_timeline():
         alive = Alive(1, name, here[name], b"", trio_gossip.Versions().pack())
         outputs += engine.receive_packet(codec.pack([codec.encode(alive)]), here["b"], now=0.0)
 
-    began, asked = None, []
+    began, ping_reqs = None, []
     while True:
         now = engine.next_deadline
         outputs = engine.handle_timeout(now=now)
@@ -397,32 +397,32 @@ def test_the_engine_follows_the_documented_memberlist_probe_timeline():
             if isinstance(message, Ping) and began is None:
                 began, target = now, message.target
             elif isinstance(message, IndirectPing):
-                asked.append((now, message))
+                ping_reqs.append((now, message))
         suspected = [each for each in outputs if isinstance(each, Notify)]
         if suspected:
             break
 
     assert suspected[0].event.member.name == target
     assert now == pytest.approx(began + 1.0)
-    assert [at for at, _ in asked] == pytest.approx([began + 0.5] * 3)
-    assert {request.budget for _, request in asked} <= {499, 500}
+    assert [at for at, _ in ping_reqs] == pytest.approx([began + 0.5] * 3)
+    assert {request.budget for _, request in ping_reqs} <= {499, 500}
 
-    helper = Engine(
+    intermediary = Engine(
         Config.lan(name="b", detector="memberlist"),
         here["b"],
         rng=random.Random(1),
         packet_limit=1400,
     )
-    helper.start(now=0.0)
+    intermediary.start(now=0.0)
     for name in "ac":
         alive = Alive(1, name, here[name], b"", trio_gossip.Versions().pack())
-        helper.receive_packet(codec.pack([codec.encode(alive)]), here["a"], now=0.0)
+        intermediary.receive_packet(codec.pack([codec.encode(alive)]), here["a"], now=0.0)
     request = IndirectPing(7, "c", here["c"], "a", 500)
-    helper.receive_packet(codec.pack([codec.encode(request)]), here["a"], now=0.0)
+    intermediary.receive_packet(codec.pack([codec.encode(request)]), here["a"], now=0.0)
     nacked_at = None
     while nacked_at is None:
-        now = helper.next_deadline
-        for each in helper.handle_timeout(now=now):
+        now = intermediary.next_deadline
+        for each in intermediary.handle_timeout(now=now):
             if isinstance(each, SendPacket) and Nack(7) in codec.unpack_untrusted(each.data):
                 nacked_at = now
     assert nacked_at == pytest.approx(0.4)

@@ -27,7 +27,7 @@ class Workers(ExitStack):
         super().__init__()
         self.running, self.history = {}, []
         self._passes, self._processes, self._ports = passes, {}, {}
-        self._news = threading.Condition()
+        self._changed = threading.Condition()
 
     def start(self, name, code):
         port = lasting_port()
@@ -53,10 +53,10 @@ class Workers(ExitStack):
 
     def _read(self, name, process):
         for line in process.stdout:
-            with self._news:
+            with self._changed:
                 self.running[name] = set(json.loads(line))
                 self.history.append((name, self.running[name]))
-                self._news.notify_all()
+                self._changed.notify_all()
 
     def owned(self):
         ranking = Ranking(tuple(sorted(self._ports)))
@@ -67,8 +67,8 @@ class Workers(ExitStack):
     def wait_until_each_job_runs_at_its_owner(self):
         owned = self.owned()
         assert all(owned.values())
-        with self._news:
-            self._news.wait_for(lambda: owned.items() <= self.running.items(), PATIENCE)
+        with self._changed:
+            self._changed.wait_for(lambda: owned.items() <= self.running.items(), PATIENCE)
             assert {name: self.running.get(name) for name in owned} == owned
 
 

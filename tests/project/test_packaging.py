@@ -191,7 +191,7 @@ def test_every_dependency_is_pinned_to_a_version_that_its_bound_allows():
 def test_the_constraints_file_has_no_urls_or_pip_options():
     text = (ROOT / "constraints.txt").read_text()
     assert "://" not in text
-    assert not re.search(r"^\s*-", text, re.MULTILINE), "an option in a list of pins"
+    assert not re.search(r"^\s*-", text, re.MULTILINE), "the file must not contain pip options"
     assert all(re.fullmatch(r"[\w.+!]+", version) for version in pins().values())
 
 

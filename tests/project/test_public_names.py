@@ -21,29 +21,29 @@ The file lists web routes, the options of each command, and each public object, 
 members after it. ``=0`` marks an optional argument. Add to the file, but never remove from it.
 """
 
-OF_AGENTS, *LINES = TEXT.splitlines()
-OF_COMMANDS = [line for line in LINES if line.startswith("trio-gossip")]
+ROUTES, *LINES = TEXT.splitlines()
+COMMAND_LINES = [line for line in LINES if line.startswith("trio-gossip")]
 
 
-def is_there(owner: type, name: str) -> bool:
+def has_attribute(owner: type, name: str) -> bool:
     """Return whether a class has an attribute, counting fields that are only annotated."""
-    notes = map(inspect.get_annotations, owner.__mro__)
-    return hasattr(owner, name) or any(name in each for each in notes)
+    annotated = map(inspect.get_annotations, owner.__mro__)
+    return hasattr(owner, name) or any(name in each for each in annotated)
 
 
-def takes(thing: object, arguments: str) -> bool:
+def accepts(thing: object, arguments: str) -> bool:
     """Return whether calls with all these arguments, or only the required ones, bind as before."""
     if inspect.isfunction(thing) and "." in thing.__qualname__:
         arguments = f"self, {arguments}"
-    told = inspect.signature(eval(f"lambda {arguments}: 0")).parameters.values()
-    known = [each for each in told if each.kind not in {each.VAR_POSITIONAL, each.VAR_KEYWORD}]
+    params = inspect.signature(eval(f"lambda {arguments}: 0")).parameters.values()
+    known = [each for each in params if each.kind not in {each.VAR_POSITIONAL, each.VAR_KEYWORD}]
     for given in (known, [each for each in known if each.default is each.empty]):
-        places = [each.name for each in given if each.kind is not each.KEYWORD_ONLY]
+        args = [each.name for each in given if each.kind is not each.KEYWORD_ONLY]
         names = {each.name: each.name for each in given}
-        by_name = {name: name for name in names if name not in places}
+        by_name = {name: name for name in names if name not in args}
         found: dict[str, object] = {}
         try:
-            for name, value in inspect.signature(thing).bind(*places, **by_name).arguments.items():
+            for name, value in inspect.signature(thing).bind(*args, **by_name).arguments.items():
                 # Unpack the ``**`` arguments.
                 found |= value if isinstance(value, dict) else {name: value}
         except TypeError:
@@ -55,36 +55,36 @@ def takes(thing: object, arguments: str) -> bool:
 
 def test_the_web_routes_of_earlier_versions_still_exist():
     known = {each.path for each in Site(None, "").app.routes}
-    assert {*OF_AGENTS.removeprefix("GET: ").split("; ")} <= known
+    assert {*ROUTES.removeprefix("GET: ").split("; ")} <= known
 
 
-@pytest.mark.parametrize("line", OF_COMMANDS)
+@pytest.mark.parametrize("line", COMMAND_LINES)
 def test_each_command_keeps_the_options_of_earlier_versions(line: str):
-    name, _, told = line.partition(": ")
+    name, _, documented = line.partition(": ")
     command = commands
     for word in name.split()[1:]:
         command = command.commands[word]
     options = [each for each in command.params if isinstance(each, click.Option)]
     known = {text: each for each in options for text in (*each.opts, *each.secondary_opts)}
-    assert {*told.split("; ")} <= {*known}
+    assert {*documented.split("; ")} <= {*known}
     if command.name == "agent":
         for text, option in known.items():
             assert option.envvar == f"TRIO_GOSSIP_{text[2:].upper().replace('-', '_')}"
 
 
 @pytest.mark.parametrize(
-    "line", LINES[len(OF_COMMANDS) :], ids=lambda line: re.split("[(:]", line)[0]
+    "line", LINES[len(COMMAND_LINES) :], ids=lambda line: re.split("[(:]", line)[0]
 )
 def test_documented_names_of_earlier_versions_keep_compatible_signatures(line: str):
-    told, _, members = line.partition(": ")
-    name, is_call, arguments = told.removesuffix(")").partition("(")
+    entry, _, members = line.partition(": ")
+    name, is_call, arguments = entry.removesuffix(")").partition("(")
     thing = pkgutil.resolve_name(name)
     if is_call:
-        assert takes(thing, arguments), told
+        assert accepts(thing, arguments), entry
     if attrs.has(thing):
-        assert all(is_there(thing, each) for each in re.findall(r"\w{2,}", arguments)), told
+        assert all(has_attribute(thing, each) for each in re.findall(r"\w{2,}", arguments)), entry
     for member in filter(None, members.split("; ")):
         name, is_call, arguments = member.removesuffix(")").partition("(")
-        assert is_there(thing, name), member
+        assert has_attribute(thing, name), member
         if is_call:
-            assert takes(getattr(thing, name), arguments), member
+            assert accepts(getattr(thing, name), arguments), member

@@ -30,7 +30,7 @@ ROWS = [
 ]
 CELLS = {mode: cells for mode, *cells in ROWS}
 
-SAID, FORGED = b"\x81what-a-member-says", b"\x81what-nobody-says"
+GENUINE, FORGED = b"\x81what-a-member-says", b"\x81what-nobody-says"
 """Payloads whose first byte is that of an unencrypted packet."""
 
 
@@ -97,7 +97,7 @@ MODES: dict[str, Layers] = {
 
 NO_CERTIFICATE = {"ca": OTHER_CA}
 
-STRANGERS: list[Layers] = [
+OUTSIDERS: list[Layers] = [
     MODES["plain"],
     lambda inner, _: sealed(inner, K2),
     lambda inner, _: sealed(inner, K2, "memberlist"),
@@ -138,9 +138,9 @@ class Pair:
 
     async def _receive(self, transport: Transport) -> None:
         while True:
-            heard = [packet.data for packet in await transport.receive_packets()]
+            payloads = [packet.data for packet in await transport.receive_packets()]
             if transport.local_address.host == "b":
-                self.packets += heard
+                self.packets += payloads
 
     async def _accept(self, transport: Transport) -> None:
         while True:
@@ -159,13 +159,13 @@ class Pair:
     async def connect(self, layers: Layers) -> None:
         self.start(layers(self.network.transport("b"), "b"))
         self.tap = Tap(self.network.transport("a"))
-        await send_both_ways(self.start(layers(self.tap, "a")), SAID)
-        assert self.heard(SAID) == {"packets", "streams"}, "members do not hear each other"
+        await send_both_ways(self.start(layers(self.tap, "a")), GENUINE)
+        assert self.received(GENUINE) == {"packets", "streams"}, "b must receive the payload of a"
 
-    def heard(self, what: bytes) -> set[str]:
+    def received(self, payload: bytes) -> set[str]:
         """Return the channels over which ``b`` received this payload."""
-        ways = {"packets"} if what in self.packets else set[str]()
-        return ways | ({"streams"} if any(what in each for each in self.streams) else set())
+        ways = {"packets"} if payload in self.packets else set[str]()
+        return ways | ({"streams"} if any(payload in each for each in self.streams) else set())
 
     def forget(self) -> None:
         self.packets.clear()
@@ -173,36 +173,36 @@ class Pair:
 
     def seen(self) -> set[str]:
         """Return the channels on which an on-path observer can read the payload of ``a``."""
-        ways = {"packets"} if any(SAID in each for each in self.tap.datagrams) else set[str]()
-        return ways | ({"streams"} if any(SAID in each for each in self.tap.streams) else set())
+        ways = {"packets"} if any(GENUINE in each for each in self.tap.datagrams) else set[str]()
+        return ways | ({"streams"} if any(GENUINE in each for each in self.tap.streams) else set())
 
     async def attack(self, layers: Layers) -> set[str]:
         """Send a forgery through these layers; return the channels on which ``b`` accepted it."""
         self.forget()
-        stranger = layers(self.network.transport("z", 0), "z")
-        await send_both_ways(self.start(stranger), FORGED)
-        return self.heard(FORGED)
+        attacker = layers(self.network.transport("z", 0), "z")
+        await send_both_ways(self.start(attacker), FORGED)
+        return self.received(FORGED)
 
     async def replay(self) -> set[str]:
         """Replay to ``b`` the exact bytes that ``a`` sent."""
         self.forget()
-        stranger = self.network.transport("z", 0)
+        attacker = self.network.transport("z", 0)
         for data in self.tap.datagrams:
-            stranger.send_packet(data, Address("b", 7946))
+            attacker.send_packet(data, Address("b", 7946))
         for copy in self.tap.streams:
-            stream = await stranger.open_stream(Address("b", 7946))
+            stream = await attacker.open_stream(Address("b", 7946))
             await stream.send_all(bytes(copy))
         await trio.sleep(1)
-        return self.heard(SAID)
+        return self.received(GENUINE)
 
 
-async def send_both_ways(transport: Transport, what: bytes) -> None:
+async def send_both_ways(transport: Transport, payload: bytes) -> None:
     """Send the payload to ``b`` as a packet and over a stream."""
-    transport.send_packet(what, Address("b", 7946))
+    transport.send_packet(payload, Address("b", 7946))
     with trio.move_on_after(5):
         try:
             stream = await transport.open_stream(Address("b", 7946))
-            await stream.send_all(what)
+            await stream.send_all(payload)
         except (OSError, trio.BrokenResourceError):
             """``b`` rejected the stream."""
     await trio.sleep(1)
@@ -219,7 +219,7 @@ async def test_the_threat_table_matches_the_outcome_of_each_attack(
         await pair.connect(MODES[mode])
         read = pair.seen()
         replayed = await pair.replay()
-        forged = set().union(*[await pair.attack(layers) for layers in STRANGERS])
+        forged = set().union(*[await pair.attack(layers) for layers in OUTSIDERS])
         by_key = [await pair.attack(layers) for layers in KEY_THIEVES]
         by_certificate = [await pair.attack(layers) for layers in CERTIFICATE_THIEVES]
         nursery.cancel_scope.cancel()
@@ -230,7 +230,7 @@ async def test_the_threat_table_matches_the_outcome_of_each_attack(
     assert replayed == (ways if "replay" in on_path else set())
     assert forged == (ways if "forge" in on_path else set())
     assert ("forge" in off_path) == bool(forged)
-    assert "deny" in on_path, "whoever carries the packets can drop them"
+    assert "deny" in on_path, "an on-path attacker can always drop packets"
     if key_thief != "\\-":
         expected = {"as a member": both, "packets as a member; streams not at all": {"packets"}}
         expected["nothing without a certificate"] = set()

@@ -46,11 +46,11 @@ def test_a_member_acks_pings_from_both_versions(cluster, version):
     """Missing acks trigger fallback probes, so a false failure might only appear after this
     test.
     """
-    asked = f"{version}-1"
+    target = f"{version}-1"
     for name in cluster.names:
-        if name != asked:
-            cluster.do(name, "ping", asked)
-    cluster.wait_all_report("Answered", asked, but=asked)
+        if name != target:
+            cluster.do(name, "ping", target)
+    cluster.wait_all_report("Answered", target, but=target)
 
 
 @of_each_version
@@ -122,7 +122,7 @@ def test_state_converges_after_a_rolling_update(tmp_path_factory):
             cluster.do(name, "write", key, value)
             state[key] = f"{name}/{key}={value}"
 
-        def everybody_holds_it(*own):
+        def wait_for_convergence(*own):
             expected = ",".join(sorted([*state.values(), *own]))
             for name in cluster.names:
                 cluster.do(name, "hold", expected)
@@ -132,7 +132,7 @@ def test_state_converges_after_a_rolling_update(tmp_path_factory):
             for key in ("kept", "changed", "deleted"):
                 write(name, f"{key}-{name}", "1")
             cluster.do(name, "write-own", "load", "1")
-        everybody_holds_it(*(f"{name}/load=1" for name in cluster.names))
+        wait_for_convergence(*(f"{name}/load=1" for name in cluster.names))
         for name, other in (("old", "between"), ("between", "new"), ("new", "old")):
             write(f"{name}-1", f"changed-{other}-1", "2")
             cluster.do(f"{name}-1", "delete", f"deleted-{other}-1")
@@ -143,7 +143,7 @@ def test_state_converges_after_a_rolling_update(tmp_path_factory):
             write(name, f"kept-{name}", "3")
             cluster.do(name, "write-own", "load", "4")
         cluster.all_count_each_other()
-        everybody_holds_it("old-1/load=4", "between-1/load=4")
+        wait_for_convergence("old-1/load=4", "between-1/load=4")
 
 
 @pytest.mark.long

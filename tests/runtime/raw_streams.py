@@ -37,8 +37,8 @@ async def read_all(stream):
     """Read until the stream ends or breaks, and return all the data."""
     data = bytearray()
     try:
-        while piece := await stream.receive_some(65536):
-            data += piece
+        while chunk := await stream.receive_some(65536):
+            data += chunk
     except trio.BrokenResourceError:
         data += b""
     return bytes(data)

@@ -60,7 +60,7 @@ class World:
 
     def __init__(self, network, nursery, keys=KEYS, majority_of=None, *, sticky=False):
         self.network, self.nursery = network, nursery
-        self.chance = random.Random(network.seed)
+        self.rng = random.Random(network.seed)
         self.keys = [f"job-{number}" for number in range(keys)]
         self.options = {"tag": TAG, "majority_of": majority_of, "sticky": sticky}
         self.ledger = Ledger()
@@ -81,7 +81,7 @@ class World:
         self.ledger.period_overlaps += bool(self.in_period)
         self.in_period.add(cluster)
         try:
-            await trio.sleep(self.chance.uniform(0, 1))
+            await trio.sleep(self.rng.uniform(0, 1))
         finally:
             self.in_period.discard(cluster)
 
@@ -104,7 +104,7 @@ class World:
             raise ConnectionError
         finally:
             with trio.CancelScope(shield=True):
-                await trio.sleep(self.chance.uniform(0, 0.5))
+                await trio.sleep(self.rng.uniform(0, 0.5))
             ledger.record(key, cluster, begins=False)
 
     async def end(self, name):
@@ -119,19 +119,19 @@ class World:
         self.offer(cluster)
 
     async def rest(self, least, most):
-        await self.network.run_for(self.chance.uniform(least, most))
+        await self.network.run_for(self.rng.uniform(least, most))
 
     async def planned(self):
         """Make one random change of a kind that occurs in a deploy."""
-        network, name = self.network, self.chance.choice(NAMES)
-        kind = self.chance.choice(["restart", "roll", "tag", "raise", "visitor", "two"])
+        network, name = self.network, self.rng.choice(NAMES)
+        kind = self.rng.choice(["restart", "roll", "tag", "raise", "visitor", "two"])
         if kind in ("restart", "roll"):
             for each in NAMES if kind == "roll" else [name]:
                 await self._restart(each)
                 await self.rest(0, 2)
         elif kind == "two":
             async with trio.open_nursery() as nursery:
-                first, second, seed = self.chance.sample(NAMES, 3)
+                first, second, seed = self.rng.sample(NAMES, 3)
                 nursery.start_soon(self._restart, first, seed)
                 nursery.start_soon(self._restart, second, seed)
         elif kind == "tag":
@@ -139,7 +139,7 @@ class World:
             await self.rest(0, 5)
             network.cluster_of(name).update_tags({"role": "worker"})
         elif kind == "raise":
-            self.broken[self.chance.choice(self.keys)].set()
+            self.broken[self.rng.choice(self.keys)].set()
         else:
             async with network.cluster("visitor", join=name, tags={"role": "worker"}) as visitor:
                 await self.rest(0, 10)
@@ -150,18 +150,18 @@ class World:
         await self.network.cluster_of(name).leave()
         await self.end(name)
         await self.rest(0, 3)
-        await self.start(name, join=seed or self.chance.choice([n for n in NAMES if n != name]))
+        await self.start(name, join=seed or self.rng.choice([n for n in NAMES if n != name]))
 
     async def kill(self):
-        name = self.chance.choice(NAMES)
+        name = self.rng.choice(NAMES)
         await self.end(name)
         await self.rest(0, 15)
         await self.start(name)
         await self.rest(5, 10)
 
     async def cut(self):
-        network, order = self.network, self.chance.sample(NAMES, 5)
-        kind = self.chance.choice(["one", "two", "link", "deaf", "ports"])
+        network, order = self.network, self.rng.sample(NAMES, 5)
+        kind = self.rng.choice(["one", "two", "link", "deaf", "ports"])
         if kind == "link":
             faults = [network.cut(order[0], order[1])]
         elif kind == "ports":
@@ -178,8 +178,8 @@ class World:
 
     async def hiccup(self):
         """Pause or isolate a member for less time than it takes to declare it failed."""
-        name = self.chance.choice(NAMES)
-        is_pause = self.chance.random() < 0.5
+        name = self.rng.choice(NAMES)
+        is_pause = self.rng.random() < 0.5
         with self.network.pause(name) if is_pause else self.network.isolate(name):
             await self.rest(0, 8 if is_pause else 3)
         await self.rest(5, 10)
@@ -223,7 +223,7 @@ async def start_at_once(network):
     async def live(name):
         await world.rest(0, 2)
         config = trio_gossip.Config.lan(
-            name=name, tags={"role": "worker"}, seed=world.chance.getrandbits(32), incarnation=1
+            name=name, tags={"role": "worker"}, seed=world.rng.getrandbits(32), incarnation=1
         )
         async with open_cluster(config, network.transport(name)) as cluster:
             with suppress(JoinError):

@@ -20,4 +20,4 @@ def test_no_job_has_two_runners_and_no_period_runs_twice(kind):
     assert (min(steps), ledger.period_overlaps) == (PERIOD, 0)
     if kind in PLANNED:
         assert max(ledger.gaps, default=0) < 0.02
-        assert steps == {PERIOD}, "no period is lost"
+        assert steps == {PERIOD}, "no period may be skipped"

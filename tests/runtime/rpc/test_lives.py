@@ -79,14 +79,14 @@ async def test_a_late_update_about_a_restart_does_not_cancel_a_call(
     if restarted == "server":
         register(new)
 
-    async def hear_the_news():
+    async def learn_of_the_restart():
         assert unaware.member(name).life != new.local.life
         loss.end()
         await trio.sleep(2)
         assert unaware.member(name).life == new.local.life
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(later, 0.2, hear_the_news)
+        nursery.start_soon(later, 0.2, learn_of_the_restart)
         assert await gossip_network.cluster_of("a").ask("b", "sleep", b"3") == b"b"
 
 

@@ -12,18 +12,18 @@ from trio_gossip import (
 
 
 @pytest.fixture
-async def trio_of(gossip_network):
+async def three_members(gossip_network):
     """Yield three members. Workers b and c record the calls that start or are cancelled."""
     async with gossip_network.clusters("a", "b", "c") as members:
         notes = []
         for worker in members[1:]:
             worker.update_tags({"role": "worker"})
-            teach(worker, notes)
+            register_handlers(worker, notes)
         await gossip_network.run_for(1)
         yield (*members, notes)
 
 
-def teach(worker, notes):
+def register_handlers(worker, notes):
     name = worker.local.name
 
     @worker.answers("slow", limit=2)
@@ -41,15 +41,15 @@ def teach(worker, notes):
         raise ValueError(f"no {question.payload.decode()}")
 
 
-async def test_a_call_waits_for_a_slow_handler(gossip_network, trio_of):
-    a, *_ = trio_of
+async def test_a_call_waits_for_a_slow_handler(gossip_network, three_members):
+    a, *_ = three_members
     began = gossip_network.now
     assert await a.ask("b", "slow", b"1") == b"b for a"
     assert 10 <= gossip_network.now - began < 10.1
 
 
-async def test_a_raising_or_unknown_handler_fails_only_its_own_call(trio_of):
-    a, *_ = trio_of
+async def test_a_raising_or_unknown_handler_fails_only_its_own_call(three_members):
+    a, *_ = three_members
     with pytest.raises(AnswerError, match="b: ValueError: no luck"):
         await a.ask("b", "broken", b"luck")
     with pytest.raises(QuestionRefusedError, match="no handler named 'other'"):
@@ -57,8 +57,10 @@ async def test_a_raising_or_unknown_handler_fails_only_its_own_call(trio_of):
     assert await a.ask("b", "slow") == b"b for a"
 
 
-async def test_a_call_fails_immediately_when_the_server_crashes(gossip_network, trio_of, nursery):
-    a, *_, notes = trio_of
+async def test_a_call_fails_immediately_when_the_server_crashes(
+    gossip_network, three_members, nursery
+):
+    a, *_, notes = three_members
 
     async def kill():
         await trio.sleep(5)
@@ -74,8 +76,8 @@ async def test_a_call_fails_immediately_when_the_server_crashes(gossip_network, 
 
 
 @pytest.mark.long
-async def test_failure_detection_ends_a_call_across_a_partition(gossip_network, trio_of):
-    a, *_ = trio_of
+async def test_failure_detection_ends_a_call_across_a_partition(gossip_network, three_members):
+    a, *_ = three_members
     began = gossip_network.now
     with gossip_network.partitioned({"a", "c"}, {"b"}), pytest.raises(PeerUnreachableError):
         await a.ask("b", "slow", b"1")
@@ -84,8 +86,8 @@ async def test_failure_detection_ends_a_call_across_a_partition(gossip_network, 
     assert await a.ask("b", "slow", b"2") == b"b for a"
 
 
-async def test_cancelling_a_call_cancels_its_handler(gossip_network, trio_of):
-    a, *_, notes = trio_of
+async def test_cancelling_a_call_cancels_its_handler(gossip_network, three_members):
+    a, *_, notes = three_members
     with trio.move_on_after(3):
         await a.ask("b", "slow", b"1")
     await gossip_network.run_for(0.1)
@@ -93,13 +95,13 @@ async def test_cancelling_a_call_cancels_its_handler(gossip_network, trio_of):
 
 
 async def test_ask_any_skips_busy_members_and_is_refused_when_all_are_busy(
-    gossip_network, trio_of, nursery
+    gossip_network, three_members, nursery
 ):
-    a, *_, notes = trio_of
-    answers = []
+    a, *_, notes = three_members
+    responses = []
 
     async def ask(number):
-        answers.append(await a.ask_any("role=worker", "slow", str(number).encode()))
+        responses.append(await a.ask_any("role=worker", "slow", str(number).encode()))
 
     for number in range(4):
         nursery.start_soon(ask, number)
@@ -108,18 +110,20 @@ async def test_ask_any_skips_busy_members_and_is_refused_when_all_are_busy(
     with pytest.raises(QuestionRefusedError, match="busy"):
         await a.ask_any("role=worker", "slow", b"5")
     await gossip_network.run_for(10)
-    assert sorted(answers) == [b"b for a", b"b for a", b"c for a", b"c for a"]
+    assert sorted(responses) == [b"b for a", b"b for a", b"c for a", b"c for a"]
 
 
-async def test_ask_any_retries_after_a_crash_only_with_again_true(gossip_network, trio_of, nursery):
-    a, *_, notes = trio_of
-    answers = []
+async def test_ask_any_retries_after_a_crash_only_with_again_true(
+    gossip_network, three_members, nursery
+):
+    a, *_, notes = three_members
+    responses = []
 
     async def ask():
-        answers.append(await a.ask_any("role=worker", "slow", b"1", again=True))
+        responses.append(await a.ask_any("role=worker", "slow", b"1", again=True))
         with pytest.raises(PeerUnreachableError):
             await a.ask_any("role=worker", "slow", b"2")
-        answers.append("gone")
+        responses.append("gone")
 
     nursery.start_soon(ask)
     await gossip_network.run_for(5)
@@ -127,18 +131,18 @@ async def test_ask_any_retries_after_a_crash_only_with_again_true(gossip_network
     await gossip_network.run_for(11)
     second = {"b": "c", "c": "b"}[first]
     assert notes[0:3] == [f"{first} begins 1", f"{first} stops 1", f"{second} begins 1"]
-    assert answers == [f"{second} for a".encode()]
+    assert responses == [f"{second} for a".encode()]
     await gossip_network.crash(second)
     await gossip_network.run_for(1)
-    assert answers[1:] == ["gone"]
+    assert responses[1:] == ["gone"]
 
 
 async def test_ask_all_yields_responses_and_reports_missing_members(
-    gossip_network, trio_of, nursery
+    gossip_network, three_members, nursery
 ):
-    a, *_ = trio_of
+    a, *_ = three_members
     nursery.start_soon(a.ask, "c", "slow")
-    answers = []
+    responses = []
 
     async def kill():
         await trio.sleep(5)
@@ -146,15 +150,15 @@ async def test_ask_all_yields_responses_and_reports_missing_members(
 
     nursery.start_soon(kill)
     async with a.ask_all("role=worker", "slow") as replies:
-        async for member, answer in replies:
-            answers.append((member, answer))
-    assert answers == [("c", b"c for a")]
+        async for member, response in replies:
+            responses.append((member, response))
+    assert responses == [("c", b"c for a")]
     assert isinstance(replies.missing["b"], PeerUnreachableError)
 
 
 @pytest.mark.long
-async def test_an_idle_connection_is_closed_and_reopened_on_demand(gossip_network, trio_of):
-    a, b, *_ = trio_of
+async def test_an_idle_connection_is_closed_and_reopened_on_demand(gossip_network, three_members):
+    a, b, *_ = three_members
     await a.ask("b", "slow")
     streams = b.statistics().streams
     await gossip_network.run_for(60)
@@ -162,8 +166,8 @@ async def test_an_idle_connection_is_closed_and_reopened_on_demand(gossip_networ
     assert await a.ask("b", "slow") == b"b for a"
 
 
-async def test_a_leaving_member_finishes_calls_in_progress(trio_of, nursery):
-    a, b, *_ = trio_of
+async def test_a_leaving_member_finishes_calls_in_progress(three_members, nursery):
+    a, b, *_ = three_members
 
     async def leave():
         await trio.sleep(5)
@@ -174,38 +178,40 @@ async def test_a_leaving_member_finishes_calls_in_progress(trio_of, nursery):
 
 
 @pytest.mark.long
-async def test_a_call_to_a_restarted_member_reconnects(gossip_network, trio_of):
-    a, *_, notes = trio_of
+async def test_a_call_to_a_restarted_member_reconnects(gossip_network, three_members):
+    a, *_, notes = three_members
     await a.ask("b", "slow")
-    teach(await gossip_network.restart("b"), notes)
+    register_handlers(await gossip_network.restart("b"), notes)
     await gossip_network.wait_agreed()
     assert await a.ask("b", "slow") == b"b for a"
 
 
 @pytest.mark.long
-async def test_concurrent_large_requests_and_responses_all_arrive(gossip_network, trio_of, nursery):
-    a, b, *_ = trio_of
+async def test_concurrent_large_requests_and_responses_all_arrive(
+    gossip_network, three_members, nursery
+):
+    a, b, *_ = three_members
 
     @b.answers("echo")
     async def echo(question):
         return question.payload
 
-    answers = []
+    responses = []
 
     async def ask():
-        answers.append(len(await a.ask("b", "echo", bytes(200_000))))
+        responses.append(len(await a.ask("b", "echo", bytes(200_000))))
 
     for _ in range(100):
         nursery.start_soon(ask)
     await gossip_network.run_for(10)
-    assert answers == [200_000] * 100
+    assert responses == [200_000] * 100
 
 
 @pytest.mark.long
-async def test_a_multi_megabyte_request_and_response_arrive_intact(trio_of):
-    a, b, *_ = trio_of
+async def test_a_multi_megabyte_request_and_response_arrive_intact(three_members):
+    a, b, *_ = three_members
 
-    b.answers("turn")(turn)
+    b.answers("turn")(reverse)
     payload = bytes(range(256)) * 4096 * 4
     assert await a.ask("b", "turn", payload) == payload[::-1]
     assert await b.ask("b", "turn", b"me") == b"em"
@@ -213,10 +219,10 @@ async def test_a_multi_megabyte_request_and_response_arrive_intact(trio_of):
 
 @pytest.mark.long
 async def test_the_connection_limit_evicts_an_idle_caller_but_not_a_busy_caller(
-    monkeypatch, trio_of, nursery
+    monkeypatch, three_members, nursery
 ):
     monkeypatch.setattr("trio_gossip._runtime.rpc.server.CALLERS_MAX", 1)
-    a, _, c, _ = trio_of
+    a, _, c, _ = three_members
     assert await a.ask("b", "slow") == b"b for a"
     assert await c.ask("b", "slow") == b"b for c"
     nursery.start_soon(a.ask, "b", "slow")
@@ -225,8 +231,8 @@ async def test_the_connection_limit_evicts_an_idle_caller_but_not_a_busy_caller(
         await c.ask("b", "slow")
 
 
-async def test_a_crash_of_the_caller_cancels_the_handler(gossip_network, trio_of, nursery):
-    *_, c, notes = trio_of
+async def test_a_crash_of_the_caller_cancels_the_handler(gossip_network, three_members, nursery):
+    *_, c, notes = three_members
 
     async def ask():
         with pytest.raises(LocalProtocolError, match="stopped"):
@@ -239,8 +245,8 @@ async def test_a_crash_of_the_caller_cancels_the_handler(gossip_network, trio_of
     assert notes == ["b begins 1", "b stops 1"]
 
 
-async def test_invalid_calls_and_handler_registrations_are_rejected_locally(trio_of):
-    a, b, *_ = trio_of
+async def test_invalid_calls_and_handler_registrations_are_rejected_locally(three_members):
+    a, b, *_ = three_members
     for name, payload in (("", b""), ("a\nb", b""), ("slow", bytes(21 << 20))):
         with pytest.raises(LocalProtocolError):
             await a.ask("b", name, payload)
@@ -281,8 +287,8 @@ async def test_a_request_beyond_the_memory_budget_is_refused_immediately(
     a, b, c = small
     b.answers("hold")(never)
     b.answers("size")(size_of)
-    for asker in (a, a, c):
-        nursery.start_soon(asker.ask, "b", "hold", bytes(100_000))
+    for caller in (a, a, c):
+        nursery.start_soon(caller.ask, "b", "hold", bytes(100_000))
         await gossip_network.run_for(1)
     began = gossip_network.now
     with pytest.raises(QuestionRefusedError, match="budget has no room for 100000 more bytes"):
@@ -301,9 +307,9 @@ async def size_of(question):
 
 
 @pytest.mark.long
-async def test_a_large_payload_does_not_delay_small_calls(gossip_network, trio_of, nursery):
-    a, b, *_ = trio_of
-    b.answers("turn")(turn)
+async def test_a_large_payload_does_not_delay_small_calls(gossip_network, three_members, nursery):
+    a, b, *_ = three_members
+    b.answers("turn")(reverse)
     long = bytes(range(256)) * 40_000
     ended = []
 
@@ -321,9 +327,9 @@ async def test_a_large_payload_does_not_delay_small_calls(gossip_network, trio_o
 
 @pytest.mark.long
 async def test_large_payloads_are_interleaved_so_the_smallest_finishes_first(
-    gossip_network, trio_of, nursery
+    gossip_network, three_members, nursery
 ):
-    a, b, *_ = trio_of
+    a, b, *_ = three_members
     b.answers("size")(size_of)
     ended = []
 
@@ -338,8 +344,8 @@ async def test_large_payloads_are_interleaved_so_the_smallest_finishes_first(
 
 
 @pytest.mark.long
-async def test_a_handler_that_always_raises_logs_only_one_traceback(trio_of, caplog):
-    a, b, *_ = trio_of
+async def test_a_handler_that_always_raises_logs_only_one_traceback(three_members, caplog):
+    a, b, *_ = three_members
     for _ in range(100):
         with pytest.raises(AnswerError, match="b: ValueError: no luck"):
             await a.ask("b", "broken", b"luck")
@@ -348,13 +354,15 @@ async def test_a_handler_that_always_raises_logs_only_one_traceback(trio_of, cap
 
 
 @pytest.mark.long
-async def test_waiting_calls_get_free_slots_in_arrival_order(gossip_network, trio_of, nursery):
-    a, _, c, notes = trio_of
+async def test_waiting_calls_get_free_slots_in_arrival_order(
+    gossip_network, three_members, nursery
+):
+    a, _, c, notes = three_members
     ended = []
 
-    async def ask(asker, number):
+    async def ask(caller, number):
         payload = str(number).encode()
-        await asker.ask_any("role=worker", "slow", payload, wait=True)
+        await caller.ask_any("role=worker", "slow", payload, wait=True)
         ended.append((number, round(gossip_network.now - began)))
 
     began = gossip_network.now
@@ -364,32 +372,32 @@ async def test_waiting_calls_get_free_slots_in_arrival_order(gossip_network, tri
     await gossip_network.run_for(35)
     assert [number for number, _ in ended] == list(range(10))
     assert [at for _, at in ended] == [10, 10, 10, 10, 20, 20, 20, 20, 30, 30]
-    assert len(notes) == 10, "each is begun once"
+    assert len(notes) == 10, "each call must start exactly once"
 
 
 @pytest.mark.long
 async def test_a_waiting_call_gets_a_slot_when_a_worker_appears(gossip_network, nursery):
     async with gossip_network.clusters("a", "b") as (a, b):
-        answers = []
+        responses = []
 
         async def ask():
-            answers.append(await a.ask_any("role=worker", "size", b"12", wait=True))
+            responses.append(await a.ask_any("role=worker", "size", b"12", wait=True))
 
         nursery.start_soon(ask)
         await gossip_network.run_for(100)
         b.update_tags({"role": "worker"})
         await gossip_network.run_for(100)
-        assert not answers
+        assert not responses
         b.answers("size")(size_of)
         await gossip_network.run_for(0.1)
-        assert answers == [b"2"]
+        assert responses == [b"2"]
 
 
 @pytest.mark.long
 async def test_a_cancelled_waiting_call_leaves_its_slot_to_the_next_call(
-    gossip_network, trio_of, nursery
+    gossip_network, three_members, nursery
 ):
-    a, _, c, notes = trio_of
+    a, _, c, notes = three_members
     for _ in range(4):
         nursery.start_soon(c.ask_any, "role=worker", "slow", b"first")
     await gossip_network.run_for(1)
@@ -400,5 +408,5 @@ async def test_a_cancelled_waiting_call_leaves_its_slot_to_the_next_call(
     assert sorted(note[9:] for note in notes if "begins" in note) == ["first"] * 4 + ["second"]
 
 
-async def turn(question):
+async def reverse(question):
     return question.payload[::-1]

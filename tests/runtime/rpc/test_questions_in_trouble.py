@@ -15,12 +15,12 @@ async def members(gossip_network):
     """Yield two members. The second has handlers that echo, block forever or misbehave."""
     async with gossip_network.clusters("a", "b") as (a, b):
         b.notes = []
-        teach(b)
+        register_handlers(b)
         await gossip_network.run_for(1)
         yield a, b
 
 
-def teach(b):
+def register_handlers(b):
     @b.answers("echo", limit=10_000)
     async def echo(question):
         return question.payload
@@ -90,7 +90,7 @@ async def test_a_handler_that_raises_on_cancellation_does_not_affect_later_calls
     await gossip_network.run_for(1)
     assert await a.ask("b", "echo", b"still") == b"still"
     async with gossip_network.cluster("c", join=["a"]) as c:
-        nursery.start_soon(lost, c, "fails twice")
+        nursery.start_soon(expect_lost_call, c, "fails twice")
         await gossip_network.run_for(1)
         await gossip_network.crash("c")
     await gossip_network.run_for(1)
@@ -98,7 +98,7 @@ async def test_a_handler_that_raises_on_cancellation_does_not_affect_later_calls
     assert await a.ask("b", "echo", b"still") == b"still"
 
 
-async def lost(member, name):
+async def expect_lost_call(member, name):
     with pytest.raises((PeerUnreachableError, LocalProtocolError)):
         await member.ask("b", name)
 
@@ -143,12 +143,12 @@ async def test_a_burst_of_calls_is_served_up_to_the_limit_and_the_rest_rejected(
 @pytest.mark.long
 async def test_large_calls_in_both_directions_do_not_deadlock(gossip_network, members, nursery):
     a, b = members
-    a.answers("echo")(lambda question: answer(question.payload))
-    much, ended = bytes(4 << 20), []
+    a.answers("echo")(lambda question: identity(question.payload))
+    payload, ended = bytes(4 << 20), []
 
-    async def ask(asker, asked):
-        assert await asker.ask(asked, "echo", much) == much
-        ended.append(asked)
+    async def ask(caller, target):
+        assert await caller.ask(target, "echo", payload) == payload
+        ended.append(target)
 
     for _ in range(4):
         nursery.start_soon(ask, a, "b")
@@ -157,7 +157,7 @@ async def test_large_calls_in_both_directions_do_not_deadlock(gossip_network, me
     assert sorted(ended) == ["a"] * 4 + ["b"] * 4
 
 
-async def answer(payload):
+async def identity(payload):
     return payload
 
 
@@ -174,23 +174,23 @@ async def connect_and_send(network, member, *frames):
     return stream
 
 
-LIES = {
-    "a number twice": [wire.Ask(1, "hold", b""), wire.Ask(1, "hold", b"")],
-    "an answer": [wire.Answer(1, 0, b"")],
-    "more than it said": [wire.Ask(1, "hold", b"x", 1), wire.Piece(1, b"xyz")],
-    "an empty piece": [wire.Ask(1, "hold", b"x", 1), wire.Piece(1, b"")],
-    "a place twice": [wire.AwaitPlace(1, "none", 1), wire.AwaitPlace(1, "none", 1)],
-    "more than its place has": [wire.AwaitPlace(1, "hold", 1), wire.Ask(1, "hold", b"long")],
-    "another conversation": [wire.MessageAck()],
+VIOLATIONS = {
+    "duplicate call number": [wire.Ask(1, "hold", b""), wire.Ask(1, "hold", b"")],
+    "response from a caller": [wire.Answer(1, 0, b"")],
+    "more data than announced": [wire.Ask(1, "hold", b"x", 1), wire.Piece(1, b"xyz")],
+    "empty chunk": [wire.Ask(1, "hold", b"x", 1), wire.Piece(1, b"")],
+    "duplicate slot request": [wire.AwaitPlace(1, "none", 1), wire.AwaitPlace(1, "none", 1)],
+    "request larger than reserved": [wire.AwaitPlace(1, "hold", 1), wire.Ask(1, "hold", b"long")],
+    "frame of another protocol": [wire.MessageAck()],
 }
 
 
-@pytest.mark.parametrize("lie", LIES)
+@pytest.mark.parametrize("violation", VIOLATIONS)
 async def test_a_protocol_violation_closes_the_connection_and_is_logged(
-    gossip_network, members, lie, caplog
+    gossip_network, members, violation, caplog
 ):
     a, b = members
-    stream = await connect_and_send(gossip_network, b, *LIES[lie])
+    stream = await connect_and_send(gossip_network, b, *VIOLATIONS[violation])
     while await stream.receive_some():
         pass
     assert counters(b)["asker_malformed"] == 1
@@ -207,10 +207,10 @@ async def test_frames_for_unknown_calls_or_handlers_keep_the_connection_open(
     _, b = members
     nonsense = [wire.Withdraw(7), wire.Piece(7, b"x"), wire.Ask(8, "none", b"", 1 << 31)]
     stream = await connect_and_send(gossip_network, b, *nonsense, wire.Ask(9, "echo", b"hi"))
-    answers = CODEC.stream_decoder(accepted=False)
+    decoder = CODEC.stream_decoder(accepted=False)
     frames = []
     while len(frames) < 2:
-        frames += answers.feed_untrusted(await stream.receive_some())
+        frames += decoder.feed_untrusted(await stream.receive_some())
     assert [(frame.number, frame.payload) for frame in frames] == [
         (8, b"no handler named 'none'"),
         (9, b"hi"),
@@ -220,9 +220,9 @@ async def test_frames_for_unknown_calls_or_handlers_keep_the_connection_open(
 @pytest.mark.long
 async def test_a_caller_that_does_not_read_responses_is_disconnected(gossip_network, members):
     _, b = members
-    questions = [wire.Ask(number, "echo", bytes(10_000)) for number in range(100)]
+    requests = [wire.Ask(number, "echo", bytes(10_000)) for number in range(100)]
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(connect_and_send, gossip_network, b, *questions)
+        nursery.start_soon(connect_and_send, gossip_network, b, *requests)
         await gossip_network.run_for(30)
         assert b.statistics().streams == 0
         nursery.cancel_scope.cancel()
@@ -233,14 +233,14 @@ async def test_bogus_responses_are_not_delivered_and_a_violation_fails_the_call(
 ):
     a, b = members
 
-    async def lie(source, opening, stream):
+    async def serve_bogus_responses(source, opening, stream):
         frames = [wire.ServiceAnswer(b""), wire.Answer(99, 0, b"of nothing"), wire.Piece(1, b"x")]
         await stream.send_all(b"".join(map(CODEC.encode_frame, frames)))
         await trio.sleep(5)
         await stream.send_all(CODEC.encode_frame(wire.Answer(1, 0, b"", 1 << 31)))
         await trio.sleep_forever()
 
-    monkeypatch.setattr(b._driver.rpc_server, "serve", lie)
+    monkeypatch.setattr(b._driver.rpc_server, "serve", serve_bogus_responses)
     with trio.move_on_after(1):
         await a.ask("b", "echo", b"1")
     with pytest.raises(PeerUnreachableError, match="violated the protocol"):
@@ -254,7 +254,7 @@ async def test_a_handler_is_cancelled_when_its_caller_is_partitioned(
     gossip_network, members, nursery
 ):
     a, b = members
-    nursery.start_soon(lost, a, "hold")
+    nursery.start_soon(expect_lost_call, a, "hold")
     await gossip_network.run_for(1)
     with gossip_network.partitioned("a", "b"):
         await gossip_network.run_for(30)
