@@ -143,7 +143,7 @@ def run_seeds(
 ) -> tuple[Totals, float]:
     """Run seeds in parallel until seeds or time run out; return totals and elapsed seconds."""
     totals = Totals()
-    began = spoken = time.monotonic()
+    began = printed_at = time.monotonic()
     try:
         with _pool(jobs) as pool:
             while batch := list(islice(seeds, _BATCH * jobs)):
@@ -152,8 +152,8 @@ def run_seeds(
                     if report.violations:
                         print_line("\n".join(report.lines()))
                     now = time.monotonic()
-                    if now - spoken >= _PROGRESS_SECONDS:
-                        spoken = now
+                    if now - printed_at >= _PROGRESS_SECONDS:
+                        printed_at = now
                         hours = totals.node_seconds / 3600.0
                         print_line(
                             f"  {totals.runs} runs, {hours:.0f} node-hours, {now - began:.0f} s"
@@ -270,19 +270,21 @@ def _from(
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = _Parser(prog="soak", description="Play random scenarios and look for broken rules.")
+    parser = _Parser(prog="soak", description="Run random scenarios and check the invariants.")
 
     def add(name: str, kind: Callable[[str], object], default: object, about: str) -> None:
         parser.add_argument(f"--{name}", type=kind, default=default, help=about)
 
-    add("minutes", _from(0.0, float), 10.0, "for how long, if --seeds is 0 (default 10)")
+    add("minutes", _from(0.0, float), 10.0, "duration, if --seeds is 0 (default 10)")
     add("seeds", _from(0, int), 0, "how many; 0: as many as --minutes allows (default 0)")
     add("first", _from(-1, int, SEED_END - 1), -1, "first seed; -1: from the clock (default -1)")
     cores = multiprocessing.cpu_count()
     add("jobs", _from(1, int, JOBS_MOST), cores, "processes at a time (default: one for each core)")
     add("save", Path, Path("build/soak"), "where failing scenarios go (default build/soak)")
     wires = get_args(Wire)
-    parser.add_argument("--wire", choices=wires, default=wires[0], help="what the members speak")
+    parser.add_argument(
+        "--wire", choices=wires, default=wires[0], help="wire protocol of the members"
+    )
     return parser
 
 

@@ -11,7 +11,7 @@ from trio_gossip._runtime.join import HOST_SECONDS
 from trio_gossip_transports._sockets import advertise as advertising
 
 
-class Anywhere(WrappedTransport):
+class WildcardTransport(WrappedTransport):
     """A transport that listens on all interfaces of a host with the address ``own``."""
 
     def __init__(self, inner, own):
@@ -32,7 +32,7 @@ class Anywhere(WrappedTransport):
 
 async def test_a_changed_host_address_is_advertised_within_ten_seconds(world):
     await world.start("a")
-    transport = Anywhere(world.network.transport("10.0.0.2"), address_of("b"))
+    transport = WildcardTransport(world.network.transport("10.0.0.2"), address_of("b"))
     b = await world.start("b", transport=transport)
     await b.join([seed_of("a")])
     transport.own = Address("10.0.0.3", 7946)
@@ -47,7 +47,7 @@ async def test_a_changed_host_address_is_advertised_within_ten_seconds(world):
 async def test_a_loopback_only_host_warns_and_later_advertises_its_real_address(world, caplog):
     """At boot, a program may start before the network is up."""
     a = await world.start("a")
-    transport = Anywhere(world.network.transport("10.0.0.2"), Address("127.0.0.1", 7946))
+    transport = WildcardTransport(world.network.transport("10.0.0.2"), Address("127.0.0.1", 7946))
     b = await world.start("b", transport=transport)
     with pytest.raises(JoinError):
         await b.join(["10.0.0.77:1"])
@@ -56,7 +56,7 @@ async def test_a_loopback_only_host_warns_and_later_advertises_its_real_address(
     await b.join([seed_of("a")])
     assert (await soon(a.wait_member, "b")).address == address_of("b")
     await trio.sleep(2 * HOST_SECONDS)
-    assert b.local.incarnation <= 1002, "and says so once"
+    assert b.local.incarnation <= 1002, "the new address must be announced only once"
 
 
 @pytest.mark.long
@@ -68,8 +68,8 @@ async def test_a_member_with_an_unreachable_advertised_address_does_not_flap(wor
         await b.join([seed_of("a")])
         await trio.sleep(300.0)
         events.end()
-        told = [event async for event in events if event.member.name == "b"]
-    assert len(told) <= 4
+        about_b = [event async for event in events if event.member.name == "b"]
+    assert len(about_b) <= 4
     assert "has declared this member failed: no answer from 10.9.9.9:7946" in caplog.text
 
 
@@ -96,12 +96,14 @@ ROUTES = {"10.1.0.5": "10.1.0.2", "10.2.0.5": "10.2.0.2", "10.1.0.2": "10.1.0.2"
 )
 def test_the_interface_that_routes_to_the_seeds_is_advertised(monkeypatch, peers, keep, found):
     monkeypatch.setattr(advertising, "_source_towards", lambda host, _: ROUTES.get(host))
-    told, places = Address("10.1.0.2", 7946), [Address(host, 1) for host in peers]
+    advertised, seeds = Address("10.1.0.2", 7946), [Address(host, 1) for host in peers]
     families = {advertising.socket.AF_INET}
-    assert advertising.refresh_advertised(told, places, families, keep=keep) == Address(found, 7946)
+    assert advertising.refresh_advertised(advertised, seeds, families, keep=keep) == Address(
+        found, 7946
+    )
 
 
 def test_the_advertised_address_is_kept_when_file_descriptors_run_out():
-    told, families = Address("127.0.0.1", 7946), {advertising.socket.AF_INET}
+    advertised, families = Address("127.0.0.1", 7946), {advertising.socket.AF_INET}
     with no_files_left():
-        assert advertising.refresh_advertised(told, [], families, keep=False) == told
+        assert advertising.refresh_advertised(advertised, [], families, keep=False) == advertised

@@ -75,9 +75,9 @@ async def test_probe_streams_are_aborted_and_the_responder_counts_no_error(world
     a, b = await world.cluster_of("ab")
     world.network.set_faults(loss=1.0)  # affects only datagrams
     await trio.sleep(20)
-    answered = a.statistics().engine.counters["probe_acked_by_stream"]
-    assert answered > 5
-    assert len(aborted) >= answered
+    acked = a.statistics().engine.counters["probe_acked_by_stream"]
+    assert acked > 5
+    assert len(aborted) >= acked
     assert a.statistics().streams == b.statistics().streams == 0
     wrong = ("frame_", "dial_", "exchange_")
     assert [name for name in b.statistics().engine.counters if name.startswith(wrong)] == []
@@ -93,7 +93,7 @@ async def test_port_closed_errors_reach_the_engine_only_with_kernel_evidence(wor
     await trio.sleep(5)
     counters = a.statistics().engine.counters
     assert ("packet_refused" in counters) is wanted
-    assert world.lives["a"].transport.refusals_nowait() == [], "fetched in any case"
+    assert world.lives["a"].transport.refusals_nowait() == [], "the errors must always be drained"
 
 
 async def test_a_port_closed_error_reaches_the_engine_immediately(world):
@@ -109,18 +109,20 @@ async def test_a_port_closed_error_reaches_the_engine_immediately(world):
 class Refusing(WrappedTransport):
     """A transport that reports the port-closed errors that the test supplies."""
 
-    made_up = ()
+    fake_errors = ()
 
     def refusals_nowait(self):
-        made_up, self.made_up = self.made_up, ()
-        return [*self.inner.refusals_nowait(), *made_up]
+        fake_errors, self.fake_errors = self.fake_errors, ()
+        return [*self.inner.refusals_nowait(), *fake_errors]
 
 
 async def test_a_flood_of_port_closed_errors_is_rate_limited_and_counted(world):
     transport = Refusing(world.network.transport(host_of("a")))
     a = await world.start("a", transport=transport)
     number = int(3 * REFUSALS_PER_SECOND)
-    transport.made_up = tuple(Refused(Address("10.9.9.9", port)) for port in range(1, number + 1))
+    transport.fake_errors = tuple(
+        Refused(Address("10.9.9.9", port)) for port in range(1, number + 1)
+    )
     transport.send_packet(b"x", transport.local_address)  # wakes the run loop
     await trio.sleep(0.01)
     statistics = a.statistics()
@@ -131,7 +133,7 @@ async def test_a_flood_of_port_closed_errors_is_rate_limited_and_counted(world):
 # -- event loop lag --------------------------------------------------------------------------------
 
 
-class Hands:
+class ManualClock:
     """A clock that the test advances manually."""
 
     now = 1000.0
@@ -142,8 +144,8 @@ class Hands:
 
 async def test_blocking_the_loop_between_two_deadlines_is_measured_as_lag(world):
     a = await world.start("a")
-    hands = Hands()
-    a._driver.lag._meter._clock = hands
+    clock = ManualClock()
+    a._driver.lag._meter._clock = clock
     await trio.sleep(1)  # skip the pass in which the clock was replaced
     a._driver.lag.longest = a._driver.lag._meter.least_longest = 0.0
     a._driver.lag._meter.smoothed = 0.0
@@ -151,11 +153,11 @@ async def test_blocking_the_loop_between_two_deadlines_is_measured_as_lag(world)
     lag = a.statistics().loop_lag
     assert (lag.last, lag.smoothed, lag.longest) == (0.0, 0.0, 0.0)
     assert lag.passes > 5
-    hands.now += 0.5  # as if this task had blocked the loop
+    clock.now += 0.5  # as if this task had blocked the loop
     await trio.lowlevel.checkpoint()
     lag = a.statistics().loop_lag
     assert (lag.last, lag.smoothed, lag.longest) == (0.5, 0.5 / 16, 0.5)
-    assert a.statistics().engine.stalls == 0, "no deadline was missed"
+    assert a.statistics().engine.stalls == 0, "lag that misses no deadline is not a stall"
     await trio.sleep(100)
     lag = a.statistics().loop_lag
     assert (lag.last, lag.longest) == (0.0, 0.5)
@@ -163,26 +165,26 @@ async def test_blocking_the_loop_between_two_deadlines_is_measured_as_lag(world)
 
 
 def test_a_process_pause_during_an_io_wait_is_measured_as_lag():
-    hands = Hands()
-    meter = LagMeter(hands)
+    clock = ManualClock()
+    meter = LagMeter(clock)
     meter.readers.append(reader := Lag())
     meter.before_io_wait(1.0)  # starts mid-pass, so the start of the pass is unknown
     assert meter.passes == 0
-    hands.now += 0.25
+    clock.now += 0.25
     meter.after_io_wait(1.0)  # an event arrived before the timeout
     meter.before_io_wait(0.5)
     assert (meter.last, meter.passes) == (0.0, 1)
-    hands.now += 2.5
+    clock.now += 2.5
     meter.after_io_wait(0.5)
-    hands.now += 0.125
+    clock.now += 0.125
     meter.before_io_wait(1.0)
     assert (meter.last, meter.smoothed, meter.passes) == (2.125, 2.125 / 16, 2)
     assert reader.longest == 2.125
 
 
 def test_a_meter_started_during_an_io_wait_reports_no_lag():
-    hands = Hands()
-    meter = LagMeter(hands)
+    clock = ManualClock()
+    meter = LagMeter(clock)
     meter.after_io_wait(5.0)
     meter.before_io_wait(1.0)
     assert (meter.last, meter.passes) == (0.0, 1)
@@ -191,14 +193,14 @@ def test_a_meter_started_during_an_io_wait_reports_no_lag():
 async def test_clusters_on_one_loop_share_a_meter_but_not_their_longest_lag(world):
     a = await world.start("a")
     meter = a._driver.lag._meter
-    hands = Hands()
-    meter._clock = hands
+    clock = ManualClock()
+    meter._clock = clock
     await trio.sleep(1)
-    hands.now += 0.5
+    clock.now += 0.5
     await trio.lowlevel.checkpoint()
     b = await world.start("b")
     assert b._driver.lag._meter is meter
-    hands.now += 0.25
+    clock.now += 0.25
     await trio.lowlevel.checkpoint()
     assert b.statistics().loop_lag.longest == 0.25
     assert a.statistics().loop_lag.longest >= 0.5
@@ -206,7 +208,7 @@ async def test_clusters_on_one_loop_share_a_meter_but_not_their_longest_lag(worl
     await world.kill("a")
     passes = b.statistics().loop_lag.passes
     await trio.sleep(10)
-    assert b.statistics().loop_lag.passes > passes, "the other one still measures"
+    assert b.statistics().loop_lag.passes > passes, "the meter must keep running for b"
 
 
 async def test_the_lag_meter_stops_with_the_cluster(world):

@@ -14,7 +14,7 @@ from trio_gossip_transports import EncryptedTransport, Key, Keyring, MemoryNetwo
 RING = Keyring([Key.generate()])
 
 
-class Placed(WrappedTransport):
+class ListeningOn(WrappedTransport):
     """An unencrypted transport that reports ``host`` as its listening address."""
 
     def __init__(self, host):
@@ -41,26 +41,26 @@ async def warnings_of(transport, caplog):
     "host", ["192.0.2.1", "10.0.0.1", "0.0.0.0", "::", "2001:db8::1", "fe80::1%eth0"]
 )
 async def test_an_exposed_address_without_encryption_logs_one_warning(host, caplog):
-    [text] = await warnings_of(Placed(host), caplog)
+    [text] = await warnings_of(ListeningOn(host), caplog)
     assert f"listening on {Address(host, 7946)} without encryption" in text
     assert "keyring=" in text
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.3.4.5", "::1", "::ffff:127.0.0.1", "a-name"])
 async def test_a_loopback_address_or_host_name_logs_no_warning(host, caplog):
-    assert await warnings_of(Placed(host), caplog) == []
+    assert await warnings_of(ListeningOn(host), caplog) == []
 
 
 async def test_fully_encrypted_and_in_memory_transports_log_no_warning(caplog):
-    sealed = EncryptedTransport(Placed("192.0.2.1"), RING)
+    sealed = EncryptedTransport(ListeningOn("192.0.2.1"), RING)
     assert await warnings_of(sealed, caplog) == []
     assert await warnings_of(MemoryNetwork().transport("192.0.2.1"), caplog) == []
-    half = EncryptedTransport(Placed("192.0.2.1"), RING, accept_plain=True)
+    half = EncryptedTransport(ListeningOn("192.0.2.1"), RING, accept_plain=True)
     assert len(await warnings_of(half, caplog)) == 1
 
 
 @asynccontextmanager
-async def plain_and_sealed(sealing="native", label=b""):
+async def plain_and_encrypted(sealing="native", label=b""):
     network = MemoryNetwork(seed=3)
     sealed = EncryptedTransport(network.transport("b"), RING, label, sealing)
     async with (
@@ -75,7 +75,7 @@ async def plain_and_sealed(sealing="native", label=b""):
 @pytest.mark.parametrize("sealing", ["native", "memberlist"])
 @pytest.mark.parametrize("label", [b"", b"town"])
 async def test_an_unencrypted_member_logs_encrypted_joins_with_throttling(sealing, label, caplog):
-    async with plain_and_sealed(sealing, label) as (a, b):
+    async with plain_and_encrypted(sealing, label) as (a, b):
         for _ in range(3):
             with pytest.raises(JoinError):
                 await soon(b.join, ["a:7946"])
@@ -93,7 +93,7 @@ async def test_an_unencrypted_member_logs_encrypted_joins_with_throttling(sealin
 
 
 async def test_joining_an_encrypted_seed_without_keys_reports_the_mismatch(caplog):
-    async with plain_and_sealed() as (a, b):
+    async with plain_and_encrypted() as (a, b):
         with pytest.raises(JoinError) as caught:
             await soon(a.join, ["b:7946"])
         assert "uses encryption or a label, but this member does not" in str(caught.value)
@@ -113,8 +113,8 @@ async def test_encrypted_packets_are_counted_and_their_sender_is_logged_once(cap
             sealed.send_packet(b"hello", Address("a", 7946))
             await trio.sleep(2)
         assert a.statistics().engine.counters["packet_sealed"] >= 1
-        told = [each for each in caplog.records if "b:7946 encrypts" in each.getMessage()]
-        assert len(told) == 1
+        logged = [each for each in caplog.records if "b:7946 encrypts" in each.getMessage()]
+        assert len(logged) == 1
 
 
 async def test_a_join_with_the_wrong_key_reports_the_key_mismatch():

@@ -98,7 +98,7 @@ async def test_a_combined_flood_from_several_hosts_causes_no_false_suspicion(wor
     clusters = await world.cluster_of("abcd")
     alarms = world.listen(clusters, MemberSuspected, MemberFailed)
     strangers = [await world.stranger(f"10.0.9.{host}") for host in range(1, 4)]
-    chance = random.Random(8)
+    rng = random.Random(8)
     sent = 0
 
     async def hold(number):
@@ -109,7 +109,7 @@ async def test_a_combined_flood_from_several_hosts_causes_no_false_suspicion(wor
 
     async def join(number):
         while True:
-            name = f"nobody-{number}-{chance.getrandbits(32)}"
+            name = f"nobody-{number}-{rng.getrandbits(32)}"
             async with await strangers[number % 3].open_stream(address_of("a")) as stream:
                 await stream.send_all(encoded(table(record(name))))
                 await read_all(stream)
@@ -123,7 +123,7 @@ async def test_a_combined_flood_from_several_hosts_causes_no_false_suspicion(wor
             flood.start_soon(hold, number)
         for _ in range(1000):
             for stranger in strangers:
-                stranger.send_packet(chance.randbytes(60), address_of("a"))
+                stranger.send_packet(rng.randbytes(60), address_of("a"))
                 sent += 1
             await trio.sleep(0.02)
         statistics = clusters[0].statistics()

@@ -19,25 +19,25 @@ from trio_gossip import (
 from trio_gossip._runtime.join import FIRST_LOOK_UP, LOOK_UP_SECONDS
 
 
-class Names(trio.abc.HostnameResolver):
+class FakeResolver(trio.abc.HostnameResolver):
     """A resolver with a table that tests can change. Numeric addresses never reach it."""
 
     def __init__(self, **hosts):
         self.hosts = hosts
-        self.asked = []
+        self.lookups = []
         self.before = trio.lowlevel.checkpoint
 
     async def getaddrinfo(self, host, port, family=0, *rest, **options):
         await self.before()
         name = host.decode()
-        self.asked.append(name)
+        self.lookups.append(name)
         if name not in self.hosts:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         kind = socket.SOCK_STREAM
-        return [(socket.AF_INET, kind, 6, "", (place, port)) for place in self.hosts[name]]
+        return [(socket.AF_INET, kind, 6, "", (ip, port)) for ip in self.hosts[name]]
 
     async def getnameinfo(self, sockaddr, flags):
-        raise AssertionError("nobody asks for the name of an address")
+        raise AssertionError("unexpected reverse lookup")
 
 
 class ByResolver(WrappedTransport):
@@ -54,7 +54,7 @@ async def start_a(world):
 
 def use_names(**hosts):
     """Resolve names with the table ``hosts`` for the rest of the test."""
-    names = Names(**hosts)
+    names = FakeResolver(**hosts)
     trio.socket.set_custom_hostname_resolver(names)
     return names
 
@@ -78,7 +78,7 @@ async def test_a_seed_name_joins_the_members_at_all_its_addresses(world):
     assert names_of(a) == ["a", "b", "c"]
 
 
-class Thousand(WrappedTransport):
+class ThousandAddresses(WrappedTransport):
     """A transport that resolves a name to a thousand addresses.
 
     The first ``dead`` addresses that are dialled fail, and all the others lead to ``b``.
@@ -115,7 +115,7 @@ async def refuse():
 async def test_a_join_connects_to_only_a_few_live_addresses_of_a_thousand(world, dead, fail, most):
     """A start must not request the whole table from every member of the cluster."""
     await world.start("b")
-    transport = Thousand(world.network.transport("10.0.0.1"), dead, fail)
+    transport = ThousandAddresses(world.network.transport("10.0.0.1"), dead, fail)
     a = await world.start("a", transport=transport)
     [result] = await a.join(["gossip"])
     assert result.joined
@@ -128,7 +128,7 @@ async def test_members_connect_to_different_addresses_of_a_name(world):
     await world.start("b")
     dialled = set()
     for name in "cdefghij":
-        transport = Thousand(world.network.transport(f"10.0.2.{ord(name)}"), 0, refuse)
+        transport = ThousandAddresses(world.network.transport(f"10.0.2.{ord(name)}"), 0, refuse)
         await (await world.start(name, transport=transport)).join(["gossip"])
         dialled.update(transport.dialled)
     assert len(dialled) > 20
@@ -136,7 +136,7 @@ async def test_members_connect_to_different_addresses_of_a_name(world):
 
 @pytest.mark.long
 async def test_a_name_with_a_thousand_addresses_does_not_evict_other_seeds(world):
-    transport = Thousand(world.network.transport("10.0.0.1"), 10**6, refuse)
+    transport = ThousandAddresses(world.network.transport("10.0.0.1"), 10**6, refuse)
     a = await world.start("a", transport=transport)
     with pytest.raises(JoinError):
         await a.join([seed_of("b"), "gossip"])
@@ -163,10 +163,10 @@ async def test_a_name_that_cannot_be_resolved_for_a_while_stays_remembered(world
         await a.join(["gossip"])
     del names.hosts["gossip"]
     await trio.sleep(3600.0)
-    assert len(names.asked) == pytest.approx(3600.0 / LOOK_UP_SECONDS, abs=6)
-    told = [text for text in caplog.messages if "gossip" in text]
-    assert len(told) == 1, "and not every 15 seconds"
-    assert told[0].startswith("seed gossip: unknown host (")
+    assert len(names.lookups) == pytest.approx(3600.0 / LOOK_UP_SECONDS, abs=6)
+    logged = [text for text in caplog.messages if "gossip" in text]
+    assert len(logged) == 1, "the failure must be logged once, not every 15 seconds"
+    assert logged[0].startswith("seed gossip: unknown host (")
     await world.start("b")
     names.hosts["gossip"] = ["10.0.0.2"]
     with trio.fail_after(LOOK_UP_SECONDS + 2.0):
@@ -200,7 +200,7 @@ async def test_an_address_removed_from_dns_is_no_longer_a_seed(world):
     assert names_of(a) == ["a"]
 
 
-@pytest.mark.parametrize("hosts", [{}, {"gossip": ["10.0.0.77"]}], ids=["unknown", "elsewhere"])
+@pytest.mark.parametrize("hosts", [{}, {"gossip": ["10.0.0.77"]}], ids=["unknown", "wrong address"])
 async def test_a_failed_seed_name_is_joined_once_it_resolves_to_a_member(world, hosts):
     """A seed host that starts after us must be retried soon.
 
@@ -302,12 +302,12 @@ async def test_an_advertised_name_is_resolved_to_an_ip_address(world):
 
 
 async def test_an_explicit_advertise_address_needs_no_address_from_the_transport(world):
-    class Homeless(WrappedTransport):
+    class WithoutAddress(WrappedTransport):
         @property
         def advertise_address(self):
             raise OSError("no address can be told")
 
-    transport = Homeless(world.network.transport("10.0.0.1"))
+    transport = WithoutAddress(world.network.transport("10.0.0.1"))
     a = await world.start("a", transport=transport, advertise=address_of("a"))
     assert a.local.address == address_of("a")
 

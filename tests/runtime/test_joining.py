@@ -180,10 +180,10 @@ async def test_concurrent_joins_each_get_their_own_result(world):
 
 async def test_members_that_all_join_each_other_concurrently_converge(world):
     clusters = [await world.start(name) for name in "abcdef"]
-    everybody = [seed_of(name) for name in "abcdef"]
+    seeds = [seed_of(name) for name in "abcdef"]
     async with trio.open_nursery() as nursery:
         for cluster in clusters:
-            nursery.start_soon(cluster.join, everybody)
+            nursery.start_soon(cluster.join, seeds)
     await world.wait_agreed(clusters)
     assert [names_of(cluster) for cluster in clusters] == [list("abcdef")] * 6
 

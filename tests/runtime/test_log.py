@@ -58,10 +58,10 @@ async def test_a_repeated_remark_is_logged_with_exponential_backoff(world, caplo
     monkeypatch.setattr("trio_gossip._runtime.driver.REMARK_SECONDS_MAX", 60.0)
     driver = (await world.start("a"))._driver
     caplog.clear()
-    told = []
+    logged_at = []
     for second in [*range(250), 400, 401]:
         await trio.sleep_until(second)
         driver.remark(Remark("trouble", "no answer"))
-        told += [second] * len(caplog.messages)
+        logged_at += [second] * len(caplog.messages)
         caplog.clear()
-    assert told == [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 400, 401]
+    assert logged_at == [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 400, 401]

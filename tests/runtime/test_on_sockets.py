@@ -122,7 +122,7 @@ async def test_a_restarted_member_can_reuse_its_port_immediately():
             assert a.member("b") is not None
 
 
-def life_cut_at(step):
+def run_cancelled_at(step):
     """Run two members on sockets, cancel one at ``step``, and return the number of steps."""
     instrument = AtStep(step)
 
@@ -148,7 +148,7 @@ def test_a_run_cancelled_at_any_step_leaks_no_file_descriptor(part):
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         step = part + 1
-        while life_cut_at(step) >= step:
+        while run_cancelled_at(step) >= step:
             step += 2 if step < 60 else 7
         assert step > 60
         gc.collect()
@@ -168,16 +168,16 @@ async def test_spoofed_lifelines_are_limited_and_cause_no_false_failure():
             clusters.append(cluster)
         for cluster in clusters:
             await cluster.wait_member("c")
-        await hold_all_here(clusters)
+        await wait_local_lifelines(clusters)
         seen = [stack.enter_context(cluster.events()) for cluster in clusters]
 
-        await pretend(clusters, holds=False)
-        kept = await pretend(clusters, holds=True)
+        await spoof_lifelines(clusters, keep_open=False)
+        kept = await spoof_lifelines(clusters, keep_open=True)
         for cluster in clusters:
             assert cluster.statistics().engine.lifelines <= 2 + HOLDERS_MAX
         for stream in kept:
             await stream.aclose()
-        await hold_all_here(clusters)
+        await wait_local_lifelines(clusters)
 
         for cluster, events in zip(clusters, seen, strict=True):
             assert cluster.statistics().engine.counters["quick_looks"]
@@ -188,14 +188,14 @@ async def test_spoofed_lifelines_are_limited_and_cause_no_false_failure():
                     break
 
 
-async def hold_all_here(clusters):
+async def wait_local_lifelines(clusters):
     """Wait until three members in this process have established their lifelines."""
     for cluster in clusters:
         while cluster.statistics().engine.lifelines < 4:
             await trio.sleep(0.05)
 
 
-async def pretend(clusters, *, holds):
+async def spoof_lifelines(clusters, *, keep_open):
     """Open many lifelines under other members' names, and return those that stay open."""
     kept = []
     for _ in range(30):
@@ -208,7 +208,7 @@ async def pretend(clusters, *, holds):
                 frame = LineOpen(source.local.name, target.local.name)
                 await stream.send_all(NativeCodec().encode_frame(frame))
                 assert await stream.receive_some()
-                if holds:
+                if keep_open:
                     kept.append(stream)
                 else:
                     await stream.aclose()
@@ -227,19 +227,19 @@ async def start_child(nursery, program, *arguments):
     return await nursery.start(start)
 
 
-async def line_of(process, beginning):
-    """Read the child's output until a complete line starts with ``beginning``; return it."""
+async def line_of(process, prefix):
+    """Read the child's output until a complete line starts with ``prefix``; return it."""
     data = b""
     while True:
-        piece = await process.stdout.receive_some()
-        assert piece, f"the child has ended after {data!r}"
-        data += piece
+        chunk = await process.stdout.receive_some()
+        assert chunk, f"the child closed its output after {data!r}"
+        data += chunk
         for line in data.decode().splitlines(keepends=True):
-            if line.endswith("\n") and line.startswith(beginning):
+            if line.endswith("\n") and line.startswith(prefix):
                 return line
 
 
-STANDS_STILL = """
+PAUSED_CHILD = """
 import faulthandler, logging, signal, sys, trio
 from trio_gossip import Config, open_cluster
 from trio_gossip_transports import open_socket_transport
@@ -266,7 +266,7 @@ trio.run(main)
 
 @asynccontextmanager
 async def reporting_on_failure(cluster, process, caplog):
-    """Print the state of a member and of its ``STANDS_STILL`` child if the block fails.
+    """Print the state of a member and of its ``PAUSED_CHILD`` process if the block fails.
 
     The deadline is here because one around the nursery would end the child before it can report.
     """
@@ -295,7 +295,7 @@ async def test_a_process_resumed_after_sigstop_does_not_suspect_its_peer(caplog)
     caplog.set_level(logging.DEBUG)
     with trio.fail_after(2 * PATIENCE):
         async with member("a") as a, trio.open_nursery() as nursery:
-            process = await start_child(nursery, STANDS_STILL, str(a.local.address))
+            process = await start_child(nursery, PAUSED_CHILD, str(a.local.address))
             async with reporting_on_failure(a, process, caplog):
                 await line_of(process, "joined")
                 await a.wait_member("child")
@@ -312,7 +312,7 @@ async def test_a_process_resumed_after_sigstop_does_not_suspect_its_peer(caplog)
             assert "joined" in output
 
 
-FORKS = """
+FORKING_CHILD = """
 import os, sys, trio
 from trio_gossip import Config, open_cluster
 from trio_gossip.web import serve_page
@@ -348,7 +348,7 @@ async def test_a_forked_child_does_not_keep_its_dead_parent_alive():
             trio.open_nursery() as nursery,
         ):
             await b.join([str(a.local.address)])
-            process = await start_child(nursery, FORKS, str(a.local.address))
+            process = await start_child(nursery, FORKING_CHILD, str(a.local.address))
             page = parse_address((await line_of(process, "http")).split("/")[2])
             with a.events() as events:
                 process.send_signal(signal.SIGKILL)
@@ -374,7 +374,7 @@ def security(mode, folder, name):
     return []
 
 
-async def hold_all(sockets):
+async def wait_agent_lifelines(sockets):
     """Wait until each of three agents has two outgoing and two incoming lifelines."""
     for path in sockets:
         await count_lifelines(path, lambda count: count >= 4)
@@ -384,8 +384,8 @@ async def count_lifelines(path, is_right):
     """Wait until an agent's number of lifelines satisfies ``is_right``."""
     with trio.fail_after(PATIENCE):
         while True:
-            answer = await trio.to_thread.run_sync(ask, path, "info")
-            found = tree_from(answer.rows)
+            response = await trio.to_thread.run_sync(ask, path, "info")
+            found = tree_from(response.rows)
             if is_right(found["statistics"]["engine"]["lifelines"]):
                 return
             await trio.sleep(0.05)
@@ -405,7 +405,7 @@ async def three_agents(folder, options_of):
             for earlier in agents:
                 await earlier.member_event("member_joined", name)
             agents.append(run)
-        await hold_all(sockets)
+        await wait_agent_lifelines(sockets)
         yield agents, sockets
 
 
@@ -423,8 +423,8 @@ async def test_sigkill_is_reported_as_a_failure_and_sigterm_as_a_leave(mode, tmp
         await a.member_event("member_left", "b")
         a.process.send_signal(signal.SIGTERM)
         events = [json.loads(line) for line in a.lines] + await a.rest()
-        told = [each["event"] for each in events if each.get("member", {}).get("name") == "b"]
-        assert told == ["member_joined", "member_left"]
+        kinds = [each["event"] for each in events if each.get("member", {}).get("name") == "b"]
+        assert kinds == ["member_joined", "member_left"]
 
 
 @pytest.mark.slow
@@ -443,7 +443,7 @@ async def test_repeatedly_dropping_all_tcp_traffic_causes_no_false_failure(tmp_p
     with namespaces.Network(3) as network:
         async with three_agents(tmp_path, options_of) as (agents, sockets):
             for _ in range(2):
-                await hold_all(sockets)
+                await wait_agent_lifelines(sockets)
                 network.drop(["ip protocol tcp"])
                 for path in sockets:
                     await count_lifelines(path, lambda count: count < 4)

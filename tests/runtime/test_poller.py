@@ -18,7 +18,7 @@ from trio_gossip_transports import Keyring
 from trio_gossip_transports._encrypted.sealing.streams import StreamSealer
 from trio_gossip_transports._encrypted.stream import EncryptedStream
 
-pytestmark = pytest.mark.skipif(not hasattr(select, "epoll"), reason="it needs trio's epoll")
+pytestmark = pytest.mark.skipif(not hasattr(select, "epoll"), reason="needs trio's epoll backend")
 
 
 def run(test):
@@ -170,13 +170,13 @@ def test_a_pump_stops_reading_while_too_many_frames_are_unsent():
 @pytest.mark.parametrize("is_forged", [False, True])
 def test_encrypted_records_are_read_in_chunks_and_a_forgery_ends_the_stream(is_forged):
     async def test(poller, pair):
-        channel, troubles, reasons = Recorder(), [], []
+        channel, errors, reasons = Recorder(), [], []
         inner = [trio.SocketStream(trio.socket.from_stdlib_socket(each)) for each in pair()]
         ours, theirs = (
             EncryptedStream(
                 stream,
                 StreamSealer(Keyring([bytes(range(32))]), accepted=stream is inner[0]),
-                on_error=troubles.append,
+                on_error=errors.append,
             )
             for stream in inner
         )
@@ -202,7 +202,7 @@ def test_encrypted_records_are_read_in_chunks_and_a_forgery_ends_the_stream(is_f
                 send_nowait(inner[1], record[:-1] + bytes([record[-1] ^ 1]))
             else:
                 await theirs.aclose()
-        assert (reasons, len(troubles)) == (["reset" if is_forged else "ended"], is_forged)
+        assert (reasons, len(errors)) == (["reset" if is_forged else "ended"], is_forged)
         assert not channel.received.statistics().current_buffer_used
 
     run(test)

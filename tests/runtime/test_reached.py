@@ -25,29 +25,29 @@ def events(network, since, kind):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("closed", "reached", "cure"),
+    ("closed", "reached", "hint"),
     [
         ({"streams": True}, "by streams only", "let UDP through to and from port 7946"),
         ({"datagrams": True, "target": "c"}, "by datagrams only", "let TCP through to port 7946"),
         ({"target": "c"}, "no", "let UDP and TCP through to port 7946"),
     ],
-    ids=["udp", "tcp", "deaf"],
+    ids=["udp", "tcp", "all inbound"],
 )
 async def test_blocked_ports_are_logged_once_and_cause_no_flapping(
-    gossip_network, caplog, closed, reached, cure
+    gossip_network, caplog, closed, reached, hint
 ):
     async with gossip_network.clusters("a", "b") as (a, _), gossip_network.cluster("c") as c:
         gossip_network.firewall(**closed)
         await c.join(["a"])
         await gossip_network.run_for(SETTLED)
         assert c.reached == reached
-        assert len([text for text in caplog.messages if cure in text and "at c:7946" in text]) == 1
-        calm = gossip_network.now
+        assert len([text for text in caplog.messages if hint in text and "at c:7946" in text]) == 1
+        since = gossip_network.now
         a.broadcast(b"short")
         await gossip_network.run_for(40)
-        assert not events(gossip_network, calm, "Member")
-        hears = {"b"} if reached == "no" else {"b", "c"}
-        assert {name for name, _ in events(gossip_network, calm, "MessageReceived")} == hears
+        assert not events(gossip_network, since, "Member")
+        receivers = {"b"} if reached == "no" else {"b", "c"}
+        assert {name for name, _ in events(gossip_network, since, "MessageReceived")} == receivers
 
 
 @pytest.mark.long
@@ -64,7 +64,7 @@ async def test_an_isolated_member_reports_its_reachability_as_unknown(gossip_net
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("closed", [{"streams": True}, {"target": "d"}], ids=["udp", "deaf"])
+@pytest.mark.parametrize("closed", [{"streams": True}, {"target": "d"}], ids=["udp", "all inbound"])
 async def test_a_crash_is_detected_when_intermediary_replies_are_blocked(gossip_network, closed):
     """Intermediaries reply by datagram, which must not revive dead members endlessly."""
     async with gossip_network.clusters("a", "b", "c", "d", "e") as (a, b, c, d, _):
@@ -73,9 +73,9 @@ async def test_a_crash_is_detected_when_intermediary_replies_are_blocked(gossip_
         await gossip_network.crash("e")
         for observer in (a, b, c, d):
             await soon(observer.wait_member, "e", state="failed")
-        calm = gossip_network.now
+        since = gossip_network.now
         await gossip_network.run_for(SETTLED)
-        assert not events(gossip_network, calm, "MemberSuspected")
+        assert not events(gossip_network, since, "MemberSuspected")
 
 
 @pytest.mark.long
@@ -106,7 +106,7 @@ async def test_without_udp_a_long_partition_heals(gossip_network):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("moves", [False, True], ids=["always", "while they run"])
+@pytest.mark.parametrize("moves", [False, True], ids=["always", "changed at run time"])
 async def test_a_different_source_address_does_not_slow_failure_detection(gossip_network, moves):
     """Intermediaries identify the requester by name, so they can trust its requests."""
     seconds = {}
@@ -130,7 +130,7 @@ async def test_a_different_source_address_does_not_slow_failure_detection(gossip
 
 
 @asynccontextmanager
-async def telling(network, addresses):
+async def advertising(network, addresses):
     """Run members ``a`` to ``d``, some of which advertise a wrong address."""
 
     def config(name):
@@ -151,7 +151,7 @@ async def telling(network, addresses):
 @pytest.mark.parametrize(
     ("address", "owners", "wrong"),
     [("172.17.0.2", "cd", "d"), ("127.0.1.1", "abcd", "d"), ("127.0.1.1", "abcd", "a")],
-    ids=["two have it", "name for loopback", "that of the seed"],
+    ids=["shared by two hosts", "loopback", "loopback on the seed"],
 )
 async def test_a_member_that_advertises_a_shared_address_logs_its_source_address(
     gossip_network, caplog, address, owners, wrong
@@ -160,14 +160,14 @@ async def test_a_member_that_advertises_a_shared_address_logs_its_source_address
     for name in owners:
         gossip_network.second_address(name, address)
 
-    async with telling(gossip_network, {wrong: address}) as members:
+    async with advertising(gossip_network, {wrong: address}) as members:
         assert [member.reached == "no" for member in members] == [name == wrong for name in "abcd"]
         [text] = [text for text in caplog.messages if "set advertise to" in text]
         assert f"at {address}:7946" in text
         assert f"its packets come from {wrong}" in text
-        calm = gossip_network.now
+        since = gossip_network.now
         await gossip_network.run_for(40)
-        assert not events(gossip_network, calm, "Member")
+        assert not events(gossip_network, since, "Member")
 
 
 @pytest.mark.long
@@ -177,21 +177,21 @@ async def test_unreachable_members_stop_suspecting_each_other(gossip_network):
     If the intermediaries' nacks also went to the wrong address, these members would suspect each
     other forever.
     """
-    async with telling(gossip_network, {"c": "inside-c", "d": "inside-d"}) as members:
+    async with advertising(gossip_network, {"c": "inside-c", "d": "inside-d"}) as members:
         assert [len(member.members()) for member in members] == [2, 2, 3, 3]
-        calm = gossip_network.now
+        since = gossip_network.now
         await gossip_network.run_for(40)
-        assert not events(gossip_network, calm, "MemberSuspected")
+        assert not events(gossip_network, since, "MemberSuspected")
 
 
 async def test_a_join_fails_when_both_members_advertise_the_same_address(gossip_network):
     """Containers do this by default: every Docker host has a 172.17.0.2."""
     for name in "ab":
         gossip_network.second_address(name, "172.17.0.2")
-    told = {"advertise": Address("172.17.0.2", 7946)}
+    settings = {"advertise": Address("172.17.0.2", 7946)}
     async with (
-        gossip_network.cluster("a", **told) as a,
-        gossip_network.cluster("b", **told) as b,
+        gossip_network.cluster("a", **settings) as a,
+        gossip_network.cluster("b", **settings) as b,
     ):
         with pytest.raises(JoinError, match="the address of a: give each member its own"):
             await b.join(["a"])

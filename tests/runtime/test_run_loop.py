@@ -19,10 +19,10 @@ from trio_gossip.codec.messages import Alive, Broadcast, Ping
 from trio_gossip_transports import MemoryNetwork
 
 CODEC = NativeCodec()
-FRIEND = Address("10.0.0.2", 7946)
+PEER = Address("10.0.0.2", 7946)
 
 
-class OnlyWhenAsked(WrappedTransport):
+class PollOnly(WrappedTransport):
     """A transport that never signals readiness, so that its packets are found only by polling."""
 
     async def receive_packets(self):
@@ -32,7 +32,7 @@ class OnlyWhenAsked(WrappedTransport):
 
 @pytest.mark.long
 async def test_an_ack_waiting_in_the_socket_is_read_before_the_probe_times_out(world):
-    transport = OnlyWhenAsked(world.network.transport("10.0.0.1"))
+    transport = PollOnly(world.network.transport("10.0.0.1"))
     a = await world.start("a", transport=transport)
     b = await world.start("b")
     await b.join([seed_of("a")])
@@ -46,7 +46,7 @@ async def test_an_ack_waiting_in_the_socket_is_read_before_the_probe_times_out(w
 
 
 async def test_more_packets_than_one_batch_are_drained_before_a_timer(world):
-    transport = OnlyWhenAsked(world.network.transport("10.0.0.1"))
+    transport = PollOnly(world.network.transport("10.0.0.1"))
     a = await world.start("a", transport=transport, probe_interval=10.0)
     b = await world.start("b")
     await b.join([seed_of("a")])
@@ -82,7 +82,7 @@ async def test_a_transport_may_return_plain_tuples_instead_of_packets(world):
     assert a.health_score == 0
 
 
-class Stuffed(WrappedTransport):
+class Injecting(WrappedTransport):
     """A transport that returns the test's packets in batches, and records what is sent."""
 
     def __init__(self, inner):
@@ -91,7 +91,7 @@ class Stuffed(WrappedTransport):
         self.handled = []
         self.put = trio.Event()
 
-    def stuff(self, packets):
+    def inject(self, packets):
         self.packets += packets
         self.put.set()
 
@@ -108,15 +108,15 @@ class Stuffed(WrappedTransport):
         self.handled += [type(each).__name__ for each in CODEC.unpack_untrusted(data)][:1]
 
 
-def packet_of(*messages, source=FRIEND):
+def packet_of(*messages, source=PEER):
     return Packet(CODEC.pack([CODEC.encode(message) for message in messages]), source)
 
 
-async def stuffed(world):
+async def start_injecting(world):
     """Start a member that knows one peer and has finished gossiping about it."""
-    transport = Stuffed(world.network.transport("10.0.0.1"))
+    transport = Injecting(world.network.transport("10.0.0.1"))
     a = await world.start("a", transport=transport, scan_interval=1000.0, ring_interval=None)
-    transport.stuff([packet_of(Alive(5, "b", FRIEND, b"", Versions().pack()))])
+    transport.inject([packet_of(Alive(5, "b", PEER, b"", Versions().pack()))])
     await trio.sleep(5)
     transport.handled.clear()
     return a, transport
@@ -124,10 +124,10 @@ async def stuffed(world):
 
 @pytest.mark.long
 async def test_a_ping_queued_behind_two_thousand_broadcasts_is_acked_first(world):
-    a, transport = await stuffed(world)
-    rumours = [packet_of(Broadcast("b", 5, number, b"x")) for number in range(1, 2001)]
+    a, transport = await start_injecting(world)
+    broadcasts = [packet_of(Broadcast("b", 5, number, b"x")) for number in range(1, 2001)]
     with a.events(limit=5000) as events:
-        transport.stuff([*rumours, packet_of(Ping(7, "a", "b"))])
+        transport.inject([*broadcasts, packet_of(Ping(7, "a", "b"))])
         await soon(events.__anext__)
         assert transport.handled[:1] == ["Ack"]
         for _ in range(1999):
@@ -136,10 +136,10 @@ async def test_a_ping_queued_behind_two_thousand_broadcasts_is_acked_first(world
 
 
 async def test_a_flood_of_pings_does_not_starve_broadcasts(world):
-    a, transport = await stuffed(world)
+    a, transport = await start_injecting(world)
     flood = [packet_of(Ping(number, "a", "b")) for number in range(1000)]
     with a.events() as events:
-        transport.stuff([*flood, packet_of(Broadcast("b", 5, 1, b"x")), *flood])
+        transport.inject([*flood, packet_of(Broadcast("b", 5, 1, b"x")), *flood])
         event = await soon(events.__anext__)
         assert isinstance(event, MessageReceived)
         assert transport.handled.count("Ack") < 100
@@ -203,7 +203,7 @@ async def test_wait_member_returns_even_if_its_event_was_dropped_in_a_flood(
 ):
     """The change comes in the same turn as more messages than the wait's subscription holds."""
     world = World(nursery, MemoryNetwork(seed=7, inbox_limit=4096))
-    a = await world.start("a", transport=OnlyWhenAsked(world.network.transport("10.0.0.1")))
+    a = await world.start("a", transport=PollOnly(world.network.transport("10.0.0.1")))
     b, c = await world.start("b"), await world.start("c")
     for cluster in (b, c):
         await cluster.join([seed_of("a")])

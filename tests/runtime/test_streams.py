@@ -47,14 +47,14 @@ async def test_a_silent_incoming_stream_is_closed_after_the_timeout(world):
 
 
 @pytest.mark.parametrize(
-    ("pieces", "seconds"),
+    ("chunks", "seconds"),
     [
         ([bytes((byte,)) for byte in encoded(table(record("x", meta=bytes(200))))], 10.0),
         ([encoded([MessageOpen("x", "a", 1000)]), *[encoded([MessageChunk(b"x")])] * 200], 120.0),
     ],
-    ids=["a byte at a time is no progress", "a little progress is ended by the lifetime"],
+    ids=["single bytes hit the timeout", "slow chunks hit the lifetime limit"],
 )
-async def test_a_peer_that_trickles_data_cannot_hold_a_stream_open_forever(world, pieces, seconds):
+async def test_a_peer_that_trickles_data_cannot_hold_a_stream_open_forever(world, chunks, seconds):
     a = await world.start("a")
     stranger = await world.stranger()
     start = trio.current_time()
@@ -62,8 +62,8 @@ async def test_a_peer_that_trickles_data_cannot_hold_a_stream_open_forever(world
 
         @nursery.start_soon
         async def drip():
-            for piece in pieces:
-                await stream.send_all(piece)
+            for chunk in chunks:
+                await stream.send_all(chunk)
                 await trio.sleep(1)
 
         await read_all(stream)
@@ -110,13 +110,13 @@ GARBAGE = {
     "length beyond the limit": b"\x00\x10\x00\x00",
     "no CBOR": b"\x00\x00\x00\x02\xff\xff",
     "unknown frame": b"\x00\x00\x00\x04\x82\x01\x18\xc8",
-    "answer without a question": CODEC.encode_frame(StreamAck(7)),
-    "members before the opening": CODEC.encode_frame(SyncMembers([record("x")])),
+    "response without a request": CODEC.encode_frame(StreamAck(7)),
+    "members before the opening frame": CODEC.encode_frame(SyncMembers([record("x")])),
     "more members than announced": encoded([*table(record("x"))[:2], SyncEnd(2)]),
-    "two openings": encoded([SyncOpen("x", FAR, True)] * 2),
+    "two opening frames": encoded([SyncOpen("x", FAR, True)] * 2),
     "more bytes than announced": encoded([MessageOpen("x", "a", 1), MessageChunk(b"xx")]),
     "an empty chunk": encoded([MessageOpen("x", "a", 1), MessageChunk(b"")]),
-    "speaker not in its table": encoded([SyncOpen("x", FAR, True), SyncEnd(0)]),
+    "sender not in its table": encoded([SyncOpen("x", FAR, True), SyncEnd(0)]),
 }
 
 
@@ -140,7 +140,7 @@ async def test_garbage_on_a_stream_is_refused_as_malformed(world, garbage, rest)
     assert names_of(a) == ["a"]
 
 
-CONVERSATIONS = {
+REQUESTS = {
     "push/pull": table(record("x"), record("y", address_of("y"))),
     "message": [MessageOpen("x", "a", 3), MessageChunk(b"ab"), MessageChunk(b"c")],
     "ping": [StreamPing(7, "a", "x")],
@@ -148,10 +148,10 @@ CONVERSATIONS = {
 
 
 @pytest.mark.parametrize("cut", ["closes", "resets"])
-@pytest.mark.parametrize("name", CONVERSATIONS)
+@pytest.mark.parametrize("name", REQUESTS)
 async def test_a_peer_that_disconnects_at_any_byte_leaves_no_state_behind(world, name, cut):
     a = await world.start("a")
-    data = encoded(CONVERSATIONS[name])
+    data = encoded(REQUESTS[name])
     for size in range(len(data) + 1):
         stranger = world.network.transport("10.0.9.9", 1)
         stream = await stranger.open_stream(AT_A)
@@ -175,18 +175,18 @@ async def test_a_complete_push_pull_request_gets_a_full_response(world):
     stranger = await world.stranger()
     async with await stranger.open_stream(AT_A) as stream:
         await stream.send_all(encoded(table(record("x"))))
-        answer = frames_in(await read_all(stream))
-    assert [type(frame) for frame in answer] == [SyncOpen, SyncMembers, SyncEnd]
+        response = frames_in(await read_all(stream))
+    assert [type(frame) for frame in response] == [SyncOpen, SyncMembers, SyncEnd]
 
 
 @pytest.mark.parametrize(
-    "answer", [b"", CODEC.encode_frame(StreamAck(7))], ids=["silence", "the wrong frame"]
+    "trailing", [b"", CODEC.encode_frame(StreamAck(7))], ids=["silence", "the wrong frame"]
 )
-async def test_a_stream_ping_addressed_to_another_member_is_refused(world, answer):
+async def test_a_stream_ping_addressed_to_another_member_is_refused(world, trailing):
     await world.start("a")
     stranger = await world.stranger()
     async with await stranger.open_stream(AT_A) as stream:
-        await stream.send_all(encoded([StreamPing(7, "b", "x")]) + answer)
+        await stream.send_all(encoded([StreamPing(7, "b", "x")]) + trailing)
         [refusal] = frames_in(await read_all(stream))
     assert isinstance(refusal, Refusal)
     assert refusal.reason == RefusalReason.WRONG_MEMBER
@@ -223,7 +223,7 @@ async def test_a_message_refused_while_waiting_for_a_reader_is_discarded(world):
             await stream.send_eof()
             [refusal] = frames_in(await read_all(stream))
         assert isinstance(refusal, Refusal)
-        assert trio.current_time() == pytest.approx(start, abs=0.01), "it waits for no reader"
+        assert trio.current_time() == pytest.approx(start, abs=0.01), "must be refused at once"
         assert await events.__anext__() == MessageReceived("x", b"fills", Delivery.DATAGRAM)
         with trio.move_on_after(20):
             raise AssertionError(await events.__anext__())
@@ -263,11 +263,11 @@ async def test_a_peer_that_does_not_read_the_last_frame_is_disconnected(world):
     own timeout.
     """
     a = await world.start("a", **QUIET)
-    answer = await fill_table(world)
+    response_size = await fill_table(world)
     stranger = await world.stranger()
     async with await stranger.open_stream(AT_A) as stream:
         await stream.send_all(encoded(table(record("x000", meta=bytes(500)))))
-        wanted = answer - STREAM_BUFFER_BYTES - 3  # leaves exactly three bytes unwritten
+        wanted = response_size - STREAM_BUFFER_BYTES - 3  # leaves exactly three bytes unwritten
         while wanted:
             wanted -= len(await stream.receive_some(wanted))
         await trio.sleep(30)
@@ -278,15 +278,15 @@ async def test_a_peer_that_does_not_read_the_last_frame_is_disconnected(world):
 # -- outgoing streams ------------------------------------------------------------------------------
 
 
-async def error_of_join(world, nursery, answer, *, close=True):
-    """Join a fake seed that reads the request and sends ``answer``; return the single error."""
+async def error_of_join(world, nursery, response, *, close=True):
+    """Join a fake seed that reads the request and sends ``response``; return the single error."""
 
     async def be_seed():
         transport = await world.stranger()
         while True:
             stream, _ = await transport.accept_stream()
             async with stream:
-                await stream.send_all(answer)
+                await stream.send_all(response)
                 if not close:
                     await read_all(stream)
 
@@ -324,15 +324,15 @@ async def test_a_seed_that_falls_silent_times_out(world, nursery, size):
 
 
 @pytest.mark.parametrize(
-    ("reason", "words"), [(1, "busy"), (3, "not admitted"), (255, "unknown"), (77, "unknown")]
+    ("reason", "reason_text"), [(1, "busy"), (3, "not admitted"), (255, "unknown"), (77, "unknown")]
 )
 async def test_the_join_error_includes_the_refusal_reason_of_the_seed(
-    world, nursery, reason, words
+    world, nursery, reason, reason_text
 ):
     refusal = encoded([Refusal(reason, "come back later")])
     error = await error_of_join(world, nursery, refusal)
     assert isinstance(error, RemoteProtocolError)
-    assert str(error) == f"{FAR} refused us ({words}): come back later"
+    assert str(error) == f"{FAR} refused us ({reason_text}): come back later"
 
 
 @pytest.mark.parametrize(

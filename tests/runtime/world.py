@@ -88,16 +88,16 @@ class World:
 
     def listen(self, clusters, *kinds):
         """Return a list that collects these members' future events of the given ``kinds``."""
-        told = []
+        collected = []
 
         async def read(events):
             async for event in events:
                 if isinstance(event, kinds):
-                    told.append(event)
+                    collected.append(event)
 
         for cluster in clusters:
             self._nursery.start_soon(read, cluster.events(limit=1 << 16))
-        return told
+        return collected
 
     async def kill(self, name):
         """Stop a member without a leave message, and wait until its transport is closed."""

@@ -21,7 +21,7 @@ def test_the_examples_are_short(name, most):
 @pytest.mark.skipif(find_browser() is None, reason="needs Chromium")
 def test_the_chat_works_in_a_browser_while_workers_are_killed(tmp_path):
     for module in ("fastapi", "uvicorn", "websockets"):
-        pytest.importorskip(module, reason="it is in the dependency group servers")
+        pytest.importorskip(module, reason="needs the dependency group 'servers'")
     isolated = [*AS_PROCESS_1, "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
     done = subprocess.run(
         [*isolated, sys.executable, "-m", "tests.servers.chat_in_browser", tmp_path],

@@ -103,8 +103,8 @@ def test_a_rolling_update_fails_no_call_and_runs_nothing_twice(tmp_path, capfd):
 
     assert list(deployment.outcomes) == ["done"]
     assert deployment.records("overlap") == []
-    assert len(deployment.records("end")) >= len(JOBS), "every job has moved"
+    assert len(deployment.records("end")) >= len(JOBS), "every job must have moved"
     periods = deployment.records("period")
-    assert len({pid for _, pid in periods}) > 1, "the periodic job has moved"
+    assert len({pid for _, pid in periods}) > 1, "the periodic job must have moved"
     assert max(Counter(period for period, _ in periods).values()) == 1, periods
     assert "cut off" not in capfd.readouterr().err

@@ -34,7 +34,7 @@ class Server:
         self.folder = folder
         self.watcher = watcher
         self.events = events
-        self.ends = {}
+        self.departures = {}
         self.port = _find_port()
         self.environment = os.environ | {
             "SEED": str(watcher.local.address),
@@ -63,18 +63,19 @@ class Server:
         return {member.name for member in self.watcher.members()} - {"watcher"}
 
     def wait_members(self, number, *, ask):
-        """Wait until ``number`` workers have joined. Some servers need a request to start a
-        member.
+        """Wait until ``number`` workers have joined.
+
+        Some servers need a request to start a member.
         """
         while len(self.names()) < number:
             if ask:
                 with suppress(URLError, ConnectionError):
                     urlopen(f"http://127.0.0.1:{self.port}", timeout=SOON).close()
             else:
-                self.see_event()
+                self.read_event()
         return self.names()
 
-    def load_again(self):
+    def trigger_reload(self):
         """Modify a source file repeatedly until the only worker reloads."""
         (name,) = self.names()
         path = self.folder / "programs.py"
@@ -84,15 +85,15 @@ class Server:
                 self.watcher.ping(name)
         return name
 
-    def see_event(self):
+    def read_event(self):
         event = next(self.events)
         if isinstance(event, MemberLeft | MemberFailed):
-            self.ends[event.member.name] = type(event)
+            self.departures[event.member.name] = type(event)
 
-    def see_ends(self, names):
-        while names - {*self.ends}:
-            self.see_event()
-        return self.ends
+    def wait_departures(self, names):
+        while names - {*self.departures}:
+            self.read_event()
+        return self.departures
 
 
 def _find_port():
@@ -130,7 +131,7 @@ def test_workers_finish_their_calls_and_leave_at_sigterm(server, command, worker
                 next(changes)
         process.terminate()
         assert [call.result() for call in calls] == [b"done"] * workers
-    assert server.see_ends(names) == dict.fromkeys(names, MemberLeft)
+    assert server.wait_departures(names) == dict.fromkeys(names, MemberLeft)
 
 
 @pytest.mark.parametrize(
@@ -141,10 +142,10 @@ def test_a_worker_leaves_on_reload_and_at_ctrl_c(server, command):
     ask = command is DJANGO
     with server.run(*command) as process:
         server.wait_members(1, ask=ask)
-        first = server.load_again()
+        first = server.trigger_reload()
         (second,) = server.wait_members(1, ask=ask)
         os.killpg(process.pid, signal.SIGINT)
-    assert server.see_ends({first, second}) == {first: MemberLeft, second: MemberLeft}
+    assert server.wait_departures({first, second}) == {first: MemberLeft, second: MemberLeft}
 
 
 def test_a_celery_worker_leaves_at_sigterm(server):
@@ -155,7 +156,7 @@ def test_a_celery_worker_leaves_at_sigterm(server):
         subprocess.run(sending, cwd=server.folder, env=server.environment, check=True)
         names = server.wait_members(1, ask=False)
         process.terminate()
-    assert server.see_ends(names) == dict.fromkeys(names, MemberLeft)
+    assert server.wait_departures(names) == dict.fromkeys(names, MemberLeft)
 
 
 def test_a_notebook_cell_can_be_rerun_and_changed_settings_restart_the_member(server, monkeypatch):
@@ -169,10 +170,10 @@ def test_a_notebook_cell_can_be_rerun_and_changed_settings_restart_the_member(se
         for cell in (f"{start})", f"{start})", f"{start}, tags={{'role': 'web'}})"):
             assert client.execute_interactive(cell, timeout=SOON)["content"]["status"] == "ok"
         (name,) = server.names()
-        assert server.see_ends({name}) == {name: MemberLeft}
+        assert server.wait_departures({name}) == {name: MemberLeft}
         assert server.watcher.wait_member(name).tags == {"role": "web"}
-        server.ends.clear()
+        server.departures.clear()
     finally:
         client.stop_channels()
         manager.shutdown_kernel()
-    assert server.see_ends({name}) == {name: MemberLeft}
+    assert server.wait_departures({name}) == {name: MemberLeft}

@@ -19,7 +19,7 @@ from trio_gossip.services.base import RequestRefusedError
 
 
 @attrs.define(eq=False)
-class Letter:
+class PendingRequest:
     """A request in flight."""
 
     source: str
@@ -87,7 +87,7 @@ class Host:
     def request(self, member, payload, answered):
         self._check(member)
         assert len(payload) <= SERVICE_BYTES_MAX
-        self._world.letters.append(Letter(self.name, member, payload, answered))
+        self._world.letters.append(PendingRequest(self.name, member, payload, answered))
 
     def _check(self, member):
         if member not in self._world.services or member == self.name:
@@ -132,25 +132,27 @@ class Hosts:
 
     def deliver(self):
         """Deliver the oldest request and its response, and return the response."""
-        letter = self.letters.popleft()
+        request = self.letters.popleft()
         try:
-            answer = self._answer(letter)
+            response = self._respond(request)
         except GossipError as error:
-            answer = error
-        letter.answered(answer)
-        return answer
+            response = error
+        request.answered(response)
+        return response
 
-    def _answer(self, letter):
-        if letter.target in self.dead or letter.target not in self.services:
-            raise PeerUnreachableError(f"{letter.target}: timed out")
-        if letter.source not in self.services:
-            raise RemoteProtocolError(f"{letter.source} is no active member here")
+    def _respond(self, request):
+        if request.target in self.dead or request.target not in self.services:
+            raise PeerUnreachableError(f"{request.target}: timed out")
+        if request.source not in self.services:
+            raise RemoteProtocolError(f"{request.source} is no active member here")
         try:
-            answer = self.services[letter.target].answer_untrusted(letter.payload, letter.source)
+            response = self.services[request.target].answer_untrusted(
+                request.payload, request.source
+            )
         except RequestRefusedError as error:
             raise RemoteProtocolError(str(error)) from None
-        assert len(answer) <= SERVICE_BYTES_MAX
-        return answer
+        assert len(response) <= SERVICE_BYTES_MAX
+        return response
 
     def settle(self):
         """Deliver requests until none is in flight, and return their number."""
@@ -158,5 +160,5 @@ class Hosts:
         while self.letters:
             self.deliver()
             count += 1
-            assert count < 10_000, "it does not end"
+            assert count < 10_000, "the exchange of requests does not terminate"
         return count

@@ -18,27 +18,27 @@ class History(Boards):
 
     def __init__(self, seed):
         super().__init__("seed", "a", "b")
-        self.chance = random.Random(seed)
+        self.rng = random.Random(seed)
         self.in_flight, self.periods, self.tokens = [], [], {}
         self.recording, self.leaving = set(), set()
 
     def step(self):
         self.now += 0.01
-        name = self.chance.choice(list(self.boards))
+        name = self.rng.choice(list(self.boards))
         steps = [self.send, self.arrive, self.work, self.call, self.learn, self.join_or_leave]
-        self.chance.choices(steps, [40, 45, 20, 2, 3, 0.3])[0](name, self.boards[name])
+        self.rng.choices(steps, [40, 45, 20, 2, 3, 0.3])[0](name, self.boards[name])
 
     def send(self, name, board):
         if board.tables.peers:
-            target = self.chance.choice(list(board.tables.peers))
-            self.in_flight.append(self.message(name, target, self.chance.choice([145, 1000])))
+            target = self.rng.choice(list(board.tables.peers))
+            self.in_flight.append(self.message(name, target, self.rng.choice([145, 1000])))
 
     def arrive(self, *_):
         if self.in_flight:
-            data = self.in_flight.pop(self.chance.randrange(len(self.in_flight)))
-            if self.chance.random() < 0.1:
+            data = self.in_flight.pop(self.rng.randrange(len(self.in_flight)))
+            if self.rng.random() < 0.1:
                 self.in_flight.append(data)
-            if self.chance.random() < 0.9:
+            if self.rng.random() < 0.9:
                 self.deliver(data)
 
     def work(self, name, board):
@@ -59,7 +59,7 @@ class History(Boards):
                 self.recording.add(job)
 
     def call(self, name, board):
-        spec = self.chance.choice(SPECS)
+        spec = self.rng.choice(SPECS)
         job = next((job for job in board.jobs.values() if job.spec == spec and job.calls), None)
         if job is None:
             board.offer(spec, self.now)
@@ -136,7 +136,7 @@ def test_a_join_does_not_reevaluate_idle_jobs(monkeypatch):
             board.offer(JobSpec(str(number)), world.now)
     world.exchange()
     monkeypatch.setattr(
-        board_module.Board, "_decide", lambda *_: pytest.fail("a job was looked at")
+        board_module.Board, "_decide", lambda *_: pytest.fail("an idle job was reevaluated")
     )
     world.add("c")
     for name in "abc":

@@ -62,12 +62,12 @@ def test_a_request_round_trips(request):
 @pytest.mark.long
 @given(st.text(max_size=300), st.lists(IDS, min_size=1, max_size=IDS_MAX + 2))
 def test_a_response_round_trips_with_its_error_and_key_ids_truncated(error, ids):
-    answer = decode_answer_untrusted(encode_answer(error, tuple(ids)))
-    assert answer.ok is (not error)
-    assert len(answer.error) == min(len(error), ERROR_TEXT_MAX)
-    assert answer.keys == tuple(each.hex() for each in ids[:IDS_MAX])
+    response = decode_answer_untrusted(encode_answer(error, tuple(ids)))
+    assert response.ok is (not error)
+    assert len(response.error) == min(len(error), ERROR_TEXT_MAX)
+    assert response.keys == tuple(each.hex() for each in ids[:IDS_MAX])
     if error[:ERROR_TEXT_MAX].isprintable():
-        assert answer.error == error[:ERROR_TEXT_MAX]
+        assert response.error == error[:ERROR_TEXT_MAX]
 
 
 def test_requests_and_responses_match_their_golden_bytes():

@@ -13,7 +13,7 @@ OLD, NEW, OTHER = b"o" * 16, b"n" * 16, b"x" * 16
 
 LIST, INSTALL, USE, REMOVE = KeyOperation
 
-ROOM = 3
+KEYS_MAX = 3
 """Maximum number of keys in a fake keyring."""
 
 
@@ -49,7 +49,7 @@ class Ring:
         return self.reason
 
     def check_install(self, key_id):
-        if len(self.keys) >= ROOM:
+        if len(self.keys) >= KEYS_MAX:
             raise ValueError("its keyring is full")
 
     def install(self, secret):

@@ -41,18 +41,18 @@ class KeyWorld(World):
         self.services[NAMES[0]].handle_timeout()
         self.settle()
 
-    def told(self, question, key=None):
+    def query_keys(self, operation, key=None):
         """Send an agent's key query to the first member, and return the response."""
         host = self.hosts[NAMES[0]]
         payload = b"" if key is None else message(7, Key=key.secret)
         number = host.rng.getrandbits(31)
-        asked = query(Flags=2, ID=number, Name=f"_serf_{question}", Payload=payload)
-        self.services[NAMES[0]].news_untrusted(asked, NAMES[1])
+        request = query(Flags=2, ID=number, Name=f"_serf_{operation}", Payload=payload)
+        self.services[NAMES[0]].news_untrusted(request, NAMES[1])
         ((_, data),) = host.sent
         host.sent.clear()
-        answer = msgpack.unpackb(data[1:], raw=True)[b"Payload"]
-        assert answer[0] == 8
-        return msgpack.unpackb(answer[1:])
+        response = msgpack.unpackb(data[1:], raw=True)[b"Payload"]
+        assert response[0] == 8
+        return msgpack.unpackb(response[1:])
 
 
 @pytest.fixture
@@ -62,45 +62,47 @@ def world():
 
 def test_an_agent_can_install_use_and_remove_keys(world):
     ring = world.rings[NAMES[0]]
-    assert world.told("install-key", NEW) == {"Message": "", "Result": True}
+    assert world.query_keys("install-key", NEW) == {"Message": "", "Result": True}
     assert ring.list() == (OLD, NEW)
-    assert world.told("use-key", NEW)["Result"]
-    assert world.told("remove-key", OLD)["Result"]
+    assert world.query_keys("use-key", NEW)["Result"]
+    assert world.query_keys("remove-key", OLD)["Result"]
     assert ring.list() == (NEW,)
 
 
 def test_a_rejected_key_change_reports_the_reason_to_the_agent(world):
-    assert world.told("remove-key", OLD)["Message"].startswith("the primary key cannot be removed")
-    assert not world.told("use-key", NEW)["Result"]
+    assert world.query_keys("remove-key", OLD)["Message"].startswith(
+        "the primary key cannot be removed"
+    )
+    assert not world.query_keys("use-key", NEW)["Result"]
     world.faults[NAMES[0]] = "it takes what is not sealed"
-    assert world.told("install-key", NEW) == {
+    assert world.query_keys("install-key", NEW) == {
         "Message": "it takes what is not sealed",
         "Result": False,
     }
     world.faults[NAMES[0]] = ""
-    assert not world.told("install-key", None)["Result"]
+    assert not world.query_keys("install-key", None)["Result"]
     assert world.rings[NAMES[0]].list() == (OLD,)
 
 
 def test_a_member_that_sends_plaintext_refuses_to_list_keys(world):
     world.faults[NAMES[0]] = "it sends in plain"
-    assert world.told("list-keys") == {"Message": "it sends in plain", "Result": False}
+    assert world.query_keys("list-keys") == {"Message": "it sends in plain", "Result": False}
 
 
 def test_a_member_without_a_keyring_responds_with_an_error(world):
     bare = SerfKeys(world.services[NAMES[0]], None)
     bare.attach(world.hosts[NAMES[0]])
-    assert world.told("install-key", NEW)["Message"] == "this member has no keyring"
+    assert world.query_keys("install-key", NEW)["Message"] == "this member has no keyring"
 
 
 def test_list_keys_responds_in_the_format_of_serf(world):
     host = world.hosts[NAMES[0]]
-    asked = query(Flags=2, Name="_serf_list-keys")
-    world.services[NAMES[0]].news_untrusted(asked, NAMES[1])
-    answer = msgpack.unpackb(host.sent[0][1][1:], raw=True)[b"Payload"]
+    request = query(Flags=2, Name="_serf_list-keys")
+    world.services[NAMES[0]].news_untrusted(request, NAMES[1])
+    response = msgpack.unpackb(host.sent[0][1][1:], raw=True)[b"Payload"]
     key = base64.b64encode(OLD.secret).decode()
-    told = {"Keys": [key], "Message": "", "PrimaryKey": key, "Result": True}
-    assert msgpack.unpackb(answer[1:]) == told
+    expected = {"Keys": [key], "Message": "", "PrimaryKey": key, "Result": True}
+    assert msgpack.unpackb(response[1:]) == expected
 
 
 def test_all_members_change_their_keys(world):
@@ -110,7 +112,7 @@ def test_all_members_change_their_keys(world):
         assert not report.failed
     assert [ring.list() for ring in world.rings.values()] == [(NEW,)] * 4
     report, _ = world.call(LIST)
-    assert {answer.primary for answer in report.answers.values()} == {NEW.id.hex()}
+    assert {response.primary for response in report.answers.values()} == {NEW.id.hex()}
 
 
 def test_use_is_refused_if_one_member_lacks_the_key(world):
@@ -150,9 +152,10 @@ def test_using_a_key_that_is_not_installed_locally_raises(world):
 
 
 @pytest.mark.parametrize(
-    "answer", [b"", b"\x08\xc1", message(8, Result=True, Keys=[1]), message(8, Result=True, Keys=3)]
+    "response",
+    [b"", b"\x08\xc1", message(8, Result=True, Keys=[1]), message(8, Result=True, Keys=3)],
 )
-def test_a_malformed_response_fails_only_its_sender(world, answer):
-    world.services[NAMES[3]].queries.internal["list-keys"] = lambda _: answer
+def test_a_malformed_response_fails_only_its_sender(world, response):
+    world.services[NAMES[3]].queries.internal["list-keys"] = lambda _: response
     report, _ = world.call(LIST)
     assert report.failed == (NAMES[3],)

@@ -38,9 +38,9 @@ class World(Hosts):
     def settle(self):
         while any(host.told or host.sent for host in self.hosts.values()):
             for name, host in self.hosts.items():
-                told, host.told = host.told, {}
+                queued, host.told = host.told, {}
                 sent, host.sent = host.sent, []
-                for data in told.values():
+                for data in queued.values():
                     for other in NAMES:
                         if other != name:
                             self.services[other].news_untrusted(data, name)
@@ -48,10 +48,12 @@ class World(Hosts):
                     self.services[other].news_untrusted(data, name)
 
     def ask(self, *members, payload=b"?", seconds=3.0):
-        heard = []
-        command = Ask("load", payload, members, seconds, lambda *said: heard.append(said))
+        responses = []
+        command = Ask(
+            "load", payload, members, seconds, lambda *response: responses.append(response)
+        )
         self.services[NAMES[0]].call(command, 1)
-        return heard
+        return responses
 
 
 @pytest.fixture
@@ -98,9 +100,9 @@ def test_a_repeated_event_is_delivered_and_gossiped_once(serf, host):
 
 def test_an_echo_of_a_local_event_is_not_delivered(world, serf, host):
     serf.call(Announce("deploy", b"now"), 1)
-    (told,) = host.told.values()
-    assert unpack(told) == (3, {"CC": False, "LTime": 1, "Name": "deploy", "Payload": "now"})
-    serf.news_untrusted(told, NAMES[1])
+    (gossiped,) = host.told.values()
+    assert unpack(gossiped) == (3, {"CC": False, "LTime": 1, "Name": "deploy", "Payload": "now"})
+    serf.news_untrusted(gossiped, NAMES[1])
     assert not host.events
     assert world.results == {1: (None, None)}
 
@@ -108,8 +110,8 @@ def test_an_echo_of_a_local_event_is_not_delivered(world, serf, host):
 def test_a_keyed_event_is_coalescable_and_replaces_the_queued_event(serf, host):
     for number in range(2):
         serf.call(Announce("load", b"%d" % number, b"load"), number)
-    (told,) = host.told.values()
-    assert unpack(told) == (3, {"CC": True, "LTime": 2, "Name": "load", "Payload": "1"})
+    (gossiped,) = host.told.values()
+    assert unpack(gossiped) == (3, {"CC": True, "LTime": 2, "Name": "load", "Payload": "1"})
 
 
 def test_an_event_over_the_serf_size_limit_is_rejected(serf, host):
@@ -134,14 +136,14 @@ def test_a_joining_member_skips_old_events_but_recovers_later_missed_events(serf
 
 
 def test_every_target_of_a_query_acks_and_responds(world, serf):
-    heard = world.ask(*NAMES)
+    responses = world.ask(*NAMES)
     world.settle()
-    assert sorted(heard) == [(name, None) for name in NAMES], "receipts"
+    assert sorted(responses) == [(name, None) for name in NAMES], "every target must ack"
     assert [name for name, _ in world.asked] == NAMES
     for name, asked in world.asked:
         world.services[name].call(Reply(asked, name.encode()), f"reply of {name}")
     world.settle()
-    assert sorted(heard[4:]) == [(name, name.encode()) for name in NAMES]
+    assert sorted(responses[4:]) == [(name, name.encode()) for name in NAMES]
     assert world.results[1] == (None, None)
 
 
@@ -161,13 +163,13 @@ def test_a_query_ends_at_its_timeout(world, serf, host):
 
 
 def test_late_or_duplicate_responses_are_counted_and_dropped(world, serf, host):
-    heard = world.ask(NAMES[2])
+    responses = world.ask(NAMES[2])
     world.settle()
     asked = world.asked[0][1]
     for number in range(2):
         world.services[NAMES[2]].call(Reply(asked, b"%d" % number), 10 + number)
     world.settle()
-    assert heard == [(NAMES[2], None), (NAMES[2], b"0")]
+    assert responses == [(NAMES[2], None), (NAMES[2], b"0")]
     assert host.counters["serf_answer_unexpected"] > 1
 
 
@@ -202,8 +204,8 @@ def test_a_query_ack_goes_to_the_reply_address_of_the_agent(world, serf, host):
     serf.news_untrusted(OF_AN_AGENT, "serf1")
     ((name, data),) = host.sent
     assert name == "serf1"
-    receipt = {"LTime": 1, "ID": 1959360259, "From": NAMES[0], "Flags": 1, "Payload": ""}
-    assert unpack(data) == (5, receipt)
+    ack = {"LTime": 1, "ID": 1959360259, "From": NAMES[0], "Flags": 1, "Payload": ""}
+    assert unpack(data) == (5, ack)
     assert world.asked[0][1].payload == b"payload"
 
 
@@ -301,10 +303,10 @@ def test_a_tag_filter_matches_as_in_serf(pattern, value, is_for):
     assert filters.selects([by_tag("role", pattern)], "a", {"role": value}) is is_for
 
 
-@pytest.mark.parametrize("told", [b"", b"\2\x80", b"\0\xc1"])
-def test_a_malformed_filter_raises_decode_error(told):
+@pytest.mark.parametrize("data", [b"", b"\2\x80", b"\0\xc1"])
+def test_a_malformed_filter_raises_decode_error(data):
     with pytest.raises(DecodeError, match="filter"):
-        filters.selects([told], "a", {"role": "web"})
+        filters.selects([data], "a", {"role": "web"})
 
 
 def test_the_patterns_of_a_query_share_one_budget():

@@ -19,7 +19,7 @@ THIS = SimpleNamespace(
 """The modules of this version. Members exchange only bytes, so other versions can take part."""
 
 HOUR = 3600
-WRONG = [0, 0, 0, -2 * HOUR, 2 * HOUR, -50, 50, 30 * HOUR]
+CLOCK_ERRORS = [0, 0, 0, -2 * HOUR, 2 * HOUR, -50, 50, 30 * HOUR]
 """Possible clock errors, in seconds."""
 
 
@@ -69,8 +69,8 @@ class SharedModel:
         self.limits = {"tombstone_ms": 1000 * self.ttl, **limits}
         self.clocks, self.wrong = clocks, dict.fromkeys(self.names, 0)
         self.parts = dict.fromkeys(self.names, 0)
-        self.lives = {name: self._born(name) for name in self.names}
-        self.flying, self.comparisons = [], []
+        self.lives = {name: self._new_life(name) for name in self.names}
+        self.in_flight, self.comparisons = [], []
         self.owed = {}
         """For each key that must survive, the record that must remain or be superseded."""
         self.deletions, self.last_deletion = {}, {}
@@ -79,7 +79,7 @@ class SharedModel:
     def wall(self, name):
         return 1000 * (self.now + self.wrong[name]) + 300 * int(name[1:])
 
-    def _born(self, name):
+    def _new_life(self, name):
         version = self.versions[name]
         made = version.records
         known = attrs.fields_dict(made.StateLimits)
@@ -96,7 +96,7 @@ class SharedModel:
                 key in it and order(it[key]) >= order(self.owed[key]) for it in others
             ):
                 del self.owed[key]
-        self.lives[name] = self._born(name)
+        self.lives[name] = self._new_life(name)
 
     def _set_clock(self, name, wrong):
         self.wrong[name] = wrong
@@ -115,21 +115,21 @@ class SharedModel:
             if chance < 0.05:  # the restarted member is also isolated
                 self.parts[name] = self.now
         if rng.random() < self.clocks:
-            wrong = rng.choice(WRONG)
+            wrong = rng.choice(CLOCK_ERRORS)
             for each in self.names if rng.random() < 0.2 else [name]:
                 self._set_clock(each, wrong)
 
     def _write(self):
         rng, name = self.rng, self.rng.choice(self.names)
         life, chance = self.lives[name], rng.random()
-        mortal = [key for key in life.shown() if not key.startswith("kept")]
-        if chance < 0.5 and mortal:
-            record = life.keys.delete(rng.choice(mortal), now_ms=self.wall(name))
+        deletable = [key for key in life.shown() if not key.startswith("kept")]
+        if chance < 0.5 and deletable:
+            record = life.keys.delete(rng.choice(deletable), now_ms=self.wall(name))
             self.deletions[record.key, order(record)] = self.now
             last = self.last_deletion.get(record.key, order(record))
             self.last_deletion[record.key] = max(last, order(record))
             self.owed.pop(record.key, None)
-            self._look(life)
+            self._check(life)
             return
         key = rng.choice([f"kept{rng.randrange(12)}", rng.choice("abc"), f"once{self.now}"])
         try:
@@ -139,45 +139,45 @@ class SharedModel:
         if name in self.judged and life.deleted.get(key) == self.last_deletion.get(key):
             self.owed[key] = record
 
-    def _broadcast(self, name, news):
-        for record in news:
+    def _broadcast(self, name, updates):
+        for record in updates:
             payload = wire.encode_update(records.Scope.SHARED, record)
             for other in self.names:
                 if other != name and self.parts[other] == self.parts[name]:
-                    self.flying += [(other, payload)] * (self.rng.random() < 0.4)
+                    self.in_flight += [(other, payload)] * (self.rng.random() < 0.4)
 
     def _deliver(self):
-        flying, self.flying = self.flying, []
-        self.rng.shuffle(flying)
-        for name, payload in flying:
+        in_flight, self.in_flight = self.in_flight, []
+        self.rng.shuffle(in_flight)
+        for name, payload in in_flight:
             life = self.lives[name]
             if self.rng.random() < 0.3:
-                self.flying.append((name, payload))
+                self.in_flight.append((name, payload))
                 continue
             _, record = life.version.wire.parse_update_untrusted(payload)
             if life.keys.receive(record, now_ms=self.wall(name)).name == "STORED":
                 self._broadcast(name, [record])
 
-    def _open(self, asker, giver):
-        life = self.lives[asker]
+    def _open(self, initiator, responder):
+        life = self.lives[initiator]
         comparison = life.version.reconcile.Comparison(
             life.keys, is_new=life.is_new, chunk_bytes=1500
         )
-        return asker, giver, life, comparison
+        return initiator, responder, life, comparison
 
-    def _move(self, asker, giver, life, comparison):
+    def _move(self, initiator, responder, life, comparison):
         """Exchange one request and its response; return False at the end."""
-        if self.lives[asker] is not life or self.parts[asker] != self.parts[giver]:
+        if self.lives[initiator] is not life or self.parts[initiator] != self.parts[responder]:
             return False
-        other = self.lives[giver]
-        answer, _ = other.version.reconcile.answer_untrusted(
-            other.keys, comparison.request, now_ms=self.wall(giver), chunk_bytes=1500
+        other = self.lives[responder]
+        response, _ = other.version.reconcile.answer_untrusted(
+            other.keys, comparison.request, now_ms=self.wall(responder), chunk_bytes=1500
         )
-        comparison.handle_response(answer, now_ms=self.wall(asker))
+        comparison.handle_response(response, now_ms=self.wall(initiator))
         life.is_new &= not comparison.is_whole
         return comparison.request is not None
 
-    def _look(self, life):
+    def _check(self, life):
         for held in life.keys.slots.held.values():
             key, now = held.record.key, order(held.record)
             before = life.deleted.get(key)
@@ -195,7 +195,7 @@ class SharedModel:
         for name, life in self.lives.items():
             life.keys.collect(now_ms=self.wall(name))
             self._broadcast(name, life.keys.drain_updates())
-            self._look(life)
+            self._check(life)
 
     def run(self, steps=200):
         """Run with faults, let the cluster settle, and return the violated guarantees."""
@@ -228,12 +228,12 @@ class SharedModel:
                 self._set_clock(name, 0)
         for _ in range(12):
             before = [life.keys.digest for life in self.lives.values()]
-            for asker, life in self.lives.items():
-                for giver, other in self.lives.items():
+            for initiator, life in self.lives.items():
+                for responder, other in self.lives.items():
                     if life.keys.digest != other.keys.digest:
-                        comparison = self._open(asker, giver)
+                        comparison = self._open(initiator, responder)
                         while self._move(*comparison):
                             pass
             self._step()
-            if before == [life.keys.digest for life in self.lives.values()] and not self.flying:
+            if before == [life.keys.digest for life in self.lives.values()] and not self.in_flight:
                 break

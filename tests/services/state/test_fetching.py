@@ -23,24 +23,24 @@ LONG = b"x" * 60_000
 def announce(world, source, *, of="a", key="k", version):
     """Announce to member b that ``source`` has a record."""
     gen = world.replica(of).gen
-    news = Announced(Scope.STATE, of, gen, version, key)
-    world.services["b"].news_untrusted(encode_announced(news), source)
+    announcement = Announced(Scope.STATE, of, gen, version, key)
+    world.services["b"].news_untrusted(encode_announced(announcement), source)
 
 
-def written(names="ab", *, told="b"):
+def written(names="ab", *, announced_to="b"):
     """Return a world in which member a has written a large record and announced it."""
     world = StateWorld(names)
     world.write("a", "k", LONG)
-    world.gossip("a", *told)
+    world.gossip("a", *announced_to)
     return world
 
 
 def test_a_large_record_is_announced_fetched_and_then_reannounced(scope):
     world = StateWorld("abc")
     world.write("a", "k", LONG, scope)
-    assert [len(news) < 100 for news in world.hosts["a"].told.values()] == [True]
+    assert [len(payload) < 100 for payload in world.hosts["a"].told.values()] == [True]
     world.gossip("a", "b")
-    assert not world.hosts["b"].told, "it does not have it yet"
+    assert not world.hosts["b"].told, "b must not announce a record before it has it"
     assert world.settle() == 1
     world.gossip("b", "c", "a")
     assert world.letters[0].target == "b"
@@ -78,16 +78,16 @@ def test_a_fetch_tries_the_next_source_after_a_timeout():
     announce(world, "c", version=1)
     announce(world, "c", version=1)
     announce(world, "d", version=1)
-    assert [letter.target for letter in world.letters] == ["a"]
+    assert [request.target for request in world.letters] == ["a"]
     for _ in range(2):
         world.now = world.hosts["b"].deadline
         world.services["b"].handle_timeout()
     assert world.now == 100.0 + 2 * FETCH_SECONDS
-    assert sorted(letter.target for letter in world.letters) == ["a", "c", "d"]
+    assert sorted(request.target for request in world.letters) == ["a", "c", "d"]
     world.settle()
     assert world.get("b", "k") == LONG
     assert world.hosts["b"].counters["state_fetched"] == 1
-    assert world.hosts["b"].counters["state_fetch_failed"] == 2, "the others did not have it"
+    assert world.hosts["b"].counters["state_fetch_failed"] == 2, "c and d lack the record"
 
 
 def test_a_new_source_is_tried_immediately_if_the_fetch_is_overdue():
@@ -96,7 +96,7 @@ def test_a_new_source_is_tried_immediately_if_the_fetch_is_overdue():
     announce(world, "c", version=1)
     assert world.hosts["b"].deadline == world.now
     world.services["b"].handle_timeout()
-    assert [letter.target for letter in world.letters] == ["a", "c"]
+    assert [request.target for request in world.letters] == ["a", "c"]
 
 
 @pytest.mark.parametrize("wrong", ["nonsense", "announcement", "another", "other scope", "error"])
@@ -105,23 +105,23 @@ def test_a_source_that_sends_a_wrong_response_is_not_retried(wrong):
     announce(world, "c", version=1)
     gen = world.replica("a").gen
     other = Record("a", gen, 2, "k", 5, b"v")
-    answers = {
+    responses = {
         "nonsense": b"\xff",
         "announcement": encode_announced(Announced(Scope.STATE, "a", gen, 1, "k")),
         "another": encode_update(Scope.STATE, other),
         "other scope": encode_update(Scope.SHARED, Record("a", gen, 1, "k", 5, b"v")),
         "error": PeerUnreachableError("timed out"),
     }
-    world.letters.popleft().answered(answers[wrong])
+    world.letters.popleft().answered(responses[wrong])
     assert world.hosts["b"].counters["state_fetch_failed"] == 1
-    assert [letter.target for letter in world.letters] == ["c"], "at once"
-    world.letters.popleft().answered(answers[wrong])
+    assert [request.target for request in world.letters] == ["c"], "c must be tried at once"
+    world.letters.popleft().answered(responses[wrong])
     assert world.hosts["b"].counters["state_fetch_lost"] == 1
     assert world.get("b", "k") is None
     assert not len(world.services["b"]._fetches)
     announce(world, "a", version=1)
     world.settle()
-    assert world.get("b", "k") == LONG, "its next announcement begins anew"
+    assert world.get("b", "k") == LONG, "a new announcement must restart the fetch"
 
 
 def test_a_record_is_not_fetched_from_a_departed_member():
@@ -159,10 +159,10 @@ def test_a_fetch_is_not_retried_once_the_record_arrives_by_gossip():
     )
     world.now += FETCH_SECONDS
     world.services["b"].handle_timeout()
-    assert [letter.target for letter in world.letters] == ["a"]
+    assert [request.target for request in world.letters] == ["a"]
     assert not len(world.services["b"]._fetches)
     world.settle()
-    assert world.hosts["b"].counters["state_fetched"] == 1, "it was under way"
+    assert world.hosts["b"].counters["state_fetched"] == 1, "the fetch in flight must complete"
 
 
 def test_a_fetch_times_out_but_a_late_response_is_still_stored():
@@ -173,7 +173,7 @@ def test_a_fetch_times_out_but_a_late_response_is_still_stored():
     assert world.hosts["b"].counters["state_fetch_lost"] == 1
     assert world.hosts["b"].deadline == math.inf
     world.settle()
-    assert world.get("b", "k") == LONG, "a late answer is taken"
+    assert world.get("b", "k") == LONG
 
 
 def test_a_fetch_of_a_record_that_the_source_lacks_is_refused():
@@ -195,11 +195,11 @@ def test_in_flight_fetches_are_limited_per_source_and_in_total():
         for number in range(FETCHES_EACH_MAX + 1):
             key = f"{source}{number}"
             announce(world, source, of="a", key=key, version=1 + 10 * ord(source) + number)
-    targets = [letter.target for letter in world.letters]
+    targets = [request.target for request in world.letters]
     assert len(targets) == FETCHES_MAX
     assert {targets.count(source) for source in targets} == {FETCHES_EACH_MAX}
     count = world.settle()
-    assert count == 6 * (FETCHES_EACH_MAX + 1), "the others had their turn"
+    assert count == 6 * (FETCHES_EACH_MAX + 1), "the queued fetches must also run"
     assert not world.services["b"]._in_flight
 
 

@@ -53,9 +53,9 @@ def test_a_peer_that_rejects_digests_is_asked_for_a_full_dump(scope):
     world.exchange_all("b", "a", scope)
     world.write("a", "l", b"v", scope)
     world.start_reconcile("b", "a", scope)
-    letter = world.letters.popleft()
-    assert is_sheet(letter.payload)
-    letter.answered(RemoteProtocolError("malformed state request"))
+    request = world.letters.popleft()
+    assert is_sheet(request.payload)
+    request.answered(RemoteProtocolError("malformed state request"))
     assert world.letters[0].payload == encode_dump_request(DumpRequest(scope))
     world.settle()
     assert world.get("b", "l", scope=scope) == b"v"
@@ -77,18 +77,18 @@ def test_requests_are_rate_limited_per_peer():
     world = StateWorld()
     payload = encode_dump_request(DumpRequest(Scope.STATE))
 
-    def asked():
+    def count_accepted():
         for count in range(2 * int(rate_limit.WORK_BURST)):
             try:
                 world.services["a"].answer_untrusted(payload, "b")
             except RequestRefusedError:
                 return count
-        raise AssertionError("it is never refused")
+        raise AssertionError("no request was rate-limited")
 
-    assert asked() > 0.9 * rate_limit.WORK_BURST
+    assert count_accepted() > 0.9 * rate_limit.WORK_BURST
     world.services["a"].answer_untrusted(payload, "c")
     world.now += 1.0
-    assert 0.9 * rate_limit.WORK_RATE < asked() <= rate_limit.WORK_RATE
+    assert 0.9 * rate_limit.WORK_RATE < count_accepted() <= rate_limit.WORK_RATE
 
 
 def test_a_comparison_of_many_rounds_stays_within_the_rate_limit(monkeypatch):

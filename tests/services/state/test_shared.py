@@ -31,7 +31,7 @@ from trio_gossip.services._state.wire import (
 HOUR = 3_600_000
 
 
-def come_and_go(keys, names, now_ms=NOW):
+def set_and_delete(keys, names, now_ms=NOW):
     for key in names:
         keys.set(key, b"v", now_ms=now_ms)
         last = keys.delete(key, now_ms=now_ms)
@@ -41,7 +41,7 @@ def come_and_go(keys, names, now_ms=NOW):
 def test_deletions_by_an_isolated_member_do_not_affect_other_keys():
     a, alone = made("a"), made("b")
     a.set("config", b"v", now_ms=NOW - 1)
-    come_and_go(alone, "k")
+    set_and_delete(alone, "k")
     assert alone.collect(now_ms=LATER) == 1
     compare(alone, a, is_new=True, now_ms=LATER)
     assert shown(a) == shown(alone) == {"config": b"v"}
@@ -52,7 +52,7 @@ def test_a_deleted_key_reappears_only_after_its_tombstone_is_collected(further, 
     a, away = made("a", deletions=2), made("b", deletions=2)
     a.set("k", b"v", now_ms=NOW)
     deliver_updates(a, away)
-    come_and_go(a, "k" + further)
+    set_and_delete(a, "k" + further)
     assert a.collect(now_ms=NOW + 999) == 0
     a.collect(now_ms=NOW + HOUR)
     compare(away, a, now_ms=NOW + HOUR)
@@ -79,7 +79,7 @@ def test_a_future_timestamp_does_not_affect_other_keys():
 def test_a_tombstone_from_a_slow_clock_is_not_the_next_to_be_collected():
     a, slow = made("a", deletions=4), made("b", deletions=4)
     a.set("k", b"v", now_ms=NOW)
-    come_and_go(a, "lmno", NOW + HOUR)
+    set_and_delete(a, "lmno", NOW + HOUR)
     compare(slow, a, now_ms=NOW + HOUR)
     slow.clock.last = 0
     deletion = slow.delete("k", now_ms=NOW)
@@ -90,7 +90,7 @@ def test_a_tombstone_from_a_slow_clock_is_not_the_next_to_be_collected():
 def test_key_churn_keeps_only_the_newest_tombstones():
     a, b = (made(name, records=3, owner_records=1, deletions=3) for name in "ab")
     COUNTS.clear()
-    come_and_go(a, "klmnop")
+    set_and_delete(a, "klmnop")
     assert COUNTS["state_deletion_evicted"] == 3
     a.set("q", b"v", now_ms=NOW)
     deliver_updates(a, b)
@@ -127,9 +127,9 @@ def test_a_tombstone_with_an_inherited_future_timestamp_is_not_reported():
     fast, honest, watcher = (made(name, deletions=4, tombstone_ms=HOUR) for name in "abc")
     blamed = set()
     watcher._ahead = lambda writer, _: blamed.add(writer)
-    come_and_go(fast, "lmno", NOW + 2 * HOUR)
+    set_and_delete(fast, "lmno", NOW + 2 * HOUR)
     deliver_updates(fast, honest, watcher)
-    assert come_and_go(honest, "k").stamp >> 16 == NOW + 2 * HOUR
+    assert set_and_delete(honest, "k").stamp >> 16 == NOW + 2 * HOUR
     deliver_updates(honest, watcher)
     assert blamed == {"a"}
 
@@ -168,7 +168,7 @@ def test_no_key_is_lost_or_resurrected_despite_clock_skew_and_isolation(first):
 @pytest.mark.parametrize("limits", [{"deletions": 8}, {"records": 24, "owner_records": 8}])
 def test_collecting_tombstones_may_resurrect_keys_but_loses_none(limits):
     found = set().union(*(SharedModel(seed, **limits).run() for seed in range(40)))
-    assert "late" in found, "nothing was forgotten"
+    assert "late" in found, "the runs must include a collected tombstone"
     assert found <= {"early", "late"}
 
 
@@ -196,18 +196,18 @@ def test_an_old_tombstone_is_accepted_only_from_a_peer_that_infers_none():
         a.set("k", b"v", now_ms=NOW - 1)
         records = (Record("old", 10, 2, "k", NOW << 16, None),)
         sheet = Sheet(Scope.SHARED, records=records, is_exact=is_exact)
-        answer, _ = answer_untrusted(a, encode_sheet(sheet), now_ms=LATER)
-        assert (shown(a), parse_sheet_untrusted(answer).is_exact) == (expected, is_exact)
+        response, _ = answer_untrusted(a, encode_sheet(sheet), now_ms=LATER)
+        assert (shown(a), parse_sheet_untrusted(response).is_exact) == (expected, is_exact)
 
 
 def test_a_tombstone_copied_from_another_key_is_undone():
     a, b = made("a"), made("b")
     a.set("config", b"v", now_ms=NOW)
     deliver_updates(a, b)
-    horizon = attrs.evolve(come_and_go(a, "k"), key="config")
+    horizon = attrs.evolve(set_and_delete(a, "k"), key="config")
     a.drain_updates()
     for keys in (a, b):
         keys.receive(horizon, now_ms=NOW)
-    assert shown(b) == {}, "it cannot know"
+    assert shown(b) == {}, "b cannot tell that the tombstone is a copy"
     deliver_updates(a, b)
     assert shown(a) == shown(b) == {"config": b"v"}

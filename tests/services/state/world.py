@@ -33,20 +33,20 @@ class StateWorld(Hosts):
 
     def gossip(self, source, *targets):
         """Deliver everything that ``source`` has queued to each of ``targets``, once."""
-        told, self.hosts[source].told = self.hosts[source].told, {}
-        for payload in told.values():
+        queued, self.hosts[source].told = self.hosts[source].told, {}
+        for payload in queued.values():
             for target in targets:
                 self.services[target].news_untrusted(payload, source)
 
-    def start_reconcile(self, asker, giver, scope=Scope.STATE):
+    def start_reconcile(self, initiator, responder, scope=Scope.STATE):
         """Start a reconciliation; return a list that receives whether it found differences."""
         found = []
-        self.plane(asker, scope).reconcile(giver, found.append)
+        self.plane(initiator, scope).reconcile(responder, found.append)
         return found
 
-    def exchange_all(self, asker, giver, scope=Scope.STATE):
+    def exchange_all(self, initiator, responder, scope=Scope.STATE):
         """Run a reconciliation and its follow-ups to the end; return the number of requests."""
-        self.start_reconcile(asker, giver, scope)
+        self.start_reconcile(initiator, responder, scope)
         return self.settle()
 
     def replica(self, name, scope=Scope.STATE):

@@ -175,12 +175,12 @@ def ask_as_a_stranger(simulation, name):
     simulation.inject(name, packet, STRANGER)
 
 
-def ask_misled(simulation, asker, helper, target):
+def ask_misled(simulation, requester, intermediary, target):
     """Inject a ping-req that has the wrong address for its target."""
     codec = NativeCodec()
-    request = IndirectPing(1, target, MOVED, asker, 500)
-    source = simulation.processes[asker].address
-    simulation.inject(helper, codec.pack([codec.encode(request)]), source)
+    request = IndirectPing(1, target, MOVED, requester, 500)
+    source = simulation.processes[requester].address
+    simulation.inject(intermediary, codec.pack([codec.encode(request)]), source)
     simulation.run(2.0)
 
 
@@ -203,7 +203,9 @@ def test_a_correct_cluster_passes_and_exercises_every_applicable_checker():
         assert [str(violation) for violation in findings.violations] == []
         assert not findings.counts
         idle.append(set(findings.idle()) - OF_SEALED - ELSEWHERE)
-    assert idle[0] == OF_EVIDENCE, "these have nothing to check of memberlist's rules"
+    assert idle[0] == OF_EVIDENCE, (
+        "only the evidence checkers may be idle with memberlist's detector"
+    )
     assert idle[1] == OF_MEMBERLIST
 
 
@@ -241,7 +243,9 @@ def test_every_checker_has_a_unique_name_and_a_docstring():
     for checker in ALL:
         assert re.fullmatch(r"[a-z]+(-[a-z]+)*", checker.name), checker
         assert checker.__doc__ is not None
-        assert len(checker.__doc__) > 100, f"{checker.name}: rule, source and tolerance"
+        assert len(checker.__doc__) > 100, (
+            f"{checker.name} must document its rule, source and tolerance"
+        )
 
 
 def test_a_violation_shows_its_time_checker_and_message():

@@ -61,7 +61,7 @@ def never_reaped(monkeypatch):
 
 
 @breaks("events-match-table")
-def a_failure_is_not_told(monkeypatch):
+def a_failure_is_not_reported(monkeypatch):
     def make(original):
         def notify(self, event):
             if not isinstance(event, MemberFailed):
@@ -77,7 +77,7 @@ def a_failure_is_not_told(monkeypatch):
 
 
 @breaks("queue-bounds")
-def old_news_stay(monkeypatch):
+def superseded_updates_stay_queued(monkeypatch):
     def enqueue_broadcast(self, claim):
         self.queue.membership.put(len(self.queue), self.codec.encode(claim))
 
@@ -87,7 +87,7 @@ def old_news_stay(monkeypatch):
 
 
 @breaks("memory-bounds")
-def questions_stay(monkeypatch):
+def pending_probes_leak(monkeypatch):
     def leak(self, *arguments):
         for _ in range(8):
             self._numbers[self.context.rng.getrandbits(32)] = next(iter(self._numbers.values()))
@@ -97,7 +97,7 @@ def questions_stay(monkeypatch):
 
 
 @breaks("timers-kept")
-def suspicions_have_no_end(monkeypatch):
+def suspicions_never_expire(monkeypatch):
     def make(original):
         def set_timer(self, key, at):
             if key[0] != "suspicion":
@@ -110,7 +110,7 @@ def suspicions_have_no_end(monkeypatch):
 
 
 @breaks("commands-complete")
-def told_twice(monkeypatch):
+def a_command_completes_twice(monkeypatch):
     def twice(self, token, *arguments):
         self._outputs.append(Complete(token))
 
@@ -119,7 +119,7 @@ def told_twice(monkeypatch):
 
 
 @breaks("commands-complete")
-def a_leave_is_forgotten(monkeypatch):
+def a_leave_never_completes(monkeypatch):
     def forget(self, token, result=None, error=None):
         self.commands.pop(token)
 
@@ -131,7 +131,7 @@ def a_leave_is_forgotten(monkeypatch):
 
 
 @breaks("progress")
-def turn_after_turn(monkeypatch):
+def a_timer_spins(monkeypatch):
     def again(gossiper):
         gossiper._context.timers.set(("gossip", 0), gossiper._context.now)
 

@@ -24,22 +24,22 @@ IDLE_CUT = (Step(at=9.0, kind="firewall"),)
 RESTARTED = (Step(at=9.0, kind="restart", names=("n03",), seconds=0.01),)
 """Fault steps for a cluster of nine, named for use in the tables below."""
 
-ALONE = {"lifelines": 0}
+NO_LIFELINES = {"lifelines": 0}
 """Settings that disable lifelines."""
 
-SHOWN = (
+SEEDED_BUGS = (
     ("a-long-attempt-ends-its-loop", "timers-kept", CUT_OFF, {}),
     ("the-end-of-a-lifeline-is-no-news", "gone-is-known", KILLED, {}),
     ("a-broken-lifeline-is-a-verdict", "ended-is-gone", IDLE_CUT, {}),
     ("a-stalled-process-is-a-silent-one", "outages-forgiven", STALL, {}),
     ("testimony-is-told-for-ever", "sends-per-rumour", HOST_GONE, {}),
-    ("a-new-life-is-a-refutation", "lives-apart", RESTARTED, ALONE),
+    ("a-new-life-is-a-refutation", "lives-apart", RESTARTED, NO_LIFELINES),
 )
 
-PROVED = {checker for _, checker, *_ in SHOWN} | {"buried-comes-back"}
+PROVED = {checker for _, checker, *_ in SEEDED_BUGS} | {"buried-comes-back"}
 
 
-@pytest.mark.parametrize(("bug", "checker", "steps", "config"), SHOWN)
+@pytest.mark.parametrize(("bug", "checker", "steps", "config"), SEEDED_BUGS)
 def test_a_seeded_bug_of_the_detector_is_noticed(bug, checker, steps, config):
     seconds = max(45.0, *(step.at + step.seconds for step in steps))
     scenario = Scenario(seed=3, nodes=9, seconds=seconds, steps=steps, config=config)
@@ -50,7 +50,7 @@ def test_a_seeded_bug_of_the_detector_is_noticed(bug, checker, steps, config):
     assert counts[checker] or counts["no-crash"]
 
 
-def buried(monkeypatch, *, refutes):
+def violations_after_pause(monkeypatch, *, refutes):
     """Return the checker's violation count for a member that was paused for too long."""
     if not refutes:
         monkeypatch.setattr(Refutation, "accused", nothing)
@@ -67,5 +67,5 @@ def buried(monkeypatch, *, refutes):
 
 
 def test_a_member_that_does_not_refute_its_failure_is_detected(monkeypatch: pytest.MonkeyPatch):
-    assert buried(monkeypatch, refutes=True) == 0
-    assert buried(monkeypatch, refutes=False) > 0
+    assert violations_after_pause(monkeypatch, refutes=True) == 0
+    assert violations_after_pause(monkeypatch, refutes=False) > 0

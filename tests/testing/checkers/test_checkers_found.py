@@ -93,5 +93,5 @@ def test_broadcasts_are_delivered_after_a_restart_with_a_lost_incarnation():
     simulation.do("d", "broadcast", b"second life")
     simulation.run(5.0)
     for name in "abc":
-        heard = [event.payload for event in simulation.processes[name].seen(MessageReceived)]
-        assert heard == [b"first life", b"second life"]
+        received = [event.payload for event in simulation.processes[name].seen(MessageReceived)]
+        assert received == [b"first life", b"second life"]

@@ -46,7 +46,7 @@ def ended_as(monkeypatch, state, other):
 
 
 @breaks("incarnation-monotone")
-def evidence_falls(monkeypatch):
+def proven_incarnation_decreases(monkeypatch):
     def forget(table, entry, member):
         entry.proven = member.incarnation - 1
 
@@ -61,8 +61,8 @@ Without the delay, the resulting message storm would make a test take minutes.
 """
 
 
-def equal_alive_is_news(original):
-    told = {}
+def accepting_equal_alive(original):
+    echoed_at = {}
 
     def alive(self, claim, origin):
         entry = self._context.table.get(claim.name)
@@ -71,9 +71,9 @@ def equal_alive_is_news(original):
         elif claim.incarnation == entry.member.incarnation:
             now = self._context.now
             if entry.member.state is MemberState.ALIVE:
-                if now - told.get((self, claim.name), -ECHO_SECONDS) < ECHO_SECONDS:
+                if now - echoed_at.get((self, claim.name), -ECHO_SECONDS) < ECHO_SECONDS:
                     return
-                told[self, claim.name] = now
+                echoed_at[self, claim.name] = now
             self.accept(claim, origin.reason)
 
     return alive
@@ -81,12 +81,12 @@ def equal_alive_is_news(original):
 
 @breaks("claim-order")
 def alive_beats_suspect(monkeypatch):
-    patch(monkeypatch, Claims, "alive", equal_alive_is_news)
+    patch(monkeypatch, Claims, "alive", accepting_equal_alive)
     return "form split"
 
 
 @breaks("no-resurrection")
-def a_second_verdict_revives(monkeypatch):
+def a_second_dead_claim_revives(monkeypatch):
     def make(original):
         def accusation(self, claim, origin, tried=()):
             entry = self._context.table.get(claim.name)
@@ -104,7 +104,7 @@ def a_second_verdict_revives(monkeypatch):
 
 
 @breaks("own-incarnation")
-def others_raise_it(monkeypatch):
+def peers_raise_the_incarnation(monkeypatch):
     def make(original):
         def accept(self, claim, reason):
             raised = attrs.evolve(claim, incarnation=claim.incarnation + 5)
@@ -137,7 +137,7 @@ def death_is_accepted(monkeypatch):
 
 
 @breaks("refutation")
-def nobody_refutes(monkeypatch):
+def no_member_refutes(monkeypatch):
     monkeypatch.setattr(Refutation, "raise_incarnation", lambda self, incarnation: False)
     return "form isolate settle"
 
@@ -146,19 +146,19 @@ def nobody_refutes(monkeypatch):
 
 
 @breaks("own-goodbye")
-def failed_is_left(monkeypatch):
+def a_failure_is_recorded_as_a_leave(monkeypatch):
     ended_as(monkeypatch, MemberState.FAILED, MemberState.LEFT)
     return "form ends"
 
 
 @breaks("goodbye-believed")
-def a_goodbye_is_a_failure(monkeypatch):
+def a_leave_is_recorded_as_a_failure(monkeypatch):
     ended_as(monkeypatch, MemberState.LEFT, MemberState.FAILED)
     return "form ends"
 
 
 @breaks("leave-is-left")
-def goodbyes_are_ignored(monkeypatch):
+def leaves_are_ignored(monkeypatch):
     ignored(monkeypatch, "goodbye")
     return "form ends settle"
 
@@ -167,7 +167,7 @@ def goodbyes_are_ignored(monkeypatch):
 
 
 @breaks("no-false-failure")
-def answers_are_ignored(monkeypatch):
+def acks_are_ignored(monkeypatch):
     monkeypatch.setattr(LifeguardProbe, "answered", nothing)
     monkeypatch.setattr(Refutation, "accused", nothing)
     return "form time"
@@ -180,7 +180,7 @@ def suspects_are_never_failed(monkeypatch):
 
 
 @breaks("detection-bound")
-def nobody_is_suspected(monkeypatch):
+def suspect_claims_are_ignored(monkeypatch):
     ignored(monkeypatch, "suspect")
     return "form ends isolate"
 

@@ -74,10 +74,10 @@ def test_bounds_grow_with_the_cluster():
 
 def test_first_code_returns_the_code_of_the_first_message():
     ping = Ping(2**31, "a", "b")
-    news = [Broadcast("a", 1, number, b"x") for number in range(40)]
+    updates = [Broadcast("a", 1, number, b"x") for number in range(40)]
     assert first_code(pack(ping)) == Ping.code
     assert first_code(pack(Ack(7))) == Ack.code
-    assert first_code(pack(ping, *news)) == Ping.code  # the array header is two bytes long
+    assert first_code(pack(ping, *updates)) == Ping.code  # the array header is two bytes long
     assert first_code(pack(IndirectPing(1, "a", HOST, "b", 500))) == IndirectPing.code
     assert first_code(b"") == first_code(b"\x82\x01") == -1
 

@@ -31,7 +31,7 @@ def repeated(kind):
     return (Step(at=1.0, kind=kind, names=("n01",), amount=20.0, seconds=5.0),)
 
 
-SHOWN = (
+SEEDED_BUGS = (
     ("a-failed-join-never-ends", "commands-complete", TOO_LATE, {}),
     ("half-a-table-is-a-table", "join-outcome", TOO_LATE, {}),
     (
@@ -90,7 +90,9 @@ SHOWN = (
 
 
 @pytest.mark.parametrize(
-    ("bug", "rule", "steps", "config"), SHOWN, ids=[f"{case[0]}-{case[1]}" for case in SHOWN]
+    ("bug", "rule", "steps", "config"),
+    SEEDED_BUGS,
+    ids=[f"{case[0]}-{case[1]}" for case in SEEDED_BUGS],
 )
 def test_a_step_breaks_its_checker_only_with_the_seeded_bug(
     bug: str, rule: str, steps: tuple[Step, ...], config: dict[str, Any]
@@ -118,7 +120,7 @@ def test_forged_streams_cause_no_violation() -> None:
     report = play(Scenario(seed=1, nodes=6, seconds=10.0, steps=(step, half)))
     assert report.broken == ()
     assert report.injected["stream_forged"] == 80
-    assert not report.injected["hostile"], "all rules go on to bind"
+    assert not report.injected["hostile"], "forged streams must not disable any checker"
 
 
 def test_plots_are_deterministic_and_gentle_scenarios_stay_gentle() -> None:

@@ -14,7 +14,7 @@ from trio_gossip.testing.checkers.catalogue import ALL
 
 BY_NAME = {checker.name: checker for checker in ALL}
 
-NOT_OURS = (EndlessTurnsError, AssertionError, KeyError, RuntimeError)
+TOLERATED_ERRORS = (EndlessTurnsError, AssertionError, KeyError, RuntimeError)
 """Exceptions with which a broken engine may abort the scenario after it has been detected."""
 
 
@@ -69,7 +69,7 @@ def notices(name, break_it, monkeypatch, detector="memberlist", profile="lan"):
         "misled": lambda: ask_misled(story.simulation, "a", "b", "c"),
         "stranger": lambda: ask_as_a_stranger(story.simulation, "a"),
     }
-    with contextlib.suppress(*NOT_OURS):
+    with contextlib.suppress(*TOLERATED_ERRORS):
         for chapter in chapters.split():
             parts.get(chapter, getattr(story, chapter, None))()
     assert story.findings.checked[name] >= story.findings.counts[name]

@@ -17,7 +17,7 @@ breaks, CASES = breaking()
 
 
 @breaks("missed-is-repaired")
-def all_say_that_they_have_the_same(monkeypatch):
+def digests_always_match(monkeypatch):
     def make(original):
         def accept(self, claim, reason):
             if (self._context.name, claim.name) != ("c", "d"):

@@ -63,7 +63,7 @@ def packets_go_in_the_clear(monkeypatch) -> None:
     monkeypatch.setattr(NativeSealer, "seal", lambda _self, data, to, _now: [(data, to)])
 
 
-def packets_are_told_twice_once_in_the_clear(monkeypatch) -> None:
+def plaintext_is_appended_to_packets(monkeypatch) -> None:
     original = NativeSealer._sealed
     monkeypatch.setattr(
         NativeSealer, "_sealed", lambda self, data, token: original(self, data, token) + data
@@ -74,7 +74,7 @@ def streams_go_in_the_clear(monkeypatch) -> None:
     monkeypatch.setattr(NativeStreamSeal, "seal", lambda _self, data: data)
 
 
-def a_number_comes_twice(monkeypatch) -> None:
+def a_packet_counter_repeats(monkeypatch) -> None:
     original = NativeSealer._next_number
     calls = count()
 
@@ -87,7 +87,7 @@ def a_number_comes_twice(monkeypatch) -> None:
     monkeypatch.setattr(NativeSealer, "_next_number", repeated)
 
 
-def all_lives_have_one_boot_id(monkeypatch) -> None:
+def all_processes_share_a_boot_id(monkeypatch) -> None:
     original = NativeSealer._new_boot
 
     def same(self: NativeSealer) -> None:
@@ -98,7 +98,7 @@ def all_lives_have_one_boot_id(monkeypatch) -> None:
     monkeypatch.setattr(NativeSealer, "_new_boot", same)
 
 
-def all_prefaces_have_one_random_part(monkeypatch) -> None:
+def all_stream_prefaces_share_their_random_bytes(monkeypatch) -> None:
     original = NativeStreamSeal.__init__
 
     def same(self: NativeStreamSeal, ring, label, _entropy, *, accepted: bool) -> None:
@@ -107,7 +107,7 @@ def all_prefaces_have_one_random_part(monkeypatch) -> None:
     monkeypatch.setattr(NativeStreamSeal, "__init__", same)
 
 
-def every_number_is_new(monkeypatch) -> None:
+def the_replay_window_accepts_everything(monkeypatch) -> None:
     monkeypatch.setattr(Window, "is_new", lambda _self, _counter: True)
 
 
@@ -127,7 +127,7 @@ def lazy(operation: str) -> Callable[[pytest.MonkeyPatch], None]:
     return plant
 
 
-def the_ring_changes_by_itself(monkeypatch) -> None:
+def a_keyring_changes_unrequested(monkeypatch) -> None:
     """Make one member switch, at the end of the run, to a key that the others lack."""
     original = KeysShared.finish
 
@@ -142,16 +142,16 @@ def the_ring_changes_by_itself(monkeypatch) -> None:
 
 CASES = [
     pytest.param("nothing-in-clear", packets_go_in_the_clear),
-    pytest.param("nothing-in-clear", packets_are_told_twice_once_in_the_clear),
+    pytest.param("nothing-in-clear", plaintext_is_appended_to_packets),
     pytest.param("nothing-in-clear", streams_go_in_the_clear),
-    pytest.param("nonces-once", a_number_comes_twice),
-    pytest.param("nonces-once", all_lives_have_one_boot_id),
-    pytest.param("nonces-once", all_prefaces_have_one_random_part),
-    pytest.param("accepted-once", every_number_is_new),
+    pytest.param("nonces-once", a_packet_counter_repeats),
+    pytest.param("nonces-once", all_processes_share_a_boot_id),
+    pytest.param("nonces-once", all_stream_prefaces_share_their_random_bytes),
+    pytest.param("accepted-once", the_replay_window_accepts_everything),
     pytest.param("keys-changed", lazy("install")),
     pytest.param("keys-changed", lazy("use")),
     pytest.param("keys-changed", lazy("remove")),
-    pytest.param("keys-shared", the_ring_changes_by_itself),
+    pytest.param("keys-shared", a_keyring_changes_unrequested),
 ]
 
 
