@@ -49,7 +49,7 @@ def test_conflicting_forged_addresses_do_not_cause_a_packet_loop():
     forge(world, "x", alive("w", 7, address=address_of("x")))
     forge(world, "y", alive("w", 7, address=address_of("y")))
     assert packets(world, 10.0) < 400
-    assert world.processes["x"].engine.member("w") is None, "our own address is ours"
+    assert world.processes["x"].engine.member("w") is None, "no other name may claim our address"
 
 
 def test_two_processes_with_one_name_do_not_cause_a_refutation_storm():
@@ -101,8 +101,8 @@ def test_one_forged_broadcast_does_not_silence_a_member():
     bench.receive("v", Broadcast("v", 1, 2, b"second"))
     bench.know("u")
     bench.receive("u", Broadcast("u", 1, 1, b"its own"))
-    heard = [event.payload for event in bench.seen(MessageReceived)]
-    assert heard == [b"first", b"second", b"its own"]
+    payloads = [event.payload for event in bench.seen(MessageReceived)]
+    assert payloads == [b"first", b"second", b"its own"]
 
 
 def test_an_address_stays_known_after_other_names_claim_and_release_it():
@@ -219,7 +219,7 @@ def test_traffic_settles_after_random_forged_messages(seed):
     rng = random.Random(f"rest {seed}")
     names = ("x", "y", "v")
     world = cluster(*names, seed=seed, push_pull_interval=1e6, rejoin_interval=1e6)
-    places = [*map(address_of, names), STRANGER, Address("h-other", 1)]
+    addresses = [*map(address_of, names), STRANGER, Address("h-other", 1)]
     jumps = (-1, 0, 1, 2, 2**32, 2**32 + 1, 2**33, 2**33 + 1, 2**40, 2**44, 2**44 + 1, 2**46)
     for _ in range(12):
         subject = rng.choice((*names, "z"))
@@ -227,14 +227,17 @@ def test_traffic_settles_after_random_forged_messages(seed):
         incarnation = min(max(1, base + rng.choice(jumps)), 2**62)
         claims = (
             alive(
-                subject, incarnation, address=rng.choice(places), vouched_by=rng.choice(["", "y"])
+                subject,
+                incarnation,
+                address=rng.choice(addresses),
+                vouched_by=rng.choice(["", "y"]),
             ),
             Suspect(incarnation, subject, rng.choice(names)),
             Dead(incarnation, subject, rng.choice((*names, subject))),
             Leave(7, incarnation, subject),
             Ping(7, rng.choice(names), subject),
         )
-        forge(world, rng.choice(names), rng.choice(claims), source=rng.choice(places))
+        forge(world, rng.choice(names), rng.choice(claims), source=rng.choice(addresses))
         world.run(rng.choice((0.0, 0.1, 1.0)))
     world.run(20.0)
     # At their busiest, probes of two peers with ping-reqs and updates take a few packets per second
@@ -303,7 +306,7 @@ def test_packets_from_unknown_peers_are_rate_limited_without_blocking_members():
         bench.receive(STRANGER, Ping(1, "nobody", "who"))
     assert bench.count("packet_over_rate") == 5
     bench.receive("a", Suspect(10, "me", "a"))
-    assert bench.engine.local.incarnation > 10, "the member was heard, and refuted"
+    assert bench.engine.local.incarnation > 10, "a member's accusation must still be refuted"
     bench.wait(0.5)
     for _ in range(taken):
         bench.receive(STRANGER, Ping(1, "nobody", "who"))
@@ -313,7 +316,7 @@ def test_packets_from_unknown_peers_are_rate_limited_without_blocking_members():
 # -- broadcasts with a forged origin ---------------------------------------------------------------
 
 
-def heard(world, name):
+def delivered(world, name):
     return [event.payload for event in world.processes[name].seen(MessageReceived)]
 
 
@@ -335,29 +338,29 @@ def test_a_forged_broadcast_does_not_block_the_origins_later_broadcasts(counter,
         world.do("v", "broadcast", b"%d" % number)
         world.run(5.0)
     for name in ("x", "y"):
-        assert heard(world, name) == [b"before", b"forged", b"0", b"1", b"2"]
+        assert delivered(world, name) == [b"before", b"forged", b"0", b"1", b"2"]
 
 
-def question(epoch, first, mask):
+def gap_request(epoch, first, mask):
     return ServiceNews(GAP_RECOVERY_SERVICE, struct.pack(">BQQQ", 0, epoch, first, mask))
 
 
 OURS = {
     "an echo": Broadcast("me", 10, 2, b"x"),
-    "a former life": Broadcast("me", 9, 99, b"x"),
+    "an earlier epoch": Broadcast("me", 9, 99, b"x"),
     "an incarnation that we never had": Broadcast("me", 11, 1, b"x"),
     "an announcement": Announce("me", 10, 1, 5000),
-    "a question": question(10, 1, 0b11),
-    "an empty question": question(10, 99, 0),
+    "a gap request": gap_request(10, 1, 0b11),
+    "an empty gap request": gap_request(10, 99, 0),
 }
 OTHERS = {
     "a broadcast": Broadcast("me", 10, 3, b"x"),
     "an announcement": Announce("me", 10, 3, 5000),
-    "a question": question(10, 1, 0b100),
+    "a gap request": gap_request(10, 1, 0b100),
 }
 
 
-def speaker():
+def broadcaster():
     """Return a bench that has sent two broadcasts."""
     bench = bench_of_three()
     for _ in range(2):
@@ -367,7 +370,7 @@ def speaker():
 
 @pytest.mark.parametrize("message", OURS.values(), ids=OURS.keys())
 def test_own_broadcast_numbers_already_used_or_of_other_epochs_are_ignored(message):
-    bench = speaker()
+    bench = broadcaster()
     bench.receive("a", message)
     assert bench.engine.local.incarnation == 10
     assert bench.count("broadcast_outnumbered") == 0
@@ -375,7 +378,7 @@ def test_own_broadcast_numbers_already_used_or_of_other_epochs_are_ignored(messa
 
 @pytest.mark.parametrize("message", OTHERS.values(), ids=OTHERS.keys())
 def test_an_own_broadcast_number_not_yet_used_starts_a_new_epoch(message):
-    bench = speaker()
+    bench = broadcaster()
     bench.receive("a", message)
     assert bench.count("broadcast_outnumbered") == 1
     bench.do("broadcast", b"later")
@@ -386,7 +389,7 @@ def test_an_own_broadcast_number_not_yet_used_starts_a_new_epoch(message):
 
 
 def test_new_epochs_caused_by_foreign_broadcast_numbers_are_rate_limited():
-    bench = speaker()
+    bench = broadcaster()
     for number in range(100):
         bench.receive("a", Broadcast("me", bench.engine.local.incarnation, 99 + number, b"x"))
         bench.wait(0.01)
@@ -395,7 +398,7 @@ def test_new_epochs_caused_by_foreign_broadcast_numbers_are_rate_limited():
 
 
 def test_a_new_epoch_counts_toward_the_refutation_limit_per_packet():
-    bench = speaker()
+    bench = broadcaster()
     accusations = [Dead(10 + number, "me", "a") for number in range(ANSWERS_MAX)]
     bench.receive("a", *accusations, Broadcast("me", 10, 99, b"x"))
     assert bench.count("broadcast_outnumbered") == 0
@@ -404,7 +407,7 @@ def test_a_new_epoch_counts_toward_the_refutation_limit_per_packet():
 
 
 def test_a_forged_broadcast_does_not_revive_a_leaving_member():
-    bench = speaker()
+    bench = broadcaster()
     bench.do("leave", token=1)
     bench.receive("a", Broadcast("me", 10, 99, b"x"))
     bench.wait(bench.config.leave_linger + 1.0)
@@ -429,4 +432,4 @@ def test_a_forged_announcement_does_not_block_the_origins_later_broadcasts(refut
     world.do("v", "broadcast", b"after")
     world.run(5.0)
     for name in ("x", "y"):
-        assert heard(world, name) == [b"before"] * refuted + [b"after"]
+        assert delivered(world, name) == [b"before"] * refuted + [b"after"]

@@ -23,7 +23,7 @@ def resting(members=20, **changes):
     return bench
 
 
-def queue_news(bench, count, size=50, source=None):
+def queue_updates(bench, count, size=50, source=None):
     """Queue ``count`` distinct service updates, and return their payloads."""
     context = bench.engine._context
     bench.do("handle_timeout")
@@ -39,13 +39,13 @@ def queue_news(bench, count, size=50, source=None):
 
 def batches(bench):
     """Return the packets of service updates, grouped by recipient and time of sending."""
-    news = [sent for sent in bench.sent if isinstance(sent.messages[0], ServiceNews)]
-    return [list(run) for _, run in groupby(news, lambda sent: (sent.address, sent.at))]
+    updates = [sent for sent in bench.sent if isinstance(sent.messages[0], ServiceNews)]
+    return [list(run) for _, run in groupby(updates, lambda sent: (sent.address, sent.at))]
 
 
 def test_a_backlog_is_sent_in_batches_with_the_usual_number_of_copies():
     bench = resting()
-    payloads = queue_news(bench, 500)
+    payloads = queue_updates(bench, 500)
     bench.wait(5.0)
     copies = Counter(message.payload for message in bench.messages(ServiceNews))
     assert copies == dict.fromkeys(payloads, 8)
@@ -56,7 +56,7 @@ def test_a_backlog_is_sent_in_batches_with_the_usual_number_of_copies():
 
 def test_no_message_is_twice_in_one_batch():
     bench = resting()
-    queue_news(bench, 74)  # the third packet is not quite full
+    queue_updates(bench, 74)  # the third packet is not quite full
     bench.wait(0.01)
     assert max(map(len, batches(bench))) == 3
     for batch in batches(bench):
@@ -66,7 +66,7 @@ def test_no_message_is_twice_in_one_batch():
 
 def test_batches_respect_the_token_buckets_and_the_packet_limit_per_round():
     bench = resting(eager_burst=2, eager_rate=1.0, eager_full_burst=3, eager_full_rate=1.0)
-    queue_news(bench, 500)
+    queue_updates(bench, 500)
     bench.wait(0.01)
     assert sum(map(len, batches(bench))) == 2 + 3
     bench.clear()
@@ -77,7 +77,7 @@ def test_batches_respect_the_token_buckets_and_the_packet_limit_per_round():
 
 def test_updates_are_not_batched_while_a_broadcast_is_queued():
     bench = resting()
-    queue_news(bench, 200)
+    queue_updates(bench, 200)
     bench.do("broadcast", b"x")
     bench.wait(0.01)
     assert {len(batch) for batch in batches(bench)[:8]} == {1}
@@ -85,7 +85,7 @@ def test_updates_are_not_batched_while_a_broadcast_is_queued():
 
 def test_rounds_without_eager_copies_have_no_batches():
     bench = resting(eager_copies=0)
-    queue_news(bench, 200)
+    queue_updates(bench, 200)
     bench.wait(1.0)
     assert {len(batch) for batch in batches(bench)} == {1}
 
@@ -93,7 +93,7 @@ def test_rounds_without_eager_copies_have_no_batches():
 @pytest.mark.parametrize("size", [50, 1000])
 def test_a_backlog_from_the_only_peer_does_not_block_local_updates(size):
     bench = resting(members=1)
-    queue_news(bench, 20, size, source="n0")
+    queue_updates(bench, 20, size, source="n0")
     bench.engine._components.requests.enqueue_broadcast(SERVICE, "key", b"ours", is_ours=True)
     bench.wait(5.0)
     copies = bench.engine._context.queue.pace.copies

@@ -33,7 +33,7 @@ def test_nacks_arrive_in_time_with_each_presets_defaults(profile):
     assert world.run_until(lambda: states(world, "e") == {"failed"}, 400.0)
     for process in world.processes.values():
         [failed] = [e for e in process.seen(MemberFailed) if e.member.name == "e"]
-        assert failed.health_score == 0, "all helpers answered in time: nobody is to blame here"
+        assert failed.health_score == 0, "timely nacks must prevent a health penalty"
 
 
 def test_the_cluster_converges_after_a_mass_restart_with_lower_incarnations():
@@ -55,7 +55,7 @@ def test_a_split_cluster_heals_automatically(seed):
     world = cluster(*names, seed=seed)
     split(world, *names[:4])
     assert world.run_until(lambda: all(len(active(world, name)) == 4 for name in names), 120.0), (
-        "each half sees itself"
+        "each half must see only its own members"
     )
     world.run(600.0)
     assert all(len(active(world, name)) == 4 for name in names)
@@ -72,7 +72,7 @@ def test_rejoin_attempts_to_lost_members_have_a_low_bounded_rate():
         process.engine.statistics().counters.get("rejoin_tried", 0)
         for process in world.processes.values()
     )
-    assert 300 < tries < 600, "about one packet in ten seconds from the whole cluster"
+    assert 300 < tries < 600, "the whole cluster must send about one packet in ten seconds"
 
 
 @pytest.mark.parametrize("loss", [0.0, 0.25])
@@ -143,7 +143,7 @@ def test_a_live_member_keeps_its_name_and_both_sides_report_the_conflict():
 
 @pytest.mark.parametrize("seed", first_quick(3, range(20)))
 def test_a_restart_converges_without_waiting_for_the_next_push_pull(seed):
-    """With 8 members, a retransmit limit of 4 made one restart in twenty wait up to 21 seconds."""
+    """With 8 members, a retransmit limit of 4 would delay one restart in twenty by up to 21 s."""
     world = cluster(*[f"n{number}" for number in range(8)], seed=seed)
     world.crash("n3")
     world.run(1.0 if seed % 2 else 15.0)
@@ -177,8 +177,8 @@ def test_state_changes_are_distinct_and_report_reasons_and_accusers():
     assert len(failed.accusers) >= 2
     assert suspected.reason in (Reason.PROBE_FAILED, Reason.ACCUSED)
     assert failed.reason in (Reason.SUSPICION_EXPIRED, Reason.REPORTED)
-    told = {s for p in world.processes.values() for e in p.seen(MemberFailed) for s in e.tried}
-    assert told == {"direct", "relayed", "stream"}
+    paths = {s for p in world.processes.values() for e in p.seen(MemberFailed) for s in e.tried}
+    assert paths == {"direct", "relayed", "stream"}
     world.leave("d")
     world.run(3.0)
     assert observer.engine.member("d").state is MemberState.LEFT
@@ -197,7 +197,7 @@ def test_a_join_to_several_seeds_reports_a_result_for_each():
     assert "not admitted" in str(process.results[refusing].error)
     assert process.results[good].result == 1
     picky = world.processes["picky"].engine.statistics().counters
-    assert picky["exchange_refused_not_admitted"] == 1, "explicit on both sides"
+    assert picky["exchange_refused_not_admitted"] == 1, "the seed must count the refusal too"
 
 
 @pytest.mark.parametrize("comes_back", [False, True])

@@ -45,7 +45,7 @@ def test_half_of_a_broadcasts_copies_are_sent_eagerly_after_a_short_delay():
     bench.wait(20.0)
     bench.clear()
     bench.do("broadcast", b"x")
-    assert not bench.sent, "more news may come in the same moment"
+    assert not bench.sent, "sending must wait briefly for further updates"
     bench.wait(0.002)
     assert len(bench.messages(Broadcast)) == 4
     assert len({sent.address for sent in bench.sent}) == 4
@@ -69,8 +69,8 @@ def test_eager_packets_are_rate_limited_with_separate_tokens_for_full_ones():
     bench.wait(0.01)
     assert len(bench.sent) == 3
     bench.wait(30.0)
-    told = [message.payload for message in bench.messages(Broadcast)]
-    assert all(told.count(bytes([number]) * 1200) == 8 for number in range(6))
+    payloads = [message.payload for message in bench.messages(Broadcast)]
+    assert all(payloads.count(bytes([number]) * 1200) == 8 for number in range(6))
 
 
 def test_a_member_sends_no_eager_copies_after_a_stall():
@@ -83,7 +83,7 @@ def test_a_member_sends_no_eager_copies_after_a_stall():
     bench.clear()
     bench.do("broadcast", b"x")
     bench.wait(0.01)
-    assert len(bench.messages(Broadcast)) <= 1, "a probe that is due takes it along"
+    assert len(bench.messages(Broadcast)) <= 1, "only a due probe may piggyback it"
     bench.wait(5.0)
     assert len(bench.messages(Broadcast)) == 8
 
@@ -116,13 +116,15 @@ def test_an_idle_cluster_sends_probes_and_nothing_else():
     before = {name: process.packets_sent for name, process in world.processes.items()}
     world.run(150.0)
     sent = [process.packets_sent - before[name] for name, process in world.processes.items()]
-    assert sum(sent) / len(sent) == pytest.approx(200, abs=4), "a ping and an ack each 1.5 seconds"
+    assert sum(sent) / len(sent) == pytest.approx(200, abs=4), (
+        "expected a ping and an ack per 1.5 s"
+    )
 
 
 # -- successors ------------------------------------------------------------------------------------
 
 
-def anybody(entry):
+def any_entry(entry):
     return True
 
 
@@ -130,7 +132,7 @@ def names(found):
     return [entry.member.name for entry in found]
 
 
-def circle(bench, *members):
+def ring_order(bench, *members):
     """Return the members in ring order, starting after the local member."""
     ordered = sorted(members, key=lambda name: (mark_of(name), name))
     mine = (mark_of("me"), "me")
@@ -160,40 +162,40 @@ def quiet(*members, **changes):
 def test_every_member_is_the_successor_of_exactly_one_member():
     world = Simulation(1)
     processes = world.start_converged(list(MEMBERS))
-    nexts = [names(following(process.engine, anybody))[0] for process in processes]
+    nexts = [names(following(process.engine, any_entry))[0] for process in processes]
     assert sorted(nexts) == sorted(MEMBERS)
 
 
 def test_the_successor_search_stops_at_the_requested_count():
     bench = quiet(*MEMBERS)
-    looked = []
-    found = following(bench.engine, lambda entry: not looked.append(entry), 2)
-    assert names(found) == circle(bench, *MEMBERS)[:2]
-    assert looked == found
+    examined = []
+    found = following(bench.engine, lambda entry: not examined.append(entry), 2)
+    assert names(found) == ring_order(bench, *MEMBERS)[:2]
+    assert examined == found
 
 
 def test_the_successor_list_of_a_large_table_is_bounded():
     many = [f"m{number}" for number in range(3 * SUCCESSORS_MAX)]
     bench = Bench()
     bench.know(*many)
-    found = following(bench.engine, anybody)
-    assert names(found) == circle(bench, *many)[:SUCCESSORS_MAX]
+    found = following(bench.engine, any_entry)
+    assert names(found) == ring_order(bench, *many)[:SUCCESSORS_MAX]
 
 
 def test_successors_include_new_members_after_a_delay_and_drop_reaped_ones():
     bench = quiet(*MEMBERS)
     bench.receive("x", alive("another"))
     successors = Successors(bench.engine._context.table, "me")
-    assert names(successors(bench.now, anybody)) == circle(bench, *MEMBERS, "another")
+    assert names(successors(bench.now, any_entry)) == ring_order(bench, *MEMBERS, "another")
     bench.receive("x", alive("late"))
-    assert "late" not in names(successors(bench.now, anybody)), (
-        "a storm would look through the table each time"
+    assert "late" not in names(successors(bench.now, any_entry)), (
+        "rebuilds must be rate-limited, because each scans the whole table"
     )
     bench.wait(1.0)
-    assert names(successors(bench.now, anybody)) == circle(bench, *MEMBERS, "another", "late")
+    assert names(successors(bench.now, any_entry)) == ring_order(bench, *MEMBERS, "another", "late")
     bench.receive("late", Dead(1, "late", "late"))
     bench.wait(60.0)
-    assert "late" not in names(successors(bench.now, anybody))
+    assert "late" not in names(successors(bench.now, any_entry))
 
 
 def test_first_copies_are_spread_over_several_members_under_load():
@@ -202,8 +204,8 @@ def test_first_copies_are_spread_over_several_members_under_load():
     for number in range(60):
         bench.do("broadcast", b"%d" % number)
         bench.wait(0.004)
-    told = [sent.address for sent in bench.sent]
-    assert max(map(told.count, told)) < len(told) / 2
+    recipients = [sent.address for sent in bench.sent]
+    assert max(map(recipients.count, recipients)) < len(recipients) / 2
 
 
 def test_non_eager_copies_go_to_successors_in_ring_order():
@@ -212,13 +214,13 @@ def test_non_eager_copies_go_to_successors_in_ring_order():
     bench.wait(0.01)
     bench.clear()
     bench.wait(5.0)
-    told = [sent.address for sent in bench.sent if Broadcast in map(type, sent.messages)]
-    assert told == [address_of(name) for name in circle(bench, *MEMBERS)[1:5]]
+    recipients = [sent.address for sent in bench.sent if Broadcast in map(type, sent.messages)]
+    assert recipients == [address_of(name) for name in ring_order(bench, *MEMBERS)[1:5]]
 
 
 def test_a_copy_goes_to_another_member_if_the_successor_was_its_source():
     bench = quiet(*MEMBERS, **UNPROBED)
-    second = circle(bench, *MEMBERS)[1]
+    second = ring_order(bench, *MEMBERS)[1]
     bench.receive(second, Broadcast("n3", 1, 1, b"x"))
     bench.wait(5.0)
     assert len(bench.messages(Broadcast)) == 8
@@ -234,11 +236,11 @@ def test_a_round_sends_at_most_cold_packets_packets():
     for _ in range(20):
         bench.clear()
         bench.do("handle_timeout")
-        told = [sent.address for sent in bench.sent if Broadcast in map(type, sent.messages)]
-        assert len(told) == len(set(told)) <= 2
-        most = max(most, len(told))
+        recipients = [sent.address for sent in bench.sent if Broadcast in map(type, sent.messages)]
+        assert len(recipients) == len(set(recipients)) <= 2
+        most = max(most, len(recipients))
         bench.now = max(bench.now, bench.engine.next_deadline)
-    assert most == 2, "they were told differently often, so that each has its own next member"
+    assert most == 2, "broadcasts with different transmit counts must go to different successors"
 
 
 def test_pace_only_blocks_the_non_eager_levels_that_are_not_selected():
@@ -259,11 +261,11 @@ def test_later_copies_in_a_small_cluster_do_not_wait_for_the_end_of_a_flood():
     for _ in range(500):
         bench.do("broadcast", b"flood")
         bench.wait(0.01)
-    told = [message.payload for message in bench.messages(Broadcast)]
-    assert told.count(b"first") == bench.engine._context.queue.pace.copies
+    payloads = [message.payload for message in bench.messages(Broadcast)]
+    assert payloads.count(b"first") == bench.engine._context.queue.pace.copies
 
 
-class Told(Observer):
+class DeliveryCounter(Observer):
     """An observer that counts the members that received each broadcast."""
 
     def __init__(self):
@@ -277,14 +279,14 @@ class Told(Observer):
 
 @pytest.mark.long
 def test_without_packet_loss_every_broadcast_reaches_all_members():
-    """With only random targets, one broadcast in a hundred missed a member."""
+    """With only random targets, one broadcast in a hundred would miss a member."""
     world = Simulation(1, latency=(0.0005, 0.0015))
     members = [f"n{number:02}" for number in range(30)]
     world.start_converged(members)
-    told = Told()
-    world.observe(told)
+    deliveries = DeliveryCounter()
+    world.observe(deliveries)
     for number in range(150):
         world.do(members[number % 30], "broadcast", b"%d" % number)
         world.run(0.3)
     world.run(3.0)
-    assert list(told.count.values()) == [29] * 150
+    assert list(deliveries.count.values()) == [29] * 150

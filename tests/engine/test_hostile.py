@@ -38,23 +38,23 @@ from trio_gossip.engine.outputs import Remark
 NAMES = st.sampled_from(["me", "a", "b", "c", "ghost", "n" * 255])
 INCARNATIONS = st.sampled_from([1, 2, 9, 10, 11, 50, 2**32, 2**40, 2**62])
 SEQUENCES = st.integers(0, 2**32 - 1)
-PLACES = st.sampled_from(
+ADDRESSES = st.sampled_from(
     [address_of(name) for name in ("me", "a", "b", "x")]
     + [Address("10.0.0.1", 1), Address("0.0.0.0", 1), Address("::1", 65535)]
 )
 METAS = st.sampled_from([b"", b"m", b"x" * 512])
 PAYLOADS = st.sampled_from([b"", b"p", b"x" * 700])
 MESSAGES = st.one_of(
-    st.builds(Ping, SEQUENCES, NAMES, NAMES, st.none() | PLACES),
+    st.builds(Ping, SEQUENCES, NAMES, NAMES, st.none() | ADDRESSES),
     st.builds(
         IndirectPing,
         SEQUENCES,
         NAMES,
-        PLACES,
+        ADDRESSES,
         NAMES,
         st.integers(0, 1000),
         st.booleans(),
-        st.none() | PLACES,
+        st.none() | ADDRESSES,
     ),
     st.builds(Ack, SEQUENCES, PAYLOADS),
     st.builds(Nack, SEQUENCES),
@@ -62,7 +62,7 @@ MESSAGES = st.one_of(
         Alive,
         INCARNATIONS,
         NAMES,
-        PLACES,
+        ADDRESSES,
         METAS,
         st.sampled_from([VERSIONS_DEFAULT, bytes((1, 9, 9, 9, 9, 9))]),
         st.just("") | NAMES,
@@ -72,7 +72,7 @@ MESSAGES = st.one_of(
     st.builds(Broadcast, NAMES, INCARNATIONS, INCARNATIONS, PAYLOADS),
     st.builds(UserMessage, NAMES, PAYLOADS),
     st.builds(Leave, SEQUENCES, INCARNATIONS, NAMES),
-    st.builds(Conflict, NAMES, PLACES, PLACES),
+    st.builds(Conflict, NAMES, ADDRESSES, ADDRESSES),
     st.builds(Announce, NAMES, INCARNATIONS, INCARNATIONS, st.integers(1, 65536)),
 )
 SLOW = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow], max_examples=100)
@@ -81,12 +81,12 @@ SLOW = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow], max
 def check_invariants(bench):
     context = bench.engine._context
     table = context.table
-    rows = list(table)
-    assert table.active == sum(entry.member.is_active for entry in rows)
-    assert len(table._order) == len(rows)
-    assert {id(entry) for entry in table._order} == {id(entry) for entry in rows}
+    entries = list(table)
+    assert table.active == sum(entry.member.is_active for entry in entries)
+    assert len(table._order) == len(entries)
+    assert {id(entry) for entry in table._order} == {id(entry) for entry in entries}
     assert bench.engine.local.incarnation <= 2**62
-    for entry in rows:
+    for entry in entries:
         member = entry.member
         assert entry.proven >= member.incarnation
         suspected = member.name in bench.engine._components.claims.suspicions
@@ -102,7 +102,7 @@ def check_invariants(bench):
 @SLOW
 @given(
     st.lists(
-        st.tuples(PLACES, st.lists(MESSAGES, min_size=1, max_size=4), st.floats(0, 3)),
+        st.tuples(ADDRESSES, st.lists(MESSAGES, min_size=1, max_size=4), st.floats(0, 3)),
         max_size=25,
     )
 )
@@ -116,7 +116,7 @@ def test_any_sequence_of_well_formed_packets_keeps_the_invariants(steps):
         bench.do("receive_packet", data, source)
         back = sum(s.size for s in bench.sent[before:] if s.address == source)
         if not known and not bench.engine._context.table.knows_address(source):
-            assert back <= len(data), "a stranger got more than it sent"
+            assert back <= len(data), "an unknown peer received more bytes than it sent"
         check_invariants(bench)
         bench.wait(pause)
     check_invariants(bench)
@@ -154,7 +154,7 @@ def test_mutated_packets_keep_the_invariants(seed, message):
 @given(
     st.lists(
         st.one_of(
-            st.builds(SyncOpen, NAMES, PLACES, st.booleans()),
+            st.builds(SyncOpen, NAMES, ADDRESSES, st.booleans()),
             st.just(SyncMembers([])),
             st.builds(SyncEnd, st.integers(0, 3)),
             st.builds(Refusal, st.integers(0, 300), st.just("no")),

@@ -113,7 +113,7 @@ def test_a_timer_set_for_now_waits_for_the_next_turn():
     timers.set(("a", 0), 1.0)
     mark = timers.mark
     timers.set(("b", 0), 0.5)
-    assert timers.pop_due(1.0, mark) is None, "b is first and newer than the mark"
+    assert timers.pop_due(1.0, mark) is None, "b is due first, but was set after the mark"
     assert drain(timers, 1.0) == [("b", 0), ("a", 0)]
 
 
@@ -185,7 +185,7 @@ def test_a_bucket_admits_a_burst_and_then_its_rate():
     assert not bucket.try_acquire(0.25)
     assert bucket.try_acquire(0.5)
     assert not bucket.try_acquire(0.5)
-    assert sum(bucket.try_acquire(100.0) for _ in range(9)) == 3, "a long pause saves up no more"
+    assert sum(bucket.try_acquire(100.0) for _ in range(9)) == 3, "tokens must not exceed the burst"
 
 
 def test_a_bucket_grants_several_tokens_and_caps_the_cost_at_the_burst():
@@ -193,7 +193,7 @@ def test_a_bucket_grants_several_tokens_and_caps_the_cost_at_the_burst():
     assert bucket.try_acquire(0.0, 2.5)
     assert not bucket.try_acquire(0.0, 1.0)
     assert bucket.ready_at(0.0, 2.0) == 0.75
-    assert bucket.ready_at(0.0, 1000.0) == 1.25, "a burst is all that there ever is"
+    assert bucket.ready_at(0.0, 1000.0) == 1.25, "the cost must be capped at the burst"
     assert bucket.try_acquire(1.25, 1000.0)
     assert bucket.ready_at(1.25) == 1.75
 

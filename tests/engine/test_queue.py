@@ -59,14 +59,14 @@ def test_a_message_is_sent_eagerly_at_first_and_then_with_growing_gaps():
     pace = Pace(copies=6, eager=2, gaps=(0.125, 0.25), interval=1.0, packets=1)
     lane = Lane(100, Drops())
     lane.put("a", b"aaaa")
-    told = []
+    sent_at = []
     for step in range(100):
         now = step / 64
         while lane.fill(PacketRoom(100), pace, now):
-            told.append(now)
+            sent_at.append(now)
         assert lane.next_due(pace) > now
         assert lane.hot_size(pace.eager) == 0
-    assert told == [0.0, 0.0, 0.125, 0.375, 0.625, 0.875]
+    assert sent_at == [0.0, 0.0, 0.125, 0.375, 0.625, 0.875]
     assert lane.next_due(pace) == math.inf
 
 
@@ -90,16 +90,16 @@ def test_fill_gives_up_on_a_lane_full_of_messages_from_the_recipient():
     for number in range(10_000):
         lane.put(number, b"x" * 10, source="a")
     lane.put("b", b"news", source="b")
-    looked = 0
+    examined = 0
 
     class Counted(PacketRoom):
         def take(self, size):
-            nonlocal looked
-            looked += 1
+            nonlocal examined
+            examined += 1
             return super().take(size)
 
     assert lane.fill(Counted(1400), always(4), 0.0, "a") == []
-    assert looked == 0
+    assert examined == 0
     assert len(lane.fill(Counted(1400), always(4), 0.0, "b")) > 100
 
 
@@ -150,7 +150,7 @@ def test_a_user_message_larger_than_its_share_waits_for_enough_credit():
     subject.user.put("u", b"u" * 1100)
     packets = [fill(subject, 1201, limit=1000) for _ in range(12)]
     with_user = [any(part[:1] == b"u" for part in parts) for parts in packets]
-    assert sum(with_user) == 3, "of 12 packets, 14,400 bytes, 3,600 are theirs"
+    assert sum(with_user) == 3, "the user lane's share is 3,600 of 14,400 bytes in 12 packets"
     assert all(any(part[:1] == b"m" for part in parts) for parts in packets)
 
 
@@ -184,16 +184,16 @@ def test_competing_lanes_share_packets_as_configured(user, share, budgets):
         subject.membership.put(number, b"m" * 20)
     for number, size in enumerate(user * 20):
         subject.user.put(number, b"u" * size)
-    theirs = 0
+    user_bytes = 0
     for budget in budgets:
         parts = fill(subject, budget, limit=100_000)
-        theirs += sum(len(part) for part in parts if part[:1] == b"u")
+        user_bytes += sum(len(part) for part in parts if part[:1] == b"u")
         assert sum(map(len, parts)) > budget - 30, "room was wasted"
     # The lane may end up short by one share plus less than the longest message.
     short = 2 * (max(user) + share * max(budgets))
     # Space that is too small for any message of the other lane may be used by either lane.
     spare = 20 * len(budgets)
-    assert share * sum(budgets) - short <= theirs <= share * sum(budgets) + spare
+    assert share * sum(budgets) - short <= user_bytes <= share * sum(budgets) + spare
 
 
 def test_three_lanes_that_compete_each_get_their_share():
@@ -251,7 +251,7 @@ def test_a_full_lane_drops_the_oldest_of_equally_transmitted_messages():
     subject.user.put("told", b"told")
     for _ in range(10):
         fill(subject, 100)
-    assert not len(subject.user), "it was told to the end, as often as anything is"
+    assert not len(subject.user), "a message must leave the queue at the transmit limit"
     for number in range(3):
         subject.user.put(number, b"new %d" % number)
     assert drops == ["broadcast_dropped"]
@@ -259,7 +259,7 @@ def test_a_full_lane_drops_the_oldest_of_equally_transmitted_messages():
 
 
 def test_an_update_is_not_sent_to_its_subject():
-    """With two transmissions in a cluster of three, the third member often received nothing."""
+    """With two transmissions in a cluster of three, the third member would often get nothing."""
     subject, _ = queue()
     subject.membership.put("a", b"alive a", subject="a")
     subject.membership.put("b", b"dead b!!")

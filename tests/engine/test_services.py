@@ -37,13 +37,13 @@ class Echo(Service):
     def __init__(self, code=ECHO):
         self.code = code
         self.host = None
-        self.asked = []
+        self.requests = []
         self.abandoned = []
         self.woken = []
-        self.news = []
+        self.updates = []
         self.forgotten = []
         self.counts = []
-        self.friends = []
+        self.peers_met = []
 
     def attach(self, host):
         assert self.host is None
@@ -54,7 +54,7 @@ class Echo(Service):
         command(self.host, token)
 
     def news_untrusted(self, payload, source):
-        self.news.append((payload, source))
+        self.updates.append((payload, source))
 
     def forget(self, name):
         self.forgotten.append(name)
@@ -63,7 +63,7 @@ class Echo(Service):
         self.counts.append((name, is_active))
 
     def met(self, member, mode):
-        self.friends.append((member, mode))
+        self.peers_met.append((member, mode))
 
     def abandon(self, token):
         self.abandoned.append(token)
@@ -71,7 +71,7 @@ class Echo(Service):
     def answer_untrusted(self, payload, source):
         if payload.startswith(b"bad"):
             raise RequestRefusedError("not that " + "!" * 500)
-        self.asked.append((payload, source))
+        self.requests.append((payload, source))
         return bytes(SERVICE_BYTES_MAX + 1) if payload == b"too much" else payload.upper()
 
     def handle_timeout(self):
@@ -101,13 +101,13 @@ class ServiceBench(Bench):
 
     def ask(self, payload=b"hi", name="a"):
         """Send a request by stream; return the exchange and a list that receives the response."""
-        answers = []
-        self.call(lambda host, _: host.request(name, payload, answers.append))
+        responses = []
+        self.call(lambda host, _: host.request(name, payload, responses.append))
         exchange = self.opened()[-1].exchange
         self.do("exchange_opened", exchange)
-        return exchange, answers
+        return exchange, responses
 
-    def asked(self, *frame, names=()):
+    def receive_request(self, *frame, names=()):
         """Receive a request on a new stream, and return the exchange."""
         exchange = self.engine.new_exchange()
         where = Address("h-a", 40000)
@@ -119,19 +119,19 @@ class ServiceBench(Bench):
 def test_a_request_is_answered_by_the_service_of_the_other_member():
     client, server = ServiceBench(name="a"), ServiceBench(name="b")
     client.know("b")
-    outgoing, answers = client.ask(b"hello", "b")
+    outgoing, responses = client.ask(b"hello", "b")
     assert client.opened()[-1].address == address_of("b")
     frames = client.frames_sent(outgoing)
     assert frames == [ServiceRequest("a", "b", ECHO, b"hello")]
     incoming = server.accept("a")
     server.frames(incoming, *frames)
-    assert server.echo.asked == [(b"hello", "a")]
-    [answer] = server.frames_sent(incoming)
-    assert answer == ServiceAnswer(b"HELLO")
+    assert server.echo.requests == [(b"hello", "a")]
+    [response] = server.frames_sent(incoming)
+    assert response == ServiceAnswer(b"HELLO")
     assert server.outputs[-1] == CloseExchange(incoming)
-    assert answers == []
-    client.frames(outgoing, answer)
-    assert answers == [b"HELLO"]
+    assert responses == []
+    client.frames(outgoing, response)
+    assert responses == [b"HELLO"]
     assert client.outputs[-1] == CloseExchange(outgoing)
     assert server.engine.statistics().exchanges == client.engine.statistics().exchanges == 0
 
@@ -151,12 +151,12 @@ def test_an_invalid_service_request_is_refused_with_the_reason(frame, reason, te
     bench = ServiceBench()
     bench.receive("gone", Alive(1, "gone", address_of("gone"), b"", alive("x").versions))
     bench.receive("gone", Dead(1, "gone", "gone"))
-    exchange = bench.asked(*frame)
+    exchange = bench.receive_request(*frame)
     refusal = refusal_of(bench, exchange)
     assert refusal.reason == reason
     assert refusal.text.startswith(text)
     assert len(refusal.text) <= REFUSAL_TEXT_MAX
-    assert bench.echo.asked == []
+    assert bench.echo.requests == []
     assert bench.engine.statistics().exchanges == 0
     counters = {
         RefusalReason.NOT_ADMITTED: "request_of_stranger",
@@ -169,18 +169,18 @@ def test_an_invalid_service_request_is_refused_with_the_reason(frame, reason, te
 
 def test_a_request_whose_sender_is_not_in_the_certificate_is_refused():
     bench = ServiceBench()
-    exchange = bench.asked("a", "me", ECHO, b"", names=("b", "c"))
+    exchange = bench.receive_request("a", "me", ECHO, b"", names=("b", "c"))
     assert refusal_of(bench, exchange).text == "your certificate does not name a"
-    assert bench.echo.asked == []
-    bench.asked("a", "me", ECHO, b"", names=("b", "a"))
-    assert bench.echo.asked == [(b"", "a")]
+    assert bench.echo.requests == []
+    bench.receive_request("a", "me", ECHO, b"", names=("b", "a"))
+    assert bench.echo.requests == [(b"", "a")]
 
 
 def test_an_unexpected_response_frame_fails_the_request():
     bench = ServiceBench()
-    exchange, answers = bench.ask()
+    exchange, responses = bench.ask()
     bench.frames(exchange, StreamAck(1))
-    assert isinstance(answers[0], PeerUnreachableError)
+    assert isinstance(responses[0], PeerUnreachableError)
     assert bench.count("frame_unexpected") == 1
 
 
@@ -200,35 +200,35 @@ def test_a_request_over_the_size_limit_is_rejected():
     with pytest.raises(LocalProtocolError, match="262145 bytes is over the limit of 262144"):
         bench.ask(bytes(SERVICE_BYTES_MAX + 1))
     assert not bench.opened()
-    exchange, answers = bench.ask(bytes(SERVICE_BYTES_MAX))
+    exchange, responses = bench.ask(bytes(SERVICE_BYTES_MAX))
     bench.frames(exchange, ServiceAnswer(b"ok"))
-    assert answers == [b"ok"]
+    assert responses == [b"ok"]
 
 
 def test_pending_requests_are_bounded_and_every_outcome_frees_a_slot():
     bench = ServiceBench()
-    asked = [bench_token(bench, token) for token in range(REQUESTS_MAX)]
+    exchanges = [send_request(bench, token) for token in range(REQUESTS_MAX)]
     with pytest.raises(LocalProtocolError, match=r"too many requests in progress \(limit 256\)"):
-        bench_token(bench, 999)
+        send_request(bench, 999)
     assert bench.count("request_not_sent") == 1
     engine = bench.engine
     ends = (
         lambda: engine.exchange_received(
-            asked[0], CODEC.encode_frame(ServiceAnswer(b"")), now=bench.now
+            exchanges[0], CODEC.encode_frame(ServiceAnswer(b"")), now=bench.now
         ),
-        lambda: engine.exchange_failed(asked[1], DialFailure.RESET, now=bench.now),
+        lambda: engine.exchange_failed(exchanges[1], DialFailure.RESET, now=bench.now),
         lambda: engine.exchange_received(
-            asked[2], CODEC.encode_frame(Refusal(1, "")), now=bench.now
+            exchanges[2], CODEC.encode_frame(Refusal(1, "")), now=bench.now
         ),
     )
     for number, end in enumerate(ends):
         bench.handle_outputs(end())
-        bench_token(bench, 1000 + number)
+        send_request(bench, 1000 + number)
         with pytest.raises(LocalProtocolError, match="too many requests in progress"):
-            bench_token(bench, 2000 + number)
+            send_request(bench, 2000 + number)
 
 
-def bench_token(bench, token):
+def send_request(bench, token):
     bench.call(lambda host, _: host.request("a", b"", lambda _: None), token)
     return bench.opened()[-1].exchange
 
@@ -236,7 +236,7 @@ def bench_token(bench, token):
 def test_a_service_is_notified_of_the_peer_and_mode_of_a_join():
     bench = ServiceBench()
     bench.frames(join(bench, "a"), *table(record("a"), source="a"))
-    assert bench.echo.friends == [("a", "push-pull")]
+    assert bench.echo.peers_met == [("a", "push-pull")]
 
 
 # -- commands ---------------------------------------------------------------------------
@@ -315,7 +315,7 @@ def test_a_service_can_increment_counters_and_has_a_random_generator():
 
 def test_a_response_over_the_size_limit_is_counted_and_replaced_by_a_refusal():
     bench = ServiceBench()
-    exchange = bench.asked("a", "me", ECHO, b"too much")
+    exchange = bench.receive_request("a", "me", ECHO, b"too much")
     refusal = refusal_of(bench, exchange)
     assert refusal.reason == RefusalReason.TOO_LARGE
     assert refusal.text == "the answer is over the limit of 262144 bytes"
@@ -381,7 +381,7 @@ def test_updates_from_unknown_peers_or_services_are_counted_and_dropped():
     bench = ServiceBench()
     bench.receive("stranger", ServiceNews(ECHO, b"hear"))
     bench.receive("a", ServiceNews(ECHO + 1, b"hear"))
-    assert bench.echo.news == []
+    assert bench.echo.updates == []
     assert bench.count("news_of_stranger") == 1
     assert bench.count("news_for_unknown_service") == 1
 
@@ -407,7 +407,7 @@ def test_a_service_is_notified_when_a_member_becomes_active_or_inactive():
     del bench.echo.counts[:]
     bench.receive("b", alive("a", 2))
     bench.receive("b", Suspect(2, "a", "b"))
-    assert bench.echo.counts == [], "a suspect counts"
+    assert bench.echo.counts == [], "a suspect must count as active"
     bench.receive("b", Dead(2, "a", "b"))
     assert bench.echo.counts == [("a", False)]
     bench.receive("b", alive("a", 3))
@@ -415,4 +415,4 @@ def test_a_service_is_notified_when_a_member_becomes_active_or_inactive():
     bench.receive("a", Dead(3, "a", "a"))
     bench.wait(bench.config.reap_time + 1.0)
     counts = [is_active for name, is_active in bench.echo.counts[2:] if name == "a"]
-    assert counts == [False], "that it is reaped changes nothing"
+    assert counts == [False], "reaping must not notify the service again"

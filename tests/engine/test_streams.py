@@ -69,7 +69,7 @@ def test_a_large_table_is_merged_in_slices():
     ]
     bench.frames(exchange, *frames)
     known = len(bench.engine.members())
-    assert 1 < known < 301, "one slice in each turn"
+    assert 1 < known < 301, "each turn must merge only one slice"
     assert bench.engine.next_deadline <= bench.now
     bench.wait(0.0)
     assert len(bench.engine.members()) == 301
@@ -100,7 +100,7 @@ def test_push_pull_applies_remote_states_but_never_declares_a_failure(detector, 
         ),
     )
     assert bench.state("suspected") is state
-    assert bench.state("failed") is state, "hearsay never declares a failure"
+    assert bench.state("failed") is state, "a peer's table must never fail a member"
     assert bench.state("left") is MemberState.LEFT
     assert not bench.seen(MemberFailed)
     assert {event.reason for event in bench.seen(MemberSuspected)} == reasons
@@ -184,15 +184,15 @@ def test_push_pull_runs_periodically_and_less_often_in_large_clusters():
     bench.wait(60.0)
     bench.clear()
     bench.wait(361.0)
-    assert len(bench.opened()) == 4, "every 90 seconds at 101 members"
+    assert len(bench.opened()) == 4, "the interval must be 90 s at 101 members"
 
 
 def test_joining_the_local_address_leaves_the_table_unchanged():
     bench = Bench()
     outgoing = join(bench, "me")
-    answering = bench.accept("me")
-    bench.frames(answering, *bench.frames_sent(outgoing))
-    bench.frames(outgoing, *bench.frames_sent(answering))
+    incoming = bench.accept("me")
+    bench.frames(incoming, *bench.frames_sent(outgoing))
+    bench.frames(outgoing, *bench.frames_sent(incoming))
     assert bench.results[1].result == 1
     assert bench.engine.members() == (Member("me", address_of("me"), MemberState.ALIVE, 10),)
 
@@ -215,12 +215,12 @@ def test_a_joining_member_sends_its_alive_claim_directly_to_members():
     bench.frames_sent(exchange)
     bench.clear()
     bench.frames(exchange, *table(record("peer"), record("a"), record("b")))
-    told = {
+    recipients = {
         sent.address
         for sent in bench.sent
         if any(m == bench.engine._context.own_claim() for m in sent.messages)
     }
-    assert told == {address_of("peer"), address_of("a"), address_of("b")}
+    assert recipients == {address_of("peer"), address_of("a"), address_of("b")}
 
 
 def test_an_encrypted_response_to_a_plaintext_join_is_recognized():
@@ -414,7 +414,7 @@ def test_a_table_waiting_to_be_merged_keeps_its_push_pull_slot():
     chunks = [SyncMembers([record(name) for name in names[at : at + 200]]) for at in (0, 200, 400)]
     bench.frames(exchange, opening, *chunks, SyncEnd(401))
     bench.frames_sent(exchange)
-    assert len(bench.engine.members()) < 401, "it is still being merged"
+    assert len(bench.engine.members()) < 401, "the merge must still be in progress"
     other = bench.accept()
     bench.frames(other, opening)
     assert refusal_of(bench, other).reason == RefusalReason.BUSY
@@ -433,13 +433,13 @@ def pinging():
     bench = Bench()
     bench.know("a")
     bench.clear()
-    answers = []
+    acked = []
     member = bench.member("a")
     streams = bench.engine._components.streams
     bench.wait(0.0)
-    exchange = streams.ping(member, 0.2, lambda found: found is None and answers.append("a"))
+    exchange = streams.ping(member, 0.2, lambda found: found is None and acked.append("a"))
     bench.handle_outputs(bench.engine._context.outbox.drain())
-    return bench, exchange, answers
+    return bench, exchange, acked
 
 
 def found(bench, exchange):
@@ -461,21 +461,21 @@ def test_an_accepted_connection_does_not_extend_the_connect_timeout():
 
 
 def test_an_answered_ping_aborts_its_stream():
-    bench, exchange, answers = pinging()
+    bench, exchange, acked = pinging()
     bench.do("exchange_opened", exchange)
-    [question] = bench.frames_sent(exchange)
-    bench.frames(exchange, StreamAck(question.sequence))
-    assert answers == ["a"]
+    [ping] = bench.frames_sent(exchange)
+    bench.frames(exchange, StreamAck(ping.sequence))
+    assert acked == ["a"]
     assert closes(bench, exchange) == [CloseExchange(exchange, abort=True)]
 
 
 @pytest.mark.parametrize("opened", [False, True])
 def test_a_ping_without_an_answer_aborts_its_stream(opened):
-    bench, exchange, answers = pinging()
+    bench, exchange, acked = pinging()
     if opened:
         bench.do("exchange_opened", exchange)
     bench.wait(0.5)
-    assert answers == []
+    assert acked == []
     assert closes(bench, exchange) == [CloseExchange(exchange, abort=True)]
 
 

@@ -17,7 +17,7 @@ from tests.fuzz.seeds import seeds_of
 from tests.fuzz.targets import CORPUS, TARGETS
 
 BYTES_MAX = 1024
-LOOKED_AT = 1500
+CANDIDATES_MAX = 1500
 """Number of inputs to consider, smallest first. Tracing all of them would be too slow."""
 
 
@@ -60,7 +60,9 @@ def distil(target, keep):
     for data in seeds_of(target).values():
         known |= steps_of(target, data)
     found = sorted((WORK / target / "found").glob("*"), key=lambda path: path.stat().st_size)
-    inputs = [path.read_bytes() for path in found[:LOOKED_AT] if path.stat().st_size <= BYTES_MAX]
+    inputs = [
+        path.read_bytes() for path in found[:CANDIDATES_MAX] if path.stat().st_size <= BYTES_MAX
+    ]
     fresh = [(data, steps_of(target, data)) for data in inputs]
     taken = []
     while len(taken) < keep and fresh:

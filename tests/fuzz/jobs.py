@@ -30,17 +30,17 @@ def _cluster():
     return world
 
 
-def _with_rows(world, source, chunk):
+def _with_entries(world, source, chunk):
     """Return a valid message with three bytes of ``chunk`` per entry: job, flags and token."""
     message = parse_untrusted(world.message(source, "me"))
     names = list(world.boards[source].jobs)
-    rows = [
+    entries = [
         (names[job % len(names)], Row(flags, token, Period(token & 0x0F, job << 56)))
         for job, flags, token in zip(chunk[::3], chunk[1::3], chunk[2::3], strict=False)
     ]
     head = world.boards["me"].tables.peers[source].head + 1
     fence = TOKEN_MAX if len(chunk) % 3 else 255
-    return encode(attrs.evolve(message, rows=rows, base=0, upto=head, head=head, fence=fence))
+    return encode(attrs.evolve(message, rows=entries, base=0, upto=head, head=head, fence=fence))
 
 
 def job_messages(data):
@@ -57,7 +57,7 @@ def job_messages(data):
     hosts.services.update(a=None, b=None)
     for op, chunk in read_steps(data):
         source = "b" if op & 2 else "a"
-        payload = _with_rows(world, source, chunk[:90]) if op & 1 else chunk[:1000]
+        payload = _with_entries(world, source, chunk[:90]) if op & 1 else chunk[:1000]
         hosts.now = world.now = world.now + PAUSES[op >> 2 & 3]
         try:
             message = timed(parse_untrusted, payload)
@@ -87,5 +87,5 @@ def job_seeds():
     yield "stream", step(16, world.message("a", "me"))
     yield "relay", step(0, world.message("a", "b"))
     for flags in (0, 3, 7, 15, 31, 47, 67, 195):
-        rows = b"".join(bytes((job, flags, 200)) for job in range(len(SPECS)))
-        yield f"flags{flags}", step(33, rows) + step(35 | 8, rows + b"\0") + step(33 | 12)
+        entries = b"".join(bytes((job, flags, 200)) for job in range(len(SPECS)))
+        yield f"flags{flags}", step(33, entries) + step(35 | 8, entries + b"\0") + step(33 | 12)

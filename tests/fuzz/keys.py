@@ -56,7 +56,7 @@ def key_requests(data):
         _decode(payload)
         life.wait(PAUSES[op >> 2 & 3])
         if op & 16:
-            _ask_others(life, op >> 5, number, payload)
+            _change_keys(life, op >> 5, number, payload)
             continue
         exchange = life.engine.new_exchange()
         source = "b" if op & 2 else "a"
@@ -65,11 +65,11 @@ def key_requests(data):
         life.perform(timed(life.engine.exchange_received, exchange, frame, now=life.now))
         assert 1 <= len(ring.list()) <= KEYS_MAX
         sent = b"".join(life.frames)
-        assert not any(key.secret in sent for key in KEYS), "a secret was told"
+        assert not any(key.secret in sent for key in KEYS), "a secret key was sent to a peer"
     life.check()
 
 
-def _ask_others(life, what, token, answer):
+def _change_keys(life, what, token, response):
     """Start a local key change and give the same response from every member it contacts."""
     operation = KeyOperation(what & 3)
     key = KEYS[what >> 2]
@@ -81,7 +81,7 @@ def _ask_others(life, what, token, answer):
     life.perform(outputs)
     for exchange in life.opened[begun:]:
         life.perform(life.engine.exchange_opened(exchange, now=life.now))
-        frame = CODEC.encode_frame(ServiceAnswer(answer))
+        frame = CODEC.encode_frame(ServiceAnswer(response))
         life.perform(timed(life.engine.exchange_received, exchange, frame, now=life.now))
     # Discard these frames: only a local install may send a key to other members.
     del life.frames[sent:]

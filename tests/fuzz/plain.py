@@ -38,8 +38,8 @@ START = 100.0
 MEMBERS_MAX = 8
 PACKET_LIMIT = 1400
 TURNS_MAX = 200
-PLACES = [Address(f"10.0.0.{number}", 7946) for number in range(1, 5)]
-ME, A, B, STRANGER = PLACES
+ADDRESSES = [Address(f"10.0.0.{number}", 7946) for number in range(1, 5)]
+ME, A, B, STRANGER = ADDRESSES
 PAUSES = (0.0, 0.2, 2.0, 40.0)
 
 _CONFIG = Config.lan(
@@ -74,7 +74,7 @@ def frames(data):
             is_dead = True
             assert decoder.buffered == 0
             continue
-        assert not is_dead, "a dead decoder came back to life"
+        assert not is_dead, "a decoder accepted input after an error"
         assert len(found) <= FRAMES_PER_FEED_MAX
         assert decoder.buffered <= FRAME_BYTES_MAX + 4
         for frame in found:
@@ -135,11 +135,11 @@ def key_file(data):
     try:
         ring = timed(Keyring.load, path)
     except KeyringError as error:
-        told = str(error).replace(path, "")
-        assert "\n" not in told
-        assert "codec" not in told, "Python's own words repeat bytes of the file"
+        message = str(error).replace(path, "")
+        assert "\n" not in message
+        assert "codec" not in message, "Python's decoding error would leak bytes of the file"
         for line in data.split():
-            assert len(line) < 16 or line.decode("latin-1") not in told
+            assert len(line) < 16 or line.decode("latin-1") not in message
         return
     assert 1 <= len(ring.list()) <= KEYS_MAX
     for key in ring.list():
@@ -193,7 +193,7 @@ class Life:
             elif isinstance(output, Complete):
                 assert output.token not in self.results, "a command completed twice"
                 self.results.add(output.token)
-        raise AssertionError("one input makes an engine work for ever")
+        raise AssertionError("one input kept the engine busy without end")
 
     def wait(self, seconds):
         """Advance time, running the turns that a driver would run, up to ``TURNS_MAX``."""
@@ -222,7 +222,7 @@ def engine_packets(data):
     """
     life = Life()
     for op, chunk in read_steps(data):
-        source = PLACES[op & 3]
+        source = ADDRESSES[op & 3]
         if op & 16:
             chunk = b"\x82\x01" + chunk
         life.wait(PAUSES[op >> 2 & 3])
@@ -231,11 +231,13 @@ def engine_packets(data):
         life.perform(timed(life.engine.receive_packet, chunk, source, now=life.now))
         is_stranger &= source not in [each.address for each in life.engine.members(all=True)]
         if is_stranger:
-            assert life.sent_to.get(source, 0) - before <= len(chunk), "a stranger's amplifier"
+            assert life.sent_to.get(source, 0) - before <= len(chunk), (
+                "an unknown peer received more bytes than it sent"
+            )
     life.check()
 
 
-def _converse(life, exchange, steps):
+def _feed_stream(life, exchange, steps):
     """Feed data, closes and pauses to one stream. Input after the close must be harmless too.
 
     The op selects whether the chunk is a frame body (1 bit), the delay before it (2 bits), and
@@ -258,7 +260,7 @@ def engine_accepted(data):
     names = ("a",) if data[:1] and data[0] & 1 else ()
     exchange = life.engine.new_exchange()
     life.perform(life.engine.exchange_accepted(exchange, STRANGER, names, now=life.now))
-    _converse(life, exchange, data[1:])
+    _feed_stream(life, exchange, data[1:])
 
 
 def engine_dialled(data):
@@ -270,7 +272,7 @@ def engine_dialled(data):
         life.perform(life.engine.join(STRANGER, token=1, now=life.now))
     exchange = life.opened[-1]
     life.perform(life.engine.exchange_opened(exchange, now=life.now))
-    _converse(life, exchange, data[1:])
+    _feed_stream(life, exchange, data[1:])
 
 
 # -- both ends of the control socket: requests, responses, trees sent as rows ----------

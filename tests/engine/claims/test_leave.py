@@ -32,7 +32,7 @@ def test_a_leave_is_sent_directly_and_completes_after_acks_and_a_linger():
     acknowledge(bench, 3)
     assert 1 not in bench.results
     bench.wait(0.49)
-    assert 1 not in bench.results, "it still answers pings for a while"
+    assert 1 not in bench.results, "the member must linger to answer pings"
     bench.clear()
     bench.receive("a", Ping(9, "me", "a"))
     assert bench.messages(Ack) == [Ack(9)]
@@ -60,8 +60,8 @@ def test_a_leave_does_not_wait_for_peers_with_closed_ports():
     for name in ("a", "b", "c", "d"):
         bench.do("packet_refused", address_of(name))
     bench.wait(1.0)
-    assert 1 not in bench.results, "the fifth may be there"
-    assert bench.messages(Leave, to="a"), "who is back by now is told all the same"
+    assert 1 not in bench.results, "the leave must wait for the fifth peer"
+    assert bench.messages(Leave, to="a"), "a peer with a closed port may have restarted"
     (last, *_) = bench.messages(Leave, to="e")
     bench.receive("e", Ack(last.sequence))
     bench.wait(0.51)
@@ -113,7 +113,7 @@ def test_a_rejoin_uses_a_higher_incarnation_than_the_leave():
     assert bench.engine.local.state is MemberState.ALIVE
     assert [event.member.name for event in bench.seen(MemberJoined)] == ["me"]
     bench.wait(3.0)
-    assert bench.messages(Ping), "it probes again"
+    assert bench.messages(Ping), "probing must resume"
     announced = [m for m in bench.messages(Alive) if m.name == "me"]
     assert announced[0].incarnation == bench.engine.local.incarnation
 
@@ -168,8 +168,8 @@ def test_the_loser_of_a_name_conflict_sends_no_leave():
     """
     bench = Bench()
     bench.know("a")
-    there = Conflict("me", address_of("elsewhere"), address_of("me"))
-    bench.receive("a", there)
+    conflict = Conflict("me", address_of("elsewhere"), address_of("me"))
+    bench.receive("a", conflict)
     bench.clear()
     bench.do("leave", token=1)
     bench.wait(1.0)
@@ -210,6 +210,6 @@ def test_no_reconnection_is_attempted_to_a_member_that_left():
 def test_a_dead_claim_about_us_is_logged_unless_it_is_a_leave():
     """A restarted process may receive the leave message of its predecessor."""
     bench = Bench()
-    for accuser, told in (("me", 0), ("a", 1)):
+    for accuser, logged in (("me", 0), ("a", 1)):
         bench.receive("a", Dead(bench.member("me").incarnation, "me", accuser))
-        assert sum(isinstance(output, Remark) for output in bench.outputs) == told
+        assert sum(isinstance(output, Remark) for output in bench.outputs) == logged

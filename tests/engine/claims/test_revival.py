@@ -25,7 +25,7 @@ def test_a_reaped_member_reported_alive_is_pinged_until_it_refutes():
     assert bench.state("a") is MemberState.ALIVE
     bench.wait(10.0)
     assert len(asked(bench)) == 2
-    assert not bench.messages(Dead, to="b"), "nobody else hears of the death"
+    assert not bench.messages(Dead, to="b"), "the dead claim must go only to its subject"
 
 
 def test_an_unresponsive_reaped_member_stays_reaped_after_limited_pings():
@@ -160,7 +160,7 @@ def test_an_ack_after_a_second_failure_does_not_revive_the_member():
     bench.receive("a", alive("a", 6))
     bench.receive("b", Dead(6, "a", "b"))
     bench.wait(0.3)
-    assert bench.engine.member("a") is None, "reaped again"
+    assert bench.engine.member("a") is None, "the member must have been reaped again"
     ack(bench)
     assert bench.engine.member("a") is None
 
@@ -225,10 +225,10 @@ def test_the_set_of_recently_revived_members_is_bounded(monkeypatch):
 
 
 def test_the_admission_hook_can_reject_a_revival_after_the_ack():
-    open_door = [True]
-    bench = buried(admit=lambda candidate: open_door[0])
+    is_admitted = [True]
+    bench = buried(admit=lambda candidate: is_admitted[0])
     told(bench, record("a", 5))
-    open_door[0] = False
+    is_admitted[0] = False
     ack(bench)
     assert bench.engine.member("a") is None
     assert bench.count("refused_by_hook") == 1

@@ -99,7 +99,7 @@ def test_consecutive_silent_rounds_mark_the_member_isolated():
     guard.heard()
     assert not guard.isolated
     guard.silent(4.0)
-    assert not guard.isolated, "it counts from the beginning again"
+    assert not guard.isolated, "an ack must reset the count of silent rounds"
 
 
 def test_a_stall_delays_verdicts_by_its_duration_within_bounds():
@@ -109,7 +109,7 @@ def test_a_stall_delays_verdicts_by_its_duration_within_bounds():
         guard.stalled(seconds, 10.0)
         assert guard.hold == pytest.approx(until)
     guard.stalled(0.3, 10.1)
-    assert guard.hold == 11.0, "a shorter one does not end a longer one"
+    assert guard.hold == 11.0, "a short stall must not shorten an earlier delay"
 
 
 # -- probe loops ------------------------------------------------------------------------
@@ -123,10 +123,10 @@ def test_ring_and_scan_each_probe_once_a_second():
     bench.wait(5.0)
     bench.clear()
     bench.wait(20.0)
-    asked = [ping.target for ping in bench.messages(Ping)]
-    assert len(asked) == 40
-    usual = max(set(asked), key=asked.count)
-    assert asked.count(usual) == 20, "the next one in the ring each time, and never by the scan"
+    targets = [ping.target for ping in bench.messages(Ping)]
+    assert len(targets) == 40
+    usual = max(set(targets), key=targets.count)
+    assert targets.count(usual) == 20, "only the ring must probe the successor, once a second"
 
 
 def test_ring_and_scan_share_one_wake_up():
@@ -201,10 +201,10 @@ def test_a_late_ack_raises_only_the_timeout_of_its_sender():
     trips = RoundTrips(Config.lan(name="a"))
     for _ in range(64):
         trips.record("near", 0.001)
-    assert trips.timeout("far", 0) == 0.1, "nobody knows it yet"
+    assert trips.timeout("far", 0) == 0.1, "an unmeasured member must get the default timeout"
     trips.record("far", 0.2, is_late=True)
     assert trips.timeout("far", 0) == 0.5
-    assert trips.timeout("unknown", 0) == 0.1, "late answers say nothing of others"
+    assert trips.timeout("unknown", 0) == 0.1, "a late ack must not change the default"
 
 
 # -- loss estimation --------------------------------------------------------------------
@@ -228,7 +228,7 @@ def test_two_lost_probes_do_not_mark_the_network_lossy():
     assert not losses.record(lost=True)
     assert not losses.is_lossy
     changes = [losses.record(lost=True) for _ in range(4)]
-    assert changes.count(True) == 1, "the change is told once"
+    assert changes.count(True) == 1, "the change must be reported once"
     assert losses.is_lossy
     assert losses.share > LOSSY
 

@@ -9,7 +9,7 @@ from trio_gossip._model.members import MemberState
 from trio_gossip.testing import Simulation
 
 
-def peace(count, seed, **changes):
+def idle_cluster(count, seed, **changes):
     """Return a cluster that has idled for a few seconds. The probe phase varies with ``seed``."""
     world = Simulation(seed)
     world.start_converged([f"n{number:03}" for number in range(count)], **changes)
@@ -55,7 +55,7 @@ def isolate(world, name, *, hears=False, speaks=False):
 def test_all_members_detect_a_killed_process_within_2500_ms(count, runs):
     took = []
     for seed in range(runs):
-        world = peace(count, seed)
+        world = idle_cluster(count, seed)
         world.crash("n002")
         took.append(seconds_until_all_know(world, "n002"))
         events = [e for p in world.processes.values() for e in p.seen(MemberFailed)]
@@ -73,7 +73,7 @@ def test_all_members_detect_a_killed_process_within_2500_ms(count, runs):
 def test_all_members_detect_a_crashed_host_within_5500_ms(count, runs):
     took = []
     for seed in range(runs):
-        world = peace(count, seed)
+        world = idle_cluster(count, seed)
         world.crash("n002", host=True)
         took.append(seconds_until_all_know(world, "n002"))
     assert max(took) < 5.5
@@ -84,7 +84,7 @@ def test_all_members_detect_a_crashed_host_within_5500_ms(count, runs):
 @pytest.mark.parametrize("count", [2, 3, 4, 6])
 def test_the_last_survivor_eventually_detects_all_failures(count, host):
     """No peer is left to confirm, but the last of three members must not wait forever."""
-    world = peace(count, 1)
+    world = idle_cluster(count, 1)
     for number in range(1, count):
         world.crash(f"n{number:03}", host=host)
     limit = 300.0 if host and count > 2 else 30.0
@@ -96,7 +96,7 @@ def test_a_crash_is_detected_quickly_when_another_member_reuses_the_port():
 
     Mistaking that for evidence of a stalled process would delay detection to ten seconds.
     """
-    world = peace(8, 1)
+    world = idle_cluster(8, 1)
     port = world.processes["n002"].engine.local.address
     world.crash("n002")
     world.start("heir", address=port)
@@ -114,7 +114,7 @@ def test_a_crash_is_detected_quickly_when_another_member_reuses_the_port():
 @pytest.mark.parametrize("seconds", [0.5, 2.0, 5.0, 9.0])
 def test_a_pause_of_up_to_nine_seconds_causes_no_failure(seconds):
     for seed in range(3):
-        world = peace(12, seed)
+        world = idle_cluster(12, seed)
         world.pause("n003")
         world.run(seconds)
         world.resume("n003")
@@ -127,7 +127,7 @@ def test_a_pause_of_up_to_nine_seconds_causes_no_failure(seconds):
 @pytest.mark.parametrize("seconds", [1.0, 2.0, 3.9])
 def test_an_outage_under_four_seconds_causes_no_failure(seconds):
     for seed in range(3):
-        world = peace(12, seed)
+        world = idle_cluster(12, seed)
         isolate(world, "n003")
         world.run(seconds)
         world.links.heal()
@@ -137,7 +137,7 @@ def test_an_outage_under_four_seconds_causes_no_failure(seconds):
 
 
 def test_a_short_outage_causes_only_private_suspicions():
-    world = peace(12, 1)
+    world = idle_cluster(12, 1)
     isolate(world, "n003")
     world.run(1.9)
     world.links.heal()
@@ -153,7 +153,7 @@ def test_a_short_outage_causes_only_private_suspicions():
     ("count", "seconds"), [(30, 30.0), pytest.param(30, 600.0, marks=pytest.mark.slow)]
 )
 def test_packet_loss_of_25_percent_causes_no_failure(count, seconds):
-    world = peace(count, 1)
+    world = idle_cluster(count, 1)
     world.links.change(loss=0.25)
     world.run(seconds)
     assert not failures(world)
@@ -166,7 +166,7 @@ def test_packet_loss_of_25_percent_causes_no_failure(count, seconds):
 )
 def test_blocked_members_cause_no_healthy_member_to_be_declared_failed(count, blocked, seconds):
     """Lifeguard's experiment: timers keep running while all traffic is held, then released."""
-    world = peace(count, 1)
+    world = idle_cluster(count, 1)
     names = sorted(world.processes)
     victims = names[:blocked]
     pairs = [(a, b) for a in victims for b in names if a != b]
@@ -180,7 +180,7 @@ def test_blocked_members_cause_no_healthy_member_to_be_declared_failed(count, bl
 @pytest.mark.long
 @pytest.mark.parametrize(("way", "victims"), [("speaks", [{"n003"}]), ("hears", [{"n003"}, set()])])
 def test_a_one_way_partition_fails_at_most_the_affected_member(way, victims):
-    world = peace(20, 1)
+    world = idle_cluster(20, 1)
     isolate(world, "n003", **{way: True})
     world.run(60.0)
     assert {whom for _, whom in failures(world)} in victims
@@ -192,7 +192,7 @@ def test_a_one_way_partition_fails_at_most_the_affected_member(way, victims):
 @pytest.mark.long
 def test_a_member_wrongly_declared_failed_returns_within_two_seconds():
     for seed in range(4):
-        world = peace(12, seed)
+        world = idle_cluster(12, seed)
         isolate(world, "n003")
         world.run(8.0)
         others = [p for name, p in world.processes.items() if name != "n003"]

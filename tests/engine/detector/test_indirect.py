@@ -31,7 +31,7 @@ from trio_gossip.engine._probe import FINISHED_MAX
 # -- second-hand suspicions -------------------------------------------------------------
 
 
-def heard(bench, name, state, incarnation=1):
+def receive_entry(bench, name, state, incarnation=1):
     """Receive a peer's table that lists member ``name`` in ``state``."""
     told(bench, record(name, incarnation, state=state), peer="a")
 
@@ -39,9 +39,9 @@ def heard(bench, name, state, incarnation=1):
 @pytest.mark.parametrize("state", [1, 2])
 def test_a_suspect_or_failed_entry_in_a_peer_table_starts_a_probe(state):
     bench = watching("x", "a", "b")
-    heard(bench, "x", state)
+    receive_entry(bench, "x", state)
     assert last_ping(bench, "x").target == "x"
-    assert not bench.messages(IndirectPing), "without any hurry"
+    assert not bench.messages(IndirectPing), "the probe must start with a direct ping only"
     assert not is_suspected(bench, "x")
     bench.receive("x", Ack(last_ping(bench, "x").sequence))
     at_rest(bench)
@@ -49,11 +49,11 @@ def test_a_suspect_or_failed_entry_in_a_peer_table_starts_a_probe(state):
 
 def test_a_failed_second_hand_probe_suspects_at_the_higher_incarnation():
     bench = watching("x", "a", "b")
-    heard(bench, "x", 2, incarnation=4)
+    receive_entry(bench, "x", 2, incarnation=4)
     bench.wait(0.6)
     nack(bench, last_ping(bench, "x").sequence)
     assert suspicion_of(bench, "x").incarnation == 4
-    assert not suspicion_of(bench, "x").private, "others suspect it already"
+    assert not suspicion_of(bench, "x").private, "others already suspect the member"
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ def test_inapplicable_entries_in_a_peer_table_start_no_probe(name, state, incarn
     bench.know("old", incarnation=5)
     bench.receive("a", Dead(1, "gone", "a"))
     bench.clear()
-    heard(bench, name, state, incarnation)
+    receive_entry(bench, name, state, incarnation)
     assert not bench.messages(Ping)
 
 
@@ -76,14 +76,14 @@ def test_second_hand_probes_are_bounded_but_every_suspect_is_notified():
     assert bench.count("looks") == 32
     assert bench.count("looks_full") == 8
     accused = [message.name for message in bench.messages(Suspect)]
-    assert sorted(accused) == sorted(names), "everybody hears what is held against it"
+    assert sorted(accused) == sorted(names), "every suspect must be sent its accusation"
     assert len({ping.target for ping in bench.messages(Ping)}) == 32
 
 
 def test_a_second_hand_probe_carries_the_accusation_with_the_ping():
     # Otherwise the member acks without learning that others consider this incarnation dead.
     bench = watching("x", "a", "b")
-    heard(bench, "x", 2)
+    receive_entry(bench, "x", 2)
     (packet,) = [sent for sent in bench.sent if any(isinstance(m, Ping) for m in sent.messages)]
     assert Suspect(1, "x", "me") in packet.messages
 
@@ -91,11 +91,11 @@ def test_a_second_hand_probe_carries_the_accusation_with_the_ping():
 def test_a_refuted_second_hand_accusation_is_not_resent():
     # Its acks are lost, but peers relay its refutation, so pings must stop carrying the accusation.
     bench = watching("x", "a", "b")
-    heard(bench, "x", 2)
+    receive_entry(bench, "x", 2)
     bench.know("x", incarnation=2)
     bench.clear()
     bench.wait(0.6)
-    assert len(bench.messages(Ping, to="x")) > 1, "it is asked all the same"
+    assert len(bench.messages(Ping, to="x")) > 1, "the probe must continue"
     assert not bench.messages(Suspect, to="x")
 
 
@@ -103,7 +103,7 @@ def test_a_member_already_being_probed_is_sent_only_the_accusation():
     bench = watching("x", "a", "b")
     look(bench, "x")
     bench.clear()
-    heard(bench, "x", 2)
+    receive_entry(bench, "x", 2)
     assert bench.messages(Suspect) == [Suspect(1, "x", "me")]
     assert not bench.messages(Ping)
 
@@ -112,7 +112,7 @@ def test_no_second_hand_probe_starts_after_a_leave():
     bench = watching("x", "a", "b")
     bench.do("leave", token=1)
     bench.clear()
-    heard(bench, "x", 1)
+    receive_entry(bench, "x", 1)
     assert not bench.messages(Ping)
 
 
@@ -168,7 +168,7 @@ def test_the_history_of_finished_probes_is_bounded():
 # -- acting as an intermediary ----------------------------------------------------------
 
 
-def helping(budget=1000, **changes):
+def acting_as_intermediary(budget=1000, **changes):
     """Return a bench that has received a ping-req for "x" from "a", and the ping that it sent."""
     bench = watching("x", "a", "b", **changes)
     bench.receive("a", IndirectPing(7, "x", address_of("x"), "a", budget))
@@ -176,7 +176,7 @@ def helping(budget=1000, **changes):
 
 
 def test_an_intermediary_pings_twice_and_opens_a_stream_before_it_nacks():
-    bench, _ = helping()
+    bench, _ = acting_as_intermediary()
     bench.wait(0.39)
     assert len(bench.messages(Ping, to="x")) == 1
     bench.wait(0.02)
@@ -197,31 +197,31 @@ def test_an_intermediary_reports_kernel_evidence_in_its_nack(heeded):
         (DialFailure.RESET, True, STALLED),
         (None, True, STALLED),
     ):
-        bench, _ = helping(kernel_evidence=heeded)
+        bench, _ = acting_as_intermediary(kernel_evidence=heeded)
         bench.wait(0.5)
         if connects:
             stream_connects(bench, "x")
         if failure is not None:
             stream_fails(bench, "x", failure)
         if failure is DialFailure.REFUSED:
-            assert bench.messages(Nack), "there is no more to know"
+            assert bench.messages(Nack), "a closed port must be reported immediately"
         bench.wait(0.5)
         assert bench.messages(Nack, to="a") == [Nack(7, found if heeded else SILENT)]
         at_rest(bench)
 
 
 def test_an_intermediary_forwards_a_stream_ack():
-    bench, _ = helping()
+    bench, _ = acting_as_intermediary()
     bench.wait(0.5)
     exchange = stream_connects(bench, "x")
-    (question,) = bench.frames_sent(exchange)
-    bench.frames(exchange, StreamAck(question.sequence))
+    (ping,) = bench.frames_sent(exchange)
+    bench.frames(exchange, StreamAck(ping.sequence))
     assert bench.messages(Ack, to="a") == [Ack(7)]
     at_rest(bench)
 
 
 def test_an_icmp_error_makes_an_intermediary_retry_early_only_once():
-    bench, _ = helping()
+    bench, _ = acting_as_intermediary()
     refuse_packet(bench, "b")
     assert not streams_to(bench, "x")
     bench.do("packet_refused", address_of("x"))
@@ -232,14 +232,14 @@ def test_an_icmp_error_makes_an_intermediary_retry_early_only_once():
 
 
 def test_an_intermediary_remembers_its_nack_for_a_minute():
-    bench, _ = helping()
+    bench, _ = acting_as_intermediary()
     recently_nacked = bench.engine._components.responder.recently_nacked
     assert not recently_nacked("x")
     bench.wait(1.0)
     assert recently_nacked("x")
     bench.receive("a", Suspect(1, "x", "a", others=(("me", 0),)))
     assert not bench.count("accuser_is_me")
-    assert list(suspicion_of(bench, "x").found) == ["a"], "it adds nothing to what we know"
+    assert list(suspicion_of(bench, "x").found) == ["a"], "our own nack must not confirm"
     bench.wait(60.0)
     bench.know("later")
     assert not recently_nacked("x")
@@ -256,7 +256,7 @@ def test_the_set_of_recently_nacked_members_is_bounded(monkeypatch):
 
 
 def test_an_intermediary_without_stream_pings_nacks_in_time():
-    bench, _ = helping(stream_pings=False)
+    bench, _ = acting_as_intermediary(stream_pings=False)
     bench.wait(0.81)
     assert bench.messages(Nack, to="a") == [Nack(7)]
     at_rest(bench)
@@ -285,8 +285,8 @@ def test_an_intermediary_pings_only_members_at_their_known_address():
     bench.receive("asker", IndirectPing(3, "me", address_of("me"), "asker", 500))
     bench.receive(victim, IndirectPing(4, "target", address_of("target"), "asker", 500))
     assert {sent.address for sent in bench.sent} == {address_of("target"), address_of("asker")}
-    assert bench.messages(Nack) == [Nack(2)], "nobody is nobody that we can reach"
-    assert bench.count("relay_refused") == 1, "whoever says to be the asker is answered where it is"
+    assert bench.messages(Nack) == [Nack(2)], "an unknown target must get a nack"
+    assert bench.count("relay_refused") == 1, "a request from another address must not be refused"
 
 
 @pytest.mark.parametrize("want_nack", [True, False])
@@ -308,14 +308,16 @@ def test_a_ping_req_with_the_wrong_target_address_is_not_relayed(want_nack):
 
 def test_the_number_of_relayed_pings_is_bounded():
     bench = Bench()
-    askers = [f"asker{number}" for number in range(20)]
-    bench.know("target", *askers)
-    for asker in askers:
+    requesters = [f"asker{number}" for number in range(20)]
+    bench.know("target", *requesters)
+    for requester in requesters:
         for number in range(20):
-            request = IndirectPing(number, "target", address_of("target"), asker, 600_000)
-            bench.receive(asker, request)
-    assert bench.count("relay_refused") == 400 - 256, "16 for each, 256 in all"
-    bench.answer("target", *askers)
+            request = IndirectPing(number, "target", address_of("target"), requester, 600_000)
+            bench.receive(requester, request)
+    assert bench.count("relay_refused") == 400 - 256, "the limits are 16 per requester, 256 in all"
+    bench.answer("target", *requesters)
     bench.wait(8.1)
-    bench.receive(askers[0], IndirectPing(1, "target", address_of("target"), askers[0], 500))
-    assert bench.count("relay_refused") == 400 - 256, "no budget holds a place for minutes"
+    bench.receive(
+        requesters[0], IndirectPing(1, "target", address_of("target"), requesters[0], 500)
+    )
+    assert bench.count("relay_refused") == 400 - 256, "a long budget must not hold a slot"

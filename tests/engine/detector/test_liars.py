@@ -77,21 +77,21 @@ def test_constant_false_accusations_do_not_slow_failure_detection():
 def test_forged_claims_delay_a_failure_only_while_they_continue(accused):
     """A refutation, or an accusation that implies an earlier refutation, restarts the timeout."""
     world = cluster(*MEMBERS)
-    said = [world.processes["x"].engine.local.incarnation]
+    claimed = [world.processes["x"].engine.local.incarnation]
     where = world.processes["x"].engine.local.address
     honest = [world.processes[name] for name in ("a", "b", "c", "d")]
 
-    def speak():
-        said[0] += 1
-        lie = Suspect(said[0], "x", "liar") if accused else alive("x", said[0], address=where)
+    def forge_claim():
+        claimed[0] += 1
+        lie = Suspect(claimed[0], "x", "liar") if accused else alive("x", claimed[0], address=where)
         for process in honest:
             inject_lies(world, process.name, lie)
 
     world.crash("x", host=True)
-    keep_lying(world, 20.0, 2.0, speak)
+    keep_lying(world, 20.0, 2.0, forge_claim)
     world.run(20.0)
     assert not [process for process in honest if process.seen(MemberFailed)]
-    assert world.run_until(lambda: is_failed(world, "x"), 6.0), "and no longer"
+    assert world.run_until(lambda: is_failed(world, "x"), 6.0), "the delay must end with the lies"
 
 
 @pytest.mark.parametrize("lie", [Ack, None])
@@ -99,7 +99,7 @@ def test_a_lying_sole_intermediary_delays_a_failure_until_it_nacks(lie):
     bench = watching("x", "liar", scan_interval=1.0)
     bench.answer("liar")
 
-    def help_out(seconds, answer):
+    def respond_to_ping_reqs(seconds, answer):
         for _ in range(int(10 * seconds)):
             bench.clear()
             bench.wait(0.1)
@@ -107,9 +107,9 @@ def test_a_lying_sole_intermediary_delays_a_failure_until_it_nacks(lie):
                 if answer is not None:
                     bench.receive("liar", answer(request.sequence))
 
-    help_out(60.0, lie)
+    respond_to_ping_reqs(60.0, lie)
     assert bench.state("x") is not MemberState.FAILED
-    help_out(10.0, Nack)
+    respond_to_ping_reqs(10.0, Nack)
     assert bench.state("x") is MemberState.FAILED
 
 
@@ -146,7 +146,7 @@ def test_an_unsolicited_nack_confirms_nothing():
     bench.receive("x", Nack(ping.sequence, REFUSED))
     assert bench.count("nack_unexpected") == 6
     bench.wait(3.5)
-    assert not is_suspected(bench, "x"), "nobody who was asked has said so"
+    assert not is_suspected(bench, "x"), "no chosen intermediary has sent a nack"
 
 
 # -- accusers ---------------------------------------------------------------------------
@@ -170,7 +170,7 @@ def test_a_forged_accusation_in_our_name_is_ignored():
     assert list(suspicion_of(bench, "x").found) == ["a"]
     assert bench.count("accuser_is_me") == 2
     bench.wait(2.0)
-    assert not bench.messages(Ping, to="x"), "it did not become an accuser"
+    assert not bench.messages(Ping, to="x"), "the member must not act as an accuser"
 
 
 def test_an_unknown_accuser_can_start_a_suspicion_but_not_confirm_it():
@@ -186,7 +186,7 @@ def test_an_unknown_accuser_can_start_a_suspicion_but_not_confirm_it():
     assert suspicion_of(bench, "x").due == due
     assert bench.count("accuser_unknown") > len(GHOSTS)
     bench.wait(24.0)
-    assert bench.state("x") is MemberState.SUSPECT, "it has the longest time there is"
+    assert bench.state("x") is MemberState.SUSPECT, "the maximum timeout must apply"
 
 
 def test_an_unknown_accuser_cannot_give_refused_evidence_in_a_cluster_of_two():
@@ -234,13 +234,13 @@ def test_a_flood_of_ping_reqs_is_bounded():
         bench.receive("a", IndirectPing(number, "x", address_of("x"), "a", 600_000))
     assert bench.count("relay_refused") == 84
     bench.wait(8.1)
-    assert len(bench.messages(Nack, to="a")) == 16, "and none of them lasts ten minutes"
+    assert len(bench.messages(Nack, to="a")) == 16, "a budget of ten minutes must be capped"
     at_rest(bench)
 
 
 # -- arbitrary inputs -------------------------------------------------------------------
 
-everybody = st.sampled_from(["x", "y", "a", "b", "c", "me", "ghost"])
+any_name = st.sampled_from(["x", "y", "a", "b", "c", "me", "ghost"])
 numbers = st.integers(0, 2)
 incarnations = st.integers(1, 4)
 
@@ -248,30 +248,30 @@ incarnations = st.integers(1, 4)
 @st.composite
 def messages(draw):
     kind = draw(st.sampled_from(["suspect", "suspect", "dead", "alive", "ack", "nack", "help"]))
-    name = draw(everybody)
+    name = draw(any_name)
     if kind == "suspect":
-        others = draw(st.lists(st.tuples(everybody, numbers), max_size=8))
+        others = draw(st.lists(st.tuples(any_name, numbers), max_size=8))
         return Suspect(
             draw(incarnations),
             name,
-            draw(everybody),
+            draw(any_name),
             draw(numbers),
             draw(st.integers(0, 600_000)),
             tuple(others),
         )
     if kind == "dead":
-        return Dead(draw(incarnations), name, draw(everybody))
+        return Dead(draw(incarnations), name, draw(any_name))
     if kind == "alive":
         address = draw(st.sampled_from([address_of(name), address_of("a"), Address("h-new", 1)]))
         return alive(name, draw(incarnations), address=address)
     if kind == "help":
-        return IndirectPing(1, name, address_of(name), draw(everybody), draw(st.integers(0, 2000)))
+        return IndirectPing(1, name, address_of(name), draw(any_name), draw(st.integers(0, 2000)))
     return kind, draw(numbers)
 
 
 steps = st.one_of(
-    st.tuples(st.just("receive"), everybody, messages()),
-    st.tuples(st.just("refuse"), everybody, st.none()),
+    st.tuples(st.just("receive"), any_name, messages()),
+    st.tuples(st.just("refuse"), any_name, st.none()),
     st.tuples(st.just("stream"), st.sampled_from(["open", "refuse", "reset"]), st.none()),
     st.tuples(st.just("wait"), st.floats(0.0, 3.0), st.none()),
     st.tuples(st.just("stall"), st.floats(0.0, 3.0), st.none()),
@@ -318,7 +318,7 @@ def check(bench):
     for name in parts.claims.suspicions:
         assert bench.state(name) is MemberState.SUSPECT
         assert ("suspicion", name) in live or policy._reprobes[name].recheck
-    members = [row.member for row in engine._context.table]
+    members = [entry.member for entry in engine._context.table]
     suspects = {each.name for each in members if each.state is MemberState.SUSPECT}
     assert suspects == set(parts.claims.suspicions)
     for kind, name in live:
@@ -328,8 +328,8 @@ def check(bench):
     waiting = parts.probes.waiting
     assert {key[1] for key in live if key[0] == "asking"} == set(waiting)
     rechecks = {each.recheck for each in policy._reprobes.values()} - {None}
-    attempts = {each for each in waiting.values() if isinstance(each, ProbeRound)}
-    assert attempts == {*parts.detector._busy.values(), *rechecks}
+    rounds = {each for each in waiting.values() if isinstance(each, ProbeRound)}
+    assert rounds == {*parts.detector._busy.values(), *rechecks}
     reprobes = {each for each in waiting.values() if isinstance(each, Reprobe)}
     assert reprobes <= set(policy._reprobes.values())
     assert policy._private == sum(each.private for each in parts.claims.suspicions.values())
@@ -355,6 +355,6 @@ def test_every_suspicion_keeps_its_timer_and_ends_under_arbitrary_input(played, 
         check(bench)
     end = bench.now + 300.0
     while len(bench.engine.members()) > 1:
-        assert bench.now < end, "nobody has answered for five minutes"
+        assert bench.now < end, "silent members remain after five minutes"
         bench.wait(10.0)
         check(bench)

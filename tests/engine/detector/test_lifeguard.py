@@ -54,11 +54,13 @@ def test_the_ack_timeout_sends_ping_reqs_and_opens_a_stream():
     assert len(requests) == 3
     assert all(r.target == ping.target for r in requests)
     numbers = {ping.sequence, *(r.sequence for r in requests)}
-    assert len(numbers) == 4, "who answers is known by its number"
-    assert all(r.budget == 500 for r in requests), "what is left of the round, in milliseconds"
-    helpers = {sent.address for sent in bench.sent if isinstance(sent.messages[0], IndirectPing)}
-    assert len(helpers) == 3
-    assert address_of(ping.target) not in helpers
+    assert len(numbers) == 4, "each path must have its own sequence number"
+    assert all(r.budget == 500 for r in requests), "the budget is the rest of the round, in ms"
+    intermediaries = {
+        sent.address for sent in bench.sent if isinstance(sent.messages[0], IndirectPing)
+    }
+    assert len(intermediaries) == 3
+    assert address_of(ping.target) not in intermediaries
     [opened] = bench.opened()
     assert (opened.address, opened.peer_name) == (address_of(ping.target), ping.target)
 
@@ -87,15 +89,15 @@ def test_peer_selection_skips_aliases_of_already_chosen_members():
     bench.receive("x", alive("x"), alive("y", address=address_of("x")))
     others = bench.engine._context.peers(3, after=["x", "a"])
     assert [entry.member.name for entry in others] == ["b"]
-    everybody = bench.engine._context.peers(3, after=["x", "a", "b"])
-    assert {entry.member.address for entry in everybody} == {address_of(n) for n in "xab"}
+    all_peers = bench.engine._context.peers(3, after=["x", "a", "b"])
+    assert {entry.member.address for entry in all_peers} == {address_of(n) for n in "xab"}
 
 
 def test_a_relayed_ack_ends_the_probe():
     bench, ping, _ = probing("a", "b", "c")
     bench.wait(0.6)
-    helper = next(s for s in bench.sent if isinstance(s.messages[0], IndirectPing))
-    bench.receive(helper.address, Ack(helper.messages[0].sequence))
+    intermediary = next(s for s in bench.sent if isinstance(s.messages[0], IndirectPing))
+    bench.receive(intermediary.address, Ack(intermediary.messages[0].sequence))
     assert bench.count("probe_acked_indirectly") == 1
     bench.wait(0.5)
     assert bench.state(ping.target) is MemberState.ALIVE
@@ -106,10 +108,10 @@ def test_a_stream_ack_ends_the_probe():
     bench.wait(0.6)
     [opened] = bench.opened()
     bench.do("exchange_opened", opened.exchange)
-    [question] = bench.frames_sent(opened.exchange)
-    assert isinstance(question, StreamPing)
-    assert question.target == ping.target
-    bench.frames(opened.exchange, StreamAck(question.sequence))
+    [stream_ping] = bench.frames_sent(opened.exchange)
+    assert isinstance(stream_ping, StreamPing)
+    assert stream_ping.target == ping.target
+    bench.frames(opened.exchange, StreamAck(stream_ping.sequence))
     assert bench.count("probe_acked_by_stream") == 1
     bench.wait(0.5)
     assert bench.state(ping.target) is MemberState.ALIVE
@@ -120,8 +122,8 @@ def test_a_stream_ack_with_the_wrong_sequence_number_is_ignored():
     bench.wait(0.6)
     [opened] = bench.opened()
     bench.do("exchange_opened", opened.exchange)
-    [question] = bench.frames_sent(opened.exchange)
-    bench.frames(opened.exchange, StreamAck(question.sequence ^ 1))
+    [stream_ping] = bench.frames_sent(opened.exchange)
+    bench.frames(opened.exchange, StreamAck(stream_ping.sequence ^ 1))
     assert bench.count("frame_unexpected") == 1
     bench.wait(0.5)
     assert bench.state(ping.target) is MemberState.SUSPECT
@@ -153,11 +155,11 @@ def test_each_missed_nack_costs_health_and_duplicate_nacks_count_once():
     """A nack flood from one peer must not hide our own bad health."""
     bench, ping, _ = probing("a", "b", "c", "d")
     bench.wait(0.6)
-    helpers = [s for s in bench.sent if isinstance(s.messages[0], IndirectPing)]
+    intermediaries = [s for s in bench.sent if isinstance(s.messages[0], IndirectPing)]
     for _ in range(5):
-        bench.receive(helpers[0].address, Nack(helpers[0].messages[0].sequence))
+        bench.receive(intermediaries[0].address, Nack(intermediaries[0].messages[0].sequence))
     bench.receive(Address("h-stranger", 1), Nack(ping.sequence))
-    bench.receive(helpers[1].address, Nack(ping.sequence ^ 1))
+    bench.receive(intermediaries[1].address, Nack(ping.sequence ^ 1))
     assert bench.count("nack_unexpected") == 6
     bench.wait(0.45)
     assert bench.engine.health_score == 2
@@ -173,13 +175,13 @@ def test_each_refutation_raises_the_health_score_by_one():
 def test_bad_health_stretches_the_round_but_not_the_timeout():
     bench, _, _ = probing("a", "b", "c")
     bench.wait(1.01)
-    assert bench.engine.health_score == 2, "two helpers stayed silent"
+    assert bench.engine.health_score == 2, "each of two missing nacks must add one"
     bench.clear()
     bench.wait(0.48)  # the first round used its whole interval, so the next started immediately
     assert not bench.messages(IndirectPing)
     bench.wait(0.02)
     [request] = bench.messages(IndirectPing)
-    assert request.budget == 2500, "three intervals, less the timeout"
+    assert request.budget == 2500, "the budget is three intervals minus the timeout"
     bench.wait(2.4)
     assert bench.count("probe_failed") == 1
     bench.wait(0.2)
@@ -270,7 +272,7 @@ def test_an_unexpected_ack_is_counted():
     assert bench.count("ack_unexpected") == 1
     bench.receive("a", Ack(ping.sequence))
     bench.receive("a", Ack(ping.sequence))
-    assert bench.count("ack_unexpected") == 2, "a replayed ack answers nothing"
+    assert bench.count("ack_unexpected") == 2, "a replayed ack must count as unexpected"
 
 
 @pytest.mark.parametrize(("interval", "timeout", "late"), [(700.0, 0.5, 0.0), (1.0, 0.95, 0.08)])

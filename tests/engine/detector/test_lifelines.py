@@ -68,12 +68,12 @@ def lines(bench):
     return {name: lifelines._ours[name].exchange for name in lifelines._next}
 
 
-def broke(bench, name, failure):
+def break_lifeline(bench, name, failure):
     exchange = lines(bench)[name]
     bench.do("exchange_failed", exchange, failure)
 
 
-def ask(bench, frame, source="a"):
+def accept_stream(bench, frame, source="a"):
     """Accept a stream that starts with ``frame``; return the exchange and the response frames."""
     exchange = bench.accept(source)
     bench.frames(exchange, frame)
@@ -89,7 +89,7 @@ def test_lifelines_connect_to_the_two_ring_successors_in_turn():
     bench.answer(*OTHERS)
     bench.clear()
     bench.wait(LIFELINE_PAUSE)
-    assert not bench.opened(), "who is next may change at once while members come"
+    assert not bench.opened(), "lifelines must wait, as joins may change the successors"
     following = bench.engine._context.successors(bench.now, lambda _: True, 2)
     nearest = [entry.member.name for entry in following]
     for count in (1, 2, 2):
@@ -111,7 +111,7 @@ def test_working_lifelines_reduce_the_probe_rate():
     ring = next(iter(lines(bench)))
     bench.wait(60.0)
     assert len(bench.messages(Ping)) == 40
-    assert len(bench.messages(Ping, to=ring)) >= 20, "its process may hang, so it is asked too"
+    assert len(bench.messages(Ping, to=ring)) >= 20, "a lifeline cannot reveal a hung process"
 
 
 def test_a_lifeline_to_a_failed_or_former_successor_is_released():
@@ -127,15 +127,15 @@ def test_a_lifeline_to_a_failed_or_former_successor_is_released():
     third = next(exchange for name, exchange in lines(bench).items() if name != second)
     bench.receive(first, alive(first, 2))
     bench.wait(SPARE_SECONDS - 2.0)
-    assert not bench.frames_sent(third), "tables that differ for a moment are no reason"
+    assert not bench.frames_sent(third), "a brief table difference must not release a lifeline"
     bench.wait(4.0)
     assert bench.frames_sent(third) == [LineReleased()]
 
 
 def test_a_leave_releases_every_lifeline():
     bench = held(*OTHERS)
-    exchange, answers = ask(bench, LineOpen("a", "me"))
-    assert answers == [LineHeld()]
+    exchange, responses = accept_stream(bench, LineOpen("a", "me"))
+    assert responses == [LineHeld()]
     ours = list(lines(bench).values())
     bench.do("leave", token=1)
     for each in ours:
@@ -160,8 +160,8 @@ def test_disabled_lifelines_are_neither_opened_nor_accepted(off):
     bench.answer(*OTHERS)
     bench.wait(10.0)
     assert not bench.opened()
-    _, [answer] = ask(bench, LineOpen("a", "me"))
-    assert isinstance(answer, Refusal)
+    _, [response] = accept_stream(bench, LineOpen("a", "me"))
+    assert isinstance(response, Refusal)
 
 
 # -- incoming lifelines ----------------------------------------------------------------------------
@@ -169,8 +169,8 @@ def test_disabled_lifelines_are_neither_opened_nor_accepted(off):
 
 def test_an_incoming_lifeline_is_accepted_watched_and_kept_open():
     bench = held(*OTHERS)
-    exchange, answers = ask(bench, LineOpen("a", "me"))
-    assert answers == [LineHeld()]
+    exchange, responses = accept_stream(bench, LineOpen("a", "me"))
+    assert responses == [LineHeld()]
     assert WatchExchange(exchange, CLEANING_IDLE) in bench.outputs
     bench.wait(1000.0)
     assert CloseExchange(exchange) not in bench.outputs
@@ -183,13 +183,13 @@ def test_an_incoming_lifeline_is_accepted_watched_and_kept_open():
         (LineOpen("a", "me"), "b", RefusalReason.NOT_ADMITTED),
         (LineOpen("a", "you"), "a", RefusalReason.WRONG_MEMBER),
     ],
-    ids=["a stranger", "from another host", "for somebody else"],
+    ids=["unknown member", "wrong source host", "wrong target"],
 )
 def test_a_lifeline_with_the_wrong_source_or_target_is_rejected(frame, source, reason):
     bench = held(*OTHERS)
-    _, [answer] = ask(bench, frame, source)
-    assert isinstance(answer, Refusal)
-    assert answer.reason == reason
+    _, [response] = accept_stream(bench, frame, source)
+    assert isinstance(response, Refusal)
+    assert response.reason == reason
 
 
 def nearest_first(*names):
@@ -200,15 +200,17 @@ def nearest_first(*names):
 def test_incoming_lifelines_are_limited_in_total_and_to_one_per_name():
     names = nearest_first(*(f"n{number}" for number in range(HOLDERS_MAX + 1)))
     bench = held(*names)
-    first, _ = ask(bench, LineOpen(names[0], "me"), names[0])
-    again, answers = ask(bench, LineOpen(names[0], "me"), names[0])
-    assert answers == [LineHeld()]
-    assert bench.frames_sent(first) == [LineHeld(), LineReleased()], "the second one replaces it"
+    first, _ = accept_stream(bench, LineOpen(names[0], "me"), names[0])
+    again, responses = accept_stream(bench, LineOpen(names[0], "me"), names[0])
+    assert responses == [LineHeld()]
+    assert bench.frames_sent(first) == [LineHeld(), LineReleased()], (
+        "a second lifeline must replace the first"
+    )
     for name in names[1:HOLDERS_MAX]:
-        assert ask(bench, LineOpen(name, "me"), name)[1] == [LineHeld()]
-    _, [answer] = ask(bench, LineOpen(names[-1], "me"), names[-1])
-    assert isinstance(answer, Refusal)
-    assert answer.reason == RefusalReason.BUSY
+        assert accept_stream(bench, LineOpen(name, "me"), name)[1] == [LineHeld()]
+    _, [response] = accept_stream(bench, LineOpen(names[-1], "me"), names[-1])
+    assert isinstance(response, Refusal)
+    assert response.reason == RefusalReason.BUSY
     assert CloseExchange(again) not in bench.outputs
 
 
@@ -216,10 +218,10 @@ def test_a_nearer_predecessor_evicts_the_farthest_incoming_lifeline():
     """Impostors must not hold all slots permanently and leave none for later members."""
     near, *names = nearest_first(*(f"n{number}" for number in range(HOLDERS_MAX + 1)))
     bench = held(near, *names)
-    exchanges = [ask(bench, LineOpen(name, "me"), name)[0] for name in names]
-    assert ask(bench, LineOpen(near, "me"), near)[1] == [LineHeld()]
+    exchanges = [accept_stream(bench, LineOpen(name, "me"), name)[0] for name in names]
+    assert accept_stream(bench, LineOpen(near, "me"), near)[1] == [LineHeld()]
     *others, last = exchanges
-    assert bench.frames_sent(last) == [LineHeld(), LineReleased()], "the farthest one makes room"
+    assert bench.frames_sent(last) == [LineHeld(), LineReleased()], "the farthest must be evicted"
     assert all(bench.frames_sent(other) == [LineHeld()] for other in others)
 
 
@@ -236,18 +238,18 @@ def refuse_all(bench, name):
     return ping
 
 
-def ended(bench, failure=DialFailure.ENDED):
+def break_nearest(bench, failure=DialFailure.ENDED):
     """Break the lifeline to the nearest member, and return that member's name."""
     name = next(iter(lines(bench)))
     bench.answering.discard(address_of(name))
-    broke(bench, name, failure)
+    break_lifeline(bench, name, failure)
     bench.wait(0.001)
     return name
 
 
 def test_a_closed_lifeline_and_port_fail_the_member_after_a_short_wait():
     bench = held(*OTHERS)
-    name = ended(bench)
+    name = break_nearest(bench)
     refuse_all(bench, name)
     assert bench.state(name) is MemberState.ALIVE
     bench.wait(0.05)
@@ -263,7 +265,7 @@ def test_a_closed_lifeline_and_port_fail_the_member_after_a_short_wait():
 def test_a_reset_lifeline_gets_the_normal_suspicion_timeout():
     """A firewall that rejects all traffic for half a second must not fail a live member."""
     bench = held(*OTHERS)
-    name = ended(bench, DialFailure.RESET)
+    name = break_nearest(bench, DialFailure.RESET)
     refuse_all(bench, name)
     bench.wait(0.5)
     assert bench.state(name) is MemberState.SUSPECT
@@ -276,7 +278,7 @@ def test_a_reset_lifeline_gets_the_normal_suspicion_timeout():
 
 def test_a_fast_failure_is_sent_to_each_peer_with_its_evidence():
     bench = held(*OTHERS)
-    name = ended(bench)
+    name = break_nearest(bench)
     refuse_all(bench, name)
     bench.clear()
     bench.wait(0.05)
@@ -302,7 +304,7 @@ def test_a_reported_failure_event_includes_the_evidence():
 
 def test_an_icmp_error_completes_the_fast_probe_immediately():
     bench = held(*OTHERS)
-    name = ended(bench)
+    name = break_nearest(bench)
     refuse_all(bench, name)
     assert not bench.seen(MemberFailed)
     bench.do("packet_refused", address_of(name))
@@ -311,7 +313,7 @@ def test_an_icmp_error_completes_the_fast_probe_immediately():
 
 def test_an_ack_cancels_the_fast_probe():
     bench = held(*OTHERS)
-    name = ended(bench)
+    name = break_nearest(bench)
     refuse_all(bench, name)
     bench.answer(name)
     bench.wait(5.0)
@@ -321,7 +323,7 @@ def test_an_ack_cancels_the_fast_probe():
 
 def test_a_fast_probe_without_a_confirming_intermediary_is_inconclusive():
     bench = held(*OTHERS)
-    name = ended(bench)
+    name = break_nearest(bench)
     exchange = streams_to(bench, name)[-1]
     bench.do("exchange_failed", exchange, DialFailure.REFUSED)
     bench.wait(0.5)
@@ -331,7 +333,7 @@ def test_a_fast_probe_without_a_confirming_intermediary_is_inconclusive():
 
 def test_a_cluster_of_two_has_no_immediate_failure_verdict():
     bench = held("a")
-    assert ended(bench) == "a"
+    assert break_nearest(bench) == "a"
     refuse_all(bench, "a")
     bench.wait(0.3)
     assert not bench.seen(MemberFailed)
@@ -340,7 +342,7 @@ def test_a_cluster_of_two_has_no_immediate_failure_verdict():
 
 def test_a_keepalive_timeout_backdates_the_suspicion():
     bench = held(*OTHERS)
-    name = ended(bench, DialFailure.TIMED_OUT)
+    name = break_nearest(bench, DialFailure.TIMED_OUT)
     ping = last_ping(bench, name)
     for sent in helpers_of(bench, ping.sequence):
         bench.receive(sent.address, Nack(number_of(sent)))
@@ -357,7 +359,7 @@ def test_a_repeatedly_broken_lifeline_reconnects_with_backoff():
     name = next(iter(lines(bench)))
     pauses = []
     for _ in range(4):
-        broke(bench, name, DialFailure.RESET)
+        break_lifeline(bench, name, DialFailure.RESET)
         began = bench.now
         while bench.engine.statistics().lifelines < 2:
             bench.wait(0.5)

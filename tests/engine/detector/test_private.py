@@ -49,7 +49,7 @@ def test_a_private_suspicion_emits_an_event_but_is_not_gossiped():
     bench.clear()
     bench.wait(1.99)
     assert bench.messages(Ping, to="x")
-    assert not bench.messages(Suspect), "not even to the suspect"
+    assert not bench.messages(Suspect), "not even the suspect may be sent the accusation"
     assert not bench.engine.statistics().membership_queue
 
 
@@ -70,12 +70,12 @@ def test_a_private_suspect_is_pinged_five_times_in_the_quiet_time():
     in_private(bench)
     bench.clear()
     began = bench.now
-    asked = []
+    ping_times = []
     while bench.now < began + 1.99:
         bench.wait(0.05)
-        asked += [round(bench.now - began, 2) for _ in bench.messages(Ping, to="x")]
+        ping_times += [round(bench.now - began, 2) for _ in bench.messages(Ping, to="x")]
         bench.clear()
-    assert asked == pytest.approx([0.25, 0.5, 0.75, 1.25, 1.75], abs=0.051)
+    assert ping_times == pytest.approx([0.25, 0.5, 0.75, 1.25, 1.75], abs=0.051)
 
 
 def test_one_ack_clears_a_private_suspicion_without_gossip():
@@ -114,7 +114,7 @@ def test_a_failed_probe_of_a_public_suspect_skips_the_private_stage():
     suspicion = suspicion_of(bench, "x")
     assert not suspicion.private
     assert set(suspicion.found) == {"g", "me", *names}
-    assert suspicion.patience == 0.0, "we are an accuser now"
+    assert suspicion.patience == 0.0, "an accuser must not wait longer than the timeout"
     assert "x" in probe_targets(bench, Reprobe)
 
 
@@ -129,7 +129,7 @@ def test_an_accusation_by_others_makes_a_private_suspicion_public():
     bench.wait(0.1)
     accusation = told(bench)[0]
     assert accusation.accuser == "me"
-    assert 950 < accusation.age < 1150, "the quiet time was not lost"
+    assert 950 < accusation.age < 1150, "the age must include the time spent in private"
     assert dict(accusation.others)["g"] == REFUSED
 
 
@@ -140,15 +140,15 @@ def test_a_higher_accusation_replaces_a_private_suspicion():
     suspicion = suspicion_of(bench, "x")
     assert (suspicion.incarnation, list(suspicion.found)) == (3, ["g"])
     assert not bench.engine._components.claims.policy._private
-    assert not probe_targets(bench, Reprobe), "we have not asked this incarnation"
+    assert not probe_targets(bench, Reprobe), "this incarnation has not been probed"
 
 
 def test_refused_evidence_is_gossiped_immediately():
     bench = watching("x", *OTHERS)
     ping = look(bench)
     stream_fails(bench, "x", DialFailure.REFUSED)
-    helper = helpers_of(bench, ping.sequence)[0]
-    bench.receive(helper.address, Nack(number_of(helper), int(REFUSED)))
+    intermediary = helpers_of(bench, ping.sequence)[0]
+    bench.receive(intermediary.address, Nack(number_of(intermediary), int(REFUSED)))
     assert not suspicion_of(bench, "x").private
     bench.wait(0.1)
     assert {each.age for each in told(bench)} == {0}
@@ -174,18 +174,20 @@ def test_a_reconfirmed_suspicion_is_gossiped_with_its_age():
     nack(bench, rechecking(bench).sequence)
     suspicion = suspicion_of(bench, "x")
     assert not suspicion.private
-    assert len(suspicion.found) == 5, "so many count, and two to spare"
+    assert len(suspicion.found) == 5, "three accusers count, and two are spares"
     bench.clear()
     bench.wait(0.1)
     (accusation, *_) = told(bench)
     assert 2000 <= accusation.age < 2100
     bench.wait(0.9)
-    assert bench.messages(Suspect, to="x"), "and the suspect hears it from us within a second"
+    assert bench.messages(Suspect, to="x"), (
+        "the suspect must be sent the accusation within a second"
+    )
     began = suspicion.started
     bench.wait(2.1)
     (event,) = bench.seen(MemberFailed)
     steps = dict(event.steps)
-    assert steps["suspected"] == pytest.approx(4.0), "four seconds in all"
+    assert steps["suspected"] == pytest.approx(4.0), "the timeout must include the quiet time"
     assert bench.now - began >= 4.0
     assert steps["probed"] >= steps["suspected"] > steps["told"] > steps["final_ping"] > 0
 
@@ -207,7 +209,7 @@ def test_the_ping_rate_is_reset_when_a_suspicion_becomes_public():
     nack(bench, rechecking(bench).sequence, STALLED)
     bench.clear()
     bench.wait(3.4)
-    assert len(bench.messages(Ping, to="x")) == 6, "the pings in private do not count"
+    assert len(bench.messages(Ping, to="x")) == 6, "private pings must not lower the rate"
 
 
 def test_an_accusation_by_others_ends_the_second_round():
@@ -217,7 +219,7 @@ def test_an_accusation_by_others_ends_the_second_round():
     bench.receive("g", Suspect(1, "x", "g"))
     assert not suspicion_of(bench, "x").private
     nack(bench, ping.sequence)
-    assert bench.count("nack_late") == 3, "what it would find is known"
+    assert bench.count("nack_late") == 3, "the second round must have ended"
     assert not probe_targets(bench, ProbeRound)
 
 
@@ -230,7 +232,7 @@ def test_a_suspicion_is_cleared_after_three_unconfirmed_rounds():
         rounds.append(bench.now)
         bench.wait(3 * ROUND)
     assert [b - a for a, b in pairwise(rounds)] == pytest.approx([4.0, 4.0], abs=1.2), (
-        "three rounds of helpers each, and a second between them"
+        "each round must have three stages of ping-reqs, with a second between rounds"
     )
     bench.wait(20.0)
     assert recovered(bench) == [Reason.UNCONFIRMED]
@@ -249,7 +251,7 @@ def test_a_full_probe_table_leaves_the_second_round_unconfirmed(monkeypatch):
 
 
 def test_the_gossiped_age_is_capped_at_the_quiet_time_plus_one_round():
-    """Without this bound, peers failed a member half a second after the first accusation."""
+    """A higher age would let peers fail a member half a second after the first accusation."""
     bench = watching("x", *OTHERS, isolate_after=64)
     in_private(bench)
     for _ in range(2):
@@ -260,7 +262,7 @@ def test_the_gossiped_age_is_capped_at_the_quiet_time_plus_one_round():
     nack(bench, ping.sequence)
     bench.clear()
     bench.wait(0.05)
-    assert 4000 <= told(bench)[0].age < 4100, "2 s in private and four timeouts"
+    assert 4000 <= told(bench)[0].age < 4100, "the cap is 2 s of quiet time plus four timeouts"
 
 
 def test_a_refutation_clears_a_private_suspicion_and_resets_its_age():

@@ -56,7 +56,7 @@ def test_the_ping_is_resent_at_half_the_timeout():
     bench.receive(ping.target, Ack(ping.sequence))
     bench.clear()
     bench.wait(0.4)
-    assert not bench.messages(IndirectPing), "the answer to the second one will do"
+    assert not bench.messages(IndirectPing), "an ack to the second ping must end the round"
 
 
 def test_the_timeout_triggers_three_ping_reqs_a_stream_and_a_third_ping():
@@ -64,18 +64,18 @@ def test_the_timeout_triggers_three_ping_reqs_a_stream_and_a_third_ping():
     bench.wait(0.49)
     assert not bench.messages(IndirectPing)
     bench.wait(0.02)
-    asked = helpers_of(bench, ping.sequence)
-    assert len(asked) == 3
-    assert address_of(ping.target) not in [sent.address for sent in asked]
-    for sent in asked:
+    ping_reqs = helpers_of(bench, ping.sequence)
+    assert len(ping_reqs) == 3
+    assert address_of(ping.target) not in [sent.address for sent in ping_reqs]
+    for sent in ping_reqs:
         (request,) = (each for each in sent.messages if isinstance(each, IndirectPing))
         assert (request.target, request.address) == (ping.target, address_of(ping.target))
-        assert request.budget == 1000, "twice the timeout, in milliseconds"
+        assert request.budget == 1000, "the budget is twice the timeout, in ms"
         assert request.want_nack
     assert len(streams_to(bench, ping.target)) == 1
     assert len(bench.messages(Ping, to=ping.target)) == 3
     bench.wait(0.5)
-    assert len(bench.messages(Ping, to=ping.target)) == 4, "and again at half of the helpers' time"
+    assert len(bench.messages(Ping, to=ping.target)) == 4, "another ping is due at half the budget"
 
 
 @pytest.mark.parametrize("helpers", [0, 1, 6])
@@ -91,8 +91,8 @@ def test_the_number_of_intermediaries_follows_the_config(helpers):
 def test_an_ack_through_an_intermediary_ends_the_round():
     bench = watching("x", "a", "b")
     ping = look(bench)
-    helper = helpers_of(bench, ping.sequence)[0]
-    bench.receive(helper.address, Ack(number_of(helper)))
+    intermediary = helpers_of(bench, ping.sequence)[0]
+    bench.receive(intermediary.address, Ack(number_of(intermediary)))
     assert bench.count("probe_acked_indirectly") == 1
     bench.wait(30.0)
     assert bench.state("x") is MemberState.ALIVE
@@ -103,9 +103,9 @@ def test_a_stream_ack_ends_the_round():
     bench = watching("x", "a", "b")
     look(bench)
     exchange = stream_connects(bench, "x")
-    (question,) = bench.frames_sent(exchange)
-    assert isinstance(question, StreamPing)
-    bench.frames(exchange, StreamAck(question.sequence))
+    (stream_ping,) = bench.frames_sent(exchange)
+    assert isinstance(stream_ping, StreamPing)
+    bench.frames(exchange, StreamAck(stream_ping.sequence))
     assert bench.count("probe_acked_by_stream") == 1
     at_rest(bench)
 
@@ -128,7 +128,7 @@ def test_only_acks_to_the_first_pings_set_the_round_trip_time():
     bench.wait(0.3)
     bench.receive("x", Ack(ping.sequence))
     times = bench.engine._context.round_trips
-    assert times.timeout("x", 0) == times.timeout("nobody", 0) == 0.5, "that may be anything"
+    assert times.timeout("x", 0) == times.timeout("nobody", 0) == 0.5, "the ack is ambiguous"
     bench, ping = probing("x")
     bench.wait(0.01)
     bench.receive("x", Ack(ping.sequence))
@@ -141,8 +141,8 @@ def test_a_late_ack_does_not_change_the_timeout_of_other_members():
     bench.wait(0.03)
     bench.receive("x", Ack(ping.sequence))
     times = bench.engine._context.round_trips
-    assert times.timeout("x", 0) == pytest.approx(0.18), "it may have answered any of the pings"
-    assert times.timeout("nobody", 0) == 0.5, "of others this says nothing"
+    assert times.timeout("x", 0) == pytest.approx(0.18), "the ack may be for any ping"
+    assert times.timeout("nobody", 0) == 0.5, "other members must keep the default timeout"
 
 
 def test_a_round_opens_no_second_stream_while_the_first_is_pending():
@@ -163,16 +163,16 @@ def test_a_round_ends_as_soon_as_two_paths_find_the_port_closed():
     bench = watching("x", "a", "b", "c", "d")
     ping = look(bench)
     stream_fails(bench, "x", DialFailure.REFUSED)
-    assert not is_suspected(bench, "x"), "one path alone may be a firewall"
-    helper = helpers_of(bench, ping.sequence)[0]
-    bench.receive(helper.address, Nack(number_of(helper), int(REFUSED)))
+    assert not is_suspected(bench, "x"), "a closed port on one path may be a firewall"
+    intermediary = helpers_of(bench, ping.sequence)[0]
+    bench.receive(intermediary.address, Nack(number_of(intermediary), int(REFUSED)))
     assert suspicion_of(bench, "x").evidence is REFUSED
     bench = watching("x", "a", "b", "c", "d")
     ping = look(bench)
-    helper = helpers_of(bench, ping.sequence)[0]
-    bench.receive(helper.address, Nack(number_of(helper), int(REFUSED)))
+    intermediary = helpers_of(bench, ping.sequence)[0]
+    bench.receive(intermediary.address, Nack(number_of(intermediary), int(REFUSED)))
     stream_fails(bench, "x", DialFailure.REFUSED)
-    assert suspicion_of(bench, "x").evidence is REFUSED, "in either order"
+    assert suspicion_of(bench, "x").evidence is REFUSED, "the order must not matter"
 
 
 @pytest.mark.parametrize(
@@ -223,15 +223,17 @@ def test_local_health_improves_only_if_all_intermediaries_nack():
 def test_without_nacks_new_intermediaries_are_tried_twice_before_suspicion():
     bench = watching("x", *[f"n{number}" for number in range(9)], isolate_after=4)
     ping = look(bench)
-    asked = []
+    stages = []
     for stage in range(1, 4):
-        asked.append([sent.address for sent in helpers_of(bench, ping.sequence)])
+        stages.append([sent.address for sent in helpers_of(bench, ping.sequence)])
         bench.clear()
         bench.wait(1.011)
         assert bench.count("probe_unverified") == min(stage, 2)
-        assert is_suspected(bench, "x") == (stage == 3), "each round was silent"
-    assert len({address for each in asked for address in each}) == 9, "always others"
-    assert bench.engine.health_score == 3, "each silent round is a sign that it is us"
+        assert is_suspected(bench, "x") == (stage == 3), "suspicion needs three silent stages"
+    assert len({address for each in stages for address in each}) == 9, (
+        "intermediaries must not repeat"
+    )
+    assert bench.engine.health_score == 3, "each silent stage must worsen local health"
 
 
 def test_a_nack_from_an_earlier_stage_still_counts():
@@ -257,11 +259,11 @@ def test_an_isolated_member_postpones_suspicions():
     bench.wait(10.0)
     look(bench)
     bench.wait(30.0)
-    assert bench.seen(MemberSuspected), "after 24 s its own finding has to do"
+    assert bench.seen(MemberSuspected), "after 24 s, local evidence must be enough"
 
 
 def test_running_out_of_intermediaries_counts_as_a_silent_stage():
-    # The only intermediary had been silent twice and was itself a suspect, so the third stage sent
+    # The only intermediary has been silent twice and is itself a suspect, so the third stage sends
     # no ping-req. That must not be mistaken for "there are no other members".
     bench = watching("x", "a", isolate_after=4)
     ping = look(bench)
@@ -270,8 +272,8 @@ def test_running_out_of_intermediaries_counts_as_a_silent_stage():
     bench.receive("x", Suspect(1, "a", "x"))
     bench.wait(2.03)
     assert bench.count("probe_unverified") == 2
-    assert not helpers_of(bench, ping.sequence)[2:], "nobody is left to be asked"
-    assert bench.engine.health_score == 3, "the third stage was silent as well"
+    assert not helpers_of(bench, ping.sequence)[2:], "no intermediary is left to try"
+    assert bench.engine.health_score == 3, "the third stage must count as silent"
 
 
 # -- evidence from the kernel -----------------------------------------------------------
@@ -296,7 +298,7 @@ def test_an_icmp_error_starts_the_indirect_probes_early_only_once():
     assert helpers_of(bench, ping.sequence)
     bench.clear()
     refuse_packet(bench, target)
-    assert not bench.sent, "but only once"
+    assert not bench.sent, "a second ICMP error must send nothing"
 
 
 def test_an_icmp_error_for_an_unknown_address_is_only_counted():
@@ -367,7 +369,7 @@ def test_a_leave_cancels_all_rounds_and_their_streams():
     assert not bench.engine.statistics().exchanges
     bench.clear()
     refuse_packet(bench, "x")
-    assert not bench.messages(IndirectPing), "and none begins after that"
+    assert not bench.messages(IndirectPing), "no round may start after a leave"
     bench.wait(30.0)
 
 

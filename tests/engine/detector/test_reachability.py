@@ -59,7 +59,7 @@ def requests(bench):
     }
 
 
-def find(bench, *trials, rounds=1):
+def report_trials(bench, *trials, rounds=1):
     """Make the intermediaries report ``trials`` in each of ``rounds`` rounds."""
     for _ in range(rounds):
         bench.sent.clear()
@@ -74,11 +74,11 @@ def answer_by_stream(bench):
     for opened in bench.opened():
         if not bench.frames_sent(opened.exchange):
             bench.do("exchange_opened", opened.exchange)
-            for question in bench.frames_sent(opened.exchange):
-                bench.frames(opened.exchange, StreamAck(question.sequence))
+            for stream_ping in bench.frames_sent(opened.exchange):
+                bench.frames(opened.exchange, StreamAck(stream_ping.sequence))
 
 
-def policy(bench):
+def next_result(bench):
     """Wait for the next reachability check, and return the engine's result."""
     bench.wait(31.0)
     return bench.engine.reached
@@ -89,7 +89,7 @@ def policy(bench):
 
 def test_a_member_that_receives_pings_checks_reachability_only_once():
     bench = reaching("a", "b", "c")
-    find(bench, BOTH, BOTH)
+    report_trials(bench, BOTH, BOTH)
     for number in range(40):
         bench.receive("ab"[number % 2], Ping(number, "me", "ab"[number % 2]))
         bench.wait(2.0)
@@ -99,25 +99,25 @@ def test_a_member_that_receives_pings_checks_reachability_only_once():
 
 
 @pytest.mark.parametrize(
-    ("trial", "verdict", "cure"),
+    ("trial", "verdict", "advice"),
     [
         (NEITHER, Reached.NO, "let UDP and TCP through to port 7946"),
         (Trial(datagrams=True, streams=False), Reached.DATAGRAMS, "let TCP through to port 7946"),
         (Trial(datagrams=False, streams=True), Reached.STREAMS, "let UDP through to and from"),
     ],
 )
-def test_a_confirmed_reachability_problem_is_logged_once_with_advice(trial, verdict, cure):
+def test_a_confirmed_reachability_problem_is_logged_once_with_advice(trial, verdict, advice):
     bench = reaching("a", "b", "c", "d")
-    find(bench, trial, trial)
-    assert bench.engine.reached is Reached.UNKNOWN, "once may be chance"
-    find(bench, trial, trial, rounds=4)
+    report_trials(bench, trial, trial)
+    assert bench.engine.reached is Reached.UNKNOWN, "a single failed check may be chance"
+    report_trials(bench, trial, trial, rounds=4)
     assert bench.engine.reached is verdict
     [text] = remarks(bench)
     assert "at h-me:7946" in text
-    assert cure in text
+    assert advice in text
     assert bench.engine.statistics().reach_trouble == text
-    find(bench, BOTH, BOTH)
-    assert policy(bench) is Reached.YES
+    report_trials(bench, BOTH, BOTH)
+    assert next_result(bench) is Reached.YES
     assert remarks(bench)[1:] == ["others reach this member at h-me:7946 again"]
     assert not bench.engine.statistics().reach_trouble
 
@@ -125,7 +125,7 @@ def test_a_confirmed_reachability_problem_is_logged_once_with_advice(trial, verd
 def test_the_warning_names_the_source_address_seen_by_intermediaries():
     bench = reaching("a", "b")
     seen = Trial(datagrams=False, streams=False, seen=Address("h-gateway", 40123))
-    find(bench, seen, seen, rounds=3)
+    report_trials(bench, seen, seen, rounds=3)
     assert "its packets come from h-gateway" in remarks(bench)[0]
 
 
@@ -133,7 +133,7 @@ def test_a_sole_intermediary_on_another_host_needs_no_confirmation():
     bench = reaching("a")
     neighbour = Address("h-me", 8000)
     bench.receive(neighbour, alive("b", address=neighbour))
-    find(bench, NEITHER, rounds=3)
+    report_trials(bench, NEITHER, rounds=3)
     assert bench.engine.reached is Reached.NO
 
 
@@ -157,14 +157,14 @@ def test_an_unreachable_advertised_address_is_logged_despite_incoming_streams():
     bench = reaching("a", "b")
     for _ in range(4):
         bench.do("exchange_failed", bench.accept("a"), DialFailure.OTHER)
-        find(bench, NEITHER, NEITHER)
+        report_trials(bench, NEITHER, NEITHER)
     assert bench.engine.reached is Reached.NO
     assert "set advertise to" in remarks(bench)[0]
 
 
 def test_a_single_false_unreachable_report_is_ignored():
     bench = reaching("a", "b", "c", "d")
-    find(bench, NEITHER, BOTH, rounds=8)
+    report_trials(bench, NEITHER, BOTH, rounds=8)
     assert bench.engine.reached is Reached.YES
     assert not remarks(bench)
 
@@ -182,7 +182,7 @@ def test_plain_acks_and_nacks_of_older_intermediaries_decide_reachability():
     bench.wait_for(IndirectPing)
     for where, request in requests(bench).items():
         bench.receive(where, Ping(1, "me", where.host[2:]), Ack(request.sequence))
-    assert policy(bench) is Reached.YES
+    assert next_result(bench) is Reached.YES
 
 
 def test_a_malformed_reachability_report_is_counted():
@@ -200,8 +200,8 @@ def test_probes_acked_only_by_stream_log_a_udp_warning(comes_in):
     for _ in range(90):
         bench.wait(1.0)
         if comes_in:
-            guest = bench.accept("a")
-            bench.do("exchange_failed", guest, DialFailure.OTHER)
+            incoming = bench.accept("a")
+            bench.do("exchange_failed", incoming, DialFailure.OTHER)
         answer_by_stream(bench)
     assert bench.engine.reached is (Reached.STREAMS if comes_in else Reached.NO)
     assert "UDP" in remarks(bench)[0]
@@ -209,7 +209,7 @@ def test_probes_acked_only_by_stream_log_a_udp_warning(comes_in):
 
 def test_reachability_is_rechecked_when_incoming_streams_stop():
     bench = reaching("a", "b")
-    find(bench, BOTH, BOTH)
+    report_trials(bench, BOTH, BOTH)
     held = bench.accept("a")
     bench.do("exchange_received", held, b"")
 
@@ -231,7 +231,7 @@ def own_request(name, sequence=7):
     return IndirectPing(sequence, name, address_of(name), name, 1000)
 
 
-def trial_told(bench, to):
+def reported_trial(bench, to):
     [ack] = bench.messages(Ack, to=to)
     return trial_untrusted(ack.payload)
 
@@ -241,10 +241,10 @@ def test_an_intermediary_reports_both_transports_and_the_source_address():
     bench.receive(ELSEWHERE, own_request("a"))
     [ping] = bench.messages(Ping, to="a")
     bench.receive("a", Ack(ping.sequence))
-    assert not bench.messages(Ack), "the stream is still under way"
+    assert not bench.messages(Ack), "the report must wait for the stream"
     [opened] = bench.opened()
     bench.do("exchange_failed", opened.exchange, DialFailure.TIMED_OUT)
-    found = trial_told(bench, ELSEWHERE)
+    found = reported_trial(bench, ELSEWHERE)
     assert found == Trial(datagrams=True, streams=False, seen=ELSEWHERE)
 
 
@@ -277,8 +277,8 @@ def test_reachability_checks_are_bounded_and_only_for_member_addresses():
 def test_a_nack_is_matched_by_sequence_number_from_any_source_address():
     bench = watching("x", "a", "b", "c")
     ping = look(bench)
-    for port, helper in enumerate(helpers_of(bench, ping.sequence)):
-        bench.receive(Address("h-nat", port), Nack(number_of(helper), int(Evidence.SILENT)))
+    for port, intermediary in enumerate(helpers_of(bench, ping.sequence)):
+        bench.receive(Address("h-nat", port), Nack(number_of(intermediary), int(Evidence.SILENT)))
     assert set(suspicion_of(bench, "x").found) == {"me", "a", "b", "c"}
 
 
@@ -322,7 +322,9 @@ def test_only_a_matching_ack_maps_a_source_address_to_a_member():
     bench.receive(ELSEWHERE, Ack(ping.sequence))
     assert context.advertised_address(ELSEWHERE) == address_of("x")
     bench.receive("a", alive("c", address=ELSEWHERE))
-    assert context.advertised_address(ELSEWHERE) == ELSEWHERE, "whoever tells an address has it"
+    assert context.advertised_address(ELSEWHERE) == ELSEWHERE, (
+        "an advertised address takes priority"
+    )
 
 
 def test_a_failed_member_is_revived_by_an_ack_from_another_address():
@@ -371,8 +373,8 @@ def answering_by_stream():
         look(bench)
         exchange = streams_to(bench, "x")[-1]
         bench.do("exchange_opened", exchange)
-        [question] = bench.frames_sent(exchange)
-        bench.frames(exchange, StreamAck(question.sequence))
+        [stream_ping] = bench.frames_sent(exchange)
+        bench.frames(exchange, StreamAck(stream_ping.sequence))
         bench.wait(1.0)
     bench.clear()
     bench.do("broadcast", b"news")

@@ -84,14 +84,14 @@ def test_the_refused_timeout_is_independent_of_the_number_of_accusers():
     assert suspicion(REFUSED, REFUSED).duration(LAN, 0) == 1.0
     assert suspicion(*[REFUSED] * 5).duration(LAN, 0) == 1.0
     assert suspicion(REFUSED, wanted=0).duration(LAN, 0) == 1.0
-    assert suspicion(REFUSED, REFUSED).duration(LAN, 3) == 4.0, "but for our own health"
+    assert suspicion(REFUSED, REFUSED).duration(LAN, 3) == 4.0, "local health must scale it"
 
 
 def test_solo_factor_scales_the_timeout_in_a_cluster_of_two():
     fast = Config.fast(name="me")
     assert suspicion(SILENT, wanted=0).duration(fast, 0) == pytest.approx(3.2)
     assert suspicion(STALLED, wanted=0).duration(fast, 1) == pytest.approx(8.0)
-    assert suspicion(REFUSED, wanted=0).duration(fast, 0) == 0.5, "unless the process is gone"
+    assert suspicion(REFUSED, wanted=0).duration(fast, 0) == 0.5, "a closed port is exempt"
 
 
 def test_the_timeout_falls_with_the_logarithm_of_the_accuser_count():
@@ -151,15 +151,15 @@ def test_accusers_are_bounded_with_extra_slots_for_refused_evidence():
 
 def test_confirm_returns_true_only_for_a_significant_change():
     made = suspicion(SILENT)
-    assert made.confirm("b", SILENT), "a confirmation"
-    assert not made.confirm("b", SILENT), "said before"
-    assert made.confirm("c", SILENT), "a confirmation"
-    assert not made.confirm("d", SILENT), "more than count"
-    assert made.confirm("d", STALLED), "another class"
-    assert not made.confirm("d", SILENT), "less than it said before"
-    assert not made.confirm("c", STALLED), "nothing new"
-    assert not made.confirm("e", REFUSED), "one alone changes nothing"
-    assert made.confirm("c", REFUSED), "the second one does"
+    assert made.confirm("b", SILENT), "the first confirmation must count"
+    assert not made.confirm("b", SILENT), "a repeated accusation must not count"
+    assert made.confirm("c", SILENT), "the second confirmation must count"
+    assert not made.confirm("d", SILENT), "a surplus confirmation must not count"
+    assert made.confirm("d", STALLED), "a change of the evidence class must count"
+    assert not made.confirm("d", SILENT), "weaker evidence must not count"
+    assert not made.confirm("c", STALLED), "the evidence class is already STALLED"
+    assert not made.confirm("e", REFUSED), "one closed port must not change the class"
+    assert made.confirm("c", REFUSED), "a second closed port must change the class"
 
 
 @pytest.mark.long
@@ -197,10 +197,15 @@ def test_merging_accusers_is_idempotent(wanted, testimony):
 
 def test_an_accusation_has_the_first_accuser_first_and_its_age_in_ms():
     made = suspicion(STALLED, SILENT, REFUSED, started=10.0)
-    told = made.accusation("x", 11.2345)
-    assert (told.name, told.accuser, told.evidence, told.age) == ("x", "n0", STALLED, 1234)
-    assert dict(told.others) == {"n1": SILENT, "n2": REFUSED}
-    assert made.accusation("x", 9.0).age == 0, "a clock that was moved"
+    accusation = made.accusation("x", 11.2345)
+    assert (accusation.name, accusation.accuser, accusation.evidence, accusation.age) == (
+        "x",
+        "n0",
+        STALLED,
+        1234,
+    )
+    assert dict(accusation.others) == {"n1": SILENT, "n2": REFUSED}
+    assert made.accusation("x", 9.0).age == 0, "a clock change must not make the age negative"
     assert made.accusation("x", 1e9).age == AGE_MS_MAX
 
 
@@ -208,9 +213,9 @@ def test_an_accusation_has_the_first_accuser_first_and_its_age_in_ms():
 @given(wanted, testimonies, st.floats(0, 1e6))
 def test_an_accusation_round_trips_with_all_its_accusers(wanted, testimony, age):
     made = merged(testimony, wanted)
-    told = made.accusation("x", age)
-    assert CODEC.unpack_untrusted(CODEC.pack([CODEC.encode(told)])) == [told]
-    assert {told.accuser: told.evidence, **dict(told.others)} == made.found
+    accusation = made.accusation("x", age)
+    assert CODEC.unpack_untrusted(CODEC.pack([CODEC.encode(accusation)])) == [accusation]
+    assert {accusation.accuser: accusation.evidence, **dict(accusation.others)} == made.found
 
 
 def test_an_accusation_with_the_longest_names_fits_the_smallest_packet():
@@ -218,9 +223,9 @@ def test_an_accusation_with_the_longest_names_fits_the_smallest_packet():
     made = GradedSuspicion(INCARNATION_MAX, 0.0, 0.0, 2, {"a" * 255: SILENT})
     for letter in "bcdefgh":
         made.confirm(letter * 255, SILENT if letter < "d" else REFUSED)
-    told = made.accusation("x" * 255, 1e9)
-    assert len(CODEC.pack([CODEC.encode(told)])) <= PACKET_BYTES_MIN
-    assert told.others == (("d" * 255, REFUSED),), "what says most goes first"
+    accusation = made.accusation("x" * 255, 1e9)
+    assert len(CODEC.pack([CODEC.encode(accusation)])) <= PACKET_BYTES_MIN
+    assert accusation.others == (("d" * 255, REFUSED),), "the strongest evidence must come first"
 
 
 def test_the_steps_list_only_the_stages_that_were_reached():

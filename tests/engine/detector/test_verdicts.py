@@ -74,7 +74,7 @@ def test_an_excessive_suspicion_age_is_capped(age):
     in_public(bench, "x", "a", "b", "c", age=age)
     assert bench.count("suspect_age_capped") == 1
     took = fails_after(bench)
-    assert 0.5 + 0.3 <= took <= 0.5 + 0.61, "never before it was on the air for half a second"
+    assert 0.5 + 0.3 <= took <= 0.5 + 0.61, "the accusation must have half a second to spread"
 
 
 def test_a_cluster_of_two_declares_a_failure_without_confirmation():
@@ -206,7 +206,7 @@ def test_an_accuser_pings_the_suspect_with_the_accusation_every_500_ms():
     assert len(pings) == 7
     assert bench.now - began == pytest.approx(3.2)
     for sent in pings:
-        assert isinstance(sent.messages[1], Suspect), "so that it can refute at once"
+        assert isinstance(sent.messages[1], Suspect), "the suspect needs the accusation to refute"
         assert (sent.messages[1].name, sent.messages[1].incarnation) == ("x", 1)
 
 
@@ -240,7 +240,7 @@ def test_an_accuser_learns_by_stream_that_a_silent_process_is_stalled(heeded):
     stream_connects(bench, "x")
     bench.wait(2.0)
     assert suspicion_of(bench, "x").evidence is (STALLED if heeded else SILENT)
-    assert len(streams_to(bench, "x")) > 1, "and tries again"
+    assert len(streams_to(bench, "x")) > 1, "the accuser must open another stream"
 
 
 def test_a_stream_ack_during_the_final_ping_extends_the_suspicion():
@@ -249,8 +249,8 @@ def test_a_stream_ack_during_the_final_ping_extends_the_suspicion():
     exchange = stream_connects(bench, "x")
     while suspicion_of(bench, "x").stage is Stage.PUBLIC:
         bench.wait(0.02)
-    (question,) = bench.frames_sent(exchange)
-    bench.frames(exchange, StreamAck(question.sequence))
+    (stream_ping,) = bench.frames_sent(exchange)
+    bench.frames(exchange, StreamAck(stream_ping.sequence))
     bench.wait(0.6)
     assert is_suspected(bench, "x")
     assert bench.count("suspicion_extended") == 1
@@ -272,7 +272,7 @@ def test_an_ack_to_the_final_ping_restarts_the_timeout():
     bench.wait_for(Ping)
     ack(bench, "x")
     bench.wait(0.51)
-    assert bench.state("x") is MemberState.SUSPECT, "only it itself can refute"
+    assert bench.state("x") is MemberState.SUSPECT, "only a refutation may end the suspicion"
     assert bench.count("suspicion_extended") == 1
     took = fails_after(bench)
     assert 4.3 <= took <= 4.61
@@ -304,7 +304,7 @@ def test_a_local_stall_delays_verdicts():
         assert context.guard.hold == pytest.approx(context.now + hold)
         context.awareness.apply(-7)  # undo the stall's health penalty, which also delays verdicts
         assert not bench.seen(MemberFailed)
-        assert fails_after(bench) == pytest.approx(hold + 0.5), "with a last ping after it"
+        assert fails_after(bench) == pytest.approx(hold + 0.5), "a final ping must follow the delay"
 
 
 def test_an_isolated_member_delays_its_verdict_and_does_not_gossip_it():
@@ -316,10 +316,10 @@ def test_an_isolated_member_delays_its_verdict_and_does_not_gossip_it():
     bench.wait(20.0)
     assert bench.state("x") is MemberState.SUSPECT
     bench.wait(6.0)
-    assert bench.state("x") is MemberState.FAILED, "after 24 s it has to do without others"
+    assert bench.state("x") is MemberState.FAILED, "isolation may delay a verdict by only 24 s"
     bench.clear()
     bench.wait(5.0)
-    assert not bench.messages(Dead), "but tells nobody"
+    assert not bench.messages(Dead), "an isolated member must not gossip its verdict"
     assert bench.count("gossip_withheld")
 
 

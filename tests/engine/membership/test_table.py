@@ -103,16 +103,16 @@ def test_a_forged_name_holds_a_members_address_only_until_it_is_suspected():
     """A fake name must not keep the address until it is reaped, or fetches go to that name."""
     bench = Bench()
     bench.know("x", "real")
-    place = address_of("real")
+    address = address_of("real")
     table = bench.engine._context.table
-    bench.receive("x", alive("ghost", address=place))
-    assert table.name_at(place) == "ghost", "perhaps a process that was restarted as another one"
+    bench.receive("x", alive("ghost", address=address))
+    assert table.name_at(address) == "ghost", "the process may have restarted under a new name"
     bench.receive("x", Suspect(1, "ghost", "x"))
-    assert table.name_at(place) == "real"
+    assert table.name_at(address) == "real"
     bench.receive("x", Dead(1, "ghost", "x"), Suspect(1, "real", "x"))
-    assert table.name_at(place) == "real"
+    assert table.name_at(address) == "real"
     bench.receive("x", Dead(1, "real", "x"))
-    assert table.name_at(place) == "ghost"
+    assert table.name_at(address) == "ghost"
 
 
 def test_a_request_too_large_for_the_packet_limit_is_counted_and_not_sent():
@@ -136,11 +136,11 @@ def test_an_engine_adopts_its_existing_entry_in_the_table():
     rng = random.Random(1)
     table = table_of(3, rng)
     me = Member("me", address_of("me"), MemberState.ALIVE, 10)
-    row = table.insert(me, now=0.0, rng=rng)
+    entry = table.insert(me, now=0.0, rng=rng)
     engine = engine_on(table)
     engine.start(now=5.0)
-    assert engine._context.me is row
-    assert row.changed_at == 5.0
+    assert engine._context.me is entry
+    assert entry.changed_at == 5.0
     assert {member.name for member in engine.members()} == {"n0", "n1", "n2", "me"}
 
 
@@ -229,7 +229,7 @@ def test_failed_and_left_members_do_not_count_toward_the_cluster_size():
         name = f"n{number}"
         bench.receive("n98", Dead(1, name, name))
     assert bench.engine.statistics().active == 5
-    assert bench.engine._context.queue.pace.copies == 8, "4 for five members, and 8 at least"
+    assert bench.engine._context.queue.pace.copies == 8, "five members need 4, but the floor is 8"
     bench.receive("n98", Suspect(1, "n97", "n98"))
     for accuser in ("n95", "n96"):
         bench.receive(accuser, Suspect(1, "n97", accuser))

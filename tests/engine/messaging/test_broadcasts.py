@@ -23,22 +23,22 @@ from trio_gossip.engine._messaging import gaps, lazy_push, ordering
 from trio_gossip.engine._messaging.gaps import GAP_RECOVERY_SERVICE
 from trio_gossip.engine._queue.pace import overtaking_time
 
-QUESTION, GONE = 0, 1
+REQUEST, GONE = 0, 1
 
 
 def receive_broadcasts(bench, *counters, epoch=1, source="b"):
     bench.receive(source, *(Broadcast("a", epoch, each, b"%d" % each) for each in counters))
 
 
-def got(bench):
+def payloads_of(bench):
     return [event.payload for event in bench.seen(MessageReceived)]
 
 
-def word(kind, epoch, first, mask):
+def gap_message(kind, epoch, first, mask):
     return ServiceNews(GAP_RECOVERY_SERVICE, struct.pack(">BQQQ", kind, epoch, first, mask))
 
 
-def words(bench, to):
+def gap_messages(bench, to):
     """Return the decoded gap recovery messages that were sent to member ``to``."""
     return [
         struct.unpack(">BQQQ", message.payload)
@@ -47,7 +47,7 @@ def words(bench, to):
     ]
 
 
-def tries(bench, count):
+def wait_retries(bench, count):
     bench.wait(count * overtaking_time(bench.config) + 0.01)
 
 
@@ -57,15 +57,15 @@ def tries(bench, count):
 def test_missing_broadcasts_are_requested_from_their_origin():
     bench = bench_of_three()
     receive_broadcasts(bench, 5, 6, 8, 11)
-    assert not words(bench, "a"), "it may be on its way"
-    tries(bench, 1)
-    assert words(bench, "a") == [(QUESTION, 1, 7, 1), (QUESTION, 1, 9, 3)]
-    assert not words(bench, "b")
+    assert not gap_messages(bench, "a"), "a missing broadcast may still be in flight"
+    wait_retries(bench, 1)
+    assert gap_messages(bench, "a") == [(REQUEST, 1, 7, 1), (REQUEST, 1, 9, 3)]
+    assert not gap_messages(bench, "b")
     assert bench.count("broadcast_asked") == 3
     receive_broadcasts(bench, 7, 9, 10, source="a")
-    tries(bench, 3)
-    assert len(words(bench, "a")) == 2
-    assert sorted(got(bench), key=int) == [b"5", b"6", b"7", b"8", b"9", b"10", b"11"]
+    wait_retries(bench, 3)
+    assert len(gap_messages(bench, "a")) == 2
+    assert sorted(payloads_of(bench), key=int) == [b"5", b"6", b"7", b"8", b"9", b"10", b"11"]
 
 
 def test_briefly_reordered_broadcasts_are_not_requested():
@@ -73,51 +73,51 @@ def test_briefly_reordered_broadcasts_are_not_requested():
     receive_broadcasts(bench, 1, 4)
     bench.wait(overtaking_time(bench.config) / 2)
     receive_broadcasts(bench, 3, 2)
-    tries(bench, 2)
-    assert not words(bench, "a")
+    wait_retries(bench, 2)
+    assert not gap_messages(bench, "a")
     assert "service" not in str(bench.engine.statistics().next_deadline_reason)
 
 
 def test_a_missing_broadcast_is_given_up_after_the_retry_limit():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 3)
-    tries(bench, gaps.TRIES + 3)
-    assert words(bench, "a") == [(QUESTION, 1, 2, 1)] * gaps.TRIES
+    wait_retries(bench, gaps.TRIES + 3)
+    assert gap_messages(bench, "a") == [(REQUEST, 1, 2, 1)] * gaps.TRIES
     assert bench.count("broadcast_missed") == 1
 
 
 def test_broadcasts_that_the_origin_reports_gone_are_not_requested_again():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 5)
-    tries(bench, 1)
-    bench.receive("b", word(GONE, 1, 2, 7))  # ignored: only the origin can know this
-    bench.receive("a", word(GONE, 1, 2, 5))
-    tries(bench, 1)
-    assert words(bench, "a") == [(QUESTION, 1, 2, 7), (QUESTION, 1, 2, 2)]
+    wait_retries(bench, 1)
+    bench.receive("b", gap_message(GONE, 1, 2, 7))  # ignored: only the origin can know this
+    bench.receive("a", gap_message(GONE, 1, 2, 5))
+    wait_retries(bench, 1)
+    assert gap_messages(bench, "a") == [(REQUEST, 1, 2, 7), (REQUEST, 1, 2, 2)]
 
 
 def test_only_the_newest_broadcasts_of_a_large_gap_are_requested():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 10_000)
-    tries(bench, 1)
-    asked = words(bench, "a")
-    assert sum(mask.bit_count() for _, _, _, mask in asked) == gaps.ASKED_MAX
-    assert asked[0][2] == 10_000 - gaps.ASKED_MAX
+    wait_retries(bench, 1)
+    requests = gap_messages(bench, "a")
+    assert sum(mask.bit_count() for _, _, _, mask in requests) == gaps.ASKED_MAX
+    assert requests[0][2] == 10_000 - gaps.ASKED_MAX
 
 
 def test_gaps_are_not_requested_after_the_origin_leaves_or_restarts():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 3)
     bench.receive("b", Dead(1, "a", "a"))
-    tries(bench, gaps.TRIES + 1)
-    assert not words(bench, "a")
+    wait_retries(bench, gaps.TRIES + 1)
+    assert not gap_messages(bench, "a")
     assert bench.count("broadcast_missed") == 1
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 3)
     bench.know("a", incarnation=7)
     receive_broadcasts(bench, 1, epoch=7)
-    tries(bench, 2)
-    assert not words(bench, "a")
+    wait_retries(bench, 2)
+    assert not gap_messages(bench, "a")
 
 
 def test_the_number_of_tracked_gaps_is_bounded(monkeypatch):
@@ -125,8 +125,8 @@ def test_the_number_of_tracked_gaps_is_bounded(monkeypatch):
     bench = bench_of_three()
     receive_broadcasts(bench, *range(1, 15, 2))
     assert bench.count("broadcast_not_asked") == 1
-    tries(bench, 1)
-    assert len(words(bench, "a")) == 5
+    wait_retries(bench, 1)
+    assert len(gap_messages(bench, "a")) == 5
 
 
 def test_a_rate_limited_gap_request_is_delayed_and_uses_no_retry(monkeypatch):
@@ -134,12 +134,12 @@ def test_a_rate_limited_gap_request_is_delayed_and_uses_no_retry(monkeypatch):
     monkeypatch.setattr(gaps, "ASK_RATE", 3.0)
     bench = bench_of_three()
     receive_broadcasts(bench, *range(1, 61, 2))
-    tries(bench, 1)
-    assert [first for _, _, first, _ in words(bench, "a")] == [2, 4, 6]
+    wait_retries(bench, 1)
+    assert [first for _, _, first, _ in gap_messages(bench, "a")] == [2, 4, 6]
     bench.wait(1.0)
-    assert [first for _, _, first, _ in words(bench, "a")] == [2, 4, 6, 8, 10, 12]
+    assert [first for _, _, first, _ in gap_messages(bench, "a")] == [2, 4, 6, 8, 10, 12]
     bench.wait(8.0)
-    assert {first for _, _, first, _ in words(bench, "a")} == {*range(2, 60, 2)}
+    assert {first for _, _, first, _ in gap_messages(bench, "a")} == {*range(2, 60, 2)}
     assert bench.count("broadcast_missed") == 0
     assert bench.count("broadcast_asked_late") > 0
 
@@ -155,10 +155,10 @@ def test_the_origin_resends_requested_broadcasts():
     bench.do("broadcast", b"last")
     bench.wait(10.0)
     bench.clear()
-    bench.receive("b", word(QUESTION, 10, 2, 0b101))
+    bench.receive("b", gap_message(REQUEST, 10, 2, 0b101))
     assert bench.messages(Broadcast, to="b") == [Broadcast("me", 10, 2, b"2")]
     assert bench.messages(Announce, to="b") == [Announce("me", 10, 4, 5000)]
-    assert not words(bench, "b")
+    assert not gap_messages(bench, "b")
     assert bench.count("broadcast_retold") == 2
 
 
@@ -169,13 +169,13 @@ def test_an_expired_large_broadcast_is_reported_gone_and_not_announced():
     bench.wait(lazy_push.HOLD_SECONDS - 1.0)
     bench.do("broadcast", b"next")
     bench.clear()
-    bench.receive("b", word(QUESTION, 10, 1, 1))
+    bench.receive("b", gap_message(REQUEST, 10, 1, 1))
     assert bench.messages(Announce, to="b") == [Announce("me", 10, 1, 5000)]
     bench.wait(2.0)
     bench.clear()
-    bench.receive("b", word(QUESTION, 10, 1, 1))
+    bench.receive("b", gap_message(REQUEST, 10, 1, 1))
     assert not bench.messages(Announce)
-    assert words(bench, "b") == [(GONE, 10, 1, 1)]
+    assert gap_messages(bench, "b") == [(GONE, 10, 1, 1)]
 
 
 def test_a_broadcast_superseded_by_key_is_reported_gone_and_not_resent():
@@ -185,21 +185,21 @@ def test_a_broadcast_superseded_by_key_is_reported_gone_and_not_resent():
     bench.do("broadcast", b"other")
     bench.wait(10.0)
     bench.clear()
-    bench.receive("b", word(QUESTION, 10, 1, 0b111))
+    bench.receive("b", gap_message(REQUEST, 10, 1, 0b111))
     assert [message.payload for message in bench.messages(Broadcast)] == [b"new", b"other"]
-    assert words(bench, "b") == [(GONE, 10, 1, 1)]
+    assert gap_messages(bench, "b") == [(GONE, 10, 1, 1)]
 
 
 def test_a_request_for_broadcasts_never_sent_gets_no_response():
     """Reporting them as gone would make peers discard them when they are sent later."""
     bench = bench_of_three()
-    bench.receive("b", word(QUESTION, 10, 1, 7))
+    bench.receive("b", gap_message(REQUEST, 10, 1, 7))
     bench.do("broadcast", b"1")
     bench.wait(10.0)
     bench.clear()
-    bench.receive("b", word(QUESTION, 10, 2, 7))
+    bench.receive("b", gap_message(REQUEST, 10, 2, 7))
     assert not bench.sent
-    bench.receive("b", word(QUESTION, 9, 1, 1))
+    bench.receive("b", gap_message(REQUEST, 9, 1, 1))
     assert not bench.sent
 
 
@@ -211,9 +211,9 @@ def test_only_the_newest_broadcasts_are_kept_for_resending(monkeypatch):
         bench.do("broadcast", key, key=key)
     bench.wait(10.0)
     bench.clear()
-    bench.receive("b", word(QUESTION, 10, 1, 0b111111))
+    bench.receive("b", gap_message(REQUEST, 10, 1, 0b111111))
     assert [message.counter for message in bench.messages(Broadcast)] == [4, 5, 6]
-    assert words(bench, "b") == [(GONE, 10, 1, 0b111)]
+    assert gap_messages(bench, "b") == [(GONE, 10, 1, 0b111)]
     assert len(bench.engine._components.messaging.gaps._keyed) == 3
 
 
@@ -231,7 +231,7 @@ def bench_of_sender(count, size):
 def test_one_packet_of_gap_requests_triggers_a_bounded_number_of_packets():
     """One forgeable packet of 270 bytes must not make a member send 400 packets to a peer."""
     bench = bench_of_sender(512, 950)
-    bench.receive("b", *(word(QUESTION, 10, first, 2**64 - 1) for first in range(1, 512, 64)))
+    bench.receive("b", *(gap_message(REQUEST, 10, first, 2**64 - 1) for first in range(1, 512, 64)))
     assert len(bench.sent) == ANSWERS_MAX
 
 
@@ -239,10 +239,10 @@ def test_a_partly_answered_gap_request_does_not_count_as_a_failed_retry():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 50)
     for _ in range(48):
-        tries(bench, 1)
-        _, _, first, mask = words(bench, "a")[-1]
+        wait_retries(bench, 1)
+        _, _, first, mask = gap_messages(bench, "a")[-1]
         receive_broadcasts(bench, first + (mask & -mask).bit_length() - 1)
-    assert len(got(bench)) == 50
+    assert len(payloads_of(bench)) == 50
     assert bench.count("broadcast_missed") == 0
 
 
@@ -251,14 +251,14 @@ def test_resends_are_limited_per_member_and_in_total(monkeypatch):
     bench = bench_of_sender(5, 1000)
     for _ in range(2):
         for _ in range(10):
-            bench.receive("b", word(QUESTION, 10, 1, 0b11111))
+            bench.receive("b", gap_message(REQUEST, 10, 1, 0b11111))
         assert len(bench.messages(Broadcast, to="b")) == 3
     assert bench.count("broadcast_not_retold") > 0
     for _ in range(10):
-        bench.receive("c", word(QUESTION, 10, 1, 0b11111))
+        bench.receive("c", gap_message(REQUEST, 10, 1, 0b11111))
     assert len(bench.messages(Broadcast, to="c")) == 3
-    bench.receive("a", word(QUESTION, 10, 1, 0b11111))
-    assert not bench.messages(Broadcast, to="a"), "the shares of two are all that there is"
+    bench.receive("a", gap_message(REQUEST, 10, 1, 0b11111))
+    assert not bench.messages(Broadcast, to="a"), "two members' shares must use up the total"
     bench.engine._components.requests.forget("b")
     assert len(bench.engine._components.messaging.gaps._shares) == 2
 
@@ -279,12 +279,12 @@ def test_gap_requests_from_non_members_and_malformed_ones_are_ignored():
     bench.do("broadcast", b"x")
     bench.wait(10.0)
     bench.clear()
-    bench.receive("nobody", word(QUESTION, 10, 1, 1))
+    bench.receive("nobody", gap_message(REQUEST, 10, 1, 1))
     bench.receive("b", ServiceNews(GAP_RECOVERY_SERVICE, b"?"))
-    bench.receive("b", word(7, 10, 1, 1))
+    bench.receive("b", gap_message(7, 10, 1, 1))
     bench.receive("c", Dead(1, "b", "b"))
     bench.clear()
-    bench.receive(address_of("b"), word(QUESTION, 10, 1, 1))
+    bench.receive(address_of("b"), gap_message(REQUEST, 10, 1, 1))
     assert not bench.messages(Broadcast)
     assert bench.count("missed_malformed") == 2
 
@@ -299,11 +299,11 @@ def ordered():
 def test_out_of_order_broadcasts_are_held_back_until_the_gap_is_filled():
     bench = ordered()
     receive_broadcasts(bench, 1, 3, 5)
-    assert got(bench) == [b"1"]
+    assert payloads_of(bench) == [b"1"]
     receive_broadcasts(bench, 4)
-    assert got(bench) == [b"1"]
+    assert payloads_of(bench) == [b"1"]
     receive_broadcasts(bench, 2)
-    assert got(bench) == [b"1", b"2", b"3", b"4", b"5"]
+    assert payloads_of(bench) == [b"1", b"2", b"3", b"4", b"5"]
     assert bench.engine._components.messaging.in_order.held == 0
     assert bench.engine._components.messaging.in_order.bytes == 0
 
@@ -312,21 +312,23 @@ def test_a_gap_of_one_origin_does_not_delay_other_origins():
     bench = ordered()
     receive_broadcasts(bench, 1, 3)
     bench.receive("b", Broadcast("c", 1, 1, b"of c"), Broadcast("c", 1, 3, b"last of c"))
-    tries(bench, 1)
-    assert got(bench) == [b"1", b"of c"]
+    wait_retries(bench, 1)
+    assert payloads_of(bench) == [b"1", b"of c"]
     bench.receive("b", Broadcast("c", 1, 2, b"next of c"))
-    assert got(bench) == [b"1", b"of c", b"next of c", b"last of c"]
+    assert payloads_of(bench) == [b"1", b"of c", b"next of c", b"last of c"]
 
 
 def test_held_back_broadcasts_are_delivered_when_gap_retries_run_out():
     bench = ordered()
     receive_broadcasts(bench, 1, 3, 5)
-    tries(bench, gaps.TRIES)
-    assert got(bench) == [b"1"]
-    tries(bench, 1)
-    assert got(bench) == [b"1", b"3", b"5"]
+    wait_retries(bench, gaps.TRIES)
+    assert payloads_of(bench) == [b"1"]
+    wait_retries(bench, 1)
+    assert payloads_of(bench) == [b"1", b"3", b"5"]
     receive_broadcasts(bench, 2)
-    assert got(bench) == [b"1", b"3", b"5"], "later than a later one is not in order"
+    assert payloads_of(bench) == [b"1", b"3", b"5"], (
+        "a late broadcast must not be delivered out of order"
+    )
     assert bench.count("broadcast_too_late") == 1
 
 
@@ -339,9 +341,9 @@ def test_an_unfetched_broadcast_blocks_delivery_only_until_the_timeout():
     bench.wait(1.0)
     receive_broadcasts(bench, 4, 6)
     bench.wait(ordering.HOLD_BACK_SECONDS - 1.1)
-    assert got(bench) == [b"1"]
+    assert payloads_of(bench) == [b"1"]
     bench.wait(0.2)
-    assert got(bench) == [b"1", b"3", b"4", b"6"], "5 was asked for and given up before"
+    assert payloads_of(bench) == [b"1", b"3", b"4", b"6"], "5 must already have been given up"
     assert bench.count("broadcast_not_awaited") == 1
     give(bench)
     assert bench.count("broadcast_too_late") == 1
@@ -356,9 +358,9 @@ def test_each_gap_has_its_own_hold_back_timeout():
     bench.receive("b", Announce("c", 1, 2, 5), Broadcast("c", 1, 1, b"c1"))
     bench.receive("b", Broadcast("c", 1, 3, b"c3"))
     bench.wait(ordering.HOLD_BACK_SECONDS - 1.9)
-    assert got(bench) == [b"1", b"c1", b"3"]
+    assert payloads_of(bench) == [b"1", b"c1", b"3"]
     bench.wait(2.0)
-    assert got(bench) == [b"1", b"c1", b"3", b"5", b"c3"]
+    assert payloads_of(bench) == [b"1", b"c1", b"3", b"5", b"c3"]
 
 
 def test_a_large_broadcast_is_delivered_in_order():
@@ -367,18 +369,18 @@ def test_a_large_broadcast_is_delivered_in_order():
     bench.receive("b", Announce("a", 1, 2, len(LONG)))
     receive_broadcasts(bench, 3)
     give(bench)
-    assert got(bench) == [b"1", LONG, b"3"]
+    assert payloads_of(bench) == [b"1", LONG, b"3"]
 
 
 def test_broadcasts_reported_gone_do_not_block_delivery():
     bench = ordered()
     receive_broadcasts(bench, 1, 5)
-    tries(bench, 1)
-    bench.receive("a", word(GONE, 1, 2, 0b110))
-    assert got(bench) == [b"1"]
+    wait_retries(bench, 1)
+    bench.receive("a", gap_message(GONE, 1, 2, 0b110))
+    assert payloads_of(bench) == [b"1"]
     receive_broadcasts(bench, 3)  # a last copy that was still in flight
-    bench.receive("a", word(GONE, 1, 2, 0b001))
-    assert got(bench) == [b"1", b"3", b"5"]
+    bench.receive("a", gap_message(GONE, 1, 2, 0b001))
+    assert payloads_of(bench) == [b"1", b"3", b"5"]
     assert bench.engine._components.messaging.in_order.held == 0
 
 
@@ -386,14 +388,14 @@ def test_a_broadcast_received_before_it_is_reported_gone_is_delivered():
     """Otherwise the broadcast is never delivered, and its bytes are never released."""
     bench = ordered()
     receive_broadcasts(bench, 1, 5)
-    tries(bench, 1)
+    wait_retries(bench, 1)
     receive_broadcasts(bench, 3)
     bench.receive("b", Announce("a", 1, 4, len(LONG)))
-    bench.receive("a", word(GONE, 1, 2, 0b110))
+    bench.receive("a", gap_message(GONE, 1, 2, 0b110))
     receive_broadcasts(bench, 2)
-    assert got(bench) == [b"1", b"2", b"3"]
+    assert payloads_of(bench) == [b"1", b"2", b"3"]
     give(bench)
-    assert got(bench) == [b"1", b"2", b"3", LONG, b"5"]
+    assert payloads_of(bench) == [b"1", b"2", b"3", LONG, b"5"]
     assert bench.count("broadcast_gone") == 0
     assert bench.engine._components.messaging.in_order.bytes == 0
 
@@ -405,18 +407,18 @@ def test_an_unrequested_gap_blocks_delivery_only_for_the_reordering_time(monkeyp
     bench.receive("b", Announce("a", 1, 2, len(LONG)))
     receive_broadcasts(bench, 1000)
     receive_broadcasts(bench, 500)
-    tries(bench, 1)
+    wait_retries(bench, 1)
     for start in range(1000 - gaps.ASKED_MAX, 1000, gaps.BITS):
         receive_broadcasts(bench, *range(start, start + gaps.BITS))
-    assert got(bench) == [b"1"], "a long one is being fetched"
+    assert payloads_of(bench) == [b"1"], "delivery must wait for the large broadcast being fetched"
     give(bench)
     later = [500, *range(1000 - gaps.ASKED_MAX, 1001)]
-    assert got(bench) == [b"1", LONG, *(b"%d" % each for each in later)]
+    assert payloads_of(bench) == [b"1", LONG, *(b"%d" % each for each in later)]
     monkeypatch.setattr(gaps, "GAPS_MAX", 0)
     receive_broadcasts(bench, 1002)
-    assert got(bench)[-1] == b"1000"
-    tries(bench, 1)
-    assert got(bench)[-1] == b"1002"
+    assert payloads_of(bench)[-1] == b"1000"
+    wait_retries(bench, 1)
+    assert payloads_of(bench)[-1] == b"1002"
     assert bench.count("broadcast_not_awaited") == 0
 
 
@@ -425,18 +427,18 @@ def test_a_duplicate_does_not_replace_a_held_broadcast_after_window_eviction():
     receive_broadcasts(bench, 1, 3)
     bench.engine._components.messaging.gaps._seen._windows.clear()
     receive_broadcasts(bench, 3, 2)
-    assert got(bench) == [b"1", b"2", b"3"]
+    assert payloads_of(bench) == [b"1", b"2", b"3"]
     assert bench.engine._components.messaging.in_order.bytes == 0
 
 
 def test_only_the_first_broadcasts_of_an_origin_wait_for_the_reordering_time():
     bench = ordered()
     receive_broadcasts(bench, 7, 6)
-    assert got(bench) == []
+    assert payloads_of(bench) == []
     bench.wait(overtaking_time(bench.config) + 0.01)
-    assert got(bench) == [b"6", b"7"]
+    assert payloads_of(bench) == [b"6", b"7"]
     receive_broadcasts(bench, 8)
-    assert got(bench) == [b"6", b"7", b"8"]
+    assert payloads_of(bench) == [b"6", b"7", b"8"]
     assert bench.count("broadcast_not_awaited") == 0
 
 
@@ -445,7 +447,7 @@ def test_a_new_epoch_flushes_held_broadcasts_and_restarts_the_sequence():
     receive_broadcasts(bench, 1, 3, 4)
     bench.know("a", incarnation=7)
     receive_broadcasts(bench, 1, 2, epoch=7)
-    assert got(bench) == [b"1", b"3", b"4", b"1", b"2"]
+    assert payloads_of(bench) == [b"1", b"3", b"4", b"1", b"2"]
 
 
 @pytest.mark.parametrize(("limit", "value"), [("HELD_BACK_MAX", 3), ("HELD_BACK_BYTES_MAX", 4)])
@@ -455,9 +457,9 @@ def test_a_full_hold_back_buffer_releases_the_longest_waiting_origin(monkeypatch
     receive_broadcasts(bench, 1, 3)
     bench.wait(0.1)
     bench.receive("b", *(Broadcast("c", 1, each, b"c") for each in (1, 3, 4)))
-    assert got(bench) == [b"1", b"c"]
+    assert payloads_of(bench) == [b"1", b"c"]
     bench.receive("b", Broadcast("c", 1, 5, b"cc"))
-    assert got(bench) == [b"1", b"c", b"3"]
+    assert payloads_of(bench) == [b"1", b"c", b"3"]
 
 
 def test_the_origin_limit_evicts_an_origin_and_delivers_its_held_broadcasts(monkeypatch):
@@ -465,7 +467,7 @@ def test_the_origin_limit_evicts_an_origin_and_delivers_its_held_broadcasts(monk
     bench = ordered()
     receive_broadcasts(bench, 1, 3)
     bench.receive("b", Broadcast("c", 1, 1, b"of c"))
-    assert got(bench) == [b"1", b"3", b"of c"]
+    assert payloads_of(bench) == [b"1", b"3", b"of c"]
 
 
 @pytest.mark.parametrize("seed", first_quick(3, range(20)))
@@ -482,7 +484,7 @@ def test_random_delay_and_loss_preserve_order_and_leave_nothing_held_back(seed):
         bench.wait(max(0.0, began + at - bench.now))
         receive_broadcasts(bench, counter)
     bench.wait(ordering.HOLD_BACK_SECONDS + 1.0)
-    delivered = [int(payload) for payload in got(bench)]
+    delivered = [int(payload) for payload in payloads_of(bench)]
     assert delivered == sorted(set(delivered))
     assert len(delivered) + bench.count("broadcast_too_late") == len(arrivals)
     held = bench.engine._components.messaging.in_order

@@ -26,10 +26,10 @@ from trio_gossip.services import _fetching as fetching
 from trio_gossip.testing import Simulation
 
 LONG = b"long" * 1000
-NEWS = Announce("a", 1, 7, len(LONG))
+ANNOUNCEMENT = Announce("a", 1, 7, len(LONG))
 
 
-def asked(bench):
+def last_fetch(bench):
     """Return the exchange, the request frame and the peer's address for the latest fetch."""
     opened = bench.opened()[-1]
     bench.do("exchange_opened", opened.exchange)
@@ -40,7 +40,7 @@ def asked(bench):
 
 def give(bench, payload=LONG):
     """Respond to the latest fetch with ``payload``, and return the payload of the request."""
-    exchange, request, _ = asked(bench)
+    exchange, request, _ = last_fetch(bench)
     bench.frames(exchange, ServiceAnswer(payload))
     return request.payload
 
@@ -73,48 +73,48 @@ def tuple_of(message):
 
 def test_an_announced_broadcast_is_fetched_delivered_once_and_reannounced():
     bench = bench_of_three()
-    bench.receive("b", NEWS)
-    bench.receive("c", NEWS)
-    assert len(bench.opened()) == 1, "one is asked, and not each that announces it"
-    assert not bench.messages(Announce), "nobody is told of what is not here"
-    assert asked(bench)[2] == address_of("b")
+    bench.receive("b", ANNOUNCEMENT)
+    bench.receive("c", ANNOUNCEMENT)
+    assert len(bench.opened()) == 1, "only one announcer must be asked"
+    assert not bench.messages(Announce), "an unfetched broadcast must not be announced"
+    assert last_fetch(bench)[2] == address_of("b")
     bench.outputs.pop()  # the request frame, which was read above
     exchange = bench.opened()[-1].exchange
     bench.frames(exchange, ServiceAnswer(LONG))
     assert bench.seen(MessageReceived) == [MessageReceived("a", LONG, Delivery.BROADCAST)]
-    bench.receive("c", NEWS)
+    bench.receive("c", ANNOUNCEMENT)
     bench.wait(3.0)
     assert len(bench.opened()) == 1
     assert bench.count("broadcast_repeated") == 1
     assert len(bench.seen(MessageReceived)) == 1
-    assert {tuple_of(message) for message in bench.messages(Announce)} == {tuple_of(NEWS)}
-    assert not bench.messages(Announce, to="b"), "it told us"
+    assert {tuple_of(message) for message in bench.messages(Announce)} == {tuple_of(ANNOUNCEMENT)}
+    assert not bench.messages(Announce, to="b"), "the announcer must not get it back"
 
 
 def test_a_bad_response_or_timeout_moves_the_fetch_to_the_next_announcer():
     bench = bench_of_three()
-    bench.receive("b", NEWS)
-    bench.receive("c", NEWS, NEWS)
-    order = [asked(bench)[2]]
+    bench.receive("b", ANNOUNCEMENT)
+    bench.receive("c", ANNOUNCEMENT, ANNOUNCEMENT)
+    order = [last_fetch(bench)[2]]
     bench.frames(bench.opened()[-1].exchange, ServiceAnswer(b"short"))
-    order.append(asked(bench)[2])
+    order.append(last_fetch(bench)[2])
     late = bench.opened()[-1].exchange
     bench.wait(fetching.FETCH_SECONDS)
-    order.append(asked(bench)[2])
+    order.append(last_fetch(bench)[2])
     failed = bench.opened()[-1].exchange
     bench.do("exchange_failed", failed, DialFailure.REFUSED)
     assert bench.count("parcel_refused") == 2
     assert order == [address_of("b"), address_of("c"), address_of("b")]
     assert not bench.seen(MessageReceived)
     bench.frames(late, ServiceAnswer(LONG))
-    assert len(bench.seen(MessageReceived)) == 1, "the slow one had it"
-    bench.receive("b", NEWS)
+    assert len(bench.seen(MessageReceived)) == 1, "a late response must be accepted"
+    bench.receive("b", ANNOUNCEMENT)
     assert bench.count("broadcast_repeated") == 1
 
 
 def test_an_unanswered_fetch_is_given_up_after_the_timeout():
     bench = bench_of_three()
-    bench.receive("b", NEWS)
+    bench.receive("b", ANNOUNCEMENT)
     bench.wait(fetching.GIVE_UP_SECONDS + 1.0)
     assert bench.count("parcel_lost") == 1
     assert len(bench.opened()) == round(fetching.GIVE_UP_SECONDS / fetching.FETCH_SECONDS)
@@ -124,18 +124,18 @@ def test_an_unanswered_fetch_is_given_up_after_the_timeout():
 
 def test_a_failed_fetch_retries_its_announcer_later_and_a_new_one_at_once():
     bench = bench_of_three()
-    bench.receive("b", NEWS)
+    bench.receive("b", ANNOUNCEMENT)
     give(bench, b"short")
     assert len(bench.opened()) == 1
     bench.wait(fetching.FETCH_SECONDS)
     give(bench, b"short")
-    bench.receive("c", NEWS)
+    bench.receive("c", ANNOUNCEMENT)
     assert [each.address for each in bench.opened()] == list(map(address_of, "bbc"))
 
 
 def test_a_fetch_is_not_retried_from_an_announcer_that_left():
     bench = bench_of_three()
-    bench.receive("b", NEWS)
+    bench.receive("b", ANNOUNCEMENT)
     bench.receive("a", Dead(1, "b", "b"))
     bench.wait(fetching.FETCH_SECONDS)
     assert len(bench.opened()) == 1
@@ -146,17 +146,17 @@ def test_a_broadcast_is_fetched_from_a_left_member_only_while_it_lingers():
     """A large broadcast sent just before exit must be fetched, not only announced."""
     bench = bench_of_three()
     bench.receive("a", Dead(1, "a", "a"))
-    bench.receive("a", NEWS)
+    bench.receive("a", ANNOUNCEMENT)
     assert give(bench)
     assert bench.seen(MessageReceived)
     bench.wait(bench.config.leave_linger + 0.1)
-    bench.receive("a", attrs.evolve(NEWS, counter=8))
+    bench.receive("a", attrs.evolve(ANNOUNCEMENT, counter=8))
     assert len(bench.opened()) == 1
 
 
 def test_announcements_from_unknown_peers_or_origins_are_not_fetched():
     bench = bench_of_three()
-    bench.receive(Address("h-stranger", 1), NEWS)
+    bench.receive(Address("h-stranger", 1), ANNOUNCEMENT)
     bench.receive("b", Announce("nobody", 1, 1, 5))
     bench.receive("b", Announce("a", 99, 1, 5))
     assert bench.count("broadcast_of_unknown") == 3
@@ -175,7 +175,9 @@ def test_concurrent_fetches_per_announcer_are_bounded():
     bench.do("exchange_opened", exchange)
     bench.frames(exchange, ServiceAnswer(b"0123456789"))
     bench.receive("b", Announce("a", 1, fetching.WANTED_EACH_MAX + 3, 10))
-    assert len(bench.opened()) == fetching.WANTED_EACH_MAX + 1, "it was not taken for delivered"
+    assert len(bench.opened()) == fetching.WANTED_EACH_MAX + 1, (
+        "a skipped fetch must not count as delivered"
+    )
 
 
 def test_an_unresponsive_announcer_leaves_fetch_and_request_slots_free():
@@ -188,13 +190,13 @@ def test_an_unresponsive_announcer_leaves_fetch_and_request_slots_free():
     bench.wait(5 * fetching.FETCH_SECONDS)
     assert {each.address for each in bench.opened()} == {address_of("b")}
     assert bench.engine._components.requests.in_flight == fetching.WANTED_EACH_MAX
-    bench.receive("b", NEWS)
+    bench.receive("b", ANNOUNCEMENT)
     assert bench.count("parcel_not_fetched") == 1
-    bench.receive("c", NEWS)
-    bench.receive("b", NEWS)
-    assert asked(bench)[2] == address_of("c")
+    bench.receive("c", ANNOUNCEMENT)
+    bench.receive("b", ANNOUNCEMENT)
+    assert last_fetch(bench)[2] == address_of("c")
     bench.wait(fetching.FETCH_SECONDS)
-    assert asked(bench)[2] == address_of("c"), "the other one has not answered yet"
+    assert last_fetch(bench)[2] == address_of("c"), "the fetch from b is still pending"
     bench.frames(bench.opened()[-1].exchange, ServiceAnswer(LONG))
     assert [event.payload for event in bench.seen(MessageReceived)] == [LONG]
 
@@ -202,12 +204,14 @@ def test_an_unresponsive_announcer_leaves_fetch_and_request_slots_free():
 def test_a_stalled_first_fetch_of_an_epoch_sends_a_gap_request_to_the_origin(monkeypatch):
     monkeypatch.setattr(gaps, "ASK_RATE", 1.0)
     bench = bench_of_three()
-    bench.receive("b", NEWS)
-    bench.receive("b", attrs.evolve(NEWS, counter=8), attrs.evolve(NEWS, origin="c"))
-    assert not bench.messages(ServiceNews), "it is under way"
+    bench.receive("b", ANNOUNCEMENT)
+    bench.receive(
+        "b", attrs.evolve(ANNOUNCEMENT, counter=8), attrs.evolve(ANNOUNCEMENT, origin="c")
+    )
+    assert not bench.messages(ServiceNews), "the fetch is still in progress"
     bench.wait(fetching.FETCH_SECONDS)
-    [(_, *asked_for)] = [struct.unpack(">BQQQ", m.payload) for m in bench.messages(ServiceNews)]
-    assert asked_for == [1, 7, 1], "of two lives one is asked for: there is a rate"
+    [(_, *requested)] = [struct.unpack(">BQQQ", m.payload) for m in bench.messages(ServiceNews)]
+    assert requested == [1, 7, 1], "the rate limit allows a request for only one of two epochs"
     assert bench.messages(ServiceNews, to="a")
 
 
@@ -227,7 +231,7 @@ def test_the_number_of_announcers_per_fetch_is_bounded():
     names = [f"n{number}" for number in range(fetching.ANNOUNCERS_MAX + 4)]
     bench.know("a", *names)
     for name in names:
-        bench.receive(name, NEWS)
+        bench.receive(name, ANNOUNCEMENT)
     (fetch,) = bench.engine._components.messaging.lazy_push._fetches.values()
     assert fetch.untried + fetch.tried == [*names[fetching.ANNOUNCERS_MAX - 1 :: -1]]
 
@@ -285,7 +289,7 @@ def test_a_short_broadcast_over_the_packet_limit_is_announced():
 
 def test_each_fetch_has_its_own_retry_timer():
     bench = bench_of_three()
-    bench.receive("b", NEWS)
+    bench.receive("b", ANNOUNCEMENT)
     bench.wait(0.4)
     bench.receive("b", Announce("a", 1, 8, 10))
     assert len(bench.opened()) == 2
@@ -308,7 +312,7 @@ def test_large_broadcasts_have_a_size_limit_and_a_rate_limit():
 def test_a_broadcast_fetched_from_the_only_peer_is_not_reannounced():
     bench = Bench()
     bench.know("a")
-    bench.receive("a", NEWS)
+    bench.receive("a", ANNOUNCEMENT)
     give(bench)
     assert bench.engine.statistics().user_queue == 0
 
@@ -339,23 +343,23 @@ def test_a_large_broadcast_reaches_all_members_with_one_transfer_each():
         assert "parcel_lost" not in counters
         given += counters.get("parcel_given", 0)
     assert last - began < 2.0
-    assert given == len(names) - 1, "once for each member"
+    assert given == len(names) - 1, "each member must fetch the payload once"
 
 
 def test_a_held_broadcast_is_not_fetched_again_after_window_eviction():
     bench = bench_of_three()
-    bench.receive("b", NEWS)
+    bench.receive("b", ANNOUNCEMENT)
     give(bench)
     bench.engine._components.messaging.gaps._seen._windows.clear()
-    bench.receive("c", NEWS)
+    bench.receive("c", ANNOUNCEMENT)
     assert len(bench.opened()) == 1
     assert bench.count("broadcast_repeated") == 1
 
 
 def test_a_second_fetch_response_is_not_delivered_again():
     bench = bench_of_three()
-    bench.receive("b", NEWS)
-    first = asked(bench)[0]
+    bench.receive("b", ANNOUNCEMENT)
+    first = last_fetch(bench)[0]
     bench.wait(fetching.FETCH_SECONDS)
     give(bench)
     bench.frames(first, ServiceAnswer(LONG))

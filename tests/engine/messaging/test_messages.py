@@ -50,7 +50,7 @@ def test_broadcasts_reach_most_members_and_are_never_delivered_twice(seed):
     delivered = 0
     for name, process in world.processes.items():
         got = [event.payload for event in process.seen(MessageReceived)]
-        assert len(got) == len(set(got)), "delivered twice"
+        assert len(got) == len(set(got)), "a broadcast was delivered twice"
         assert not got or name != "n3"
         delivered += len(got)
     # With the retransmit limit, a message reaches all members with a probability of 0.99, both in
@@ -74,9 +74,11 @@ def test_a_broadcast_over_the_rate_limit_raises_without_side_effects():
     bench.wait(caught.value.retry_after)
     bench.do("broadcast", b"later")
     bench.wait(5.0)
-    told = {message.payload for message in bench.messages(Broadcast)}
-    assert told == {b"0", b"1", b"2", b"3", b"4", b"later"}
-    assert {message.counter for message in bench.messages(Broadcast)} == set(range(1, 7)), "no gap"
+    gossiped = {message.payload for message in bench.messages(Broadcast)}
+    assert gossiped == {b"0", b"1", b"2", b"3", b"4", b"later"}
+    assert {message.counter for message in bench.messages(Broadcast)} == set(range(1, 7)), (
+        "a rejected broadcast must leave no gap"
+    )
 
 
 def test_a_large_broadcast_costs_several_tokens_but_at_most_one_burst():
@@ -178,11 +180,11 @@ def test_sequence_numbers_in_use_are_not_used_twice(monkeypatch):
     bench.know("a")
     numbers = iter([7, 7, 8])
 
-    class Dice:
+    class ScriptedRandom:
         def getrandbits(self, _):
             return next(numbers)
 
-    monkeypatch.setattr(bench.engine._context, "rng", Dice())
+    monkeypatch.setattr(bench.engine._context, "rng", ScriptedRandom())
     bench.do("ping", "a", token=1)
     bench.do("ping", "a", token=2)
     assert [ping.sequence for ping in bench.messages(Ping)] == [7, 8]
@@ -249,7 +251,9 @@ def test_a_message_too_large_for_a_datagram_raises_at_the_call():
             break
     bench.clear()
     bench.wait(1.0)
-    assert max(sent.size for sent in bench.sent) == 1400, "the largest that is taken is sent"
+    assert max(sent.size for sent in bench.sent) == 1400, (
+        "the largest accepted payload must be sent"
+    )
 
 
 def test_an_update_over_the_packet_limit_is_counted_and_not_queued():
@@ -301,12 +305,12 @@ def test_a_reliable_message_travels_in_chunks_and_is_acknowledged(size):
     receiver.frames(incoming, *frames)
     [message] = receiver.seen(MessageReceived)
     assert (message.sender, message.payload, message.delivery) == ("s", payload, Delivery.STREAM)
-    assert not receiver.frames_sent(incoming), "not acknowledged before it is delivered"
+    assert not receiver.frames_sent(incoming), "the ack must wait for delivery"
     receiver.do("exchange_delivered", incoming)
-    answers = receiver.frames_sent(incoming)
-    assert answers == [MessageAck()]
+    responses = receiver.frames_sent(incoming)
+    assert responses == [MessageAck()]
     assert 5 not in sender.results
-    sender.frames(outgoing, *answers)
+    sender.frames(outgoing, *responses)
     assert sender.results[5].error is None
 
 

@@ -47,7 +47,7 @@ class Relayer:
         packet = CODEC.pack([CODEC.encode(each) for each in messages])
         self.handle_outputs(self.engine.receive_packet(packet, source, now=self.now))
 
-    def hear(self, *payloads, source=PEERS[0]):
+    def receive_broadcasts(self, *payloads, source=PEERS[0]):
         self.receive(*(Broadcast("", 0, 0, each) for each in payloads), source=source)
 
     def broadcast(self, payload):
@@ -67,7 +67,7 @@ class Relayer:
 @pytest.mark.parametrize("payloads", [[b"a"], [b""], [b"a", b"b"], [bytes(1395)]], ids=len)
 def test_a_new_broadcast_is_relayed_up_to_the_retransmit_limit(payloads):
     member = Relayer()
-    member.hear(*payloads)
+    member.receive_broadcasts(*payloads)
     member.run(5)
     assert sorted(member.sent) == sorted(payloads * COPIES)
     assert PEERS[0] not in member.targets
@@ -77,7 +77,7 @@ def test_a_new_broadcast_is_relayed_up_to_the_retransmit_limit(payloads):
 
 def test_the_setting_turns_relaying_off():
     member = Relayer(relay_broadcasts=False)
-    member.hear(b"a")
+    member.receive_broadcasts(b"a")
     member.run(5)
     assert (member.sent, member.delivered) == ([], [b"a"])
 
@@ -91,53 +91,53 @@ def test_a_direct_message_of_a_python_member_is_not_relayed():
 
 def test_a_message_from_an_unknown_peer_is_not_relayed_until_a_member_sends_it():
     member = Relayer()
-    member.hear(b"a", source=Address("10.9.9.9", 7946))
+    member.receive_broadcasts(b"a", source=Address("10.9.9.9", 7946))
     member.run(5)
     assert (member.sent, member.count("relay_of_stranger")) == ([], 1)
-    member.hear(b"a")
+    member.receive_broadcasts(b"a")
     member.run(5)
     assert len(member.sent) == COPIES
 
 
 def test_a_payload_too_large_for_a_packet_is_delivered_but_not_relayed():
     member = Relayer()
-    member.hear(bytes(1396))
+    member.receive_broadcasts(bytes(1396))
     member.run(5)
     assert (member.sent, len(member.delivered), member.count("message_too_large")) == ([], 1, 1)
 
 
 def test_nothing_is_queued_when_the_sender_is_the_only_peer():
     member = Relayer(PEERS[:1])
-    member.hear(b"a")
+    member.receive_broadcasts(b"a")
     assert member.count("relay_queued") == 0
 
 
 def test_a_payload_is_relayed_again_only_after_its_copies_have_stopped():
     member = Relayer()
     for _ in range(4):
-        member.hear(b"a")
+        member.receive_broadcasts(b"a")
         member.run(relay.SEEN_SECONDS - 1)
     assert (len(member.sent), member.count("relay_repeated")) == (COPIES, 3)
     assert member.delivered == [b"a"] * 4
     member.run(1)
-    member.hear(b"a")
+    member.receive_broadcasts(b"a")
     member.run(5)
     assert len(member.sent) == 2 * COPIES
 
 
 def test_seen_payloads_do_not_expire_during_a_backlog():
     member = Relayer()
-    member.hear(b"a")
+    member.receive_broadcasts(b"a")
     member.run(relay.SEEN_SECONDS - 0.0001)
-    member.hear(*(b"%d" % number for number in range(relay.BACKLOG_MAX + 1)))
+    member.receive_broadcasts(*(b"%d" % number for number in range(relay.BACKLOG_MAX + 1)))
     member.run(0.0002)
-    member.hear(b"a")
+    member.receive_broadcasts(b"a")
     assert member.count("relay_repeated") == 1
 
 
 def test_rebroadcasting_a_received_payload_does_not_double_its_copies():
     member = Relayer()
-    member.hear(b"a")
+    member.receive_broadcasts(b"a")
     member.broadcast(b"a")
     member.run(5)
     assert len(member.sent) == COPIES
@@ -147,7 +147,7 @@ def test_an_own_broadcast_that_comes_back_is_not_relayed():
     member = Relayer()
     member.broadcast(b"a")
     member.run(5)
-    member.hear(b"a")
+    member.receive_broadcasts(b"a")
     member.run(5)
     assert len(member.sent) == COPIES
 
@@ -156,18 +156,18 @@ def test_a_full_seen_cache_stops_relaying_instead_of_evicting(monkeypatch):
     monkeypatch.setattr(relay, "SEEN_MAX", 2)
     member = Relayer()
     for _ in range(2):
-        member.hear(b"a", b"b", b"c")
+        member.receive_broadcasts(b"a", b"b", b"c")
         member.run(5)
     assert sorted(member.sent) == sorted([b"a", b"b"] * COPIES)
     assert (len(member.delivered), member.count("relay_full")) == (6, 2)
     member.run(relay.SEEN_SECONDS)
-    member.hear(b"c")
+    member.receive_broadcasts(b"c")
     member.run(5)
     assert member.sent.count(b"c") == COPIES
 
 
 def test_relayed_broadcasts_share_the_bounded_queue():
     member = Relayer(broadcast_queue_max=3)
-    member.hear(b"a", b"b", b"c", b"d", b"e")
+    member.receive_broadcasts(b"a", b"b", b"c", b"d", b"e")
     member.run(5)
     assert (set(member.sent), member.count("broadcast_dropped")) == ({b"c", b"d", b"e"}, 2)
