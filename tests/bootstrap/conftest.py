@@ -9,11 +9,11 @@ from trio_gossip._model.addresses import parse_address
 
 
 @pytest.fixture
-def usual(monkeypatch):
+def set_default_ports(monkeypatch):
     """Provide a function that overrides the default port and its fallback ports."""
 
-    def make_usual(port, *following):
+    def set_ports(port, *following):
         monkeypatch.setattr(ports, "parse_address", partial(parse_address, default_port=port))
         monkeypatch.setattr(ports, "NEXT_PORTS", following)
 
-    return make_usual
+    return set_ports

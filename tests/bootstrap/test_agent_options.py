@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from tests.cli.certificate_files import OTHER_CA, issued, write_member
-from tests.cli.control.control_helpers import ask_it, connect, wait_until
+from tests.cli.control.control_helpers import connect, send_request, wait_until
 from trio_gossip import Config, ConfigError, JoinError, MemberState, open_member, start_member
 from trio_gossip._control import locations
 from trio_gossip._control.wire import pack, tree_from
@@ -173,10 +173,10 @@ async def test_the_leave_command_ends_the_membership_but_not_the_program(tmp_pat
         open_member("a", HERE, **QUICK) as a,
         open_member("b", HERE, join=[a.local.address], control=path, **QUICK) as b,
     ):
-        assert (await ask_it(path, "leave")).rows == (["acked", 1],)
+        assert (await send_request(path, "leave")).rows == (["acked", 1],)
         assert b.local.state is MemberState.LEFT
-        assert "nothing to reload" in (await ask_it(path, "reload")).error
-        assert (await ask_it(path, "join", str(a.local.address))).error is None
+        assert "nothing to reload" in (await send_request(path, "reload")).error
+        assert (await send_request(path, "join", str(a.local.address))).error is None
         assert b.local.state is MemberState.ALIVE
     assert not path.exists()
 
@@ -187,7 +187,7 @@ async def test_each_worker_on_a_host_has_its_own_control_socket(tmp_path, monkey
         for name in ("w1", "w2"):
             await stack.enter_async_context(open_member(name, HERE, control=True))
         for name in ("w1", "w2"):
-            response = await ask_it(locations.find(name), "info")
+            response = await send_request(locations.find(name), "info")
             assert tree_from(response.rows)["member"]["name"] == name
     assert not list(tmp_path.glob("s/*"))
 

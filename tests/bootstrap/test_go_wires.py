@@ -25,9 +25,11 @@ def names(cluster):
     ("first", "second"),
     [("serf", "serf"), ("memberlist", "memberlist"), ("serf", "native"), ("native", "serf")],
 )
-async def test_a_member_on_the_same_host_is_not_joined_automatically(usual, first, second):
+async def test_a_member_on_the_same_host_is_not_joined_automatically(
+    set_default_ports, first, second
+):
     async with open_member("a", f"{HERE}:0", config=config_for(first)) as a:
-        usual(a.local.address.port)
+        set_default_ports(a.local.address.port)
         async with open_member("b", HERE, config=config_for(second)) as b:
             assert (names(a), names(b)) == (["a"], ["b"])
 
@@ -40,10 +42,10 @@ def test_the_default_port_is_tried_first_on_every_wire(wire):
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_workers_on_fallback_ports_reject_joins_from_unknown_members(usual):
+async def test_workers_on_fallback_ports_reject_joins_from_unknown_members(set_default_ports):
     config = config_for("memberlist")
     async with open_member("seed", f"{HERE}:0", config=config) as seed:
-        usual(seed.local.address.port)
+        set_default_ports(seed.local.address.port)
         async with (
             open_member("a", HERE, join=[seed.local.address], config=config) as a,
             open_member("b", HERE, join=[seed.local.address], config=config) as b,

@@ -14,9 +14,9 @@ HERE = "127.0.0.1"
 
 
 @pytest.fixture
-async def a(usual):
+async def a(set_default_ports):
     async with open_member("a", f"{HERE}:0", cluster="shop") as a:
-        usual(a.local.address.port)
+        set_default_ports(a.local.address.port)
         yield a
 
 
@@ -30,9 +30,9 @@ async def test_members_on_one_host_find_each_other_without_seeds(a):
 
 @pytest.mark.long
 @pytest.mark.parametrize("bind", ["0.0.0.0", pytest.param("[::]", marks=needs_ipv6)])
-async def test_a_second_member_on_a_wildcard_bind_advertises_the_same_host(bind, usual):
+async def test_a_second_member_on_a_wildcard_bind_advertises_the_same_host(bind, set_default_ports):
     async with open_member("a", f"{bind}:0") as a:
-        usual(a.local.address.port)
+        set_default_ports(a.local.address.port)
         async with open_member("b", bind) as b:
             assert b.local.address.host == a.local.address.host
             assert len(b.members()) == 2
@@ -45,18 +45,18 @@ async def test_another_cluster_on_the_same_host_is_not_joined(a, caplog):
 
 
 @pytest.mark.long
-async def test_a_member_finds_its_own_cluster_among_two_on_one_host(a, usual):
+async def test_a_member_finds_its_own_cluster_among_two_on_one_host(a, set_default_ports):
     async with open_member("b", f"{HERE}:0", cluster="bank") as b:
-        usual(a.local.address.port, b.local.address.port)
+        set_default_ports(a.local.address.port, b.local.address.port)
         async with open_member("c", HERE, cluster="bank") as c:
             assert {member.name for member in c.members()} == {"b", "c"}
 
 
 @pytest.mark.long
-async def test_the_member_on_the_default_port_finds_members_on_fallback_ports(a, usual):
+async def test_the_member_on_the_default_port_finds_members_on_fallback_ports(a, set_default_ports):
     with trio.socket.socket() as free:
         await free.bind((HERE, 0))
-        usual(free.getsockname()[1], a.local.address.port)
+        set_default_ports(free.getsockname()[1], a.local.address.port)
     async with open_member("b", HERE, cluster="shop") as b:
         assert {member.name for member in b.members()} == {"a", "b"}
 
@@ -68,10 +68,10 @@ async def test_an_encrypted_member_starts_alone_beside_an_unencrypted_one(a, cap
 
 
 async def test_an_unrelated_server_on_the_default_port_is_logged_and_skipped(
-    usual, caplog, nursery
+    set_default_ports, caplog, nursery
 ):
     listeners = await trio.open_tcp_listeners(0, host=HERE)
-    usual(listeners[0].socket.getsockname()[1])
+    set_default_ports(listeners[0].socket.getsockname()[1])
 
     async def serve(stream):
         await stream.receive_some()

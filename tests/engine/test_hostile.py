@@ -7,7 +7,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.engine.bench import CODEC, Bench, address_of
-from tests.engine.detecting import has_an_end
+from tests.engine.detecting import suspicion_will_end
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec.messages import (
@@ -91,7 +91,7 @@ def check_invariants(bench):
         assert entry.proven >= member.incarnation
         suspected = member.name in bench.engine._components.claims.suspicions
         assert suspected == (member.state == "suspect")
-        assert suspected == has_an_end(bench, member.name)
+        assert suspected == suspicion_will_end(bench, member.name)
         ended = not member.is_active and entry is not context.me
         assert ended == (("reap", member.name) in context.timers)
     versions = [event.version for event in bench.events if hasattr(event, "version")]

@@ -39,11 +39,11 @@ def serf_members(data):
                 host.deadline = math.inf
                 timed(serf.handle_timeout)
         else:
-            host.told.clear()
+            host.broadcasts.clear()
             keys.call(KeyCommand(KeyOperation.LIST), number)
-            (query,) = map(read_untrusted, host.told.values())
+            (query,) = map(read_untrusted, host.broadcasts.values())
             response = {"LTime": query.time, "ID": query.number, "From": OTHER, "Payload": chunk}
             timed(serf.news_untrusted, write_map(RESPONSE, **response), OTHER)
         assert 1 <= len(ring.list()) <= KEYS_MAX
-        assert all(len(message) <= host.room for message in host.told.values())
+        assert all(len(message) <= host.room for message in host.broadcasts.values())
         hosts.now += 1.0

@@ -16,7 +16,7 @@ _STATES = merge.STATE_BY_NUMBER
 
 
 @mutant("slip: a failed record is merged as a death, where memberlist makes a suspicion of it")
-def hearsay_of_a_death_is_a_verdict(patch):
+def second_hand_failure_is_applied_immediately(patch):
     """Declare a member failed immediately if a peer's table lists it as failed."""
 
     def claim(original, self, record, origin):
@@ -56,7 +56,7 @@ def a_table_fits_one_frame(patch):
 
 
 @mutant("al8n/memberlist 118: a stream that ended early was read as complete")
-def half_a_table_is_a_table(patch):
+def truncated_table_is_accepted(patch):
     """Treat a push/pull whose stream breaks as successful, with the records received so far."""
 
     def failed(original, self, exchange, failure):
@@ -67,7 +67,7 @@ def half_a_table_is_a_table(patch):
 
 
 @mutant("slip: the refusal is read, counted and not passed on", point=11)
-def a_refused_join_is_a_join(patch):
+def refused_join_succeeds(patch):
     """Complete a join without an error although the seed refused it."""
 
     def refused(original, self, exchange, refusal):
@@ -88,13 +88,13 @@ def a_failed_join_never_ends(patch):
 
 
 @mutant("slip: the number of records is not compared with what was announced")
-def a_double_record_is_taken(patch):
+def duplicate_record_is_accepted(patch):
     """Treat a table with a missing chunk or a duplicate member as complete."""
     patch.returns(TableReader, "is_complete", True)
 
 
 @mutant("al8n/memberlist 158: what came in was bounded by number and not by size")
-def held_tables_have_no_bound(patch):
+def buffered_tables_are_unbounded(patch):
     """Let peers make a member buffer any number of tables that are not yet merged."""
     patch.value(sessions, "HELD_TABLES", 1 << 30)
 
@@ -103,7 +103,7 @@ def held_tables_have_no_bound(patch):
 
 
 @mutant("slip: the comparison of two sums has no else")
-def everything_is_equal(patch):
+def digests_always_match(patch):
     """Respond that the digests are equal, whatever digest the ping carries."""
 
     def answer(original, self, ping, source):
@@ -114,7 +114,7 @@ def everything_is_equal(patch):
 
 
 @mutant("slip: only the fast way of two is there")
-def what_no_log_explains_stays(patch):
+def difference_older_than_the_log_is_not_reconciled(patch):
     """Never reconcile a difference that is older than the change log."""
 
     def unexplained(original, self, plane, peer, difference, age):
@@ -124,7 +124,7 @@ def what_no_log_explains_stays(patch):
 
 
 @mutant("ringpop 143: two members told each other for ever what the other did not take")
-def a_refused_difference_is_told_for_ever(patch):
+def rejected_update_is_resent_forever(patch):
     """Resend an update with every ping, although the peer keeps rejecting it."""
     patch.returns(AntiEntropy, "_may_try", True)
 
@@ -133,6 +133,6 @@ def a_refused_difference_is_told_for_ever(patch):
     "slip: a difference is mended with a verdict, though the peer comes from the other side of a"
     " partition",
 )
-def an_old_death_is_told_as_one(patch):
+def old_failure_is_sent_as_a_dead_claim(patch):
     """Send a dead claim for a long-failed member to a peer that considers the member alive."""
     patch.value(told, "DEATH_SECONDS", 1e9)

@@ -46,7 +46,7 @@ def alive_at_the_same_incarnation_revives(patch):
 
 
 @mutant("slip: the comparison with the member's incarnation is missing in dead")
-def an_old_death_is_believed(patch):
+def stale_dead_claim_is_applied(patch):
     """Apply a dead claim about an earlier incarnation to the current incarnation."""
 
     def accusation(original, self, claim, origin, tried=()):
@@ -60,7 +60,7 @@ def an_old_death_is_believed(patch):
 
 
 @mutant("slip: <= instead of < where a dead claim is compared")
-def a_death_must_be_above(patch):
+def dead_claim_needs_a_higher_incarnation(patch):
     """Treat a dead or leave claim at the member's current incarnation as stale.
 
     Verdicts then do not spread, and a member that leaves is declared failed.
@@ -73,7 +73,7 @@ def a_death_must_be_above(patch):
 
 
 @mutant("memberlist has one dead state and tells the application of leaves alone", point=10)
-def every_death_is_a_goodbye(patch):
+def every_dead_claim_is_a_leave(patch):
     """Treat a peer's declaration of failure as the member's own leave message."""
     patch.returns(Dead, "is_goodbye", True)
 
@@ -104,7 +104,7 @@ def refutation_wraps_at_32_bits(patch):
 
 
 @mutant("slip: an alive claim about oneself is taken for an echo", point=3)
-def an_older_life_is_not_outbid(patch):
+def claim_from_before_a_restart_is_not_refuted(patch):
     """Do not refute alive claims from before a restart that have a higher incarnation.
 
     Peers then keep the address and metadata of the previous process.
@@ -153,7 +153,7 @@ def starts_at_one_after_a_restart(patch):
 
 
 @mutant("slip: the newer incarnation wins, wherever it comes from", point=7)
-def a_name_moves_without_a_question(patch):
+def name_moves_without_a_probe(patch):
     """Accept a new address for a live member without probing the old address.
 
     Two processes with the same name then keep displacing each other.
@@ -175,7 +175,7 @@ def a_name_never_moves_while_alive(patch):
     "memberlist, DeadNodeReclaimTime: by default a dead record's name cannot be taken over",
     point=7,
 )
-def a_name_never_moves_while_remembered(patch):
+def name_never_moves_until_reaped(patch):
     """Reject a new address for a failed or departed member until the member is reaped."""
 
     def must_verify(original, self, claim, entry, origin):

@@ -72,7 +72,7 @@ def reaping_shows_the_member_alive(patch):
 @mutant(
     "quickwit/chitchat 94 and 108, PR 155: a node that was learned again was neither live nor dead",
 )
-def a_returned_member_is_tracked_by_nobody(patch):
+def returned_member_is_not_probed(patch):
     """List a member that returns after a failure, but neither probe it nor gossip to it."""
     lost = {}  # holds references to the tables, so that their ids are not reused
 
@@ -116,7 +116,7 @@ def each_probe_starts_a_new_round(patch):
     "al8n/memberlist 56768ec, as in memberlist: a first claim that was not believed left a record"
     " that nobody could see and that used up the member limit",
 )
-def a_refused_newcomer_leaves_a_row(patch):
+def rejected_member_leaves_an_entry(patch):
     """Leave an entry in the table for a new member that was not admitted."""
 
     def alive(original, self, claim, origin):

@@ -15,13 +15,13 @@ from trio_gossip.engine._turn.health import Guard
 
 
 @mutant("slip: one of two loops is started and never ticks")
-def the_ring_does_not_turn(patch):
+def ring_successor_is_never_probed(patch):
     """Never probe the successor on the ring, so that the time to first suspicion is unbounded."""
     patch.returns(ProbeScheduler, "_is_ring_target", False)
 
 
 @mutant("foca 26: the next round is only scheduled when one begins")
-def a_long_attempt_ends_its_loop(patch):
+def long_probe_round_stops_its_loop(patch):
     """Schedule no further tick if the previous tick's probe round is still running."""
 
     def tick(original, self):
@@ -43,7 +43,7 @@ def one_refusal_is_enough(patch):
 
 
 @mutant("slip: the classes are ordered as they were added, and the last one is forgotten", point=8)
-def a_stalled_process_is_a_silent_one(patch):
+def stalled_is_treated_as_silent(patch):
     """Give a paused process the same timeout as an unreachable host."""
 
     def classify(original, found, wanted):
@@ -54,13 +54,13 @@ def a_stalled_process_is_a_silent_one(patch):
 
 
 @mutant("detector study, rule P4: an entry kept through a refutation made others declare at once")
-def any_age_is_believed(patch):
+def any_accusation_age_is_accepted(patch):
     """Accept any age in an accusation, even ten minutes."""
     patch.wrap(SuspicionTracker, "_age", lambda original, self, claim: claim.age / 1000)
 
 
 @mutant("slip: the time is over, so what is there to ask")
-def there_is_no_last_ping(patch):
+def final_ping_is_skipped(patch):
     """Skip the final ping, which saves a suspect whose refutation was lost."""
 
     def send_final_ping(original, self, name, suspicion):
@@ -70,13 +70,13 @@ def there_is_no_last_ping(patch):
 
 
 @mutant("slip: the guard counts and nobody asks it")
-def who_is_cut_off_judges_others(patch):
+def isolated_member_declares_peers_failed(patch):
     """Let an isolated member declare all of its peers failed."""
     patch.returns(Guard, "isolated", False)
 
 
 @mutant("slip: the quiet time is zero")
-def nothing_is_private(patch):
+def suspicions_are_never_private(patch):
     """Publish every suspicion immediately, so that each short outage is gossiped."""
 
     def accuse(original, self, probe):
@@ -90,7 +90,7 @@ def nothing_is_private(patch):
 
 
 @mutant("slip: every accusation is news, also one that says nothing new")
-def testimony_is_told_for_ever(patch):
+def confirmations_are_gossiped_forever(patch):
     """Treat repeated confirmations as new, so that an accusation circulates until the verdict."""
 
     def confirm(original, self, name, evidence):
@@ -101,7 +101,7 @@ def testimony_is_told_for_ever(patch):
 
 
 @mutant("detector study, rule S0: a deaf member that all hold dead goes on accusing")
-def the_dead_accuse(patch):
+def dead_accusers_count(patch):
     """Believe every accuser, whatever its own state is."""
     patch.wrap(SuspicionTracker, "admitted", lambda original, self, claim, origin: claim)
 
@@ -110,7 +110,7 @@ def the_dead_accuse(patch):
 
 
 @mutant("slip: the stream is cleaned up, and nobody asks why it has ended")
-def the_end_of_a_lifeline_is_no_news(patch):
+def broken_lifeline_is_ignored(patch):
     """Ignore a broken lifeline, so that only the next probe finds a killed process."""
 
     def failed(original, self, line, failure):
@@ -121,7 +121,7 @@ def the_end_of_a_lifeline_is_no_news(patch):
 
 
 @mutant("slip: a closed stream is taken for a closed process; firewalls close streams, too")
-def a_broken_lifeline_is_a_verdict(patch):
+def broken_lifeline_fails_the_member(patch):
     """Declare a member failed as soon as its lifeline breaks, without waiting for a probe."""
 
     def start(original, self, name):
@@ -135,6 +135,6 @@ def a_broken_lifeline_is_a_verdict(patch):
 
 
 @mutant("memberlist: a restart before anybody noticed is no event, and its state is taken for held")
-def a_new_life_is_a_refutation(patch):
+def restart_counts_as_refutation(patch):
     """Mistake a restarted process for its predecessor if it returns before the failure is seen."""
     patch.returns(writer, "is_different_process", False)

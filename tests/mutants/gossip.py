@@ -10,13 +10,13 @@ from trio_gossip.engine.membership._table import Membership
 
 
 @mutant("slip: the limit is computed when the engine starts, with one member")
-def the_limit_never_grows(patch):
+def retransmit_limit_never_grows(patch):
     """Do not scale the retransmit limit with the number of members."""
     patch.wrap(pace, "retransmit_limit", lambda original, mult, n: original(mult, 1))
 
 
 @mutant("slip: the key of a queued message is not looked up (memberlist calls it invalidation)")
-def newer_news_does_not_replace_older(patch):
+def newer_update_does_not_replace_older(patch):
     """Keep gossiping superseded updates, so that the queue grows with every change."""
 
     def put(original, self, key, data, subject=None, source=None):
@@ -26,7 +26,7 @@ def newer_news_does_not_replace_older(patch):
 
 
 @mutant("slip: the cap of the queue is a setting that nobody reads", point=12)
-def a_full_queue_takes_more(patch):
+def user_queue_is_unbounded(patch):
     """Remove the bound on the queue of user messages."""
 
     def put(original, self, key, data, subject=None, source=None):
@@ -41,7 +41,7 @@ def a_full_queue_takes_more(patch):
     "memberlist fills a packet with membership first, so that churn starves the application",
     point=12,
 )
-def user_messages_get_what_is_left(patch):
+def user_messages_have_no_reserved_share(patch):
     """Reserve no share of a packet for user messages while membership updates are queued."""
     patch.returns(Share, "reserve", 0)
 
@@ -50,7 +50,7 @@ def user_messages_get_what_is_left(patch):
     "slip: gossip goes to active members only, so that one wrongly declared failed never hears of"
     " it",
 )
-def the_failed_hear_nothing(patch):
+def failed_members_get_no_gossip(patch):
     """Stop gossiping to a member as soon as it is declared failed."""
 
     def wanted(original, self, entry):
@@ -63,7 +63,7 @@ def the_failed_hear_nothing(patch):
     "memberlist PR 350: in very small clusters the random picks can miss a member; here the last"
     " transmission goes to whom the news is about",
 )
-def news_is_spent_on_its_subject(patch):
+def update_is_sent_to_its_subject(patch):
     """Send a member the updates about itself, which wastes one of the few transmissions."""
 
     def put(original, self, key, data, subject=None, source=None):
@@ -77,12 +77,12 @@ def news_is_spent_on_its_subject(patch):
     " next failure",
     point=14,
 )
-def the_dead_count(patch):
+def dead_members_count_in_the_cluster_size(patch):
     """Count failed and departed members in all formulas that use the cluster size."""
     patch.wrap(Membership, "active", lambda original, self: len(self))
 
 
 @mutant("slip: the gaps between transmissions are settings that nobody reads")
-def news_is_told_without_a_pause(patch):
+def retransmissions_are_not_paced(patch):
     """Send all transmissions of an update in one burst, so that a brief outage loses them all."""
     patch.returns(Pace, "gap", 0.0)

@@ -12,7 +12,7 @@ from trio_gossip.engine._turn.outbox import Outbox
 
 
 @mutant("slip: the ping of a suspect goes without the accusation (Lifeguard's buddy system)")
-def a_ping_does_not_tell_the_suspect(patch):
+def ping_omits_the_accusation(patch):
     """Omit the accusation from pings to a suspect, which then learns of it only by gossip."""
 
     def packet(original, self, address, peer_name, *messages, piggyback=True):
@@ -47,7 +47,7 @@ def one_observer_is_enough(patch):
     "scalecube 132 and PR 209: peers waited out the whole suspicion although the address already"
     " answered with a new identity",
 )
-def a_suspect_is_not_heard(patch):
+def suspect_cannot_refute(patch):
     """Ignore a suspect's alive claims until the suspicion has ended."""
 
     def alive(original, self, claim, origin):

@@ -14,7 +14,7 @@ def periodic_exchanges_stop(patch):
 
 
 @mutant("al8n/memberlist 166: half-open streams stayed for ever")
-def a_hung_exchange_stays(patch):
+def hung_exchange_never_times_out(patch):
     """Never time out a stream that makes no progress."""
 
     def register(original, self, exchange):
@@ -50,13 +50,13 @@ def only_seeds_are_tried(patch):
 
 
 @mutant("slip: what a peer's table says of a buried member is old news and dropped", point=5)
-def the_buried_are_not_asked(patch):
+def failed_members_are_not_probed_after_a_heal(patch):
     """Do not probe the members on the other side of a partition after it heals."""
     patch.returns(RevivalCheck, "_start")
 
 
 @mutant("atomix 962 and the notes of quickwit/chitchat: a push/pull brought removed members back")
-def hearsay_of_the_reaped_is_believed(patch):
+def second_hand_claim_revives_a_reaped_member(patch):
     """Believe second-hand claims, so that a long-absent member brings back reaped members."""
     patch.returns(RevivalCheck, "must_verify", False)
 

@@ -10,7 +10,7 @@ from trio_gossip.engine.membership._table import Membership
 
 
 @mutant("memberlist lets Go's timers fire late and declares deaths on them", point=9)
-def a_late_wake_up_is_not_noticed(patch):
+def stalls_are_ignored(patch):
     """Ignore stalls, so that a paused process blames its peers for the timeouts it missed."""
 
     def advance(original, self, now, earliest):
@@ -21,13 +21,13 @@ def a_late_wake_up_is_not_noticed(patch):
 
 
 @mutant("slip: the sign of the local health score (Lifeguard section IV-A)")
-def failure_is_taken_for_health(patch):
+def health_score_is_inverted(patch):
     """Invert the health score: successes worsen it and failures improve it, slowing probes."""
     patch.wrap(Awareness, "apply", lambda original, self, delta: original(self, -delta))
 
 
 @mutant("foca 26: timers that came in another order than expected were lost")
-def the_latest_timer_pushes_out_others(patch):
+def latest_timer_is_dropped(patch):
     """Occasionally drop the timer with the latest deadline, as a faulty heap rebuild would."""
 
     def set_and_lose(original, self, key, at):
@@ -39,7 +39,7 @@ def the_latest_timer_pushes_out_others(patch):
 
 
 @mutant("etcd/raft and others took chance from a global generator that tests cannot seed")
-def chance_comes_from_everywhere(patch):
+def random_choice_is_unseeded(patch):
     """Pick random members with the global random generator instead of the seeded one."""
 
     def pick(original, self, count, wanted, rng):

@@ -14,7 +14,7 @@ from trio_gossip.services._fetching import Fetcher
 
 
 @mutant("scalecube, GossipDelayTest: gossip that was delayed beyond the sweep was delivered twice")
-def the_memory_of_broadcasts_is_swept(patch):
+def deduplication_windows_are_cleared(patch):
     """Clear the deduplication windows periodically, so that late copies are delivered again."""
 
     heard = []
@@ -29,7 +29,7 @@ def the_memory_of_broadcasts_is_swept(patch):
 
 
 @mutant("slip: the receiver delivers and forgets")
-def broadcasts_are_not_passed_on(patch):
+def broadcasts_are_not_relayed(patch):
     """Do not relay broadcasts: only the origin sends them, up to the retransmit limit."""
 
     def queue(original, self, message, key):
@@ -40,7 +40,7 @@ def broadcasts_are_not_passed_on(patch):
 
 
 @mutant("slip: the setting is looked at where messages are given up, not where they come")
-def what_overtakes_is_not_held_back(patch):
+def broadcast_order_is_ignored(patch):
     """Deliver broadcasts in order of arrival, even if in-order delivery was requested."""
 
     def deliver(original, self, message, payload):
@@ -50,13 +50,13 @@ def what_overtakes_is_not_held_back(patch):
 
 
 @mutant("memberlist leaves it to chance whether a broadcast reaches everybody")
-def what_was_missed_is_not_asked_for(patch):
+def sequence_gaps_are_not_recovered(patch):
     """Do not request a missing broadcast when the sequence numbers show a gap."""
     patch.returns(GapRecovery, "_ask")
 
 
 @mutant("al8n/memberlist 90: messages of the application arrived truncated")
-def long_broadcasts_are_cut(patch):
+def long_broadcasts_are_truncated(patch):
     """Truncate broadcast payloads to 64 bytes."""
     encode = codec._ENCODERS[Broadcast]
     patch.item(
@@ -70,7 +70,7 @@ def long_broadcasts_are_cut(patch):
     "memberlist queues a broadcast of any size; one that fits no packet stays for ever",
     point=13,
 )
-def what_fits_no_packet_is_queued(patch):
+def oversized_message_is_queued(patch):
     """Accept a message that exceeds the packet limit, so that it stays queued forever."""
     patch.returns(Outbox, "fits", True)
 
@@ -79,7 +79,7 @@ def what_fits_no_packet_is_queued(patch):
 
 
 @mutant("slip: who does not answer is waited for, and others that have it are not asked")
-def one_teller_is_asked(patch):
+def fetch_is_never_retried(patch):
     """Never retry a fetch, so that a large broadcast is lost if the first peer is silent."""
 
     def ask(original, self, fetch, holders):

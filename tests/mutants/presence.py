@@ -9,7 +9,7 @@ from trio_gossip.engine._lifecycle import Lifecycle
 
 
 @mutant("slip: what was learned is entered and not queued as news")
-def newcomers_are_not_passed_on(patch):
+def new_members_are_not_gossiped(patch):
     """Do not gossip about a new member or new metadata that was learned from a peer."""
 
     def enqueue_broadcast(original, self, claim):
@@ -35,7 +35,7 @@ def new_metadata_keeps_the_incarnation(patch):
     " heard it",
     point=6,
 )
-def a_goodbye_waits_its_turn(patch):
+def leave_is_only_queued(patch):
     """Queue the leave message as ordinary gossip, send it to no peer directly, and exit."""
 
     def start(original, self, token):
@@ -54,7 +54,7 @@ def a_goodbye_waits_its_turn(patch):
 
 
 @mutant("slip: the join is thought to be enough, and the newcomer's own news is dropped")
-def a_newcomer_tells_only_its_seed(patch):
+def new_member_announces_itself_only_to_its_seed(patch):
     """Make a new member neither introduce itself to peers nor gossip its own alive claim."""
 
     def introduce(original, self):
@@ -64,7 +64,7 @@ def a_newcomer_tells_only_its_seed(patch):
 
 
 @mutant("slip: a leave that nobody needs to acknowledge ends before it was told")
-def the_linger_is_forgotten(patch):
+def leave_does_not_linger(patch):
     """Finish a leave in the turn that started it: one packet per peer, and no retry."""
 
     def start(original, self, token):

@@ -10,7 +10,7 @@ from trio_gossip.engine._probe import ProbeTable
 
 
 @mutant("al8n/memberlist 175: two names with one address counted as two helpers")
-def two_names_are_two_helpers(patch):
+def intermediaries_are_identified_by_name(patch):
     """Distinguish intermediaries and peers by name instead of by address."""
 
     def peers(original, self, count, *, besides=None, after=()):
@@ -35,7 +35,7 @@ def the_nack_comes_too_late(patch):
 
 
 @mutant("al8n/memberlist, tests of its core: nacks of one peer hid that all others were silent")
-def anybody_may_nack(patch):
+def nack_sender_is_not_checked(patch):
     """Count a nack without checking its sender, and as often as it arrives."""
 
     def on_nack(original, self, nack):

@@ -18,19 +18,19 @@ def _without(patch, kind):
 
 
 @mutant("slip: an event is forgotten where nothing but the metadata changes")
-def updates_are_not_told(patch):
+def update_events_are_not_emitted(patch):
     """Do not notify the application of new metadata."""
     _without(patch, MemberUpdated)
 
 
 @mutant("slip: the conflict is counted and no application hears of it", point=7)
-def a_conflict_is_settled_in_silence(patch):
+def name_conflict_is_not_reported(patch):
     """Detect two live processes with the same name, but do not notify the application."""
     _without(patch, NameConflict)
 
 
 @mutant("slip: a claim that changes nothing counts as a change")
-def an_unchanged_member_is_told_as_updated(patch):
+def unchanged_member_emits_an_update(patch):
     """Emit update events for alive claims that change nothing."""
 
     def alive(original, self, claim, origin):
@@ -50,7 +50,7 @@ def an_unchanged_member_is_told_as_updated(patch):
     "quickwit/chitchat 178 and PR 195: a reset lowered the version, and an assertion failed in"
     " production",
 )
-def a_reaping_takes_the_version_back(patch):
+def reaping_decreases_the_table_version(patch):
     """Decrease the table's version when an entry is removed, as if it counted entries."""
 
     def bury(original, self, entry, *, now, keep):
@@ -61,7 +61,7 @@ def a_reaping_takes_the_version_back(patch):
 
 
 @mutant("memberlist tells of failures and leaves with one notification", point=10)
-def a_failure_is_told_as_a_leave(patch):
+def failure_is_reported_as_a_leave(patch):
     """Report a failed member to the application as having left."""
 
     def notify(original, self, event):

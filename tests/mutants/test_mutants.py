@@ -103,13 +103,13 @@ def test_every_mutant_can_be_applied_and_fully_reverted() -> None:
 
 def test_a_mutant_is_applied_inside_its_context() -> None:
     before = inventory()
-    with BY_NAME["failure-is-taken-for-health"].applied():
+    with BY_NAME["health-score-is-inverted"].applied():
         planted = inventory()
     assert [key for key in before if planted[key] is not before[key]]
 
 
 def test_nested_mutants_are_reverted_in_reverse_order() -> None:
-    bug = BY_NAME["failure-is-taken-for-health"]
+    bug = BY_NAME["health-score-is-inverted"]
     original = vars(Awareness)["apply"]
     with bug.applied():
         alone = vars(Awareness)["apply"]

@@ -22,7 +22,7 @@ def any_incarnation_is_plausible(patch):
 
 
 @mutant("memberlist pings any address for anybody, which makes it a tool to send packets at others")
-def helps_strangers(patch):
+def ping_req_is_served_for_unknown_senders(patch):
     """Serve ping-reqs from any address, including unknown ones."""
 
     def request(original, self, message, source):
@@ -38,7 +38,7 @@ def helps_strangers(patch):
 
 
 @mutant("slip: a forged source is answered with more bytes than came")
-def strangers_get_more_than_they_send(patch):
+def responses_to_unknown_senders_are_unlimited(patch):
     """Do not limit the size of responses to unknown addresses."""
     patch.returns(Context, "spend_allowance", True)
 
@@ -47,7 +47,7 @@ def strangers_get_more_than_they_send(patch):
     "al8n/memberlist fa2e35f, as in memberlist: a rejected peer got in at the next anti-entropy"
     " exchange",
 )
-def the_veto_is_asked_at_the_join_only(patch):
+def admission_is_checked_only_on_join(patch):
     """Skip the admission check for claims that arrive by gossip or in a peer's table."""
 
     class Open:
@@ -67,7 +67,7 @@ def versions_are_not_compared(patch):
 
 
 @mutant("slip: the limit of members is a setting that nobody reads")
-def the_table_takes_everybody(patch):
+def member_limit_is_ignored(patch):
     """Ignore the member limit, so that a malicious peer can fill memory with invented members."""
 
     def init(original, self, config, address, *args, **kwargs):

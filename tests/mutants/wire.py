@@ -11,7 +11,7 @@ from trio_gossip.engine._messaging import messages
 
 
 @mutant("quickwit/chitchat 170: the size was computed for another head than the one that was sent")
-def the_head_is_not_counted(patch):
+def header_size_is_not_counted(patch):
     """Ignore the header's size, so that a completely filled packet exceeds the limit."""
 
     def init(original, self, packet_limit):
@@ -31,7 +31,7 @@ def the_limit_of_the_link_is_ignored(patch):
 
 
 @mutant("foca 35: custom broadcasts behind small messages made packets that nobody could read")
-def user_news_is_not_in_the_count(patch):
+def final_broadcast_is_not_counted(patch):
     """Omit a final broadcast from the header's message count, which leaves trailing bytes."""
     code = bytes((0x85, Broadcast.code))
 
@@ -45,7 +45,7 @@ def user_news_is_not_in_the_count(patch):
 
 
 @mutant("foca 18: the last of several entries fell off the end")
-def the_last_of_many_is_lost(patch):
+def last_message_of_a_packet_is_lost(patch):
     """Drop the last message of a packet that has several messages."""
 
     def unpack(original, self, data):
@@ -84,7 +84,7 @@ def version_bytes_of_any_length(patch):
 
 
 @mutant("al8n/memberlist 56768ec: alive at incarnation 0 made a record that nobody could see")
-def incarnation_zero_is_read(patch):
+def incarnation_zero_is_accepted(patch):
     """Accept a claim at incarnation 0, which is below any valid incarnation."""
 
     def incarnation(original, value):
@@ -94,7 +94,7 @@ def incarnation_zero_is_read(patch):
 
 
 @mutant("al8n/memberlist 174: a nested field that was longer than its reader smuggled bytes in")
-def trailing_bytes_are_smuggled_in(patch):
+def trailing_bytes_are_accepted(patch):
     """Accept trailing bytes after the last message of a packet."""
 
     def load(original, data, start, count):
@@ -120,6 +120,6 @@ def frames_of_any_length(patch):
 
 
 @mutant("al8n/memberlist 158: half a gigabyte of queued payload was possible")
-def held_messages_have_no_bound(patch):
+def buffered_messages_are_unbounded(patch):
     """Let peers make a member buffer any number of incomplete messages."""
     patch.value(messages, "HELD_MESSAGES", 1 << 30)

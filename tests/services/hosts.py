@@ -38,7 +38,7 @@ class Host:
         self.name = name
         self.rng = random.Random(name)
         self.counters = Counter()
-        self.told = {}
+        self.broadcasts = {}
         self.sent = []
         self.remarks = {}
         self.events = []
@@ -76,8 +76,8 @@ class Host:
 
     def tell(self, key, payload, *, is_ours=False):
         assert len(payload) <= self.room
-        self.told.pop(key, None)
-        self.told[key] = payload
+        self.broadcasts.pop(key, None)
+        self.broadcasts[key] = payload
 
     def send(self, member, payload):
         self._check(member)

@@ -100,7 +100,7 @@ class Served(EncryptedTransport):
             """The test sees the error when it uses the stream."""
 
 
-async def acquaint(*transports):
+async def establish_sessions(*transports):
     """Establish sessions between all transports, as their first packets would."""
     with trio.fail_after(10):
         for one in transports:
@@ -121,7 +121,7 @@ async def served(*inner):
         for each in transports:
             each.nursery = nursery
         try:
-            await acquaint(*transports)
+            await establish_sessions(*transports)
             yield transports
         finally:
             with trio.CancelScope(shield=True):

@@ -7,9 +7,9 @@ import trio
 
 from tests.runtime.world import soon, until
 from tests.transports.encrypted_helpers import K1, K2, K3, rotated, sealing
+from tests.transports.recorded_cluster import recorded_cluster
 from tests.transports.sockets.helpers import LOOPBACK
 from tests.transports.tls_helpers import OTHER_CA, contexts, named, over
-from tests.transports.town import town
 from trio_gossip import Config, JoinError, MemberState, open_cluster
 from trio_gossip.transport import DialError
 from trio_gossip_transports import (
@@ -72,7 +72,7 @@ async def test_a_cluster_delivers_messages_and_detects_a_crash_and_a_restart(
     wrap, monkeypatch, autojump_clock
 ):
     monkeypatch.setattr(pool, "LIFE_SECONDS", 10.0)
-    async with town() as made:
+    async with recorded_cluster() as made:
         inner = {}
 
         async def start(name):
@@ -104,7 +104,7 @@ async def test_a_cluster_delivers_messages_and_detects_a_crash_and_a_restart(
 @pytest.mark.sockets
 @pytest.mark.parametrize("wrap", [tls, over])
 async def test_a_cluster_on_sockets_delivers_messages_and_detects_a_crash(wrap):
-    async with town() as made:
+    async with recorded_cluster() as made:
         inner = [await open_socket_transport(LOOPBACK, 0) for _ in range(3)]
         for name, each in zip("abc", inner, strict=True):
             await made.start(name, wrap(each, name), config=Config.local(name=name))
@@ -209,7 +209,7 @@ async def test_joins_fail_both_ways_if_the_certificate_does_not_name_the_member(
 
 @pytest.mark.long
 async def test_a_rolling_upgrade_to_encryption_causes_no_suspicion(autojump_clock):
-    async with town() as made:
+    async with recorded_cluster() as made:
         for name in "abc":
             await made.start(name, made.network.transport(name))
         await made.agreed()
@@ -242,7 +242,7 @@ async def start_three_members(made):
 
 @pytest.mark.long
 async def test_keys_are_rotated_in_a_running_cluster_without_a_suspicion(autojump_clock):
-    async with town() as made:
+    async with recorded_cluster() as made:
         rings = await start_three_members(made)
         sent = []
         for old, new in ((K1, K2), (K2, K3)):
@@ -262,7 +262,7 @@ async def test_keys_are_rotated_in_a_running_cluster_without_a_suspicion(autojum
 @pytest.mark.long
 @pytest.mark.parametrize("is_cut_off", [False, True], ids=["left", "cut off"])
 async def test_a_member_that_missed_a_key_rotation_rejoins(is_cut_off, autojump_clock):
-    async with town() as made:
+    async with recorded_cluster() as made:
         rings = await start_three_members(made)
         if is_cut_off:
             made.network.partition(["a", "b"], ["c"])

@@ -15,7 +15,7 @@ from tests.runtime.raw_streams import FAR, encoded, read_all, record, table
 from tests.runtime.world import address_of, host_of
 from tests.runtime.wrapping import WrappedTransport
 from tests.transports.encrypted_helpers import K1
-from tests.transports.town import town
+from tests.transports.recorded_cluster import recorded_cluster
 from trio_gossip._runtime.messages.receiver import IDLE_SECONDS
 from trio_gossip._runtime.streams import INBOUND_PER_HOST_MAX
 from trio_gossip_transports import EncryptedTransport, Keyring
@@ -39,7 +39,7 @@ class Recorded(WrappedTransport):
 async def sealed_town():
     """Provide three members with encryption, and an unauthenticated peer."""
     Recorded.sent.clear()
-    async with town() as made:
+    async with recorded_cluster() as made:
         for name in "abc":
             wire = Recorded(made.network.transport(host_of(name)))
             await made.start(name, EncryptedTransport(wire, Keyring([K1]), b"town"))

@@ -21,7 +21,7 @@ from tests.transports.encrypted_helpers import (
     sealing,
     session,
 )
-from tests.transports.tls_helpers import Street, connection, hello, received
+from tests.transports.tls_helpers import TlsGroup, connection, hello, received
 from trio_gossip import Address, Config, MessageReceived, serve_cluster
 from trio_gossip.codec.messages import MessageChunk, MessageOpen
 from trio_gossip_transports import Key, Keyring, MemoryNetwork
@@ -155,9 +155,9 @@ async def test_the_memberlist_format_sends_no_keys_after_a_missed_rotation(autoj
 
 
 async def test_a_packet_connection_kept_open_by_the_peer_ends_after_its_lifetime(autojump_clock):
-    async with Street() as street:
-        b = street.member("b")
-        stream = await connection(street, "b", "z")
+    async with TlsGroup() as tls_group:
+        b = tls_group.member("b")
+        stream = await connection(tls_group, "b", "z")
         began = trio.current_time()
         await stream.send_all(hello())
         with suppress(trio.BrokenResourceError):

@@ -51,7 +51,7 @@ def not_yet_valid(name):
     return contexts(name, not_before=days(1), not_after=days(9))
 
 
-def signed_anew(leaf, *extensions, ca=CA):
+def resign_certificate(leaf, *extensions, ca=CA):
     """Re-sign a certificate with only these extensions, since trustme cannot add custom ones."""
     known = x509.load_pem_x509_certificate(leaf.cert_chain_pems[0].bytes())
     odd = x509.CertificateBuilder(
@@ -73,7 +73,7 @@ def latin(ca=CA):
     names = x509.UnrecognizedExtension(
         x509.SubjectAlternativeName.oid, b"\x30\x09\x82\x01b\x82\x04j\xf6rg"
     )
-    return signed_anew(ca.issue_cert("b"), names, ca=ca)
+    return resign_certificate(ca.issue_cert("b"), names, ca=ca)
 
 
 class Pair:
@@ -117,7 +117,7 @@ def over(inner, *names, **options):
     return TLSTransport(inner, *issued(*names), packets="streams", **options)
 
 
-class Street:
+class TlsGroup:
     """A group of members whose host names equal their member names, all closed on exit."""
 
     def __init__(self):
@@ -155,16 +155,16 @@ async def received(transport, count=1):
     return packets
 
 
-async def heard(transport, count=1):
+async def received_payloads(transport, count=1):
     """Return the payloads of the next ``count`` packets."""
     return [packet.data for packet in await received(transport, count)]
 
 
-async def connection(street, to, *names):
+async def connection(tls_group, to, *names):
     """Open a packet connection to a member, on which the test sends every byte itself."""
-    inner = street.network.transport(names[0])
+    inner = tls_group.network.transport(names[0])
     ours = over(inner, *names)
-    street._open.append(ours)
+    tls_group._open.append(ours)
     return await ours._dial_for_packets(at(to), to)
 
 

@@ -11,7 +11,7 @@ from functools import partial
 import pytest
 import trio
 
-from tests.cli.control.control_helpers import ask_it
+from tests.cli.control.control_helpers import send_request
 from tests.cli.processes import PATIENCE, agent
 from tests.runtime.raw_streams import encoded, read_all
 from trio_gossip._control.wire import pack
@@ -116,7 +116,7 @@ async def test_misbehaving_clients_do_not_disrupt_an_agent(tmp_path):
             async with await openers[0]() as stream:
                 await stream.send_all(GET % (b"livez", b""))
                 assert (await read_all(stream)).endswith(b"alive\n")
-            assert [name for name, *_ in (await ask_it(path, "members")).rows] == ["a", "b"]
+            assert [name for name, *_ in (await send_request(path, "members")).rows] == ["a", "b"]
             for one, other in ((a, b), (b, a)):
                 await one.type(b"round %d\n" % number)
                 await other.event("message_received", payload=f"round {number}")

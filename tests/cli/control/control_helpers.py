@@ -32,7 +32,7 @@ async def serving(path, answer=echo):
             nursery.cancel_scope.cancel()
 
 
-async def ask_it(path, *request):
+async def send_request(path, *request):
     """Send a request from a worker thread, using the command line's blocking client."""
     with trio.fail_after(60):
         return await trio.to_thread.run_sync(ask, str(path), *request)

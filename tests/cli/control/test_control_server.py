@@ -10,7 +10,14 @@ from contextlib import AsyncExitStack, ExitStack, suppress
 import pytest
 import trio
 
-from tests.cli.control.control_helpers import ask_it, connect, echo, read_all, serving, wait_until
+from tests.cli.control.control_helpers import (
+    connect,
+    echo,
+    read_all,
+    send_request,
+    serving,
+    wait_until,
+)
 from trio_gossip._control import server as module
 from trio_gossip._control.server import (
     CONNECTIONS_MAX,
@@ -32,7 +39,9 @@ def path(tmp_path):
 
 async def test_a_request_is_answered(path):
     async with serving(path) as server:
-        assert await ask_it(path, "keys", "list", 7, True) == Response((["keys", "list", 7, True],))
+        assert await send_request(path, "keys", "list", 7, True) == Response(
+            (["keys", "list", 7, True],)
+        )
         assert server.statistics.control_requests == 1
         await wait_until(lambda: server.statistics.control_connections == 0)
         assert server.statistics == ControlStatistics(control_requests=1)
@@ -67,7 +76,7 @@ async def test_a_long_response_is_complete_and_yields_to_other_tasks(path):
 
     async with serving(path, many), trio.open_nursery() as nursery:
         nursery.start_soon(count)
-        response = await ask_it(path, "members")
+        response = await send_request(path, "members")
         nursery.cancel_scope.cancel()
     assert response.rows == tuple([number] for number in range(5_000))
     assert turns > 5_000 / 64
@@ -78,7 +87,7 @@ async def test_a_refused_request_has_its_rows_and_its_reason(path):
         raise RequestError("it cannot be done", [("b", 1)])
 
     async with serving(path, refuse):
-        assert await ask_it(path, "keys") == Response((["b", 1],), "it cannot be done")
+        assert await send_request(path, "keys") == Response((["b", 1],), "it cannot be done")
 
 
 async def test_a_handler_exception_is_logged_and_the_server_keeps_running(path, caplog):
@@ -86,9 +95,9 @@ async def test_a_handler_exception_is_logged_and_the_server_keeps_running(path, 
         raise ZeroDivisionError
 
     async with serving(path, fail) as server:
-        response = await ask_it(path, "info\x1b")
+        response = await send_request(path, "info\x1b")
         assert response.error == "internal error while handling the request; see the member's log"
-        assert (await ask_it(path, "info")).error is not None
+        assert (await send_request(path, "info")).error is not None
         assert server.statistics.control_failed == 2
     assert "the control request info\\x1b failed" in caplog.text
 
@@ -179,7 +188,7 @@ async def test_hundreds_of_stalled_clients_do_not_block_a_new_request(path):
     async with serving(path, endless) as server:
         with ExitStack() as stack:
             await trio.to_thread.run_sync(connect_clients, stack)
-            assert (await ask_it(path, "short")).rows == (["fine"],)
+            assert (await send_request(path, "short")).rows == (["fine"],)
             assert server.statistics.control_refused_busy >= 200 - CONNECTIONS_MAX
         assert server.statistics.control_failed == server.statistics.control_garbage == 0
 
@@ -242,7 +251,7 @@ async def test_a_client_disconnect_is_not_counted_as_a_failure(path):
             await stream.aclose()
         await started.wait()
         await wait_until(lambda: server.statistics.control_connections == 0)
-        assert (await ask_it(path, "members")).error is None
+        assert (await send_request(path, "members")).error is None
         assert server.statistics.control_failed == 0
 
 
@@ -296,5 +305,5 @@ async def test_shutdown_abandons_a_slow_request_after_its_timeout(path, autojump
 async def test_request_arguments_are_not_logged(path, caplog):
     caplog.set_level(logging.DEBUG)
     async with serving(path):
-        await ask_it(path, "keys", "install", b"very secret")
+        await send_request(path, "keys", "install", b"very secret")
     assert "secret" not in caplog.text

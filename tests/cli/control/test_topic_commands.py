@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from tests.cli.control.control_helpers import ask_it, connect, read_all, serving
+from tests.cli.control.control_helpers import connect, read_all, send_request, serving
 from tests.cli.processes import PATIENCE, agent, command, refusal, running
 from trio_gossip import ConfigError, open_member
 from trio_gossip._control.server import RequestError
@@ -124,7 +124,7 @@ async def test_a_stalled_subscriber_gets_a_gap_and_does_not_delay_others(path):
             for _ in range(3 * UNREAD_BYTES_MAX // len(payload)):
                 web.publish("t", payload)
                 await anext(messages)
-        assert (await ask_it(path, "ping")).error is None
+        assert (await send_request(path, "ping")).error is None
         kept = 0
         while (row := await read())[0] == "message":
             kept += len(row[3])
@@ -141,17 +141,17 @@ async def test_subscribers_are_limited_and_free_their_slots(path):
         for stream in streams:
             await stream.send_all(pack("subscribe", "t"))
             await stream.receive_some()
-        assert "already" in (await ask_it(path, "subscribe", "t")).error
+        assert "already" in (await send_request(path, "subscribe", "t")).error
         for stream in streams:
             await stream.aclose()
-        await ask_it(path, "ping")
+        await send_request(path, "ping")
         async with subscribed(path, "t"):
             pass
 
 
 async def test_errors_of_a_program_name_its_arguments_instead_of_cli_options(path):
     async with program(path):
-        error = (await ask_it(path, "reload")).error
+        error = (await send_request(path, "reload")).error
         assert error == "this member was started without tls_cert: nothing to reload"
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.engine.bench import NEVER, UNPROBED, Bench, address_of, alive
-from tests.engine.burying import ack, asked, buried
 from tests.engine.exchanging import join, record, table
+from tests.engine.reaping import ack, bench_with_reaped, pings_to
 from trio_gossip._model.failures import DialFailure
 from trio_gossip.codec.messages import Dead
 from trio_gossip.engine._anti_entropy import rejoin
@@ -60,11 +60,11 @@ def retries(bench, seconds):
 
 
 def test_a_lost_member_is_sent_its_dead_claim_and_its_ack_starts_a_push_pull():
-    bench = buried("a", sought=True)
+    bench = bench_with_reaped("a", sought=True)
     bench.wait(60.0)
-    assert asked(bench)[-1].messages[0] == Dead(1, "a", "me")
+    assert pings_to(bench)[-1].messages[0] == Dead(1, "a", "me")
     bench.clear()
-    while not asked(bench):
+    while not pings_to(bench):
         bench.wait(0.5)
     already = len(bench.opened())
     ack(bench)
@@ -72,10 +72,10 @@ def test_a_lost_member_is_sent_its_dead_claim_and_its_ack_starts_a_push_pull():
 
 
 def test_a_lost_member_may_ack_from_any_source_address():
-    bench = buried("a", sought=True)
+    bench = bench_with_reaped("a", sought=True)
     bench.wait(60.0)
     bench.clear()
-    while not asked(bench):
+    while not pings_to(bench):
         bench.wait(0.5)
     already = len(bench.opened())
     ack(bench, source="elsewhere")
@@ -134,21 +134,21 @@ def test_the_lost_member_limit_evicts_the_oldest(monkeypatch):
     monkeypatch.setattr(rejoin, "LOST_MAX", 3)
     bench = lonely("c", "d", "e", "f")
     bench.wait(60.0)
-    assert not asked(bench, "c")
-    assert all(asked(bench, name) for name in "def")
+    assert not pings_to(bench, "c")
+    assert all(pings_to(bench, name) for name in "def")
 
 
 def test_the_return_of_one_lost_member_does_not_delay_other_retries():
     bench = lonely("c", "d")
     bench.receive("c", alive("c", 2))
     bench.wait(5.0)
-    assert asked(bench, "d")
+    assert pings_to(bench, "d")
 
 
 def test_some_retries_use_a_stream_in_case_packets_are_blocked():
     bench = lonely("c")
     bench.wait(600.0)
-    streams, packets = len(bench.opened()), len(asked(bench, "c"))
+    streams, packets = len(bench.opened()), len(pings_to(bench, "c"))
     assert packets / 14 < streams < packets / 4
 
 

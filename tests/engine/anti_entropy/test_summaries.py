@@ -10,9 +10,9 @@ from tests.engine.detecting import (
     OTHERS,
     accuse,
     accusing,
-    helpers_of,
     is_suspected,
-    look,
+    ping_reqs_of,
+    start_probe,
     watching,
 )
 from trio_gossip._model.addresses import Address
@@ -394,8 +394,8 @@ def test_no_introduction_is_sent_when_digests_are_disabled():
 def test_a_forwarded_ack_triggers_no_introduction():
     """A forwarded ack has no summary, even if the intermediary knows us."""
     made = watching("x", *OTHERS, summaries=True)
-    ping = look(made)
-    intermediary = helpers_of(made, ping.sequence)[0].address
+    ping = start_probe(made)
+    intermediary = ping_reqs_of(made, ping.sequence)[0].address
     made.receive(intermediary, Ack(ping.sequence))
     assert not made.messages(Alive, to=intermediary)
 

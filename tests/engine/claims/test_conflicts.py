@@ -3,9 +3,9 @@
 import pytest
 
 from tests.engine.bench import Bench, address_of, alive
-from tests.engine.burying import QUIET, told
 from tests.engine.clusters import STRANGER, cluster, forge
 from tests.engine.exchanging import record, table
+from tests.engine.reaping import QUIET, accept_table
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.events import MemberJoined, MemberUpdated, NameConflict, Reason
 from trio_gossip._model.members import INCARNATION_JUMP_MAX, MemberState
@@ -352,7 +352,7 @@ def test_revival_checks_cannot_use_the_slots_reserved_for_probes(monkeypatch):
     bench.wait(10.0)
     assert bench.engine.member("a") is None
     bench.clear()
-    told(bench, record("a"))
+    accept_table(bench, record("a"))
     bench.wait(3.0)
     assert {sent.address for sent in bench.sent if type(sent.messages[0]) is Ping} == {
         address_of("b")

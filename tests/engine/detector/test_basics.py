@@ -5,7 +5,14 @@ from itertools import pairwise
 import pytest
 
 from tests.engine.bench import Bench
-from tests.engine.detecting import CALM, doubt, last_ping, look, probe_targets, watching
+from tests.engine.detecting import (
+    CALM,
+    force_probe,
+    last_ping,
+    probe_targets,
+    start_probe,
+    watching,
+)
 from trio_gossip._model.config.settings import Config
 from trio_gossip.codec.messages import Ack, Broadcast, Dead, Ping, Suspect
 from trio_gossip.engine._detector.probe_round import ProbeRound
@@ -74,7 +81,7 @@ def test_the_round_trip_table_evicts_the_least_recently_measured(monkeypatch):
 
 def test_reaping_a_member_drops_its_round_trip_estimate():
     bench = watching("x", "a", reap_time=0.1, gossip_to_dead_time=0.1)
-    ping = doubt(bench, wide=False)
+    ping = force_probe(bench, wide=False)
     bench.receive("x", Ack(ping.sequence))
     peers = bench.engine._context.round_trips._peers
     assert "x" in peers
@@ -164,7 +171,7 @@ def next_of(bench):
 def test_the_ring_skips_members_being_probed_suspected_or_failed():
     bench = watching(*[f"n{number}" for number in range(20)])
     first = next_of(bench)
-    look(bench, first)
+    start_probe(bench, first)
     second = next_of(bench)
     assert second != first
     bench.receive(first, Ack(last_ping(bench, first).sequence))

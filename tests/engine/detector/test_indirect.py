@@ -3,19 +3,18 @@
 import pytest
 
 from tests.engine.bench import Bench, address_of
-from tests.engine.burying import told
 from tests.engine.detecting import (
     REFUSED,
     SILENT,
     STALLED,
-    at_rest,
-    helpers_of,
+    assert_idle,
     is_suspected,
     last_ping,
-    look,
     nack,
-    number_of,
+    ping_reqs_of,
     refuse_packet,
+    sequence_of,
+    start_probe,
     stream_connects,
     stream_fails,
     streams_to,
@@ -23,6 +22,7 @@ from tests.engine.detecting import (
     watching,
 )
 from tests.engine.exchanging import record
+from tests.engine.reaping import accept_table
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.failures import DialFailure
 from trio_gossip.codec.messages import Ack, Dead, IndirectPing, Nack, Ping, StreamAck, Suspect
@@ -33,7 +33,7 @@ from trio_gossip.engine._probe import FINISHED_MAX
 
 def receive_entry(bench, name, state, incarnation=1):
     """Receive a peer's table that lists member ``name`` in ``state``."""
-    told(bench, record(name, incarnation, state=state), peer="a")
+    accept_table(bench, record(name, incarnation, state=state), peer="a")
 
 
 @pytest.mark.parametrize("state", [1, 2])
@@ -44,7 +44,7 @@ def test_a_suspect_or_failed_entry_in_a_peer_table_starts_a_probe(state):
     assert not bench.messages(IndirectPing), "the probe must start with a direct ping only"
     assert not is_suspected(bench, "x")
     bench.receive("x", Ack(last_ping(bench, "x").sequence))
-    at_rest(bench)
+    assert_idle(bench)
 
 
 def test_a_failed_second_hand_probe_suspects_at_the_higher_incarnation():
@@ -72,7 +72,7 @@ def test_inapplicable_entries_in_a_peer_table_start_no_probe(name, state, incarn
 def test_second_hand_probes_are_bounded_but_every_suspect_is_notified():
     names = [f"n{number}" for number in range(40)]
     bench = watching(*names)
-    told(bench, *(record(name, state=1) for name in names), peer="n0")
+    accept_table(bench, *(record(name, state=1) for name in names), peer="n0")
     assert bench.count("looks") == 32
     assert bench.count("looks_full") == 8
     accused = [message.name for message in bench.messages(Suspect)]
@@ -101,7 +101,7 @@ def test_a_refuted_second_hand_accusation_is_not_resent():
 
 def test_a_member_already_being_probed_is_sent_only_the_accusation():
     bench = watching("x", "a", "b")
-    look(bench, "x")
+    start_probe(bench, "x")
     bench.clear()
     receive_entry(bench, "x", 2)
     assert bench.messages(Suspect) == [Suspect(1, "x", "me")]
@@ -119,7 +119,7 @@ def test_no_second_hand_probe_starts_after_a_leave():
 def test_an_icmp_error_starts_no_probe_at_the_round_limit(monkeypatch):
     monkeypatch.setattr("trio_gossip.engine._detector.scheduler.ROUNDS_MAX", 1)
     bench = watching("x", "y", "a")
-    look(bench, "x")
+    start_probe(bench, "x")
     bench.clear()
     refuse_packet(bench, "y")
     assert not bench.sent
@@ -131,7 +131,7 @@ def test_an_icmp_error_starts_no_probe_at_the_round_limit(monkeypatch):
 
 def test_a_nack_after_the_ack_is_counted_as_late_not_unexpected():
     bench = watching("x", "a", "b", "c")
-    ping = look(bench)
+    ping = start_probe(bench)
     bench.receive("x", Ack(ping.sequence))
     nack(bench, ping.sequence)
     assert bench.count("nack_late") == 3
@@ -155,8 +155,8 @@ def test_the_history_of_finished_probes_is_bounded():
     bench = watching("x", "a")
     sequences = []
     for _ in range(FINISHED_MAX + 1):
-        ping = look(bench)
-        sequences.append(number_of(helpers_of(bench, ping.sequence)[0]))
+        ping = start_probe(bench)
+        sequences.append(sequence_of(ping_reqs_of(bench, ping.sequence)[0]))
         bench.receive("x", Ack(ping.sequence))
         bench.wait(0.1)
     bench.receive("a", Nack(sequences[0]))
@@ -186,7 +186,7 @@ def test_an_intermediary_pings_twice_and_opens_a_stream_before_it_nacks():
     assert not bench.messages(Nack)
     bench.wait(0.02)
     assert bench.messages(Nack, to="a") == [Nack(7, SILENT)]
-    at_rest(bench)
+    assert_idle(bench)
 
 
 @pytest.mark.parametrize("heeded", [True, False])
@@ -207,7 +207,7 @@ def test_an_intermediary_reports_kernel_evidence_in_its_nack(heeded):
             assert bench.messages(Nack), "a closed port must be reported immediately"
         bench.wait(0.5)
         assert bench.messages(Nack, to="a") == [Nack(7, found if heeded else SILENT)]
-        at_rest(bench)
+        assert_idle(bench)
 
 
 def test_an_intermediary_forwards_a_stream_ack():
@@ -217,7 +217,7 @@ def test_an_intermediary_forwards_a_stream_ack():
     (ping,) = bench.frames_sent(exchange)
     bench.frames(exchange, StreamAck(ping.sequence))
     assert bench.messages(Ack, to="a") == [Ack(7)]
-    at_rest(bench)
+    assert_idle(bench)
 
 
 def test_an_icmp_error_makes_an_intermediary_retry_early_only_once():
@@ -259,7 +259,7 @@ def test_an_intermediary_without_stream_pings_nacks_in_time():
     bench, _ = acting_as_intermediary(stream_pings=False)
     bench.wait(0.81)
     assert bench.messages(Nack, to="a") == [Nack(7)]
-    at_rest(bench)
+    assert_idle(bench)
 
 
 # -- limits on requesters, timing and concurrency ---------------------------------------

@@ -12,12 +12,12 @@ from tests.engine.detecting import (
     SILENT,
     STALLED,
     accuse,
-    at_rest,
-    helpers_of,
-    in_public,
+    assert_idle,
     is_suspected,
-    look,
     nack,
+    ping_reqs_of,
+    start_probe,
+    suspect_publicly,
     suspicion_of,
     watching,
 )
@@ -137,8 +137,8 @@ def test_ping_reqs_with_a_zero_budget_cannot_flood_the_target():
 
 def test_an_unsolicited_nack_confirms_nothing():
     bench = watching("x", *OTHERS)
-    ping = look(bench)
-    asked = {sent.address for sent in helpers_of(bench, ping.sequence)}
+    ping = start_probe(bench)
+    asked = {sent.address for sent in ping_reqs_of(bench, ping.sequence)}
     bench.receive(Address("h-stranger", 1), Nack(ping.sequence, REFUSED))
     for name in OTHERS:
         if address_of(name) not in asked:
@@ -205,7 +205,7 @@ def test_an_accusation_of_us_is_refuted_regardless_of_its_accusers():
 
 def test_false_stalled_evidence_delays_a_verdict_only_to_the_stalled_timeout():
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", "a", "b", "c")
+    suspect_publicly(bench, "x", "a", "b", "c")
     for _ in range(20):
         bench.wait(0.4)
         bench.receive("g", accuse("x", "g", evidence=STALLED))
@@ -219,7 +219,7 @@ def test_false_stalled_evidence_delays_a_verdict_only_to_the_stalled_timeout():
 def test_a_suspect_that_acks_without_refuting_stays_suspect_at_low_cost():
     """A malicious member can stay listed this way, but gains nothing: refuting would be cheaper."""
     bench = watching("x", *OTHERS, quiet=0.0)
-    nack(bench, look(bench).sequence)
+    nack(bench, start_probe(bench).sequence)
     bench.answer("x")
     bench.clear()
     bench.wait(100.0)
@@ -235,7 +235,7 @@ def test_a_flood_of_ping_reqs_is_bounded():
     assert bench.count("relay_refused") == 84
     bench.wait(8.1)
     assert len(bench.messages(Nack, to="a")) == 16, "a budget of ten minutes must be capped"
-    at_rest(bench)
+    assert_idle(bench)
 
 
 # -- arbitrary inputs -------------------------------------------------------------------

@@ -5,9 +5,9 @@ import pytest
 from tests.engine.bench import Bench, address_of, alive
 from tests.engine.detecting import (
     CALM,
-    helpers_of,
     last_ping,
-    number_of,
+    ping_reqs_of,
+    sequence_of,
     streams_to,
 )
 from trio_gossip._model.events import MemberFailed, MemberSuspected, Reason
@@ -233,8 +233,8 @@ def refuse_all(bench, name):
     ping = last_ping(bench, name)
     exchange = streams_to(bench, name)[-1]
     bench.do("exchange_failed", exchange, DialFailure.REFUSED)
-    for sent in helpers_of(bench, ping.sequence):
-        bench.receive(sent.address, Nack(number_of(sent), int(Evidence.REFUSED)))
+    for sent in ping_reqs_of(bench, ping.sequence):
+        bench.receive(sent.address, Nack(sequence_of(sent), int(Evidence.REFUSED)))
     return ping
 
 
@@ -344,8 +344,8 @@ def test_a_keepalive_timeout_backdates_the_suspicion():
     bench = held(*OTHERS)
     name = break_nearest(bench, DialFailure.TIMED_OUT)
     ping = last_ping(bench, name)
-    for sent in helpers_of(bench, ping.sequence):
-        bench.receive(sent.address, Nack(number_of(sent)))
+    for sent in ping_reqs_of(bench, ping.sequence):
+        bench.receive(sent.address, Nack(sequence_of(sent)))
     bench.wait(0.2)
     [suspected] = bench.seen(MemberSuspected)
     assert suspected.evidence is Evidence.SILENT

@@ -10,23 +10,23 @@ from tests.engine.detecting import (
     REFUSED,
     ROUND,
     STALLED,
+    accusations_sent,
     accuse,
     ack,
-    at_rest,
-    helpers_of,
-    in_private,
+    assert_idle,
     is_suspected,
-    look,
     nack,
-    number_of,
+    ping_reqs_of,
     probe_targets,
     rechecking,
     recovered,
+    sequence_of,
+    start_probe,
     stream_connects,
     stream_fails,
+    suspect_privately,
     suspicion_of,
     timers,
-    told,
     watching,
 )
 from trio_gossip._model.addresses import Address
@@ -42,7 +42,7 @@ from trio_gossip.engine._detector.reprobe import Reprobe
 
 def test_a_private_suspicion_emits_an_event_but_is_not_gossiped():
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     (event,) = bench.seen(MemberSuspected)
     assert (event.reason, event.member.state) == (Reason.PROBE_FAILED, MemberState.SUSPECT)
     assert [step for step, _ in event.steps] == ["probed", "suspected"]
@@ -55,7 +55,7 @@ def test_a_private_suspicion_emits_an_event_but_is_not_gossiped():
 
 def test_others_see_a_private_suspect_as_alive():
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     parts = bench.engine._components
     assert bench.state("x") is MemberState.SUSPECT
     assert parts.merge.shown(bench.member("x")).state is MemberState.ALIVE
@@ -67,7 +67,7 @@ def test_others_see_a_private_suspect_as_alive():
 
 def test_a_private_suspect_is_pinged_five_times_in_the_quiet_time():
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     bench.clear()
     began = bench.now
     ping_times = []
@@ -80,19 +80,19 @@ def test_a_private_suspect_is_pinged_five_times_in_the_quiet_time():
 
 def test_one_ack_clears_a_private_suspicion_without_gossip():
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     bench.wait(0.3)
     ack(bench, "x")
     assert recovered(bench) == [Reason.ANSWERED]
     assert bench.member("x").incarnation == 1
     bench.wait(10.0)
-    assert not told(bench)
-    at_rest(bench)
+    assert not accusations_sent(bench)
+    assert_idle(bench)
 
 
 def test_the_scheduler_does_not_probe_a_private_suspect():
     bench = watching("x", "a", "b", "c")
-    in_private(bench)
+    suspect_privately(bench)
     bench.answer("a", "b", "c")
     scheduler = bench.engine._components.detector
     context = bench.engine._context
@@ -108,7 +108,7 @@ def test_the_scheduler_does_not_probe_a_private_suspect():
 
 def test_a_failed_probe_of_a_public_suspect_skips_the_private_stage():
     bench = watching("x", *OTHERS)
-    ping = look(bench)
+    ping = start_probe(bench)
     bench.receive("g", accuse("x", "g"))
     names = nack(bench, ping.sequence)
     suspicion = suspicion_of(bench, "x")
@@ -120,14 +120,14 @@ def test_a_failed_probe_of_a_public_suspect_skips_the_private_stage():
 
 def test_an_accusation_by_others_makes_a_private_suspicion_public():
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     bench.wait(1.0)
     bench.receive("g", accuse("x", "g", evidence=REFUSED))
     suspicion = suspicion_of(bench, "x")
     assert not suspicion.private
     assert suspicion.found["g"] is REFUSED
     bench.wait(0.1)
-    accusation = told(bench)[0]
+    accusation = accusations_sent(bench)[0]
     assert accusation.accuser == "me"
     assert 950 < accusation.age < 1150, "the age must include the time spent in private"
     assert dict(accusation.others)["g"] == REFUSED
@@ -135,7 +135,7 @@ def test_an_accusation_by_others_makes_a_private_suspicion_public():
 
 def test_a_higher_accusation_replaces_a_private_suspicion():
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     bench.receive("g", accuse("x", "g", incarnation=3))
     suspicion = suspicion_of(bench, "x")
     assert (suspicion.incarnation, list(suspicion.found)) == (3, ["g"])
@@ -145,13 +145,13 @@ def test_a_higher_accusation_replaces_a_private_suspicion():
 
 def test_refused_evidence_is_gossiped_immediately():
     bench = watching("x", *OTHERS)
-    ping = look(bench)
+    ping = start_probe(bench)
     stream_fails(bench, "x", DialFailure.REFUSED)
-    intermediary = helpers_of(bench, ping.sequence)[0]
-    bench.receive(intermediary.address, Nack(number_of(intermediary), int(REFUSED)))
+    intermediary = ping_reqs_of(bench, ping.sequence)[0]
+    bench.receive(intermediary.address, Nack(sequence_of(intermediary), int(REFUSED)))
     assert not suspicion_of(bench, "x").private
     bench.wait(0.1)
-    assert {each.age for each in told(bench)} == {0}
+    assert {each.age for each in accusations_sent(bench)} == {0}
 
 
 # -- the end of the quiet time ---------------------------------------------------------------------
@@ -159,7 +159,7 @@ def test_refused_evidence_is_gossiped_immediately():
 
 def test_the_second_round_uses_new_intermediaries_after_the_quiet_time():
     bench = watching("x", *OTHERS)
-    first = nack(bench, look(bench).sequence)
+    first = nack(bench, start_probe(bench).sequence)
     began = bench.now
     ping = rechecking(bench)
     assert bench.now - began == pytest.approx(2.0)
@@ -170,14 +170,14 @@ def test_the_second_round_uses_new_intermediaries_after_the_quiet_time():
 
 def test_a_reconfirmed_suspicion_is_gossiped_with_its_age():
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     nack(bench, rechecking(bench).sequence)
     suspicion = suspicion_of(bench, "x")
     assert not suspicion.private
     assert len(suspicion.found) == 5, "three accusers count, and two are spares"
     bench.clear()
     bench.wait(0.1)
-    (accusation, *_) = told(bench)
+    (accusation, *_) = accusations_sent(bench)
     assert 2000 <= accusation.age < 2100
     bench.wait(0.9)
     assert bench.messages(Suspect, to="x"), (
@@ -194,18 +194,18 @@ def test_a_reconfirmed_suspicion_is_gossiped_with_its_age():
 
 def test_an_ack_in_the_second_round_clears_the_suspicion():
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     ping = rechecking(bench)
-    bench.receive(helpers_of(bench, ping.sequence)[0].address, Ack(ping.sequence))
+    bench.receive(ping_reqs_of(bench, ping.sequence)[0].address, Ack(ping.sequence))
     assert recovered(bench) == [Reason.ANSWERED]
     bench.wait(10.0)
-    at_rest(bench)
-    assert not told(bench)
+    assert_idle(bench)
+    assert not accusations_sent(bench)
 
 
 def test_the_ping_rate_is_reset_when_a_suspicion_becomes_public():
     bench = watching("x", *OTHERS)
-    in_private(bench, "x", STALLED)
+    suspect_privately(bench, "x", STALLED)
     nack(bench, rechecking(bench).sequence, STALLED)
     bench.clear()
     bench.wait(3.4)
@@ -214,7 +214,7 @@ def test_the_ping_rate_is_reset_when_a_suspicion_becomes_public():
 
 def test_an_accusation_by_others_ends_the_second_round():
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     ping = rechecking(bench)
     bench.receive("g", Suspect(1, "x", "g"))
     assert not suspicion_of(bench, "x").private
@@ -225,7 +225,7 @@ def test_an_accusation_by_others_ends_the_second_round():
 
 def test_a_suspicion_is_cleared_after_three_unconfirmed_rounds():
     bench = watching("x", *OTHERS, isolate_after=64)
-    in_private(bench)
+    suspect_privately(bench)
     rounds = []
     for _ in range(3):
         rechecking(bench)
@@ -236,24 +236,24 @@ def test_a_suspicion_is_cleared_after_three_unconfirmed_rounds():
     )
     bench.wait(20.0)
     assert recovered(bench) == [Reason.UNCONFIRMED]
-    assert not told(bench)
-    at_rest(bench)
+    assert not accusations_sent(bench)
+    assert_idle(bench)
 
 
 def test_a_full_probe_table_leaves_the_second_round_unconfirmed(monkeypatch):
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
     bench.wait(10.0)
     assert recovered(bench) == [Reason.UNCONFIRMED]
     assert bench.count("questions_full") >= 3
-    at_rest(bench)
+    assert_idle(bench)
 
 
 def test_the_gossiped_age_is_capped_at_the_quiet_time_plus_one_round():
     """A higher age would let peers fail a member half a second after the first accusation."""
     bench = watching("x", *OTHERS, isolate_after=64)
-    in_private(bench)
+    suspect_privately(bench)
     for _ in range(2):
         rechecking(bench)
         bench.wait(3 * ROUND)
@@ -262,25 +262,27 @@ def test_the_gossiped_age_is_capped_at_the_quiet_time_plus_one_round():
     nack(bench, ping.sequence)
     bench.clear()
     bench.wait(0.05)
-    assert 4000 <= told(bench)[0].age < 4100, "the cap is 2 s of quiet time plus four timeouts"
+    assert 4000 <= accusations_sent(bench)[0].age < 4100, (
+        "the cap is 2 s of quiet time plus four timeouts"
+    )
 
 
 def test_a_refutation_clears_a_private_suspicion_and_resets_its_age():
     """If the age kept growing, the next suspicion would be reported as far too old."""
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     bench.wait(1.5)
     bench.receive("g", alive("x", 2))
     assert recovered(bench) == [Reason.REFUTED]
-    at_rest(bench)
+    assert_idle(bench)
     bench.wait(30.0)
     began = bench.now
-    in_private(bench)
+    suspect_privately(bench)
     assert suspicion_of(bench, "x").started == began
     nack(bench, rechecking(bench).sequence)
     bench.clear()
     bench.wait(0.05)
-    assert 2000 <= told(bench)[0].age < 2100
+    assert 2000 <= accusations_sent(bench)[0].age < 2100
 
 
 # -- other ways for a private suspicion to end -----------------------------------------------------
@@ -290,7 +292,7 @@ def test_a_refutation_clears_a_private_suspicion_and_resets_its_age():
 @pytest.mark.parametrize("end", ["dead", "goodbye", "alive", "moved", "leave"])
 def test_an_ended_private_suspicion_leaves_no_timers_or_probes(end, rechecked):
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     if rechecked:
         rechecking(bench)
     new = Address("h-new", 1)
@@ -315,25 +317,25 @@ def test_an_ended_private_suspicion_leaves_no_timers_or_probes(end, rechecked):
         bench.wait(20.0)
     assert not timers(bench, "suspicion")
     assert not probe_targets(bench, Reprobe)
-    at_rest(bench)
+    assert_idle(bench)
     bench.wait(30.0)
 
 
 def test_the_number_of_private_suspicions_is_bounded(monkeypatch):
     monkeypatch.setattr("trio_gossip.engine._detector.tracker.PRIVATE_MAX", 1)
     bench = watching("x", "y", *OTHERS)
-    in_private(bench, "x")
-    nack(bench, look(bench, "y").sequence)
+    suspect_privately(bench, "x")
+    nack(bench, start_probe(bench, "y").sequence)
     assert not is_suspected(bench, "y")
     assert bench.count("private_full") == 1
     bench.wait(0.3)
     ack(bench, "x")
-    in_private(bench, "y")
+    suspect_privately(bench, "y")
 
 
 def test_a_stream_connecting_in_the_second_round_is_stalled_evidence():
     bench = watching("x", *OTHERS)
-    in_private(bench)
+    suspect_privately(bench)
     ping = rechecking(bench)
     stream_connects(bench, "x")
     nack(bench, ping.sequence)

@@ -9,22 +9,22 @@ from tests.engine.detecting import (
     ROUND,
     SILENT,
     STALLED,
-    at_rest,
-    doubt,
-    helpers_of,
+    assert_idle,
+    force_probe,
     is_suspected,
-    look,
     nack,
-    number_of,
+    ping_reqs_of,
     probe_targets,
     probing,
     refuse_packet,
+    sequence_of,
+    start_probe,
     stream_connects,
     stream_fails,
     streams_to,
     suspicion_of,
-    unwell,
     watching,
+    worsen_health,
 )
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.events import MemberSuspected
@@ -64,7 +64,7 @@ def test_the_timeout_triggers_three_ping_reqs_a_stream_and_a_third_ping():
     bench.wait(0.49)
     assert not bench.messages(IndirectPing)
     bench.wait(0.02)
-    ping_reqs = helpers_of(bench, ping.sequence)
+    ping_reqs = ping_reqs_of(bench, ping.sequence)
     assert len(ping_reqs) == 3
     assert address_of(ping.target) not in [sent.address for sent in ping_reqs]
     for sent in ping_reqs:
@@ -81,8 +81,8 @@ def test_the_timeout_triggers_three_ping_reqs_a_stream_and_a_third_ping():
 @pytest.mark.parametrize("helpers", [0, 1, 6])
 def test_the_number_of_intermediaries_follows_the_config(helpers):
     bench = watching("x", *[f"n{number}" for number in range(9)], helpers=helpers)
-    ping = look(bench)
-    assert len(helpers_of(bench, ping.sequence)) == helpers
+    ping = start_probe(bench)
+    assert len(ping_reqs_of(bench, ping.sequence)) == helpers
 
 
 # -- acks and nacks ---------------------------------------------------------------------
@@ -90,24 +90,24 @@ def test_the_number_of_intermediaries_follows_the_config(helpers):
 
 def test_an_ack_through_an_intermediary_ends_the_round():
     bench = watching("x", "a", "b")
-    ping = look(bench)
-    intermediary = helpers_of(bench, ping.sequence)[0]
-    bench.receive(intermediary.address, Ack(number_of(intermediary)))
+    ping = start_probe(bench)
+    intermediary = ping_reqs_of(bench, ping.sequence)[0]
+    bench.receive(intermediary.address, Ack(sequence_of(intermediary)))
     assert bench.count("probe_acked_indirectly") == 1
     bench.wait(30.0)
     assert bench.state("x") is MemberState.ALIVE
-    at_rest(bench)
+    assert_idle(bench)
 
 
 def test_a_stream_ack_ends_the_round():
     bench = watching("x", "a", "b")
-    look(bench)
+    start_probe(bench)
     exchange = stream_connects(bench, "x")
     (stream_ping,) = bench.frames_sent(exchange)
     assert isinstance(stream_ping, StreamPing)
     bench.frames(exchange, StreamAck(stream_ping.sequence))
     assert bench.count("probe_acked_by_stream") == 1
-    at_rest(bench)
+    assert_idle(bench)
 
 
 def test_an_ack_improves_local_health_and_ends_isolation():
@@ -116,7 +116,7 @@ def test_an_ack_improves_local_health_and_ends_isolation():
     context.awareness.apply(3)
     for _ in range(9):
         context.guard.silent(bench.now)
-    ping = look(bench)
+    ping = start_probe(bench)
     bench.receive("x", Ack(ping.sequence))
     assert bench.engine.health_score == 2
     assert not context.guard.isolated
@@ -124,7 +124,7 @@ def test_an_ack_improves_local_health_and_ends_isolation():
 
 def test_only_acks_to_the_first_pings_set_the_round_trip_time():
     bench = watching("x", "a")
-    ping = look(bench)
+    ping = start_probe(bench)
     bench.wait(0.3)
     bench.receive("x", Ack(ping.sequence))
     times = bench.engine._context.round_trips
@@ -137,7 +137,7 @@ def test_only_acks_to_the_first_pings_set_the_round_trip_time():
 
 def test_a_late_ack_does_not_change_the_timeout_of_other_members():
     bench = watching("x", "a")
-    ping = look(bench)
+    ping = start_probe(bench)
     bench.wait(0.03)
     bench.receive("x", Ack(ping.sequence))
     times = bench.engine._context.round_trips
@@ -147,7 +147,7 @@ def test_a_late_ack_does_not_change_the_timeout_of_other_members():
 
 def test_a_round_opens_no_second_stream_while_the_first_is_pending():
     bench = watching("x", "a", "b", "c")
-    look(bench)
+    start_probe(bench)
     bench.wait(0.5)
     stream_connects(bench, "x")
     bench.wait(0.7)
@@ -161,16 +161,16 @@ def test_a_round_opens_no_second_stream_while_the_first_is_pending():
 
 def test_a_round_ends_as_soon_as_two_paths_find_the_port_closed():
     bench = watching("x", "a", "b", "c", "d")
-    ping = look(bench)
+    ping = start_probe(bench)
     stream_fails(bench, "x", DialFailure.REFUSED)
     assert not is_suspected(bench, "x"), "a closed port on one path may be a firewall"
-    intermediary = helpers_of(bench, ping.sequence)[0]
-    bench.receive(intermediary.address, Nack(number_of(intermediary), int(REFUSED)))
+    intermediary = ping_reqs_of(bench, ping.sequence)[0]
+    bench.receive(intermediary.address, Nack(sequence_of(intermediary), int(REFUSED)))
     assert suspicion_of(bench, "x").evidence is REFUSED
     bench = watching("x", "a", "b", "c", "d")
-    ping = look(bench)
-    intermediary = helpers_of(bench, ping.sequence)[0]
-    bench.receive(intermediary.address, Nack(number_of(intermediary), int(REFUSED)))
+    ping = start_probe(bench)
+    intermediary = ping_reqs_of(bench, ping.sequence)[0]
+    bench.receive(intermediary.address, Nack(sequence_of(intermediary), int(REFUSED)))
     stream_fails(bench, "x", DialFailure.REFUSED)
     assert suspicion_of(bench, "x").evidence is REFUSED, "the order must not matter"
 
@@ -189,7 +189,7 @@ def test_a_round_ends_as_soon_as_two_paths_find_the_port_closed():
 def test_the_stream_outcome_determines_the_evidence_class(failure, connected, found):
     for heeded in (True, False):
         bench = watching("x", "a", "b", "c", kernel_evidence=heeded)
-        ping = doubt(bench)
+        ping = force_probe(bench)
         if connected:
             stream_connects(bench, "x")
         if failure is not None:
@@ -202,7 +202,7 @@ def test_the_stream_outcome_determines_the_evidence_class(failure, connected, fo
 def test_nack_evidence_counts_unless_kernel_evidence_is_disabled():
     for heeded in (True, False):
         bench = watching("x", "a", "b", "c", kernel_evidence=heeded)
-        names = nack(bench, doubt(bench).sequence, REFUSED, STALLED, SILENT)
+        names = nack(bench, force_probe(bench).sequence, REFUSED, STALLED, SILENT)
         found = suspicion_of(bench, "x").found
         expected = [REFUSED, STALLED, SILENT] if heeded else [SILENT] * 3
         assert [found[name] for name in names] == expected
@@ -210,22 +210,22 @@ def test_nack_evidence_counts_unless_kernel_evidence_is_disabled():
 
 def test_local_health_improves_only_if_all_intermediaries_nack():
     bench = watching("x", "a", "b", "c")
-    unwell(bench)
-    nack(bench, look(bench).sequence)
+    worsen_health(bench)
+    nack(bench, start_probe(bench).sequence)
     assert bench.engine.health_score == 0
     bench = watching("x", "a", "b", "c")
-    unwell(bench)
-    nack(bench, look(bench).sequence, missing=1)
+    worsen_health(bench)
+    nack(bench, start_probe(bench).sequence, missing=1)
     bench.wait(4 * ROUND)
     assert bench.engine.health_score == 1
 
 
 def test_without_nacks_new_intermediaries_are_tried_twice_before_suspicion():
     bench = watching("x", *[f"n{number}" for number in range(9)], isolate_after=4)
-    ping = look(bench)
+    ping = start_probe(bench)
     stages = []
     for stage in range(1, 4):
-        stages.append([sent.address for sent in helpers_of(bench, ping.sequence)])
+        stages.append([sent.address for sent in ping_reqs_of(bench, ping.sequence)])
         bench.clear()
         bench.wait(1.011)
         assert bench.count("probe_unverified") == min(stage, 2)
@@ -238,10 +238,10 @@ def test_without_nacks_new_intermediaries_are_tried_twice_before_suspicion():
 
 def test_a_nack_from_an_earlier_stage_still_counts():
     bench = watching("x", *[f"n{number}" for number in range(9)])
-    ping = look(bench)
-    late = helpers_of(bench, ping.sequence)[0]
+    ping = start_probe(bench)
+    late = ping_reqs_of(bench, ping.sequence)[0]
     bench.wait(1.3)
-    bench.receive(late.address, Nack(number_of(late)))
+    bench.receive(late.address, Nack(sequence_of(late)))
     bench.wait(1.0)
     assert set(suspicion_of(bench, "x").found) == {"me", late.address.host.removeprefix("h-")}
 
@@ -250,14 +250,14 @@ def test_an_isolated_member_postpones_suspicions():
     bench = watching("x", "a", "b", "c")
     for _ in range(2):
         bench.engine._context.guard.silent(bench.now)
-    look(bench)
+    start_probe(bench)
     bench.wait(15.0)
     assert bench.engine.is_isolated
     assert bench.state("x") is MemberState.ALIVE
     assert not bench.seen(MemberSuspected)
-    at_rest(bench)
+    assert_idle(bench)
     bench.wait(10.0)
-    look(bench)
+    start_probe(bench)
     bench.wait(30.0)
     assert bench.seen(MemberSuspected), "after 24 s, local evidence must be enough"
 
@@ -266,13 +266,13 @@ def test_running_out_of_intermediaries_counts_as_a_silent_stage():
     # The only intermediary has been silent twice and is itself a suspect, so the third stage sends
     # no ping-req. That must not be mistaken for "there are no other members".
     bench = watching("x", "a", isolate_after=4)
-    ping = look(bench)
+    ping = start_probe(bench)
     bench.wait(2.02)
     assert bench.count("probe_unverified") == 1
     bench.receive("x", Suspect(1, "a", "x"))
     bench.wait(2.03)
     assert bench.count("probe_unverified") == 2
-    assert not helpers_of(bench, ping.sequence)[2:], "no intermediary is left to try"
+    assert not ping_reqs_of(bench, ping.sequence)[2:], "no intermediary is left to try"
     assert bench.engine.health_score == 3, "the third stage must count as silent"
 
 
@@ -285,7 +285,7 @@ def test_running_out_of_intermediaries_counts_as_a_silent_stage():
 )
 def test_a_wrong_member_refusal_counts_as_a_closed_port(reason, evidence):
     bench = watching("x", "a", "b", "c")
-    ping = look(bench)
+    ping = start_probe(bench)
     bench.frames(stream_connects(bench, "x"), Refusal(reason, "this is y"))
     nack(bench, ping.sequence, REFUSED, SILENT)
     assert suspicion_of(bench, "x").evidence is evidence
@@ -295,7 +295,7 @@ def test_an_icmp_error_starts_the_indirect_probes_early_only_once():
     bench, ping = probing("x", "a", "b")
     target = ping.target
     refuse_packet(bench, target)
-    assert helpers_of(bench, ping.sequence)
+    assert ping_reqs_of(bench, ping.sequence)
     bench.clear()
     refuse_packet(bench, target)
     assert not bench.sent, "a second ICMP error must send nothing"
@@ -337,19 +337,19 @@ def test_icmp_errors_start_at_most_twenty_rounds_a_second():
 def test_probe_results_are_discarded_if_the_target_failed_or_left():
     for accuser in ("a", "x"):
         bench = watching("x", "a", "b")
-        ping = look(bench)
+        ping = start_probe(bench)
         bench.receive("a", Dead(1, "x", accuser))
         nack(bench, ping.sequence)
         assert bench.count("findings_outdated") == 1
         bench.wait(5.0)
-        at_rest(bench)
+        assert_idle(bench)
 
 
 def test_probe_results_are_discarded_after_a_restart_at_a_far_lower_incarnation():
     """An accusation that has become implausible creates no suspicion, and must not raise."""
     bench = watching("x", "a", "b", reap_time=0.0, gossip_to_dead_time=0.0, tombstone_time=0.0)
     bench.know("x", incarnation=1000)
-    ping = doubt(bench, "x", 1000 + INCARNATION_JUMP_MAX, wide=True)
+    ping = force_probe(bench, "x", 1000 + INCARNATION_JUMP_MAX, wide=True)
     bench.receive("a", Dead(1000, "x", "a"))
     bench.wait(0.1)
     assert bench.engine.member("x") is None
@@ -357,13 +357,13 @@ def test_probe_results_are_discarded_after_a_restart_at_a_far_lower_incarnation(
     nack(bench, ping.sequence)
     assert bench.count("findings_outdated") == 1
     assert bench.state("x") is MemberState.ALIVE
-    at_rest(bench)
+    assert_idle(bench)
 
 
 def test_a_leave_cancels_all_rounds_and_their_streams():
     bench = watching("x", "a", "b", "c", "d", "e")
     for name in ("x", "a", "b"):
-        look(bench, name)
+        start_probe(bench, name)
     bench.do("leave", token=1)
     assert not probe_targets(bench, ProbeRound)
     assert not bench.engine.statistics().exchanges
@@ -387,13 +387,13 @@ def test_probing_resumes_on_a_join_after_a_leave():
 def test_bad_health_stretches_the_timeout_and_is_counted():
     bench = Bench(**CALM)
     bench.know("x", "a", "b")
-    unwell(bench)
+    worsen_health(bench)
     bench.clear()
     _, ping = bench.wait_for(Ping)
     bench.wait(0.95)
-    assert not helpers_of(bench, ping.sequence)
+    assert not ping_reqs_of(bench, ping.sequence)
     bench.wait(0.1)
-    assert helpers_of(bench, ping.sequence)
+    assert ping_reqs_of(bench, ping.sequence)
     assert bench.count("probe_degraded") == 1
 
 

@@ -4,9 +4,9 @@ import pytest
 
 from tests.engine.bench import NEVER, UNPROBED, Bench, address_of, alive
 from tests.engine.detecting import (
-    helpers_of,
-    look,
-    number_of,
+    ping_reqs_of,
+    sequence_of,
+    start_probe,
     streams_to,
     suspicion_of,
     watching,
@@ -276,9 +276,9 @@ def test_reachability_checks_are_bounded_and_only_for_member_addresses():
 
 def test_a_nack_is_matched_by_sequence_number_from_any_source_address():
     bench = watching("x", "a", "b", "c")
-    ping = look(bench)
-    for port, intermediary in enumerate(helpers_of(bench, ping.sequence)):
-        bench.receive(Address("h-nat", port), Nack(number_of(intermediary), int(Evidence.SILENT)))
+    ping = start_probe(bench)
+    for port, intermediary in enumerate(ping_reqs_of(bench, ping.sequence)):
+        bench.receive(Address("h-nat", port), Nack(sequence_of(intermediary), int(Evidence.SILENT)))
     assert set(suspicion_of(bench, "x").found) == {"me", "a", "b", "c"}
 
 
@@ -316,7 +316,7 @@ def test_spoofed_ping_reqs_do_not_use_the_slots_of_the_real_member():
 def test_only_a_matching_ack_maps_a_source_address_to_a_member():
     bench = watching("x", "a")
     context = bench.engine._context
-    ping = look(bench)
+    ping = start_probe(bench)
     bench.receive(ELSEWHERE, Ack(ping.sequence ^ 1))
     assert context.advertised_address(ELSEWHERE) == ELSEWHERE
     bench.receive(ELSEWHERE, Ack(ping.sequence))
@@ -370,7 +370,7 @@ def answering_by_stream():
     """Return a bench with updates for ``x``, which has acked its probes only by stream."""
     bench = watching("x", "a")
     for _ in range(2):
-        look(bench)
+        start_probe(bench)
         exchange = streams_to(bench, "x")[-1]
         bench.do("exchange_opened", exchange)
         [stream_ping] = bench.frames_sent(exchange)

@@ -13,18 +13,18 @@ from tests.engine.detecting import (
     accuse,
     accusing,
     ack,
-    at_rest,
+    assert_idle,
     fails_after,
-    in_public,
     is_suspected,
-    look,
     probing,
+    start_probe,
     stream_connects,
     stream_fails,
     streams_to,
+    suspect_publicly,
     suspicion_of,
-    unwell,
     watching,
+    worsen_health,
 )
 from trio_gossip._model.events import (
     ContactLost,
@@ -55,7 +55,7 @@ from trio_gossip.engine._detector.suspicion import Stage
 )
 def test_the_timeout_depends_on_the_evidence_and_the_accuser_count(evidence, accusers, seconds):
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", *OTHERS[:accusers], evidence=evidence)
+    suspect_publicly(bench, "x", *OTHERS[:accusers], evidence=evidence)
     assert seconds + 0.3 <= fails_after(bench) <= seconds + 0.61
 
 
@@ -64,14 +64,14 @@ def test_accusers_declare_the_failure_and_other_members_wait_longer():
     assert fails_after(bench) == pytest.approx(4.0, abs=0.001)
     assert bench.messages(Dead) or bench.engine.statistics().membership_queue
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", "a", "b", "c")
+    suspect_publicly(bench, "x", "a", "b", "c")
     assert 0.3 <= suspicion_of(bench, "x").patience <= 0.6
 
 
 @pytest.mark.parametrize("age", [4.001, 60.0, 600.0])
 def test_an_excessive_suspicion_age_is_capped(age):
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", "a", "b", "c", age=age)
+    suspect_publicly(bench, "x", "a", "b", "c", age=age)
     assert bench.count("suspect_age_capped") == 1
     took = fails_after(bench)
     assert 0.5 + 0.3 <= took <= 0.5 + 0.61, "the accusation must have half a second to spread"
@@ -80,7 +80,7 @@ def test_an_excessive_suspicion_age_is_capped(age):
 def test_a_cluster_of_two_declares_a_failure_without_confirmation():
     for refused, seconds in ((False, 8.0), (True, 1.0)):
         bench = watching("x", quiet=0.0, solo_factor=2.0)
-        look(bench)
+        start_probe(bench)
         if refused:
             stream_fails(bench, "x", DialFailure.REFUSED)
         bench.wait(ROUND)
@@ -107,7 +107,7 @@ def test_a_restart_under_a_new_name_does_not_delay_failing_the_old_name(seed):
 def test_worsening_local_health_delays_the_verdict():
     bench = accusing()
     bench.wait(3.0)
-    unwell(bench)
+    worsen_health(bench)
     assert fails_after(bench) == pytest.approx(5.0, abs=0.01)
 
 
@@ -116,7 +116,7 @@ def test_worsening_local_health_delays_the_verdict():
 
 def test_each_confirmation_shortens_the_timeout_and_is_gossiped():
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", "a")
+    suspect_publicly(bench, "x", "a")
     due = [suspicion_of(bench, "x").due]
     for name in ("b", "c"):
         bench.wait(0.5)
@@ -132,7 +132,7 @@ def test_each_confirmation_shortens_the_timeout_and_is_gossiped():
 
 def test_surplus_accusers_are_not_gossiped():
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", "a", "b", "c")
+    suspect_publicly(bench, "x", "a", "b", "c")
     bench.wait(0.3)
     due = suspicion_of(bench, "x").due
     queued = bench.engine.statistics().membership_queue
@@ -148,7 +148,7 @@ def test_surplus_accusers_are_not_gossiped():
 
 def test_a_repeated_accuser_counts_once():
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", "a")
+    suspect_publicly(bench, "x", "a")
     due = suspicion_of(bench, "x").due
     for _ in range(10):
         bench.receive("a", accuse("x", "a"))
@@ -159,7 +159,7 @@ def test_a_repeated_accuser_counts_once():
 
 def test_stalled_evidence_extends_the_timeout_from_the_original_start():
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", "a", "b", "c")
+    suspect_publicly(bench, "x", "a", "b", "c")
     started = suspicion_of(bench, "x").started
     bench.wait(3.0)
     bench.receive("a", accuse("x", "a", evidence=STALLED))
@@ -183,7 +183,7 @@ def test_stalled_evidence_extends_the_timeout_during_the_final_ping():
 
 def test_refused_evidence_fails_a_stalled_suspect_promptly():
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", "a", "b", "c", evidence=STALLED)
+    suspect_publicly(bench, "x", "a", "b", "c", evidence=STALLED)
     bench.wait(5.0)
     bench.receive("a", accuse("x", "a", evidence=REFUSED))
     bench.receive("b", accuse("x", "b", evidence=REFUSED))
@@ -258,7 +258,7 @@ def test_a_stream_ack_during_the_final_ping_extends_the_suspicion():
 
 def test_the_failure_event_keeps_the_tried_paths_after_later_accusations():
     bench = accusing()
-    in_public(bench, "x", "f", "g")
+    suspect_publicly(bench, "x", "f", "g")
     fails_after(bench)
     assert bench.seen(MemberFailed)[0].tried == ("direct", "relayed", "stream")
 
@@ -268,7 +268,7 @@ def test_the_failure_event_keeps_the_tried_paths_after_later_accusations():
 
 def test_an_ack_to_the_final_ping_restarts_the_timeout():
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", "a", "b", "c")
+    suspect_publicly(bench, "x", "a", "b", "c")
     bench.wait_for(Ping)
     ack(bench, "x")
     bench.wait(0.51)
@@ -287,7 +287,7 @@ def test_a_refutation_between_the_final_ping_and_the_verdict_is_in_time():
     assert event.reason is Reason.REFUTED
     bench.wait(1.0)
     assert bench.state("x") is MemberState.ALIVE
-    at_rest(bench)
+    assert_idle(bench)
 
 
 # -- verdicts are delayed while the local member is unhealthy ---------------------------
@@ -309,7 +309,7 @@ def test_a_local_stall_delays_verdicts():
 
 def test_an_isolated_member_delays_its_verdict_and_does_not_gossip_it():
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", "a", "b", "c")
+    suspect_publicly(bench, "x", "a", "b", "c")
     guard = bench.engine._context.guard
     for _ in range(3):
         guard.silent(bench.engine._context.now)
@@ -365,7 +365,7 @@ def test_an_isolated_member_gossips_joins_and_leaves_but_no_accusations():
 
 def test_an_unconfirmed_verdict_is_counted():
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", "a")
+    suspect_publicly(bench, "x", "a")
     fails_after(bench)
     assert bench.count("suspicion_unconfirmed") == 1
 
@@ -385,9 +385,9 @@ def test_the_failure_event_reports_evidence_accusers_and_steps():
 
 def test_a_reported_failure_keeps_the_accusers_and_evidence():
     bench = watching("x", *OTHERS)
-    in_public(bench, "x", "a", evidence=STALLED)
+    suspect_publicly(bench, "x", "a", evidence=STALLED)
     bench.receive("b", Dead(1, "x", "b"))
     (event,) = bench.seen(MemberFailed)
     assert (event.reason, event.accusers) == (Reason.REPORTED, ("a", "b"))
     assert event.evidence is STALLED
-    at_rest(bench)
+    assert_idle(bench)

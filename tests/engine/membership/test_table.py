@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.engine.bench import CODEC, Bench, address_of, alive
-from tests.engine.burying import UNSOUGHT
+from tests.engine.reaping import UNSOUGHT
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import LocalProtocolError

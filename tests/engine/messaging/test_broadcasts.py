@@ -6,7 +6,7 @@ import struct
 import pytest
 
 from tests.engine.bench import address_of, bench_of_three
-from tests.engine.messaging.test_lazy_push import LONG, give
+from tests.engine.messaging.test_lazy_push import LONG, respond_to_fetch
 from tests.tiers import first_quick
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.events import MessageReceived
@@ -345,7 +345,7 @@ def test_an_unfetched_broadcast_blocks_delivery_only_until_the_timeout():
     bench.wait(0.2)
     assert payloads_of(bench) == [b"1", b"3", b"4", b"6"], "5 must already have been given up"
     assert bench.count("broadcast_not_awaited") == 1
-    give(bench)
+    respond_to_fetch(bench)
     assert bench.count("broadcast_too_late") == 1
 
 
@@ -368,7 +368,7 @@ def test_a_large_broadcast_is_delivered_in_order():
     receive_broadcasts(bench, 1)
     bench.receive("b", Announce("a", 1, 2, len(LONG)))
     receive_broadcasts(bench, 3)
-    give(bench)
+    respond_to_fetch(bench)
     assert payloads_of(bench) == [b"1", LONG, b"3"]
 
 
@@ -394,7 +394,7 @@ def test_a_broadcast_received_before_it_is_reported_gone_is_delivered():
     bench.receive("a", gap_message(GONE, 1, 2, 0b110))
     receive_broadcasts(bench, 2)
     assert payloads_of(bench) == [b"1", b"2", b"3"]
-    give(bench)
+    respond_to_fetch(bench)
     assert payloads_of(bench) == [b"1", b"2", b"3", LONG, b"5"]
     assert bench.count("broadcast_gone") == 0
     assert bench.engine._components.messaging.in_order.bytes == 0
@@ -411,7 +411,7 @@ def test_an_unrequested_gap_blocks_delivery_only_for_the_reordering_time(monkeyp
     for start in range(1000 - gaps.ASKED_MAX, 1000, gaps.BITS):
         receive_broadcasts(bench, *range(start, start + gaps.BITS))
     assert payloads_of(bench) == [b"1"], "delivery must wait for the large broadcast being fetched"
-    give(bench)
+    respond_to_fetch(bench)
     later = [500, *range(1000 - gaps.ASKED_MAX, 1001)]
     assert payloads_of(bench) == [b"1", LONG, *(b"%d" % each for each in later)]
     monkeypatch.setattr(gaps, "GAPS_MAX", 0)

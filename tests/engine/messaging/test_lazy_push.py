@@ -38,7 +38,7 @@ def last_fetch(bench):
     return opened.exchange, request, opened.address
 
 
-def give(bench, payload=LONG):
+def respond_to_fetch(bench, payload=LONG):
     """Respond to the latest fetch with ``payload``, and return the payload of the request."""
     exchange, request, _ = last_fetch(bench)
     bench.frames(exchange, ServiceAnswer(payload))
@@ -125,10 +125,10 @@ def test_an_unanswered_fetch_is_given_up_after_the_timeout():
 def test_a_failed_fetch_retries_its_announcer_later_and_a_new_one_at_once():
     bench = bench_of_three()
     bench.receive("b", ANNOUNCEMENT)
-    give(bench, b"short")
+    respond_to_fetch(bench, b"short")
     assert len(bench.opened()) == 1
     bench.wait(fetching.FETCH_SECONDS)
-    give(bench, b"short")
+    respond_to_fetch(bench, b"short")
     bench.receive("c", ANNOUNCEMENT)
     assert [each.address for each in bench.opened()] == list(map(address_of, "bbc"))
 
@@ -147,7 +147,7 @@ def test_a_broadcast_is_fetched_from_a_left_member_only_while_it_lingers():
     bench = bench_of_three()
     bench.receive("a", Dead(1, "a", "a"))
     bench.receive("a", ANNOUNCEMENT)
-    assert give(bench)
+    assert respond_to_fetch(bench)
     assert bench.seen(MessageReceived)
     bench.wait(bench.config.leave_linger + 0.1)
     bench.receive("a", attrs.evolve(ANNOUNCEMENT, counter=8))
@@ -313,7 +313,7 @@ def test_a_broadcast_fetched_from_the_only_peer_is_not_reannounced():
     bench = Bench()
     bench.know("a")
     bench.receive("a", ANNOUNCEMENT)
-    give(bench)
+    respond_to_fetch(bench)
     assert bench.engine.statistics().user_queue == 0
 
 
@@ -349,7 +349,7 @@ def test_a_large_broadcast_reaches_all_members_with_one_transfer_each():
 def test_a_held_broadcast_is_not_fetched_again_after_window_eviction():
     bench = bench_of_three()
     bench.receive("b", ANNOUNCEMENT)
-    give(bench)
+    respond_to_fetch(bench)
     bench.engine._components.messaging.gaps._seen._windows.clear()
     bench.receive("c", ANNOUNCEMENT)
     assert len(bench.opened()) == 1
@@ -361,7 +361,7 @@ def test_a_second_fetch_response_is_not_delivered_again():
     bench.receive("b", ANNOUNCEMENT)
     first = last_fetch(bench)[0]
     bench.wait(fetching.FETCH_SECONDS)
-    give(bench)
+    respond_to_fetch(bench)
     bench.frames(first, ServiceAnswer(LONG))
     assert len(bench.seen(MessageReceived)) == 1
     assert bench.count("parcel_refused") == 0

@@ -63,7 +63,7 @@ def test_damaged_messages_raise_nothing(seed):
     serf, host = world.services[NAMES[0]], world.hosts[NAMES[0]]
     for _ in range(3000):
         serf.news_untrusted(damaged(rng, rng.choice(MESSAGES)), NAMES[1])
-        host.told.clear()
+        host.broadcasts.clear()
         host.sent.clear()
     for _ in range(300):
         merge(serf, host, damaged(rng, STATE))

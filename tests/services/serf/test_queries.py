@@ -36,9 +36,9 @@ class World(Hosts):
             self.attach(name, Serf(lambda query, name=name: self.asked.append((name, query))))
 
     def settle(self):
-        while any(host.told or host.sent for host in self.hosts.values()):
+        while any(host.broadcasts or host.sent for host in self.hosts.values()):
             for name, host in self.hosts.items():
-                queued, host.told = host.told, {}
+                queued, host.broadcasts = host.broadcasts, {}
                 sent, host.sent = host.sent, []
                 for data in queued.values():
                     for other in NAMES:
@@ -95,12 +95,12 @@ def test_a_repeated_event_is_delivered_and_gossiped_once(serf, host):
     for _ in range(3):
         serf.news_untrusted(EVENT_OF_AN_AGENT, NAMES[1])
     assert host.events == [MessageReceived("", b"bar", name="foo")]
-    assert list(host.told.values()) == [EVENT_OF_AN_AGENT]
+    assert list(host.broadcasts.values()) == [EVENT_OF_AN_AGENT]
 
 
 def test_an_echo_of_a_local_event_is_not_delivered(world, serf, host):
     serf.call(Announce("deploy", b"now"), 1)
-    (gossiped,) = host.told.values()
+    (gossiped,) = host.broadcasts.values()
     assert unpack(gossiped) == (3, {"CC": False, "LTime": 1, "Name": "deploy", "Payload": "now"})
     serf.news_untrusted(gossiped, NAMES[1])
     assert not host.events
@@ -110,7 +110,7 @@ def test_an_echo_of_a_local_event_is_not_delivered(world, serf, host):
 def test_a_keyed_event_is_coalescable_and_replaces_the_queued_event(serf, host):
     for number in range(2):
         serf.call(Announce("load", b"%d" % number, b"load"), number)
-    (gossiped,) = host.told.values()
+    (gossiped,) = host.broadcasts.values()
     assert unpack(gossiped) == (3, {"CC": True, "LTime": 2, "Name": "load", "Payload": "1"})
 
 
@@ -178,9 +178,11 @@ def test_a_query_with_too_many_targets_for_one_packet_is_split(world, serf, host
     for name in names:
         world.services[name] = None
     world.ask(*names)
-    assert len(host.told) > 1
-    assert all(len(data) <= host.room for data in host.told.values())
-    asked = [msgpack.unpackb(data[1:], raw=True)[b"Filters"][0] for data in host.told.values()]
+    assert len(host.broadcasts) > 1
+    assert all(len(data) <= host.room for data in host.broadcasts.values())
+    asked = [
+        msgpack.unpackb(data[1:], raw=True)[b"Filters"][0] for data in host.broadcasts.values()
+    ]
     found = [name for each in asked for name in msgpack.unpackb(each[1:])]
     assert found == names
 
@@ -257,7 +259,7 @@ def test_only_responses_are_relayed(serf, host):
 
 def test_a_query_with_the_no_broadcast_flag_is_not_gossiped(serf, host):
     serf.news_untrusted(query(Flags=2), NAMES[1])
-    assert not host.told
+    assert not host.broadcasts
     assert not host.sent
 
 
@@ -320,5 +322,5 @@ def test_a_query_with_a_rejected_pattern_is_logged_and_still_gossiped(world, ser
     serf.news_untrusted(query(Filters=[by_tag("role", "(?=a)")]), NAMES[1])
     assert "the tag pattern '(?=a)' is refused" in host.remarks["tag pattern"]
     assert host.counters == {"serf_filter": 1}
-    assert host.told
+    assert host.broadcasts
     assert not world.asked

@@ -58,14 +58,17 @@ def merge(serf, host, data):
 
 def test_a_new_member_gossips_a_join_intent_at_the_merged_lamport_time(serf, host):
     merge(serf, host, state(LTime=42))
-    assert unpack(host.told["intent", "py1"]) == (1, {"LTime": 42, "Node": "py1"})
+    assert unpack(host.broadcasts["intent", "py1"]) == (1, {"LTime": 42, "Node": "py1"})
 
 
 def test_a_leave_intent_has_a_lamport_time_above_all_seen_times(serf, host):
     merge(serf, host, state(LTime=42))
     serf.news_untrusted(message(1, LTime=50, Node="serf1"), "serf1")
     assert serf.farewell() == LEAVE_SECONDS
-    assert unpack(host.told["intent", "py1"]) == (0, {"LTime": 51, "Node": "py1", "Prune": False})
+    assert unpack(host.broadcasts["intent", "py1"]) == (
+        0,
+        {"LTime": 51, "Node": "py1", "Prune": False},
+    )
 
 
 def test_a_lone_member_leaves_without_delay():
@@ -78,7 +81,7 @@ def test_a_state_merge_during_a_leave_keeps_the_leave_intent(serf, host):
     merge(serf, host, state())
     serf.farewell()
     merge(serf, host, state(LTime=60))
-    assert host.told["intent", "py1"][0] == 0
+    assert host.broadcasts["intent", "py1"][0] == 0
 
 
 def test_a_member_that_does_not_leave_retracts_its_leave_intent(world, serf, host):
@@ -86,34 +89,34 @@ def test_a_member_that_does_not_leave_retracts_its_leave_intent(world, serf, hos
     serf.farewell()
     world.now = host.deadline
     serf.handle_timeout()
-    assert unpack(host.told["intent", "py1"]) == (1, {"LTime": 3, "Node": "py1"})
+    assert unpack(host.broadcasts["intent", "py1"]) == (1, {"LTime": 3, "Node": "py1"})
     assert host.deadline == float("inf")
 
 
 def test_a_repeated_intent_is_gossiped_once(serf, host):
     serf.news_untrusted(JOIN_OF_S2, "serf1")
-    assert host.told.pop(("intent", "serf2")) == JOIN_OF_S2
+    assert host.broadcasts.pop(("intent", "serf2")) == JOIN_OF_S2
     serf.news_untrusted(JOIN_OF_S2, "serf1")
-    assert not host.told
+    assert not host.broadcasts
 
 
 def test_a_member_refutes_a_false_leave_intent(serf, host):
     serf.news_untrusted(LEAVE_OF_PY, "serf1")
-    assert unpack(host.told["intent", "py1"]) == (1, {"LTime": 9, "Node": "py1"})
+    assert unpack(host.broadcasts["intent", "py1"]) == (1, {"LTime": 9, "Node": "py1"})
 
 
 def test_a_newer_status_time_for_the_local_member_is_refuted(serf, host):
     """In a cluster of two, the member that declares the other gone does not even announce it."""
     merge(serf, host, state(StatusLTimes={"py1": 30}, LTime=31))
-    assert unpack(host.told["intent", "py1"])[1]["LTime"] > 30
-    host.told.clear()
+    assert unpack(host.broadcasts["intent", "py1"])[1]["LTime"] > 30
+    host.broadcasts.clear()
     merge(serf, host, state(StatusLTimes={"py1": 31}, LTime=32))
-    assert not host.told
+    assert not host.broadcasts
 
 
 def test_a_prune_intent_is_not_gossiped(serf, host):
     serf.news_untrusted(message(0, LTime=5, Node="serf2", Prune=True), "serf1")
-    assert not host.told
+    assert not host.broadcasts
 
 
 @pytest.mark.parametrize("data", [message(1, LTime=2**33, Node="serf2"), state(LTime=2**33)])
@@ -125,7 +128,7 @@ def test_an_implausible_lamport_time_is_counted_and_ignored(serf, host, data):
         serf.news_untrusted(data, "serf1")
     assert host.counters["serf_time"] == 1
     serf.farewell()
-    assert unpack(host.told["intent", "py1"])[1]["LTime"] < 5
+    assert unpack(host.broadcasts["intent", "py1"])[1]["LTime"] < 5
 
 
 def test_the_push_pull_state_has_the_format_of_serf(world, serf, host):
@@ -153,7 +156,7 @@ def test_a_large_state_is_merged_in_several_turns(world, serf, host):
         turns += 1
     assert turns > 3
     serf.news_untrusted(message(1, LTime=7, Node="m999"), "serf1")
-    assert ("intent", "m999") not in host.told
+    assert ("intent", "m999") not in host.broadcasts
 
 
 @pytest.mark.parametrize(
@@ -174,7 +177,7 @@ def test_a_large_state_is_merged_in_several_turns(world, serf, host):
 def test_a_malformed_message_is_counted_by_reason(serf, host, data, reason):
     serf.news_untrusted(data, "serf1")
     assert host.counters == {f"serf_{reason}": 1}
-    assert not host.told
+    assert not host.broadcasts
 
 
 @pytest.mark.parametrize("cut", range(1, 60, 7))
@@ -182,7 +185,7 @@ def test_a_truncated_state_is_counted_and_a_join_intent_is_still_sent(serf, host
     whole = state(LTime=42, StatusLTimes={"serf1": 30})
     merge(serf, host, whole[:-cut])
     assert sum(host.counters.values()) == 1
-    assert unpack(host.told["intent", "py1"])[1]["LTime"] in (1, 42)
+    assert unpack(host.broadcasts["intent", "py1"])[1]["LTime"] in (1, 42)
 
 
 def test_the_seen_buffer_is_bounded_and_treats_evicted_messages_as_old():

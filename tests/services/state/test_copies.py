@@ -50,7 +50,7 @@ def test_a_copy_of_a_held_record_is_counted_without_being_decoded(monkeypatch, s
 def test_a_copy_of_a_record_that_was_dropped_is_stored_again(scope):
     world = StateWorld()
     world.write("a", "k", b"1", scope)
-    (payload,) = world.hosts["a"].told.values()
+    (payload,) = world.hosts["a"].broadcasts.values()
     world.gossip("a", "b")
     (slot,) = world.replica("b", scope).slots.held
     world.replica("b", scope).drop(slot)
@@ -73,5 +73,5 @@ def test_a_record_over_the_local_packet_limit_is_gossiped_as_an_announcement(sco
     world.write("a", "k", bytes(200), scope)
     world.hosts["b"].room = 100
     world.gossip("a", "b")
-    (payload,) = world.hosts["b"].told.values()
+    (payload,) = world.hosts["b"].broadcasts.values()
     assert isinstance(service.parse_update_untrusted(payload), service.Announced)

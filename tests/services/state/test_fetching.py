@@ -38,9 +38,9 @@ def written(names="ab", *, announced_to="b"):
 def test_a_large_record_is_announced_fetched_and_then_reannounced(scope):
     world = StateWorld("abc")
     world.write("a", "k", LONG, scope)
-    assert [len(payload) < 100 for payload in world.hosts["a"].told.values()] == [True]
+    assert [len(payload) < 100 for payload in world.hosts["a"].broadcasts.values()] == [True]
     world.gossip("a", "b")
-    assert not world.hosts["b"].told, "b must not announce a record before it has it"
+    assert not world.hosts["b"].broadcasts, "b must not announce a record before it has it"
     assert world.settle() == 1
     world.gossip("b", "c", "a")
     assert world.letters[0].target == "b"

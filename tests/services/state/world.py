@@ -33,7 +33,7 @@ class StateWorld(Hosts):
 
     def gossip(self, source, *targets):
         """Deliver everything that ``source`` has queued to each of ``targets``, once."""
-        queued, self.hosts[source].told = self.hosts[source].told, {}
+        queued, self.hosts[source].broadcasts = self.hosts[source].broadcasts, {}
         for payload in queued.values():
             for target in targets:
                 self.services[target].news_untrusted(payload, source)

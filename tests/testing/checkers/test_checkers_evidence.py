@@ -28,12 +28,12 @@ NO_LIFELINES = {"lifelines": 0}
 """Settings that disable lifelines."""
 
 SEEDED_BUGS = (
-    ("a-long-attempt-ends-its-loop", "timers-kept", CUT_OFF, {}),
-    ("the-end-of-a-lifeline-is-no-news", "gone-is-known", KILLED, {}),
-    ("a-broken-lifeline-is-a-verdict", "ended-is-gone", IDLE_CUT, {}),
-    ("a-stalled-process-is-a-silent-one", "outages-forgiven", STALL, {}),
-    ("testimony-is-told-for-ever", "sends-per-rumour", HOST_GONE, {}),
-    ("a-new-life-is-a-refutation", "lives-apart", RESTARTED, NO_LIFELINES),
+    ("long-probe-round-stops-its-loop", "timers-kept", CUT_OFF, {}),
+    ("broken-lifeline-is-ignored", "gone-is-known", KILLED, {}),
+    ("broken-lifeline-fails-the-member", "ended-is-gone", IDLE_CUT, {}),
+    ("stalled-is-treated-as-silent", "outages-forgiven", STALL, {}),
+    ("confirmations-are-gossiped-forever", "sends-per-rumour", HOST_GONE, {}),
+    ("restart-counts-as-refutation", "lives-apart", RESTARTED, NO_LIFELINES),
 )
 
 PROVED = {checker for _, checker, *_ in SEEDED_BUGS} | {"buried-comes-back"}

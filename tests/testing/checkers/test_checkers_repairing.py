@@ -62,5 +62,5 @@ def test_broadcasts_delivered_in_order_cause_no_violation():
 
 @pytest.mark.long
 def test_broadcasts_delivered_out_of_order_are_detected():
-    with BUGS["what-overtakes-is-not-held-back"].applied():
+    with BUGS["broadcast-order-is-ignored"].applied():
         assert ordered().counts["broadcasts-in-order"]

@@ -39,7 +39,7 @@ class GoMember(Observer):
     def __init__(self, simulation):
         self.simulation = simulation
         self.addresses = defaultdict(set)
-        self.said = defaultdict(int)
+        self.sent_counts = defaultdict(int)
         self.suspected = {}
         self.verdicts = set()
         self.writes = defaultdict(int)
@@ -58,7 +58,7 @@ class GoMember(Observer):
 
     def packet(self, data):
         kind = data[0]
-        self.said[kind] += 1
+        self.sent_counts[kind] += 1
         if kind == COMPOUND:
             sizes = [int.from_bytes(data[at : at + 2]) for at in range(2, 2 + 2 * data[1], 2)]
             at = 2 + 2 * data[1]
@@ -107,7 +107,7 @@ class GoMember(Observer):
             assert 0 <= found[b"State"] <= 3
             self.member(found[b"Name"], found)
         assert reader.tell() == len(data) - 1 - head[b"UserStateLen"]
-        self.said[SYNC] += 1
+        self.sent_counts[SYNC] += 1
 
 
 def formed(seed=1, **faults):
@@ -143,7 +143,7 @@ def test_all_traffic_sent_under_faults_is_valid_for_memberlist(seed):
     simulation.run(30.0)
     simulation.leave(NAMES[5])
     simulation.run(60.0)
-    assert {SUSPECT, ALIVE, DEAD, SYNC, COMPOUND, USER} <= set(go.said)
+    assert {SUSPECT, ALIVE, DEAD, SYNC, COMPOUND, USER} <= set(go.sent_counts)
     assert all(len(addresses) == 1 for addresses in go.addresses.values())
 
 

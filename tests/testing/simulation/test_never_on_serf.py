@@ -51,7 +51,7 @@ class Agent(GoMember):
                 assert self.simulation.now >= self.leaves[found["Node"]] + LEAD
 
     def serf(self, kind, data):
-        self.said["serf", kind] += 1
+        self.sent_counts["serf", kind] += 1
         if kind == RELAY:
             return
         found = msgpack.unpackb(data, unicode_errors="replace")
@@ -94,5 +94,5 @@ def test_all_traffic_sent_under_faults_is_safe_for_serf_agents(seed):
         simulation.leave(name)
         simulation.run(30.0)
     kinds = {("serf", kind) for kind in (LEAVE, JOIN, EVENT, QUERY, RESPONSE)}
-    assert {*kinds, COMPOUND} <= set(agent.said)
+    assert {*kinds, COMPOUND} <= set(agent.sent_counts)
     assert set(agent.leaves) == {NAMES[5], NAMES[1]}

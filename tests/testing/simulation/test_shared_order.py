@@ -6,7 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.testing.simulation.test_shared_table import PLACES, anybody, members, table_of, walk
+from tests.testing.simulation.test_shared_table import (
+    ADDRESSES,
+    accept_any,
+    members,
+    table_of,
+    walk,
+)
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.members import Member, MemberState
 
@@ -128,7 +134,7 @@ def test_selection_returns_nothing_if_no_member_matches_or_none_is_requested() -
     assert table.next_in_walk(lambda _: False, rng) is None
     assert table.pick(1, lambda _: False, rng) == []
     assert table.pick(3, lambda _: False, rng) == []
-    assert table.pick(0, anybody, rng) == []
+    assert table.pick(0, accept_any, rng) == []
 
 
 def test_every_member_is_picked_about_equally_often() -> None:
@@ -137,10 +143,10 @@ def test_every_member_is_picked_about_equally_often() -> None:
         table.insert(member, now=0.0, rng=rng)
     for name in ("n3", "n11", "n30", "n32"):
         table.bury(table.get(name), now=0.0, keep=1.0)
-    table.replace(table.get("n5"), Member("n5", PLACES[5], MemberState.ALIVE, 9), now=1.0)
+    table.replace(table.get("n5"), Member("n5", ADDRESSES[5], MemberState.ALIVE, 9), now=1.0)
     counts = {entry.member.name: 0 for entry in table}
     for _ in range(3000):
-        for entry in table.pick(3, anybody, rng):
+        for entry in table.pick(3, accept_any, rng):
             counts[entry.member.name] += 1
     assert len(counts) == 30
     assert min(counts.values()) > 200

@@ -16,7 +16,7 @@ from trio_gossip.testing.simulation.sharing import SharedTable, TableBase
 
 BASE = 6
 NAMES = [f"n{number}" for number in range(10)]
-PLACES = [Address(f"h{number}", 1) for number in range(12)]
+ADDRESSES = [Address(f"h{number}", 1) for number in range(12)]
 
 
 def members(count: int) -> list[Member]:
@@ -38,14 +38,14 @@ def snapshot(base: TableBase) -> object:
     return fields(base.entries), list(base.rows), fields(base.rows.values()), dict(base.names)
 
 
-def anybody(_: Entry) -> bool:
+def accept_any(_: Entry) -> bool:
     return True
 
 
 def walk(table: Membership, rng: random.Random, steps: int) -> list[str]:
     found = []
     for _ in range(steps):
-        entry = table.next_in_walk(anybody, rng)
+        entry = table.next_in_walk(accept_any, rng)
         assert entry is not None
         found.append(entry.member.name)
     return found
@@ -109,7 +109,7 @@ class Pair:
                 assert len(chosen) == min(wanted, sum(map(even, table)))
 
     def walk(self, member: Member) -> None:
-        entry = self.shared.next_in_walk(anybody, self.rng)
+        entry = self.shared.next_in_walk(accept_any, self.rng)
         assert entry is not None
         assert entry is self.shared.get(entry.member.name)
 
@@ -123,7 +123,9 @@ class Pair:
             assert len(entries) == len(table)
             for name in NAMES:
                 assert (table.get(name) is None) == (name not in entries)
-            owners = [(table.name_at(address), table.knows_address(address)) for address in PLACES]
+            owners = [
+                (table.name_at(address), table.knows_address(address)) for address in ADDRESSES
+            ]
             tombstones = [table.tombstone(name, now=self.now) for name in NAMES]
             views.append((entries, owners, tombstones, table.active, list(table.tombstones())))
         assert views[0] == views[1]
@@ -136,7 +138,7 @@ class Pair:
 CLAIMS = st.builds(
     Member,
     st.sampled_from(NAMES),
-    st.sampled_from(PLACES),
+    st.sampled_from(ADDRESSES),
     st.sampled_from(list(MemberState)),
     st.integers(0, 9),
 )
@@ -194,7 +196,7 @@ def test_reading_copies_no_entry() -> None:
         table.get(name)
         table.witness(table.get(name), 5)
     walk(table, rng, 400)
-    table.pick(150, anybody, rng)
+    table.pick(150, accept_any, rng)
     assert len(list(table)) == len(table) == table.active == 200
     assert not table._entries
     me = table.adopt(members(200)[7], now=0.0, rng=rng)

@@ -7,7 +7,7 @@ import trio
 import trio.testing
 
 from tests.runtime.wrapping import WrappedTransport
-from tests.transports.encrypted_helpers import K1, K2, acquaint, sealing
+from tests.transports.encrypted_helpers import K1, K2, establish_sessions, sealing
 from trio_gossip_transports import EncryptedTransport, Key, Keyring, MemoryNetwork
 from trio_gossip_transports._encrypted.transport import DRAIN_BATCHES_MAX, LOG_INTERVAL_SECONDS
 
@@ -211,7 +211,7 @@ async def test_junk_is_discarded_in_few_loop_iterations_and_blocks_no_receiver()
         network.transport("f"),
     )
     other = EncryptedTransport(wire, Keyring([K1]))
-    await acquaint(one, other)
+    await establish_sessions(one, other)
     for _ in range(4000):
         flood.send_packet(b"\xe3" + bytes(60), other.local_address)
     await trio.sleep(0.1)

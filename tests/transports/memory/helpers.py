@@ -6,7 +6,7 @@ from trio_gossip._model.addresses import Address
 from trio_gossip_transports import MemoryNetwork
 from trio_gossip_transports._memory.links import STREAM_BUFFER_BYTES
 
-NOBODY = Address("nobody", 7946)
+UNUSED_ADDRESS = Address("nobody", 7946)
 
 
 def hosts(**options):

@@ -8,7 +8,7 @@ import trio.testing
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.transports.memory.helpers import NOBODY, drain, hosts
+from tests.transports.memory.helpers import UNUSED_ADDRESS, drain, hosts
 from trio_gossip._model.addresses import Address
 from trio_gossip_transports import MemoryNetwork
 
@@ -108,7 +108,7 @@ def test_the_counters_add_up_after_any_sequence_of_operations(seed, chances, ste
         for step in steps:
             if step == "send":
                 left.send_packet(b"x", right.local_address)
-                left.send_packet(b"x", NOBODY)
+                left.send_packet(b"x", UNUSED_ADDRESS)
             elif step == "wait":
                 await trio.sleep(0.0003)
             elif step == "cut":
@@ -262,7 +262,7 @@ async def test_a_refusal_lost_on_the_return_path_is_not_reported(is_cut):
         network.cut("nobody", "a")
     else:
         network.set_link("nobody", "a", one_way=True, loss=1.0)
-    sender.send_packet(b"x", NOBODY)
+    sender.send_packet(b"x", UNUSED_ADDRESS)
     await trio.sleep(1)
     assert sender.refusals_nowait() == []
     assert network.statistics().refused == 1

@@ -7,7 +7,7 @@ import pytest
 import trio
 import trio.testing
 
-from tests.transports.memory.helpers import NOBODY, hosts
+from tests.transports.memory.helpers import UNUSED_ADDRESS, hosts
 from trio_gossip._model.addresses import Address
 from trio_gossip.transport import Packet, Refused
 from trio_gossip_transports import MemoryNetwork
@@ -134,7 +134,7 @@ async def test_closing_a_sender_keeps_its_packets_in_flight_and_its_counters():
         with pytest.raises(trio.ClosedResourceError):
             poll()
     with pytest.raises(trio.ClosedResourceError):
-        await left.resolve(NOBODY)
+        await left.resolve(UNUSED_ADDRESS)
     network.transport("a")
     assert await right.receive_packets() == [Packet(b"last words", left.local_address)]
     assert left.statistics().sent == network.statistics().sent == 1
@@ -145,11 +145,11 @@ async def test_closing_a_sender_keeps_its_packets_in_flight_and_its_counters():
 
 async def test_a_packet_to_an_unbound_address_is_refused_after_the_round_trip():
     network, sender, _ = hosts(latency=0.1)
-    sender.send_packet(b"x", NOBODY)
+    sender.send_packet(b"x", UNUSED_ADDRESS)
     await trio.sleep(0.199)
     assert sender.refusals_nowait() == []
     await trio.sleep(0.002)
-    assert sender.refusals_nowait() == [Refused(NOBODY)]
+    assert sender.refusals_nowait() == [Refused(UNUSED_ADDRESS)]
     assert sender.refusals_nowait() == []
     assert network.statistics().refused == sender.statistics().refused == 1
 
@@ -170,14 +170,14 @@ async def test_refusals_are_limited_to_a_burst_of_six_and_then_one_per_second():
     network, one, two = hosts(latency=0.0)
     await network.transport("nobody").aclose()
     for _ in range(10):
-        one.send_packet(b"x", NOBODY)
-    two.send_packet(b"x", NOBODY)
+        one.send_packet(b"x", UNUSED_ADDRESS)
+    two.send_packet(b"x", UNUSED_ADDRESS)
     assert len(one.refusals_nowait()) == 6
     assert len(two.refusals_nowait()) == 1  # the limit is per sending host
     for pause, expected in ((0.5, 0), (0.625, 1), (0.5, 0), (3.5, 4), (60.0, 6)):
         await trio.sleep(pause)
         for _ in range(10):
-            one.send_packet(b"x", NOBODY)
+            one.send_packet(b"x", UNUSED_ADDRESS)
         assert len(one.refusals_nowait()) == expected
 
 

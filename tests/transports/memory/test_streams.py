@@ -7,7 +7,7 @@ import pytest
 import trio
 import trio.testing
 
-from tests.transports.memory.helpers import NOBODY, connect, connected, fill, hangs, hosts
+from tests.transports.memory.helpers import UNUSED_ADDRESS, connect, connected, fill, hangs, hosts
 from trio_gossip._model.failures import DialFailure
 from trio_gossip.transport import classify_dial_error, watch_stream
 from trio_gossip_transports._memory.links import STREAM_BUFFER_BYTES, Faults, Path
@@ -35,7 +35,7 @@ async def test_a_connect_to_an_unbound_address_is_refused_after_the_round_trip()
     network, dialler, _ = hosts(latency=0.1)
     started = trio.current_time()
     with pytest.raises(ConnectionRefusedError) as caught:
-        await dialler.open_stream(NOBODY)
+        await dialler.open_stream(UNUSED_ADDRESS)
     assert caught.value.errno == errno.ECONNREFUSED
     assert trio.current_time() - started == pytest.approx(0.2)
     assert network.statistics().dials_refused == 1

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.transports.tls_helpers import Pair, Street, named
+from tests.transports.tls_helpers import Pair, TlsGroup, named
 
 
 @pytest.fixture
@@ -13,7 +13,7 @@ async def pair():
 
 
 @pytest.fixture
-async def street():
+async def tls_group():
     """Provide members that send their packets over TLS streams."""
-    async with Street() as street:
-        yield street
+    async with TlsGroup() as tls_group:
+        yield tls_group

@@ -17,11 +17,11 @@ from tests.transports.tls_helpers import (
     at,
     connection,
     contexts,
-    heard,
     hello,
     over,
     pool,
     received,
+    received_payloads,
 )
 from trio_gossip.transport import Packet
 from trio_gossip_transports import TLSTransport, open_socket_transport
@@ -54,15 +54,15 @@ async def closed(stream):
 
 
 @in_virtual_time
-async def test_a_connection_without_a_valid_hello_is_closed(street):
-    b = street.member("b")
+async def test_a_connection_without_a_valid_hello_is_closed(tls_group):
+    b = tls_group.member("b")
     began = trio.current_time()
     for number, first in enumerate((b"", b"\x00", frame(b"\x02\x01\x00"), frame(b"\x01\x00"))):
-        stream = await connection(street, "b", f"peer-{number}")
+        stream = await connection(tls_group, "b", f"peer-{number}")
         await stream.send_all(first)
         await closed(stream)
     assert trio.current_time() - began < 2 * packets.HELLO_SECONDS + 1
-    stream = await connection(street, "b", "gone")
+    stream = await connection(tls_group, "b", "gone")
     await stream.send_all(b"\x00")
     stream._secured.transport_stream.close_now(is_reset=True)
     await trio.sleep(1)
@@ -72,9 +72,11 @@ async def test_a_connection_without_a_valid_hello_is_closed(street):
 
 
 @in_virtual_time
-async def test_a_reload_drops_a_connection_that_has_not_sent_its_hello(street):
-    async with TLSTransport(street.network.transport("b"), *contexts("b"), packets="streams") as b:
-        stream = await connection(street, "b", "z")
+async def test_a_reload_drops_a_connection_that_has_not_sent_its_hello(tls_group):
+    async with TLSTransport(
+        tls_group.network.transport("b"), *contexts("b"), packets="streams"
+    ) as b:
+        stream = await connection(tls_group, "b", "z")
         await trio.sleep(1)
         b.reload(*contexts("b", ca=OTHER_CA, trusts=OTHER_CA))
         with suppress(trio.BrokenResourceError):
@@ -84,9 +86,9 @@ async def test_a_reload_drops_a_connection_that_has_not_sent_its_hello(street):
 
 
 @in_virtual_time
-async def test_trickling_bytes_does_not_extend_the_idle_timeout(street):
-    b = street.member("b")
-    stream = await connection(street, "b", "drip")
+async def test_trickling_bytes_does_not_extend_the_idle_timeout(tls_group):
+    b = tls_group.member("b")
+    stream = await connection(tls_group, "b", "drip")
     await stream.send_all(hello() + b"\xff\xff")
     began = trio.current_time()
     with suppress(trio.BrokenResourceError):
@@ -98,9 +100,9 @@ async def test_trickling_bytes_does_not_extend_the_idle_timeout(street):
 
 
 @in_virtual_time
-async def test_a_peer_that_does_not_read_blocks_no_other_and_is_disconnected(street):
-    b, c = street.member("b"), street.member("c")
-    stream = await connection(street, "b", "slow")
+async def test_a_peer_that_does_not_read_blocks_no_other_and_is_disconnected(tls_group):
+    b, c = tls_group.member("b"), tls_group.member("c")
+    stream = await connection(tls_group, "b", "slow")
     await stream.send_all(hello() + frame(b"here"))
     assert await received(b) == [Packet(b"here", at("slow"))]
     began = trio.current_time()
@@ -108,7 +110,7 @@ async def test_a_peer_that_does_not_read_blocks_no_other_and_is_disconnected(str
         for _ in range(50):
             b.send_packet(bytes(1400), at("slow"), "slow")
         b.send_packet(b"quick", at("c"), "c")
-        assert await heard(c) == [b"quick"]
+        assert await received_payloads(c) == [b"quick"]
         await trio.sleep(0.1)
     assert trio.current_time() - began < link.WRITE_SECONDS + 2
     assert pool(b).closed == {"stalled": 1}
@@ -116,23 +118,23 @@ async def test_a_peer_that_does_not_read_blocks_no_other_and_is_disconnected(str
 
 
 @in_virtual_time
-async def test_unread_packets_are_bounded_and_none_is_lost(street):
-    b = street.member("b")
-    stream = await connection(street, "b", "a")
+async def test_unread_packets_are_bounded_and_none_is_lost(tls_group):
+    b = tls_group.member("b")
+    stream = await connection(tls_group, "b", "a")
     count = 3 * inbox.INBOX_PACKETS_MAX
     await stream.send_all(hello() + b"".join(frame(b"%d" % n) for n in range(count)))
     await trio.sleep(1)
     assert pool(b).inbox == inbox.INBOX_PACKETS_MAX
-    assert await heard(b, count) == [b"%d" % n for n in range(count)]
+    assert await received_payloads(b, count) == [b"%d" % n for n in range(count)]
 
 
 # -- too many connections --------------------------------------------------------------
 
 
 @in_virtual_time
-async def test_the_per_host_connection_limit_evicts_only_from_that_host(street, monkeypatch):
+async def test_the_per_host_connection_limit_evicts_only_from_that_host(tls_group, monkeypatch):
     monkeypatch.setattr(table, "ACCEPTED_PER_HOST_MAX", 2)
-    b, other, guest = (street.member(name) for name in ("b", "other", "guest"))
+    b, other, guest = (tls_group.member(name) for name in ("b", "other", "guest"))
     other.send_packet(b"x", at("b"), "b")
     assert await received(b)
     streams = []
@@ -152,11 +154,11 @@ async def test_the_per_host_connection_limit_evicts_only_from_that_host(street, 
 @in_virtual_time
 @pytest.mark.parametrize(("limit", "is_guest"), [("ACCEPTED_MAX", True), ("LINKS_MAX", False)])
 async def test_the_total_connection_limit_evicts_the_least_recently_used(
-    street, monkeypatch, limit, is_guest
+    tls_group, monkeypatch, limit, is_guest
 ):
     monkeypatch.setattr(table, limit, 2)
-    b = street.member("b")
-    others = {name: street.member(name) for name in "wxy"}
+    b = tls_group.member("b")
+    others = {name: tls_group.member(name) for name in "wxy"}
     for name in "wxwy":
         source, target = (others[name], b) if is_guest else (b, others[name])
         source.send_packet(b"x", target.local_address, target.local_address.host)
@@ -171,13 +173,13 @@ async def test_the_total_connection_limit_evicts_the_least_recently_used(
 
 
 @in_virtual_time
-async def test_closing_ends_all_open_and_pending_connections(street):
-    a, b = street.member("a"), street.member("b")
+async def test_closing_ends_all_open_and_pending_connections(tls_group):
+    a, b = tls_group.member("a"), tls_group.member("b")
     a.send_packet(b"x", at("b"), "b")
     assert await received(b)
-    silent = await connection(street, "b", "silent")
+    silent = await connection(tls_group, "b", "silent")
     b.send_packet(b"x", at("nobody"), "nobody")
-    street.network.cut("b", "far")
+    tls_group.network.cut("b", "far")
     b.send_packet(b"x", at("far"), "far")
     await trio.sleep(1)
     with trio.CancelScope() as scope:
@@ -194,16 +196,16 @@ async def test_closing_ends_all_open_and_pending_connections(street):
 
 
 @in_virtual_time
-async def test_a_transport_can_be_closed_before_its_tasks_start(street):
-    a = street.member("a")
+async def test_a_transport_can_be_closed_before_its_tasks_start(tls_group):
+    a = tls_group.member("a")
     a.send_packet(b"x", at("b"), "b")
     await a.aclose()
 
 
 @in_virtual_time
 @pytest.mark.parametrize("step", ["_dial", "_transfer"])
-async def test_an_unexpected_exception_ends_only_the_affected_connection(street, caplog, step):
-    a, b = street.member("a"), street.member("b")
+async def test_an_unexpected_exception_ends_only_the_affected_connection(tls_group, caplog, step):
+    a, b = tls_group.member("a"), tls_group.member("b")
     real = getattr(a._pool, step)
 
     async def broken(*arguments):
@@ -218,19 +220,19 @@ async def test_an_unexpected_exception_ends_only_the_affected_connection(street,
     assert "ZeroDivisionError" in caplog.text
     assert pool(a).links == (step == "_dial")  # the dial is not retried immediately
     a.send_packet(b"y", at("b"), "b")
-    assert await heard(b) == [b"y"]
+    assert await received_payloads(b) == [b"y"]
 
 
 # -- silent path failures --------------------------------------------------------------
 
 
 @in_virtual_time
-async def test_a_connection_to_a_cut_off_member_is_closed_as_stalled(street):
+async def test_a_connection_to_a_cut_off_member_is_closed_as_stalled(tls_group):
     """The member's host is cut off, so sent data accumulates until the buffers are full."""
-    a, b = street.member("a"), street.member("b")
+    a, b = tls_group.member("a"), tls_group.member("b")
     a.send_packet(b"x", at("b"), "b")
     assert await received(b)
-    street.network.cut("a", "b")
+    tls_group.network.cut("a", "b")
     with trio.fail_after(120):
         while not pool(a).closed:
             a.send_packet(bytes(1400), at("b"), "b")
@@ -277,5 +279,5 @@ async def test_a_blackholed_connection_is_soon_replaced(monkeypatch):
                 await trio.sleep(0.05)
                 a.send_packet(b"after", b.local_address, "b")
         assert pool(a).closed == {"broken": 1}
-        while b"after" not in await heard(b):
+        while b"after" not in await received_payloads(b):
             pass

@@ -5,7 +5,7 @@ import trio
 import trio.testing
 
 from tests.runtime.wrapping import WrappedTransport
-from tests.transports.tls_helpers import at, contexts, heard, over, pool, received
+from tests.transports.tls_helpers import at, contexts, over, pool, received, received_payloads
 from trio_gossip._model.addresses import Address
 from trio_gossip.transport import DialError, Packet, Refused
 from trio_gossip_transports import EncryptedTransport, Key, Keyring, MemoryNetwork, TLSTransport
@@ -16,8 +16,8 @@ from trio_gossip_transports._tls.packets import table as table
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
-async def test_one_connection_carries_packets_both_ways(street):
-    a, b = street.member("a"), street.member("b", port=9)
+async def test_one_connection_carries_packets_both_ways(tls_group):
+    a, b = tls_group.member("a"), tls_group.member("b", port=9)
     a.send_packet(b"ping", at("b", 9), "b")
     assert await received(b) == [Packet(b"ping", at("a"))]
     b.send_packet(b"ack", at("a"), "a")
@@ -31,10 +31,10 @@ async def test_one_connection_carries_packets_both_ways(street):
 # -- names ------------------------------------------------------------------------------
 
 
-async def test_an_inbound_connection_carries_no_packets_for_another_member(street):
+async def test_an_inbound_connection_carries_no_packets_for_another_member(tls_group):
     """A member claims the listening address of another member on the same host."""
-    honest = street.member("honest", host="host", port=1)
-    liar, victim = street.member("liar", host="host", port=2), street.member("victim")
+    honest = tls_group.member("honest", host="host", port=1)
+    liar, victim = tls_group.member("liar", host="host", port=2), tls_group.member("victim")
     stream = await liar._dial_for_packets(at("victim"), "victim")
     await stream.send_all(b"\x00\x03\x01\x00\x01" + b"\x00\x02hi")
     assert await received(victim) == [Packet(b"hi", Address("host", 1))]
@@ -43,15 +43,17 @@ async def test_an_inbound_connection_carries_no_packets_for_another_member(stree
     assert pool(victim).opened == 1
 
 
-async def test_a_wrong_name_at_an_address_does_not_block_packets_for_the_right_name(street, caplog):
-    a, b = street.member("a"), street.member("b")
+async def test_a_wrong_name_at_an_address_does_not_block_packets_for_the_right_name(
+    tls_group, caplog
+):
+    a, b = tls_group.member("a"), tls_group.member("b")
     for _ in range(20):
         a.send_packet(b"for c", at("b"), "c")
         a.send_packet(b"for b", at("b"), "b")
-        assert await heard(b) == [b"for b"]
+        assert await received_payloads(b) == [b"for b"]
         await trio.sleep(0.2)
     a.send_packet(b"for anybody", at("b"))
-    assert await heard(b) == [b"for anybody"]
+    assert await received_payloads(b) == [b"for anybody"]
     assert pool(a).opened == 1
     assert a.statistics().dial_faults["wrong_name"] <= 4
     assert sum(pool(a).dropped.values()) == 20
@@ -59,8 +61,8 @@ async def test_a_wrong_name_at_an_address_does_not_block_packets_for_the_right_n
     assert "b:7946 (c) presented the certificate of another member: 'b'" in caplog.text
 
 
-async def test_without_names_one_connection_serves_every_name(street):
-    a, b = (street.member(name, require_name=False) for name in "ab")
+async def test_without_names_one_connection_serves_every_name(tls_group):
+    a, b = (tls_group.member(name, require_name=False) for name in "ab")
     for name in ("x", "y", None):
         a.send_packet(b"1", at("b"), name)
         await received(b)
@@ -116,12 +118,14 @@ def test_an_inbound_connection_replaces_only_links_in_backoff_at_its_address():
 # -- peers that are slow, gone or back ----------------------------------------------------
 
 
-async def test_a_full_send_queue_drops_the_oldest_packets(street):
-    a, b = street.member("a"), street.member("b")
+async def test_a_full_send_queue_drops_the_oldest_packets(tls_group):
+    a, b = tls_group.member("a"), tls_group.member("b")
     over_limit = link.QUEUE_PACKETS_MAX + 10
     for number in range(over_limit):
         a.send_packet(b"%d" % number, at("b"), "b")
-    assert await heard(b, link.QUEUE_PACKETS_MAX) == [b"%d" % n for n in range(10, over_limit)]
+    assert await received_payloads(b, link.QUEUE_PACKETS_MAX) == [
+        b"%d" % n for n in range(10, over_limit)
+    ]
     assert pool(a).dropped == {"queue_full": 10}
     for number in range(link.QUEUE_PACKETS_MAX):
         a.send_packet(number.to_bytes(2, "big") * 700, at("b"), "b")
@@ -130,8 +134,8 @@ async def test_a_full_send_queue_drops_the_oldest_packets(street):
     assert len(await received(b, left)) == left
 
 
-async def test_connects_to_a_dead_peer_back_off_until_it_connects_itself(street):
-    a = street.member("a")
+async def test_connects_to_a_dead_peer_back_off_until_it_connects_itself(tls_group):
+    a = tls_group.member("a")
     for _ in range(600):
         a.send_packet(b"anybody?", at("b"), "b")
         await trio.sleep(0.1)
@@ -141,33 +145,33 @@ async def test_connects_to_a_dead_peer_back_off_until_it_connects_itself(street)
     assert a.refusals_nowait() == []
     assert sum(pool(a).dropped.values()) == 600
     assert pool(a).links == 1
-    b = street.member("b")
+    b = tls_group.member("b")
     b.send_packet(b"I am back", at("a"), "a")
     assert await received(a)
     a.send_packet(b"welcome", at("b"), "b")
-    assert await heard(b) == [b"welcome"]
+    assert await received_payloads(b) == [b"welcome"]
     assert (pool(a).opened, pool(a).links) == (0, 1)
 
 
-async def test_a_hanging_connect_times_out(street):
-    a, b = street.member("a"), street.member("b")
-    street.network.cut("a", "b")
+async def test_a_hanging_connect_times_out(tls_group):
+    a, b = tls_group.member("a"), tls_group.member("b")
+    tls_group.network.cut("a", "b")
     a.send_packet(b"lost", at("b"), "b")
     await trio.sleep(packets.DIAL_SECONDS + 0.1)
     assert pool(a).dropped == {"unreachable": 1}
-    street.network.heal()
+    tls_group.network.heal()
     await trio.sleep(packets.BACKOFF_SECONDS)
     a.send_packet(b"found", at("b"), "b")
-    assert await heard(b) == [b"found"]
+    assert await received_payloads(b) == [b"found"]
 
 
-async def test_a_broken_connection_is_reopened(street):
-    a, b = street.member("a"), street.member("b")
+async def test_a_broken_connection_is_reopened(tls_group):
+    a, b = tls_group.member("a"), tls_group.member("b")
     for number in range(3):
         a.send_packet(b"%d" % number, at("b"), "b")
         assert await received(b)
         await b.aclose()
-        b = street.member("b")
+        b = tls_group.member("b")
         await trio.sleep(packets.BACKOFF_SECONDS + 0.1)
     assert pool(a).opened == 3
     assert sum(pool(a).closed.values()) == 3
@@ -176,8 +180,8 @@ async def test_a_broken_connection_is_reopened(street):
 # -- old and idle connections ----------------------------------------------------------
 
 
-async def test_idle_connections_are_closed_by_the_side_that_opened_them(street):
-    a, b = street.member("a"), street.member("b")
+async def test_idle_connections_are_closed_by_the_side_that_opened_them(tls_group):
+    a, b = tls_group.member("a"), tls_group.member("b")
     a.send_packet(b"1", at("b"), "b")
     assert await received(b)
     await trio.sleep(packets.IDLE_SECONDS - 1)
@@ -190,32 +194,32 @@ async def test_idle_connections_are_closed_by_the_side_that_opened_them(street):
 
 
 @pytest.mark.long
-async def test_an_active_connection_is_replaced_only_after_its_lifetime(street):
-    a, b = street.member("a"), street.member("b")
+async def test_an_active_connection_is_replaced_only_after_its_lifetime(tls_group):
+    a, b = tls_group.member("a"), tls_group.member("b")
     for number in range(int(packets.LIFE_SECONDS / 30) + 10):
         a.send_packet(b"%d" % number, at("b"), "b")
-        assert await heard(b) == [b"%d" % number]
+        assert await received_payloads(b) == [b"%d" % number]
         await trio.sleep(30)
     assert pool(a).opened == 2
     assert pool(a).dropped == {}
 
 
 async def test_an_expired_connection_flushes_its_queue_and_takes_no_new_packets(
-    street, monkeypatch
+    tls_group, monkeypatch
 ):
     monkeypatch.setattr(packets, "LIFE_SECONDS", 2.0)
-    a, b = street.member("a"), street.member("b")
+    a, b = tls_group.member("a"), tls_group.member("b")
     a.send_packet(b"first", at("b"), "b")
     assert await received(b)
-    street.network.cut("a", "b")
+    tls_group.network.cut("a", "b")
     sent = [bytes([n]) * 1000 for n in range(100)]
     for data in sent:  # more than the underlying buffers hold
         a.send_packet(data, at("b"), "b")
     await trio.sleep(3)
-    street.network.heal()
-    assert await heard(b, len(sent)) == sent
+    tls_group.network.heal()
+    assert await received_payloads(b, len(sent)) == sent
     a.send_packet(b"new", at("b"), "b")
-    assert await heard(b) == [b"new"]
+    assert await received_payloads(b) == [b"new"]
     assert pool(a).opened == 2
     assert pool(a).dropped == {}
 
@@ -235,9 +239,9 @@ async def test_the_lifetime_also_applies_to_a_connection_that_is_never_idle():
     assert not busy.serves("b")
 
 
-async def test_reloaded_certificates_apply_to_packet_connections_at_once(street):
-    a = street.member("a")
-    b = TLSTransport(street.network.transport("b"), *contexts("b"), packets="streams")
+async def test_reloaded_certificates_apply_to_packet_connections_at_once(tls_group):
+    a = tls_group.member("a")
+    b = TLSTransport(tls_group.network.transport("b"), *contexts("b"), packets="streams")
     async with b:
         a.send_packet(b"1", at("b"), "b")
         assert await received(b)
@@ -249,15 +253,15 @@ async def test_reloaded_certificates_apply_to_packet_connections_at_once(street)
         await trio.sleep(1)
         assert a.statistics().dial_faults == {"wrong_name": 1}
         a.send_packet(b"3", at("b"), "c")
-        assert await heard(b) == [b"3"]
+        assert await received_payloads(b) == [b"3"]
 
 
 # -- routing of packets ----------------------------------------------------------------
 
 
-async def test_a_packets_setting_mismatch_is_reported_on_both_sides(street):
-    streams = street.member("a")
-    async with TLSTransport(street.network.transport("b"), *contexts("b")) as datagrams:
+async def test_a_packets_setting_mismatch_is_reported_on_both_sides(tls_group):
+    streams = tls_group.member("a")
+    async with TLSTransport(tls_group.network.transport("b"), *contexts("b")) as datagrams:
         text = "uses a different packets setting"
         with pytest.raises(DialError, match=text):
             await streams.open_stream(at("b"), "b")
@@ -269,7 +273,7 @@ async def test_a_packets_setting_mismatch_is_reported_on_both_sides(street):
         assert streams.statistics().accept_faults == {"packets_differ": 1}
         assert datagrams.statistics().dial_faults == {"packets_differ": 1}
     with pytest.raises(ValueError, match="'datagrams' or 'streams', not 'pigeons'"):
-        TLSTransport(street.network.transport("c"), *contexts("c"), packets="pigeons")
+        TLSTransport(tls_group.network.transport("c"), *contexts("c"), packets="pigeons")
 
 
 class Plain(WrappedTransport):

@@ -19,7 +19,7 @@ from tests.transports.tls_helpers import (
     latin,
     named,
     not_yet_valid,
-    signed_anew,
+    resign_certificate,
 )
 from trio_gossip._model.failures import DialFailure
 from trio_gossip.transport import DialError
@@ -134,7 +134,7 @@ async def test_names_are_compared_literally_and_need_not_be_host_names():
             with pytest.raises(DialError):
                 await pair.dial(other)
         assert (await pair.dial("*.example.org")).peer_names == ("*.example.org",)
-    common_name_only = signed_anew(CA.issue_cert("b", common_name=name))
+    common_name_only = resign_certificate(CA.issue_cert("b", common_name=name))
     async with Pair(named("a"), contexts(leaf=common_name_only)) as pair:
         assert (await pair.dial(name)).peer_names == (name,)
 

@@ -16,7 +16,7 @@ UNSOUGHT = {"rejoin_memory": 1e-3}
 """Settings that disable attempts to reconnect to failed members."""
 
 
-def buried(*names, left=False, sought=False, **changes):
+def bench_with_reaped(*names, left=False, sought=False, **changes):
     """Return a bench that knows "b" and has reaped ``names`` (default "a") at incarnation 1.
 
     The bench tries to reconnect to the reaped members only if ``sought`` is true.
@@ -32,7 +32,7 @@ def buried(*names, left=False, sought=False, **changes):
     return bench
 
 
-def told(bench, *records, peer="b"):
+def accept_table(bench, *records, peer="b"):
     """Accept a push/pull in which ``peer`` sends ``records`` and its own record."""
     own = record(peer, bench.member(peer).incarnation if bench.engine.member(peer) else 1)
     exchange = bench.accept(peer)
@@ -42,7 +42,7 @@ def told(bench, *records, peer="b"):
     bench.wait(0.01)
 
 
-def asked(bench, name="a"):
+def pings_to(bench, name="a"):
     """Return the sent packets that contain a ping for ``name``."""
     return [
         sent
@@ -53,5 +53,5 @@ def asked(bench, name="a"):
 
 def ack(bench, name="a", source="a"):
     """Ack the last ping that was sent to ``name``."""
-    (ping,) = (each for each in asked(bench, name)[-1].messages if type(each) is Ping)
+    (ping,) = (each for each in pings_to(bench, name)[-1].messages if type(each) is Ping)
     bench.receive(source, Ack(ping.sequence))

@@ -9,7 +9,7 @@ from tests.runtime.world import World
 from trio_gossip import MemberFailed, MemberSuspected, MessageReceived
 
 
-class Town(World):
+class RecordedCluster(World):
     """A cluster joined through its first member that records suspicions, failures and messages."""
 
     def __init__(self, nursery):
@@ -49,7 +49,7 @@ class Town(World):
 
 
 @asynccontextmanager
-async def town():
+async def recorded_cluster():
     async with trio.open_nursery() as nursery:
-        yield Town(nursery)
+        yield RecordedCluster(nursery)
         nursery.cancel_scope.cancel()
