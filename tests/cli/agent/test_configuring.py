@@ -76,7 +76,7 @@ def test_a_config_file_may_be_utf_8_or_utf_16_with_either_line_ending(check_conf
         ("set = 'quiet'", "'quiet' must be NAME=VALUE"),
         ("bind = '::1'\nset = {floor_silent = nan}", "floor_silent"),
         ("log-level = 'loud'", "FILE:1: log-level: "),
-        ('config = "other.toml"', "FILE:1: unknown option 'config'"),
+        ('config = "other.toml"', "FILE:1: config cannot be set in a file: use --config"),
     ],
 )
 def test_a_config_error_is_reported_with_its_line_number(check_config, text, expected):

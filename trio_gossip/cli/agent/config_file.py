@@ -91,7 +91,10 @@ def _apply_option(
     options = _options(ctx.command)
     name = key.replace("_", "-")
     option = options.get(name)
-    if option is None or not option.expose_value:
+    if option is not None and not option.expose_value:
+        yield f"{key} cannot be set in a file: use --{name} on the command line"
+        return
+    if option is None:
         if is_setting(key):
             yield f"{key} is a setting: put it in the [set] table"
             return
