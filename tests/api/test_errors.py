@@ -117,11 +117,12 @@ async def test_a_transport_error_and_a_block_error_are_raised_as_a_group(world):
 
 async def test_an_external_cancellation_is_clean(world):
     async with world.network.transport("10.0.0.1") as transport:
+        tasks = trio.lowlevel.current_statistics().tasks_living
         with trio.move_on_after(3) as scope:
             async with open_cluster(config_of("a"), transport):
                 await trio.sleep_forever()
         assert scope.cancelled_caught
-        assert trio.lowlevel.current_statistics().tasks_living > 0
+        assert trio.lowlevel.current_statistics().tasks_living == tasks
 
 
 async def test_a_cancel_scope_inside_the_block_does_not_prevent_a_graceful_leave(world):

@@ -148,7 +148,6 @@ def test_many_due_timers_are_handled_over_several_turns():
     bench = Bench()
     for number in range(300):
         bench.receive("x", alive(f"n{number}"), Dead(1, f"n{number}", f"n{number}"))
-    bench.now += 0.0
     bench.wait(29.9)
     assert bench.engine.statistics().members == 301
     bench.now = bench.engine.next_deadline + 0.05

@@ -169,12 +169,15 @@ async def test_a_peer_that_disconnects_at_any_byte_leaves_no_state_behind(world,
     await b.join([seed_of("a")])
 
 
-async def test_a_complete_push_pull_request_gets_a_full_response(world):
+@pytest.mark.parametrize("half_close", [False, True])
+async def test_a_complete_push_pull_request_gets_a_full_response(world, half_close):
     """A peer may half-close the stream after its last frame, as some programs do."""
     await world.start("a")
     stranger = await world.stranger()
     async with await stranger.open_stream(AT_A) as stream:
         await stream.send_all(encoded(table(record("x"))))
+        if half_close:
+            await stream.send_eof()
         response = frames_in(await read_all(stream))
     assert [type(frame) for frame in response] == [SyncOpen, SyncMembers, SyncEnd]
 
@@ -272,7 +275,6 @@ async def test_a_peer_that_does_not_read_the_last_frame_is_disconnected(world):
             wanted -= len(await stream.receive_some(wanted))
         await trio.sleep(30)
         assert a.statistics().streams == 0
-    assert a.local.name == "a"
 
 
 # -- outgoing streams ------------------------------------------------------------------------------

@@ -338,6 +338,7 @@ def test_a_cluster_of_two_has_no_immediate_failure_verdict():
     bench.wait(0.3)
     assert not bench.seen(MemberFailed)
     bench.wait(2.0)
+    assert bench.seen(MemberFailed)
 
 
 def test_a_keepalive_timeout_backdates_the_suspicion():

@@ -196,7 +196,6 @@ def test_refused_evidence_fails_a_stalled_suspect_promptly():
 
 def test_an_accuser_pings_the_suspect_with_the_accusation_every_500_ms():
     bench = accusing()
-    began = bench.now
     bench.wait(3.2)
     pings = [
         sent
@@ -204,7 +203,6 @@ def test_an_accuser_pings_the_suspect_with_the_accusation_every_500_ms():
         if isinstance(sent.messages[0], Ping) and sent.messages[0].target == "x"
     ]
     assert len(pings) == 7
-    assert bench.now - began == pytest.approx(3.2)
     for sent in pings:
         assert isinstance(sent.messages[1], Suspect), "the suspect needs the accusation to refute"
         assert (sent.messages[1].name, sent.messages[1].incarnation) == ("x", 1)

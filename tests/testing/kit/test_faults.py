@@ -211,7 +211,7 @@ async def test_packets_can_be_duplicated_delayed_and_reordered(network):
     with network.duplicating(1.0, target="b"):
         assert await arrivals(network) == {"ab": 2, "cb": 2, "ac": 1, "ba": 1, "bc": 1, "ca": 1}
     with network.slow(0.5, source="a", target="b"), network.slow((0.2, 0.3), source="c"):
-        assert (await arrivals(network, seconds=0.1)).keys() >= {"ab"}
+        assert (await arrivals(network, seconds=0.1))["ab"] == 0
         await arrivals(network, seconds=1)
         arrived = await arrivals(network, seconds=0.4)
         assert (arrived["ab"], arrived["ca"], arrived["cb"]) == (0, 1, 1)

@@ -12,21 +12,17 @@ from trio_gossip.testing.kit import wire
 @pytest.mark.long
 async def test_a_crashed_member_stops_immediately_without_leaving(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):
-        streams = gossip_network.statistics().streams_opened
         await gossip_network.crash("b")
         gossip_network.transport("b").receive_packets_nowait()  # its address is free
         assert gossip_network.running == ("a", "c")
         with pytest.raises(LocalProtocolError, match="stopped"):
             b.broadcast(b"x")
-        sent = gossip_network.statistics().sent
         died = gossip_network.now
         assert (await a.wait_member("b", state="failed")).state is MemberState.FAILED
         await c.wait_member("b", state="failed")
         records = [record for record in gossip_network.trace if record[0] >= died]
         assert not [record for record in records if record[1:3] == ("send", "b")]
         assert "crash" in [record[4] for record in records if record[1:3] == ("fault", "b")]
-    assert sent
-    assert streams
 
 
 async def test_a_restarted_member_comes_back_above_its_old_incarnation(gossip_network):
@@ -126,10 +122,9 @@ async def test_a_paused_member_is_silent_and_catches_up_on_resume(gossip_network
         with gossip_network.pause("b"):
             paused = gossip_network.now
             a.send("b", b"while you were away")
-            with b.events() as events:
-                await a.wait_member("b", state="failed")
-                await c.wait_member("b", state="failed")
-                during = list(gossip_network.trace)
+            await a.wait_member("b", state="failed")
+            await c.wait_member("b", state="failed")
+            during = list(gossip_network.trace)
         assert [m.state for m in b.members()] == ["alive"] * 3, (
             "timers must not fire during a pause"
         )
@@ -138,7 +133,6 @@ async def test_a_paused_member_is_silent_and_catches_up_on_resume(gossip_network
             for record in during
             if record[0] > paused and record[2] == "b" and record[1] != "fault"
         ]
-        assert events is not None
         await gossip_network.run_for(0.001)
         resumed = gossip_network.now
         delivered = [

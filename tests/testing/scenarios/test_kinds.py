@@ -65,10 +65,10 @@ def test_each_kind_is_applied_undone_and_leaves_the_links_as_they_were(name: str
     running = set(simulation.processes)
     step = attrs.evolve(drawn(name, made), seconds=min(2.0, KINDS[name].seconds.high))
     assert KINDS[name].fault_of(step) is None, "a randomly drawn step must be valid"
-    hits, records = sum(simulation.injected.values()), simulation.trace.count
+    injected = sum(simulation.injected.values())
     undo = KINDS[name].begin(made, step)
     simulation.run(step.seconds + 4.0)
-    assert (sum(simulation.injected.values()), simulation.trace.count) > (hits, records)
+    assert sum(simulation.injected.values()) > injected
     if undo is not None:
         undo()
     simulation.run(10.0)

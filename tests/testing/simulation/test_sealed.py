@@ -113,11 +113,6 @@ def test_a_join_with_a_different_key_fails_with_a_handshake_error(joiner: str) -
 
 
 def test_an_unencrypted_packet_is_counted_and_never_reaches_the_engine() -> None:
-    plain = Simulation(5)
-    plain.start("stranger")
-    capture = Capture()
-    plain.observe(capture)
-    plain.join("stranger", Address("h-nobody", 7946))
     simulation = sealed_cluster(1, NAMES)
     before = simulation.processes["a"].engine.statistics().counters
     watcher = Capture()
