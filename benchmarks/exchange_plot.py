@@ -82,7 +82,7 @@ def _axes(members: int) -> list[str]:
             f'<text x="{(LEFT + WIDTH - RIGHT) / 2}" y="{HEIGHT - 12}" text-anchor="middle">'
             "rounds: exchanges that each member has opened</text>"
         ),
-        f'<text x="{LEFT}" y="{TOP - 12}">share of {members} members that have not heard</text>',
+        f'<text x="{LEFT}" y="{TOP - 12}">share of {members} members without the change</text>',
     ]
     return parts
 

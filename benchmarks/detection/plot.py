@@ -77,8 +77,8 @@ def _axes(end: float) -> list[str]:
         ]
     middle = (LEFT + WIDTH - RIGHT) / 2
     parts += [
-        f'<text x="{middle}" y="{HEIGHT - 10}" text-anchor="middle">seconds since the death</text>',
-        f'<text x="{LEFT}" y="{TOP - 16}">deaths that all other members know of</text>',
+        f'<text x="{middle}" y="{HEIGHT - 10}" text-anchor="middle">seconds since the crash</text>',
+        f'<text x="{LEFT}" y="{TOP - 16}">failures detected by all other members</text>',
     ]
     return parts
 
