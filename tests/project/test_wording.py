@@ -8,12 +8,14 @@ import pytest
 
 from tests.project.files import ROOT, project_files
 
+FOLDERS = ("trio_gossip", "transports", "benchmarks", "docs", "tests")
+
 RETIRED_WORDS = {
     *("talk", "talks", "conduit", "conduits", "asking", "askings", "befallen", "namesake"),
     *("parcel", "parcels", "inquiry", "interview", "interviews", "testify", "acquit", "scanner"),
     *("carrier", "mail"),
 }
-"""Words that no name in the source may contain."""
+"""Words that no name may contain."""
 
 PUBLIC_NAMES = {"befallen", "PARCEL_BYTES_MAX"}
 """Attributes of public classes and modules, which keep their names."""
@@ -72,10 +74,11 @@ def test_names_are_split_into_words_in_every_style():
 
 
 @pytest.mark.long
-def test_no_name_in_the_source_has_a_retired_word():
+@pytest.mark.parametrize("folder", FOLDERS)
+def test_no_name_has_a_retired_word(folder):
     found = {
         f"{path}: {name}"
-        for path, tree in source().items()
+        for path, tree in trees(folder).items()
         for name in (path, *defined_names(tree))
         if words_of(name) & RETIRED_WORDS and name not in PUBLIC_NAMES
     }
@@ -95,7 +98,7 @@ def test_only_public_methods_have_vague_names():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("folder", ["trio_gossip", "transports", "benchmarks", "docs", "tests"])
+@pytest.mark.parametrize("folder", FOLDERS)
 def test_no_docstring_starts_with_a_question_word(folder):
     found = [
         f"{path}:{node.lineno}"
