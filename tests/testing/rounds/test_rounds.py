@@ -112,6 +112,34 @@ async def test_too_many_changes_for_hints_cause_an_early_round(gossip_network, l
         assert len(b.presence.list("new100")) == 1
 
 
+@pytest.mark.parametrize("first", ["subscription", "message"])
+@pytest.mark.parametrize("homes", ["leave", "join"])
+async def test_a_new_topic_does_not_wait_when_both_homes_change(
+    gossip_network, long_rounds, homes, first
+):
+    async with gossip_network.clusters(*"abcd") as (a, b, *others):
+        names = (f"new{number}" for number in range(100))
+        topic = next(n for n in names if {each.name for each in a.owners(n, 2)} == {"c", "d"})
+
+        async def move(action):
+            for member in others:
+                await (member.leave() if action == "leave" else member.join([a.local.address]))
+            await trio.sleep(1)
+
+        if homes == "join":
+            await move("leave")
+        messages = await start_a_round(a)
+        if first == "subscription":
+            messages.add(topic)
+        else:
+            b.publish(topic, b"early")
+        await trio.sleep(1)
+        await move(homes)
+        messages.add(topic)
+        b.publish(topic, b"1")
+        assert await has_arrived(messages)
+
+
 async def test_a_watcher_without_an_entry_stays_up_to_date(gossip_network, long_rounds):
     async with gossip_network.clusters(*"abc") as (a, b, c):
         with b.presence.changes("new"):

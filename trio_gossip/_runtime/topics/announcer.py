@@ -29,6 +29,9 @@ WANTED_MAX: Final = 4096
 it the oldest is forgotten, and causes another hint with its next message.
 """
 
+REHINT_SECONDS: Final = 0.25
+"""Minimum seconds between two repetitions of a subscriber's hints while the membership changes."""
+
 
 class _Paced:
     """An action that runs soon after each request, but pauses for the seconds that it returns."""
@@ -60,6 +63,9 @@ class Announcer:
         self._to_older = _Paced(host, self._announce_to_older)
         self._to_introduced = _Paced(host, self._announce_to_introduced)
         self._to_homes = _Paced(host, self._send_hints)
+        self._to_new_homes = _Paced(host, self._offer_again)
+        self._announced = 0
+        """The highest topic number that has been announced to all publishers."""
         self._introduced: dict[str, None] = {}
         self._roles: dict[str, int] = {}
         self._wanted_until: LRUDict[str, float] = LRUDict()
@@ -84,6 +90,19 @@ class Announcer:
                     self._wanted_until.put(topic, now + RENEW_SECONDS, WANTED_MAX)
                     self._hint(topic, WANT)
 
+    def members_changed(self) -> None:
+        """Repeat the current hints, because their homes may have changed or restarted."""
+        self._wanted_until.clear()
+        if self._hints.round_seconds and self._round.is_pausing:
+            self._to_new_homes.request()
+
+    def _offer_again(self) -> float:
+        for number, interest in reversed(self._subscriber.by_number.items()):
+            if number <= self._announced:
+                break
+            self._hint(interest.topic, OFFER)
+        return REHINT_SECONDS
+
     def _hint(self, topic: str, role: int) -> None:
         self._roles[topic] = self._roles.get(topic, 0) | role
         self._to_homes.request()
@@ -105,12 +124,16 @@ class Announcer:
         """Start an early round."""
         self._to_all.request()
 
-    def _announce_to_all(self) -> float:
+    def _announce(self) -> None:
         self._subscriber.announce()
+        self._announced = next(reversed(self._subscriber.by_number), self._announced)
+
+    def _announce_to_all(self) -> float:
+        self._announce()
         return len(self._subscriber.feeds) / PROMPT_RATE
 
     def _announce_round(self) -> float:
-        self._subscriber.announce()
+        self._announce()
         return self._hints.round_seconds
 
     def _announce_to_older(self) -> float:
