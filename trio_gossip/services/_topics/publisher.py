@@ -34,6 +34,19 @@ member gets a gap (``topic_replay_limited``).
 REPLAY_BURST: Final = 48 * 1024 * 1024
 """Maximum number of bytes replayed to one member in a burst, across all its connections."""
 
+MARK_SECONDS: Final = 10.0
+"""Seconds between the time marks by which subscribers track a publisher's clock."""
+
+MARK_RATE: Final = 5.0
+"""Number of time marks per second above which a publisher with many readers sends them less often.
+In a large cluster they would otherwise cost more than the messages.
+"""
+
+MARK_SECONDS_MAX: Final = 30.0
+"""Maximum seconds between two time marks. A new subscription may get messages from a thousandth of
+that time before it.
+"""
+
 BUDGETS_MAX: Final = 1024
 """Maximum number of members whose replay budget is remembered. The least recently connected member
 is forgotten first.
@@ -207,6 +220,11 @@ class Publisher:
         self.log.evict(self.clock())
         for reader in self.readers.values():
             reader.mark()
+
+    @property
+    def tick_seconds(self) -> float:
+        """Return the time until the next call of :meth:`tick`."""
+        return min(max(MARK_SECONDS, len(self.readers) / MARK_RATE), MARK_SECONDS_MAX)
 
     def request_confirmation(self) -> None:
         """Ask the readers to confirm all messages so far, and announce that this process idles."""
