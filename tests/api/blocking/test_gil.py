@@ -1,5 +1,6 @@
 """The reaction to a member's thread that is starved by the program's other threads."""
 
+import os
 import sys
 import threading
 from itertools import count
@@ -86,3 +87,14 @@ def test_a_starved_member_shortens_the_interval_until_it_stops(monkeypatch):
         assert shortened.wait(60)
         assert has_interval(SHORT_INTERVAL)
     assert has_interval(DEFAULT)
+
+
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
+@pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
+def test_a_forked_child_gets_the_default_interval_back():
+    watch = GilWatch()
+    watch.check(0, seconds=3, used=0.3)
+    if not (child := os.fork()):
+        os._exit(not has_interval(DEFAULT))
+    assert os.waitpid(child, 0)[1] == 0
+    assert has_interval(SHORT_INTERVAL)

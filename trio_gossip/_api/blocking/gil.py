@@ -10,9 +10,11 @@ from __future__ import annotations
 import math
 import sys
 from typing import Final
+from weakref import WeakSet
 
 import trio
 
+from trio_gossip._util.fork import call_in_children
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.real_clock import unpatched_time
 
@@ -44,6 +46,7 @@ class GilWatch:
         self._restore_at = math.inf
         self._warn_at = -math.inf
         self._was_late = False
+        _watches.add(self)
 
     async def run(self) -> None:
         """Check the current thread until cancelled."""
@@ -54,7 +57,7 @@ class GilWatch:
                 now = trio.current_time()
                 self.check(now, now - began, _used_by_other_threads() - used)
         finally:
-            self._restore()
+            self.restore()
 
     def check(self, now: float, seconds: float, used: float) -> None:
         """Judge a sleep that took ``seconds``, in which other threads ``used`` that much CPU."""
@@ -77,12 +80,25 @@ class GilWatch:
         if is_busy and self._restore_at < math.inf:
             self._restore_at = now + CALM_SECONDS
         elif now >= self._restore_at:
-            self._restore()
+            self.restore()
 
-    def _restore(self) -> None:
+    def restore(self) -> None:
+        """Restore the default interval, if this watch has shortened it."""
         if self._restore_at < math.inf and _has_interval(SHORT_INTERVAL):
             sys.setswitchinterval(_DEFAULT_INTERVAL)
         self._restore_at = math.inf
+
+
+_watches: Final[WeakSet[GilWatch]] = WeakSet()
+
+
+def _restore_in_child() -> None:
+    """Restore the interval, since a forked child lacks the threads that would do so."""
+    for watch in _watches:
+        watch.restore()
+
+
+call_in_children(_restore_in_child)
 
 
 def _has_interval(seconds: float) -> bool:
