@@ -7,6 +7,8 @@ from itertools import count
 from types import SimpleNamespace
 
 import pytest
+import trio
+import trio.testing
 
 from trio_gossip import Config, start_member
 from trio_gossip._api.blocking import gil
@@ -87,6 +89,25 @@ def test_a_starved_member_shortens_the_interval_until_it_stops(monkeypatch):
         assert shortened.wait(60)
         assert has_interval(SHORT_INTERVAL)
     assert has_interval(DEFAULT)
+
+
+def test_the_interval_is_shortened_within_a_pass_of_the_loop_that_does_not_end(monkeypatch):
+    monkeypatch.setattr(gil, "CHECK_SECONDS", 0.01)
+    monkeypatch.setattr(gil, "LATE_SECONDS", 0.01)
+
+    async def main():
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(GilWatch().run)
+            await trio.testing.wait_all_tasks_blocked()
+            deadline = trio.current_time() + 20
+            while not has_interval(SHORT_INTERVAL):
+                assert trio.current_time() < deadline
+            nursery.cancel_scope.cancel()
+
+    threads = set(threading.enumerate())
+    trio.run(main)
+    assert has_interval(DEFAULT)
+    assert set(threading.enumerate()) <= threads
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import math
 import sys
+import threading
+from contextlib import suppress
 from typing import Final
 from weakref import WeakSet
 
@@ -16,7 +18,7 @@ import trio
 
 from trio_gossip._util.fork import call_in_children
 from trio_gossip._util.logs import get_logger
-from trio_gossip._util.real_clock import unpatched_time
+from trio_gossip._util.real_clock import monotonic, unpatched_time
 
 logger = get_logger("trio_gossip.outside.thread")
 
@@ -46,26 +48,59 @@ class GilWatch:
         self._restore_at = math.inf
         self._warn_at = -math.inf
         self._was_late = False
+        self._woken = monotonic(), unpatched_time.process_time()
+        """When the watched thread last woke up, and the CPU time of the process then."""
         _watches.add(self)
 
     async def run(self) -> None:
         """Check the current thread until cancelled."""
+        stop = threading.Event()
+        guard = threading.Thread(
+            target=self._guard, args=[stop], name="trio-gossip-watch", daemon=True
+        )
+        with suppress(RuntimeError):  # the process has reached its limit of threads
+            guard.start()
         try:
             while True:
                 began, used = trio.current_time(), _used_by_other_threads()
+                self._woken = monotonic(), unpatched_time.process_time()
                 await trio.sleep(CHECK_SECONDS)
                 now = trio.current_time()
                 self.check(now, now - began, _used_by_other_threads() - used)
         finally:
+            stop.set()
+            if guard.is_alive():  # it must not shorten the interval after the last restore
+                guard.join()
             self.restore()
+
+    def _guard(self, stop: threading.Event) -> None:
+        """Shorten the interval as soon as the watched thread is overdue.
+
+        A starved thread can take longer for one pass of its loop than its peers wait. This thread
+        needs the GIL only once. It does not log, since a log handler may block.
+        """
+        wait = CHECK_SECONDS + LATE_SECONDS
+        while not stop.wait(wait):
+            at, used = self._woken
+            seconds = monotonic() - at
+            wait = CHECK_SECONDS + LATE_SECONDS - seconds
+            if wait <= 0:
+                wait = CHECK_SECONDS
+                if unpatched_time.process_time() - used > _BUSY_SHARE * seconds:
+                    self._shorten()
+
+    def _shorten(self) -> None:
+        if _has_interval(_DEFAULT_INTERVAL):
+            sys.setswitchinterval(SHORT_INTERVAL)
+            self._restore_at = -math.inf
 
     def check(self, now: float, seconds: float, used: float) -> None:
         """Judge a sleep that took ``seconds``, in which other threads ``used`` that much CPU."""
         is_busy = used > _BUSY_SHARE * seconds  # otherwise the whole process was paused
         is_late = is_busy and seconds > CHECK_SECONDS + LATE_SECONDS
-        if is_late and _has_interval(_DEFAULT_INTERVAL):
-            sys.setswitchinterval(SHORT_INTERVAL)
-            self._restore_at = now
+        if is_late:
+            self._shorten()
+        if is_late and not self._was_late and self._restore_at < math.inf:
             logger.info("other threads keep this member waiting; shortening the switch interval")
         elif is_late and self._was_late and now >= self._warn_at:
             self._warn_at = now + _WARNING_SECONDS
@@ -84,9 +119,11 @@ class GilWatch:
 
     def restore(self) -> None:
         """Restore the default interval, if this watch has shortened it."""
-        if self._restore_at < math.inf and _has_interval(SHORT_INTERVAL):
-            sys.setswitchinterval(_DEFAULT_INTERVAL)
-        self._restore_at = math.inf
+        # The guard acts only on the default interval, so the state has to change first.
+        if self._restore_at < math.inf:
+            self._restore_at = math.inf
+            if _has_interval(SHORT_INTERVAL):
+                sys.setswitchinterval(_DEFAULT_INTERVAL)
 
 
 _watches: Final[WeakSet[GilWatch]] = WeakSet()
