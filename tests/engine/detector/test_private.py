@@ -9,6 +9,7 @@ from tests.engine.detecting import (
     OTHERS,
     REFUSED,
     ROUND,
+    SILENT,
     STALLED,
     accusations_sent,
     accuse,
@@ -341,3 +342,27 @@ def test_a_stream_connecting_in_the_second_round_is_stalled_evidence():
     nack(bench, ping.sequence)
     assert suspicion_of(bench, "x").evidence is STALLED
     assert suspicion_of(bench, "x").due == pytest.approx(suspicion_of(bench, "x").started + 10.0)
+
+
+@pytest.mark.parametrize(
+    ("evidence", "helpers", "is_accuser", "is_scanned"),
+    [
+        (STALLED, 2, True, False),
+        (STALLED, 1, True, True),
+        (STALLED, 2, False, True),
+        (SILENT, 2, True, True),
+    ],
+    ids=["confirmed stall", "unconfirmed", "not an accuser", "silent"],
+)
+def test_the_scan_skips_only_a_confirmed_stall_that_this_member_reprobes(
+    evidence, helpers, is_accuser, is_scanned
+):
+    bench = watching("x", *OTHERS, quiet=0.0, helpers=helpers)
+    if is_accuser:
+        nack(bench, start_probe(bench).sequence, evidence)
+    else:
+        bench.receive(OTHERS[0], accuse("x", *OTHERS[:3], evidence=evidence))
+    scheduler, entry = bench.engine._components.detector, bench.engine._context.table.get("x")
+    assert not suspicion_of(bench, "x").private
+    assert scheduler._is_scan_target(entry) == is_scanned
+    assert ("x" in probe_targets(bench, Reprobe)) or not is_accuser

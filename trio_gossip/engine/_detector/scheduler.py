@@ -9,8 +9,8 @@ no member depends on a single monitor. Two sources of probes are added:
 - On-demand probes follow a broken lifeline, an ICMP error, or a peer's table that lists a member as
   suspect or failed. Such a hint only starts a probe, and is never an accusation by itself.
 
-The scheduler runs at most one round per target and one per loop. It does not probe private
-suspects, which ``reprobe`` covers.
+The scheduler runs at most one round per target and one per loop. It leaves private suspects, and
+confirmed stalls that this member has accused, to ``reprobe``.
 """
 
 from __future__ import annotations
@@ -151,7 +151,7 @@ class ProbeScheduler(Detector):
             entry is not self._context.me
             and entry.member.is_active
             and name not in self._busy
-            and not self._claims.is_private(name)
+            and self.tracker.needs_rounds(name)
         )
 
     def _is_ring_target(self, entry: Entry) -> bool:

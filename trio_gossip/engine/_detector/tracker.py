@@ -79,6 +79,20 @@ class SuspicionTracker(SuspicionPolicy):
         """Return the number of suspects, private and public."""
         return len(self._claims.suspicions)
 
+    def needs_rounds(self, name: str) -> bool:
+        """Return whether a probe round could add anything to this member's reprobe of a suspect.
+
+        Once a stall is confirmed, rounds would only add to the backlog of a starved process.
+        """
+        if name not in self._claims.suspicions:
+            return True
+        suspicion = self._find(name)
+        return not suspicion.private and not (
+            self._context.name in suspicion.found
+            and suspicion.evidence is Evidence.STALLED
+            and suspicion.confirmations >= suspicion.wanted
+        )
+
     def shown(self, member: Member) -> Member:
         if self._claims.is_private(member.name):
             return with_state(member, MemberState.ALIVE, member.incarnation)
