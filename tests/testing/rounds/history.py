@@ -45,6 +45,7 @@ class History:
         receive = service.Hints._handle
         patches = (
             (service, "round_seconds", lambda _: ROUND),
+            (publisher, "PROMPT_READERS_MAX", 0),
             (service.Hints, "_handle", lambda *args: self.deafness or receive(*args)),
             (log, "LOG_BYTES_MAX", LOG_BYTES),
             (publisher, "POLL_BYTES", publisher.POLL_BYTES * LOG_BYTES // log.LOG_BYTES_MAX),

@@ -47,6 +47,11 @@ MARK_SECONDS_MAX: Final = 30.0
 that time before it.
 """
 
+PROMPT_READERS_MAX: Final = 31
+"""Maximum number of readers at which a publisher confirms each new topic at once. With more, a
+confirmation that nothing waits for is sent with the next message or time mark.
+"""
+
 BUDGETS_MAX: Final = 1024
 """Maximum number of members whose replay budget is remembered. The least recently connected member
 is forgotten first.
@@ -74,6 +79,18 @@ class Reader(TopicChannel):
         """The stamp of the watermark that ended the latest replay."""
         self._awaited: tuple[int, int] | None = None
         """An acknowledged stamp, and the end of the replay that must be acknowledged too."""
+        self._sent = publisher.next_stamp()
+        """A stamp that is not before any message or gap that the reader may have received."""
+        self._unsent_mark: int | None = None
+        """The stamp of a watermark that was put off, and must precede the next message."""
+
+    def send(self, kind: int, number: int, stamp: int, body: bytes = b"") -> None:
+        """Queue a message, a batch or a gap."""
+        if self._unsent_mark is not None:
+            self.queue(wire.MARK, self._started, self._unsent_mark)
+            self._unsent_mark = None
+        self._sent = max(self._sent, stamp)
+        self.queue(kind, number, stamp, body)
 
     def mark(self, *, may_idle: bool = True) -> int:
         """Send a watermark, and return its stamp, up to which everything has been sent.
@@ -83,6 +100,7 @@ class Reader(TopicChannel):
         """
         publisher = self._publisher
         stamp, newest = publisher.next_stamp(), wire.STAMP.pack(publisher.newest)
+        self._unsent_mark = None
         if publisher.is_sealed or self.confirmed < publisher.wanted:
             self.queue(wire.END, self._started, stamp, newest)
         if not publisher.is_sealed:
@@ -102,12 +120,25 @@ class Reader(TopicChannel):
             if (request := self._requested.pop(body, None)) is not None:
                 self._check_missed(body, request[1], stamp)
         elif kind == wire.START:
-            self._replay()
-            self._started = number
-            self._replayed = self.mark()
+            self._start(number)
         elif kind == wire.END_ACK:
             self._acknowledged(stamp)
             self._publisher.on_progress(self.name)
+
+    def _start(self, number: int) -> None:
+        """Replay the requested topics, and confirm them now or with the next record."""
+        publisher = self._publisher
+        oldest = min((after for _, after in self._requested.values()), default=NEVER)
+        self._replay()
+        self._started = number
+        # The reader holds back whatever is newer than an unconfirmed topic, and it takes the end
+        # of a log for a gap in such a topic. In those cases it waits for the watermark.
+        is_awaited = oldest < self._sent
+        is_ending = publisher.is_sealed or publisher.is_idle or self.confirmed < publisher.wanted
+        if is_awaited or is_ending or len(publisher.readers) <= PROMPT_READERS_MAX:
+            self._replayed = self.mark()
+        else:
+            self._unsent_mark = publisher.next_stamp()
 
     def _check_missed(self, topic: bytes, after: int, until: int) -> None:
         """Report it if a subscription that ended before its start was owed messages."""
@@ -137,14 +168,14 @@ class Reader(TopicChannel):
             entries += found
             budget -= size
             if after > current:  # this host was suspended, so the reader's estimate is useless
-                self.queue(wire.GAP, number, current)
+                self.send(wire.GAP, number, current)
             elif missing > after:
-                self.queue(wire.GAP, number, missing)
+                self.send(wire.GAP, number, missing)
                 if missing in publisher.log:
                     publisher.increment("topic_replay_limited", 1)
         self._budget.try_acquire(now, available - budget)
         for stamp, topic, kind, body, _ in sorted(entries):
-            self.queue(kind, self.numbers[topic], stamp, body)
+            self.send(kind, self.numbers[topic], stamp, body)
 
 
 class Publisher:
@@ -200,7 +231,7 @@ class Publisher:
             append(stamp, name, kind, body)
             for reader in readers:
                 if (number := reader.numbers.get(name)) is not None:
-                    reader.queue(kind, number, stamp, body)
+                    reader.send(kind, number, stamp, body)
             if (interest := local.by_topic.get(topic)) is not None:
                 local.deliver(interest, local.name, payloads)
         self.newest = self._stamp = stamp
