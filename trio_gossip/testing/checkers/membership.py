@@ -30,6 +30,7 @@ from trio_gossip.testing.checkers.inside import (
     fast_probes_of,
     first_code,
     messages_of,
+    tunnelled_packets_of,
 )
 
 if TYPE_CHECKING:
@@ -382,11 +383,14 @@ class VerdictHasCause(Checker):
     in the same turn.
 
     As in memberlist, a failed entry in a peer's table makes the member only a suspect, and suspects
-    are declared failed by their timers. There is no tolerance.
+    are declared failed by their timers. The contents of a packet that is tunnelled over a stream
+    are not visible here, so it counts if another member has already declared that failure.
     """
 
     def begin(self) -> None:
         self._verdicts: set[str] = set()
+        self._declared: set[tuple[str, int]] = set()
+        self._tunnelled: dict[Process, int] = {}
 
     def news_arrived(self, process: Process, news: Messages, data: bytes, source: Address) -> None:
         self._verdicts = {message.name for message in news if isinstance(message, Dead)}
@@ -394,7 +398,10 @@ class VerdictHasCause(Checker):
     def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         if after is None or after.state is not MemberState.FAILED or before is None:
             return
-        if before.state is MemberState.ALIVE and name not in self._verdicts:
+        is_tunnelled = tunnelled_packets_of(process) > self._tunnelled.get(process, 0)
+        is_relayed = is_tunnelled and (name, after.incarnation) in self._declared
+        self._declared.add((name, after.incarnation))
+        if before.state is MemberState.ALIVE and not (name in self._verdicts or is_relayed):
             self.wrong(
                 f"{process.name} declared {name} failed without a suspicion or a dead message"
             )
@@ -403,6 +410,9 @@ class VerdictHasCause(Checker):
 
     def taken(self, process: Process) -> None:
         self._verdicts.clear()
+
+    def turned(self, process: Process, outputs: list[Output]) -> None:
+        self._tunnelled[process] = tunnelled_packets_of(process)
 
 
 @attrs.define
