@@ -81,14 +81,16 @@ class Reader(TopicChannel):
         """An acknowledged stamp, and the end of the replay that must be acknowledged too."""
         self._sent = publisher.next_stamp()
         """A stamp that is not before any message or gap that the reader may have received."""
-        self._unsent_mark: int | None = None
-        """The stamp of a watermark that was put off, and must precede the next message."""
+        self._owes_mark = False
+        """Whether a watermark was put off, and must precede the next message."""
 
     def send(self, kind: int, number: int, stamp: int, body: bytes = b"") -> None:
         """Queue a message, a batch or a gap."""
-        if self._unsent_mark is not None:
-            self.queue(wire.MARK, self._started, self._unsent_mark)
-            self._unsent_mark = None
+        if self._owes_mark:
+            # The reader sets its clock by this stamp, so it must be fresh. A new one would claim
+            # that the messages which are being published have arrived.
+            self.queue(wire.MARK, self._started, self._publisher.stamp)
+            self._owes_mark = False
         self._sent = max(self._sent, stamp)
         self.queue(kind, number, stamp, body)
 
@@ -100,7 +102,7 @@ class Reader(TopicChannel):
         """
         publisher = self._publisher
         stamp, newest = publisher.next_stamp(), wire.STAMP.pack(publisher.newest)
-        self._unsent_mark = None
+        self._owes_mark = False
         if publisher.is_sealed or self.confirmed < publisher.wanted:
             self.queue(wire.END, self._started, stamp, newest)
         if not publisher.is_sealed:
@@ -138,7 +140,7 @@ class Reader(TopicChannel):
         if is_awaited or is_ending or len(publisher.readers) <= PROMPT_READERS_MAX:
             self._replayed = self.mark()
         else:
-            self._unsent_mark = publisher.next_stamp()
+            self._owes_mark = True
 
     def _check_missed(self, topic: bytes, after: int, until: int) -> None:
         """Report it if a subscription that ended before its start was owed messages."""
@@ -187,6 +189,7 @@ class Publisher:
 
     Attributes:
         readers: The connections, by member name.
+        stamp: The latest stamp, not counting the messages that are being published.
         newest: The stamp of the latest message.
         is_sealed: Whether the end of the log was announced, so that nothing more is published.
         is_idle: Whether the readers were told that they will be notified before the next message.
@@ -200,7 +203,7 @@ class Publisher:
         self.clock, self.increment = local.clock, local.increment
         self.log = Log()
         self.readers: dict[str, Reader] = {}
-        self.newest = self.wanted = self._stamp = NEVER
+        self.newest = self.wanted = self.stamp = NEVER
         self.is_sealed = self.is_idle = False
         self.on_progress: Callable[[str], object] = lambda _: None
         self.on_missed: Callable[[str, str], object] = lambda _name, _topic: None
@@ -211,8 +214,8 @@ class Publisher:
 
     def next_stamp(self) -> int:
         """Return the monotonic clock in nanoseconds, but never the same value twice."""
-        self._stamp = max(self._stamp + 1, int(1e9 * self.clock()))
-        return self._stamp
+        self.stamp = max(self.stamp + 1, int(1e9 * self.clock()))
+        return self.stamp
 
     def publish(self, messages: list[tuple[str, bytes]]) -> None:
         """Publish messages, each a topic and a payload. The publisher must not be sealed."""
@@ -234,7 +237,7 @@ class Publisher:
                     reader.send(kind, number, stamp, body)
             if (interest := local.by_topic.get(topic)) is not None:
                 local.deliver(interest, local.name, payloads)
-        self.newest = self._stamp = stamp
+        self.newest = self.stamp = stamp
         if self.log.appended >= self._polled + POLL_BYTES:
             self._polled = self.log.appended
             for reader in readers:
