@@ -5,7 +5,7 @@
     bench_scale.py 128 -w cache --processes 4     # real sockets on 127.0.x.1, real time
 
 Sixteen members share a host. The load of one member does not depend on the size of the cluster,
-except in ``cache`` (20 messages a second in total) and ``chat`` (the rooms are shared out).
+except in ``cache`` (``--rate`` messages in total) and ``chat`` (the rooms are shared out).
 
 Workloads (join them with ``+`` to run them together):
     none      Membership alone.
@@ -82,6 +82,7 @@ def main():
         "--ramp", type=float, default=1.0, help="seconds over which the workloads start"
     )
     parser.add_argument("--rooms", type=int, default=10_000, help="rooms of the chat")
+    parser.add_argument("--rate", type=float, default=20.0, help="messages a second in cache")
     parser.add_argument(
         "--processes", type=int, default=0, help="use real sockets, in this many processes"
     )

@@ -86,9 +86,11 @@ class Run:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(trio.sleep, seconds)
             if phase == "start":
-                for worker in self.workers.values():
+                ramp, origin = self.options.ramp, trio.current_time()
+                for index, worker in self.workers.items():  # the processes take turns
+                    await trio.sleep_until(origin + ramp * index / self.size)
                     worker.begin()
-                    await trio.sleep(self.options.ramp / len(self.workers))
+                await trio.sleep_until(origin + ramp)
             elif phase != "idle":
                 nursery.start_soon(self.play, self.script.actions(seconds))
             for index, worker in self.workers.items():

@@ -14,6 +14,7 @@ class Script:
 
     def __init__(self, size, workloads, options):
         self.size, self.workloads, self.rng = size, workloads, random.Random(options.seed)
+        self.rate = options.rate
         self.room_count = {"chat": options.rooms, "presence": size * 100 * 2 // 7}
         self.users = {kind: [[] for _ in range(size)] for kind in self.room_count}
         self.inside = defaultdict(list)
@@ -49,7 +50,7 @@ class Script:
                     found.append((later, member, "publish", (f"group/{rng.choice(rooms)}",)))
         topics = {
             "chat": (0.4 * size, [("group/", self.room_count["chat"]), ("process/", size)]),
-            "cache": (20, [("cache/", 1)]),
+            "cache": (self.rate, [("cache/", 1)]),
             "fanout": (2 * size, [("fanout/", 1)]),
         }
         for kind, (rate, choices) in topics.items():
