@@ -5,44 +5,29 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from trio_gossip import Config, MemberState, open_cluster, open_member
+from trio_gossip import MemberState, open_member
 from trio_gossip._runtime.join import Joiner
-from trio_gossip._runtime.stand_in import TEST_NETWORK
-from trio_gossip_transports import MemoryNetwork
 
 LOOKUP_SECONDS = 5
 
 
-@asynccontextmanager
-async def behind_slow_dns(**settings):
-    """Yield a seed, and a member that started while the lookup of that seed hung."""
-    network = MemoryNetwork()
-
+@pytest.fixture
+def behind_slow_dns(gossip_network):
     @asynccontextmanager
-    async def simulated(config, _bind):
-        async def resolve(_address):
-            await trio.sleep(LOOKUP_SECONDS)
-            return [seed.local.address]
+    async def start(**settings):
+        """Yield a seed, and a member that started while the lookup of that seed hung."""
+        gossip_network.set_name("seed.example", "a", delay=LOOKUP_SECONDS)
+        async with gossip_network.cluster("a", cluster="shop") as seed:
+            began = trio.current_time()
+            async with open_member("b", join=["seed.example"], **settings) as member:
+                assert trio.current_time() - began <= 2
+                assert len(member.members()) == 1
+                yield seed, member
 
-        async with network.transport("b") as transport:
-            transport.resolve = resolve
-            async with open_cluster(config, transport) as member:
-                yield member
-
-    async with (
-        network.transport("a") as transport,
-        open_cluster(Config.lan(name="a", cluster="shop"), transport) as seed,
-    ):
-        token, began = TEST_NETWORK.set(simulated), trio.current_time()
-        async with open_member("b", join=["seed.example"], **settings) as member:
-            TEST_NETWORK.reset(token)
-            assert trio.current_time() - began <= 2
-            assert len(member.members()) == 1
-            yield seed, member
+    return start
 
 
-@pytest.mark.usefixtures("autojump_clock")
-async def test_a_slow_join_continues_in_the_background_and_jobs_wait_for_it():
+async def test_a_slow_join_continues_in_the_background_and_jobs_wait_for_it(behind_slow_dns):
     seen = []
 
     async def job():
@@ -55,16 +40,14 @@ async def test_a_slow_join_continues_in_the_background_and_jobs_wait_for_it():
     assert seen == [2]
 
 
-@pytest.mark.usefixtures("autojump_clock")
-async def test_a_late_refusal_is_logged(caplog):
+async def test_a_late_refusal_is_logged(behind_slow_dns, caplog):
     async with behind_slow_dns(cluster="bank"):
         await trio.sleep(LOOKUP_SECONDS)
     (error,) = [each for each in caplog.records if each.levelname == "ERROR"]
     assert "belongs to the cluster 'shop'" in error.getMessage()
 
 
-@pytest.mark.usefixtures("autojump_clock")
-async def test_a_late_seed_lookup_does_not_rejoin_a_member_that_left():
+async def test_a_late_seed_lookup_does_not_rejoin_a_member_that_left(behind_slow_dns):
     async with behind_slow_dns() as (seed, member):
         await member.leave()
         await trio.sleep(6 * LOOKUP_SECONDS)
@@ -72,23 +55,12 @@ async def test_a_late_seed_lookup_does_not_rejoin_a_member_that_left():
         assert len(seed.members()) == 1
 
 
-@pytest.mark.usefixtures("autojump_clock")
-async def test_a_refusal_by_a_seed_that_was_down_at_first_is_logged(caplog):
-    network = MemoryNetwork()
-
-    @asynccontextmanager
-    async def simulated(config, _bind):
-        async with network.transport("b") as transport, open_cluster(config, transport) as member:
-            yield member
-
-    async with network.transport("a") as transport:
-        token = TEST_NETWORK.set(simulated)
-        async with open_member("b", join=[transport.local_address], cluster="bank"):
-            TEST_NETWORK.reset(token)
-            await trio.sleep(20)
-            caplog.clear()
-            async with open_cluster(Config.lan(name="a", cluster="shop"), transport):
-                await trio.sleep(60)
+async def test_a_refusal_by_a_seed_that_was_down_at_first_is_logged(gossip_network, caplog):
+    async with open_member("b", join=["a"], cluster="bank"):
+        await trio.sleep(20)
+        caplog.clear()
+        async with gossip_network.cluster("a", cluster="shop"):
+            await trio.sleep(60)
     assert "belongs to the cluster 'shop'" in caplog.text
 
 
@@ -113,8 +85,7 @@ async def test_a_silent_local_member_and_a_silent_seed_share_one_timeout(
             assert trio.current_time() - began[0] <= 2
 
 
-@pytest.mark.usefixtures("autojump_clock")
-async def test_a_script_that_publishes_and_exits_waits_for_its_join(caplog):
+async def test_a_script_that_publishes_and_exits_waits_for_its_join(behind_slow_dns, caplog):
     async with behind_slow_dns() as (seed, script):
         with seed.subscribe("news") as messages:
             await trio.sleep(0.1)
@@ -125,8 +96,7 @@ async def test_a_script_that_publishes_and_exits_waits_for_its_join(caplog):
     assert "not delivered" not in caplog.text
 
 
-@pytest.mark.usefixtures("autojump_clock")
-async def test_a_script_without_data_does_not_wait_for_its_join():
+async def test_a_script_without_data_does_not_wait_for_its_join(behind_slow_dns):
     async with behind_slow_dns() as (seed, script):
         await script.leave()
         assert len(seed.members(all=True)) == 1

@@ -109,8 +109,8 @@ import asyncio, pytest
 async def test_no_mark(gossip_network):
     await asyncio.sleep(1)
 
-async def test_no_mark_for_apps(gossip_network):
-    gossip_network.apps("main:app", "a")
+async def test_no_mark_for_a_task(gossip_network):
+    gossip_network.create_task("a", None)
 
 def test_not_async(gossip_network):
     async def main():
@@ -131,7 +131,7 @@ def test_a_wrong_mark_is_explained(pytester, run):
     run("asyncio trio").stdout.fnmatch_lines_random(
         [
             "E *to run on asyncio, a test has to be async and marked*",
-            "E *apps() needs a test on asyncio*",
+            "E *create_task() needs a test on asyncio*",
             "E *this network runs on trio; for asyncio, make the test async*",
             "both pytest-trio and pytest-asyncio claim this test*",
         ]

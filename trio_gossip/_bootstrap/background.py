@@ -1,25 +1,20 @@
-"""Optional background tasks of a member: the control socket and the snapshot file.
-
-Their modules are imported only when they are used.
-"""
+"""The background tasks that keep a member's snapshot, whose module is imported on first use."""
 
 from __future__ import annotations
 
 import os
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from trio_gossip._bootstrap.arguments import as_config_error, optional_path
 from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip._util.fork import loading
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable
+    from collections.abc import AsyncGenerator
 
     from trio_gossip._api.cluster import Cluster
-    from trio_gossip._bootstrap.security import Security
     from trio_gossip._bootstrap.snapshot import Snapshot
 
 LAST_WRITE_SECONDS: Final = 2.0
@@ -35,34 +30,6 @@ async def background() -> AsyncGenerator[trio.Nursery]:
             nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:
         raise_unwrapped(group)
-
-
-@asynccontextmanager
-async def control_socket(
-    control: bool | str | os.PathLike[str] | None, name: str
-) -> AsyncGenerator[Callable[[Cluster[Any], Security, dict[str, Any]], None]]:
-    """Open the control socket, and yield a function that starts serving once the member exists.
-
-    Raises:
-        ConfigError: The path cannot be used.
-    """
-    if control is None or control is False:
-        yield lambda _member, _security, _about: None
-        return
-    with loading:
-        from trio_gossip._control.handlers import Control
-        from trio_gossip._control.locations import open_locations
-
-    with ExitStack() as stack:
-        with as_config_error():
-            path = None if control is True else optional_path("control", control)
-            locations = stack.enter_context(open_locations(path, name))
-        async with background() as nursery:
-
-            def serve(member: Cluster[Any], security: Security, about: dict[str, Any]) -> None:
-                nursery.start_soon(Control(locations, member, security, None, about).run)
-
-            yield serve
 
 
 def load_snapshot(path: str | os.PathLike[str] | None) -> Snapshot | None:

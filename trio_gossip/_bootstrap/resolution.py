@@ -20,6 +20,7 @@ from trio_gossip._bootstrap.options.table import OPTIONS
 from trio_gossip._model.booleans import as_boolean
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import ConfigError
+from trio_gossip._runtime.stand_in import TEST_MACHINE
 from trio_gossip._util.logs import get_logger
 
 if TYPE_CHECKING:
@@ -49,6 +50,8 @@ def with_resolved_arguments(opener: Callable[P, T]) -> Callable[P, T]:
         arguments = resolve_arguments(explicit_arguments(parameters.bind(*args, **kwargs)))
         if arguments["env"]:
             _log_ignored_variables()
+        if (machine := TEST_MACHINE.get()) is not None:
+            arguments = machine.adjust(arguments)
         call: Callable[..., T] = opener
         return call(**arguments)
 

@@ -123,8 +123,8 @@ class Fabric:
         first = address.host if address.host in self.hosts else owners[0]
         return Address(host if host in owners else first, address.port)
 
-    def source(self, host: str, port: int) -> Address:
-        """Return the source address that receivers see on traffic from ``host``."""
+    def source(self, host: str, port: int, target: str) -> Address:
+        """Return the source address that receivers see on traffic from ``host`` to ``target``."""
         for address, owners in reversed(self.added.items()):
             if set(owners) == {host} and address not in self.hosts:
                 return Address(address, port)
@@ -167,7 +167,7 @@ class Fabric:
         if is_held:
             self.count("reordered", sender)
         target = self.endpoints.get(destination)
-        packet = Packet(data, self.source(host, port))
+        packet = Packet(data, self.source(host, port, address.host))
         for arrival in arrivals:
             if target is None:
                 self.refuse(sender, address, arrival)

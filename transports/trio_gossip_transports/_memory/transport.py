@@ -153,7 +153,7 @@ class MemoryTransport(Transport[MemoryStatistics]):
             elif len(peer.backlog) >= _BACKLOG:
                 await Signal.wait_any(self._endpoint.changed, peer.changed)
             else:
-                return self._connect(peer, there, back)
+                return self._connect(peer, there, back, address.host)
 
     async def accept_stream(self) -> tuple[MemoryStream, Address]:
         """Wait for an incoming stream. Its source port is not the peer's listening port."""
@@ -203,13 +203,13 @@ class MemoryTransport(Transport[MemoryStatistics]):
         if self._is_closed:
             raise trio.ClosedResourceError("the transport is closed")
 
-    def _connect(self, peer: Endpoint, there: Path, back: Path) -> MemoryStream:
+    def _connect(self, peer: Endpoint, there: Path, back: Path, target: str) -> MemoryStream:
         ours, theirs = stream_pair(there, back)
         for owner, stream in ((self._endpoint, ours), (peer, theirs)):
             owner.streams[stream] = None
             stream.on_close = owner.forget_stream
         port = EPHEMERAL_PORTS[next(self._ports) % len(EPHEMERAL_PORTS)]
-        peer.backlog.append((theirs, self._fabric.source(self._endpoint.address.host, port)))
+        peer.backlog.append((theirs, self._fabric.source(self.local_address.host, port, target)))
         peer.changed.notify()
         self._fabric.count("streams_opened", self._endpoint)
         return ours

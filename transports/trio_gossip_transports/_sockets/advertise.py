@@ -15,7 +15,7 @@ from trio_gossip._util.logs import get_logger
 from trio_gossip_transports._sockets.addresses import address_of, parse_literal
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Sequence
+    from collections.abc import Callable, Collection, Iterator, Sequence
 
 _logger = get_logger("trio_gossip_transports.advertising")
 
@@ -70,24 +70,26 @@ def refresh_advertised(
     families: Collection[socket.AddressFamily],
     *,
     keep: bool,
+    route: Callable[[str, socket.AddressFamily], str | None] | None = None,
 ) -> Address:
     """Return the address that currently routes to ``peers``; see ``Transport.address_for``."""
-    if keep and _source_towards(current.host, _family_of(current.host)) == current.host:
+    route = route or _source_towards  # the test kit has its own
+    if keep and route(current.host, _family_of(current.host)) == current.host:
         return current  # still local: the route to a local address has that address as its source
     local_host = None
     for target in [peer.host for peer in peers[:_PEERS_CHECKED]]:
         family = _family_of(target)
-        host = _source_towards(target, family) if family in families else None
+        host = route(target, family) if family in families else None
         if host not in (None, target):
             return Address(host, current.port)
         # The peer is on this host, or on another host that has the same address. The route to a
         # peer on a different host is a better guide, so keep looking.
         local_host = local_host or host
     if local_host is not None:
-        is_local = _source_towards(current.host, _family_of(current.host)) == current.host
+        is_local = route(current.host, _family_of(current.host)) == current.host
         return current if is_local else Address(local_host, current.port)
     for family, target in _REMOTE_HOSTS.items():
-        host = _source_towards(target, family) if family in families else None
+        host = route(target, family) if family in families else None
         if host is not None:
             return Address(host, current.port)
     if not _is_advertisable(current.host):

@@ -7,10 +7,11 @@ import weakref
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from trio_gossip._runtime.store.file import LockedError
 from trio_gossip._runtime.store.location import Location
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Callable, Generator
     from os import PathLike
 
 
@@ -19,8 +20,9 @@ class MemoryFile(Location):
 
     is_real = False
 
-    def __init__(self, path: str | PathLike[str]) -> None:
+    def __init__(self, path: str | PathLike[str], is_locked: Callable[[], bool] = bool) -> None:
         super().__init__(path)
+        self._is_locked = is_locked
         self.database = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
         weakref.finalize(self, self.database.close)
 
@@ -34,4 +36,6 @@ class MemoryFile(Location):
     @contextmanager
     def connect(self) -> Generator[sqlite3.Connection]:
         """Provide the only connection."""
+        if self._is_locked():
+            raise LockedError("another process has locked it")
         yield self.database

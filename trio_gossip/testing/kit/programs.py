@@ -1,56 +1,68 @@
-"""An asyncio program as a simulated process: its start, its exit and SIGTERM."""
-
-# pyright: reportPrivateUsage=false
+"""A program as a simulated process: its start, its exit and SIGTERM."""
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import signal
 from typing import TYPE_CHECKING, Any
 
-from trio_gossip.testing.kit.network import AGREEMENT
-from trio_gossip.testing.kit.tasks import ProcessTasks
+import trio
+
+from trio_gossip.testing.kit.members import AGREEMENT
+from trio_gossip.testing.kit.tasks import is_cancellation, new_event, time_limit
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from trio_gossip._api.cluster import Cluster
     from trio_gossip.testing.kit.asgi import Site
-    from trio_gossip.testing.kit.guest import GuestMember
+    from trio_gossip.testing.kit.tasks import Tasks
 
 
 class Program:
     """One run of a program.
 
     Args:
-        name: The name of the process.
+        tasks: The tasks of the process.
         source: The ``main`` function, or the application if ``site`` is given.
         site: The site that serves the application.
+        host: The host that the process shares with others, if any.
         fail: Called with an exception that ends the program.
 
     Attributes:
         member: The member that the program opened most recently.
+        interrupt: Does what the SIGTERM handler of ``open_member`` does when all work is finished.
     """
 
     def __init__(
-        self, name: str, source: Any, site: Site | None, fail: Callable[[BaseException], None]
+        self,
+        tasks: Tasks,
+        source: Any,
+        site: Site | None,
+        host: str | None,
+        fail: Callable[[BaseException], object],
     ) -> None:
-        self.source, self.site, self.fail = source, site, fail
-        self.tasks = ProcessTasks(name)
-        self.member: GuestMember | None = None
-        self._has_member = asyncio.Event()
+        self.tasks, self.source, self.site, self.host, self.fail = tasks, source, site, host, fail
+        self.member: Cluster | None = None
+        self.interrupt: Callable[[], object] | None = None
+        self._has_member, self._ended = new_event(), new_event()
+        self._is_interrupted = False
 
     def start(self) -> None:
-        """Start the main task. With eager tasks, it runs before this returns."""
-        self._main = self.tasks.create_task(self._run(self.tasks.name))
-        self._main.add_done_callback(lambda _: self.tasks.kill(), context=self.tasks.context())
+        """Start the main task. With asyncio's eager tasks, it runs before this returns."""
+        self._cancel = self.tasks.start(self._run, self._end)
 
-    def set_member(self, member: GuestMember) -> None:
+    def _end(self) -> None:
+        self.tasks.kill()
+        self._ended.set()
+
+    def set_member(self, member: Cluster) -> None:
         """Record that the program has opened its member."""
         self.member = member
         self._has_member.set()
 
-    async def _run(self, name: str) -> None:
+    async def _run(self) -> None:
+        name = self.tasks.name
         try:
             main = self.source(name) if self.site is None else self.site.serve(name, self.source)
             if not inspect.isawaitable(main):
@@ -59,12 +71,12 @@ class Program:
         except SystemExit as error:
             if error.code:
                 self._report(RuntimeError(f"{name} called sys.exit({error.code!r})"))
-        except (Exception, BaseExceptionGroup) as error:
-            self._report(error)
-        except asyncio.CancelledError:
-            raise
         except BaseException as error:  # for example, from pytest.fail()
-            self._report(error)
+            if is_cancellation(error):
+                raise
+            others = BaseExceptionGroup("", [error]).split((KeyboardInterrupt, trio.Cancelled))[1]
+            if others is not None or not self._is_interrupted:
+                self._report(error)
         if self.member is None:
             self._report(RuntimeError(f"{name} has ended without calling open_member"))
 
@@ -76,32 +88,31 @@ class Program:
     async def wait_started(self) -> None:
         """Wait until the program has opened its member and, if it is an application, is serving."""
         name, step = self.tasks.name, "opened a member with open_member"
-        try:
-            async with asyncio.timeout(AGREEMENT):
-                await self._has_member.wait()
-                if self.site is not None:
-                    step = "completed its lifespan startup"
-                    await self.site.wait_started(name)
-        except TimeoutError:
-            raise TimeoutError(f"{name} has not {step} in {AGREEMENT:g} virtual seconds") from None
+        limit = f"in {AGREEMENT:g} virtual seconds"
+        async with time_limit(AGREEMENT, lambda: f"{name} has not {step} {limit}"):
+            await self._has_member.wait()
+            if self.site is not None:
+                step = "completed its lifespan startup"
+                await self.site.wait_started(name)
 
     async def terminate(self, finish_work: Callable[[], Awaitable[None]]) -> None:
         """Deliver SIGTERM, and wait for the program to exit.
 
         Args:
-            finish_work: Awaited before the main task is cancelled. This mimics the handler that
+            finish_work: Awaited before the program is interrupted. This mimics the handler that
                 ``open_member`` installs if the program has none.
         """
 
         async def deliver() -> None:
             if (handler := self.tasks.signal_handlers.get(signal.SIGTERM)) is None:
                 await finish_work()
-                self._main.cancel()
+                self._is_interrupted = True
+                (self.interrupt or self._cancel)()
                 return
             try:
                 handler()
             except Exception as error:
                 self._report(error)
 
-        self.tasks.create_task(deliver())  # so a paused process gets the signal when it resumes
-        await asyncio.wait([self._main])
+        self.tasks.start(deliver)  # so a paused process gets the signal when it resumes
+        await self._ended.wait()

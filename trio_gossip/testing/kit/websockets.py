@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
+from collections import deque
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, unquote, urlsplit
 
 from trio_gossip._util.exports import exported_from
+from trio_gossip.testing.kit.tasks import checkpoint, new_event
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
@@ -33,13 +34,31 @@ class WebSocketClosedError(ConnectionError):
         self.code = code
 
 
+class _Queue:
+    """An unbounded queue of ASGI events, for asyncio and trio."""
+
+    def __init__(self) -> None:
+        self._items: deque[Any] = deque()
+        self._added = new_event()
+
+    def put_nowait(self, item: Any) -> None:
+        self._items.append(item)
+        self._added.set()
+
+    async def get(self) -> Any:
+        while not self._items:
+            if self._added.is_set():
+                self._added = new_event()
+            await self._added.wait()
+        return self._items.popleft()
+
+
 class Connection:
     """The ASGI events of one WebSocket, in both directions."""
 
     def __init__(self) -> None:
         self.code: int | None = None
-        self.to_app: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
-        self.to_client: asyncio.Queue[dict[str, Any] | None] = asyncio.Queue()
+        self.to_app, self.to_client = _Queue(), _Queue()
         self.to_app.put_nowait({"type": "websocket.connect"})
 
     def close(self, code: int) -> None:
@@ -48,6 +67,10 @@ class Connection:
             self.code = code
             self.to_app.put_nowait({"type": "websocket.disconnect", "code": code})
             self.to_client.put_nowait(None)
+
+    def drop(self) -> None:
+        """Close the connection without a close frame."""
+        self.close(_ABNORMAL)
 
     def close_for_shutdown(self) -> None:
         """Close the connection as uvicorn does on SIGTERM."""
@@ -64,7 +87,7 @@ class Connection:
 
     async def next_for_client(self) -> dict[str, Any]:
         """Wait for the application's next event."""
-        event = await self.to_client.get()
+        event: dict[str, Any] | None = await self.to_client.get()
         if event is None:
             self.to_client.put_nowait(None)
             raise WebSocketClosedError(self.code or _ABNORMAL)
@@ -88,7 +111,7 @@ class WebSocketClient:
             raise WebSocketClosedError(self._connection.code)
         kind = "text" if isinstance(data, str) else "bytes"
         self._connection.to_app.put_nowait({"type": "websocket.receive", kind: data})
-        await asyncio.sleep(0)
+        await checkpoint()
 
     async def send_json(self, value: object) -> None:
         """Send a value as JSON text."""
@@ -124,22 +147,15 @@ def websocket_scope(url: str, headers: Mapping[str, str]) -> dict[str, Any]:
 
 @asynccontextmanager
 async def open_websocket(
-    serve: Callable[[Connection], Awaitable[None]],
+    start: Callable[[Connection], Callable[[], Awaitable[None]]],
 ) -> AsyncGenerator[WebSocketClient]:
     """Run a handler for the duration of a block, and raise its error when the block ends."""
     connection = Connection()
-
-    async def run() -> None:
-        try:
-            with suppress(ConnectionResetError):  # the process was killed
-                await serve(connection)
-        finally:
-            connection.close(_ABNORMAL)
-
-    handler = asyncio.create_task(run())
+    wait_for_handler = start(connection)
     try:
         await connection.next_for_client()  # websocket.accept
         yield WebSocketClient(connection)
     finally:
         connection.close(_NORMAL)
-        await handler
+        with suppress(ConnectionResetError):  # the process was killed
+            await wait_for_handler()

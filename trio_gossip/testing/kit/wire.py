@@ -9,6 +9,7 @@ import trio
 from trio.abc import HalfCloseableStream
 
 from trio_gossip._model.addresses import PORT_DEFAULT, Address
+from trio_gossip.testing.kit.routes import Names
 from trio_gossip.transport import (
     Packet,
     Refused,
@@ -32,12 +33,14 @@ class Gate:
     expired and cancelled the wait. When the gate opens, all such waits return immediately.
     """
 
-    __slots__ = ("_opened", "is_dead", "is_shut")
+    __slots__ = ("_opened", "is_dead", "is_shut", "stopped_tasks")
 
     def __init__(self) -> None:
         self.is_shut = False
         self.is_dead = False
         self._opened = trio.Event()
+        self.stopped_tasks: list[trio.lowlevel.Task] = []
+        """Tasks that were stopped between two steps; see ``trio_tasks``."""
 
     def shut(self) -> None:
         """Pause the process. It keeps its memory and its sockets."""
@@ -48,6 +51,8 @@ class Gate:
         self.is_shut = False
         self._opened.set()
         self._opened = trio.Event()
+        while self.stopped_tasks:
+            trio.lowlevel.reschedule(self.stopped_tasks.pop())
 
     def kill(self) -> None:
         """Block all traffic permanently. The owner must cancel the process's tasks."""
@@ -151,12 +156,16 @@ class Wire(Transport["MemoryStatistics"]):
         name: The member's name.
         inner: The wrapped transport, which is closed together with this wrapper.
         trace: The trace that records every packet and stream.
+        names: The name server.
 
     Attributes:
         gate: The gate that pauses and kills the process, as seen from the network.
     """
 
-    def __init__(self, name: str, inner: MemoryTransport, trace: Trace) -> None:
+    def __init__(
+        self, name: str, inner: MemoryTransport, trace: Trace, names: Names | None = None
+    ) -> None:
+        self._names = names or Names()
         self.gate = Gate()
         self._name = name
         self._inner = inner
@@ -177,6 +186,11 @@ class Wire(Transport["MemoryStatistics"]):
     def is_protected(self) -> bool:
         """Return whether the wrapped transport is protected. Its traffic stays in this process."""
         return self._inner.is_protected
+
+    @property
+    def place(self) -> Address:
+        """Return the name of the host, and the port."""
+        return self._inner.local_address
 
     def statistics(self) -> MemoryStatistics:
         """Return the wrapped transport's statistics."""
@@ -275,8 +289,9 @@ class Wire(Transport["MemoryStatistics"]):
         )
 
     async def resolve(self, address: Address) -> list[Address]:
-        """Resolve an address. In memory, every name resolves to itself."""
-        return await self._inner.resolve(address)
+        """Look up a name on the simulated name server."""
+        self._inner._check_open()  # pyright: ignore[reportPrivateUsage] - private to the package
+        return await self._names.resolve(self._inner.local_address.host, address)
 
     async def aclose(self) -> None:
         """Close the wrapped transport."""

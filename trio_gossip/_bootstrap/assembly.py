@@ -1,0 +1,116 @@
+"""The assembly of a member from its parts, for ``open_member``, the test kit and the agent."""
+
+# pyright: reportPrivateUsage=false
+
+from __future__ import annotations
+
+from contextlib import ExitStack, asynccontextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import attrs
+
+from trio_gossip._api.cluster import create_cluster
+from trio_gossip._bootstrap.arguments import as_config_error
+from trio_gossip._bootstrap.ports import listen, may_be_seed
+from trio_gossip._bootstrap.security import Security, SecuritySettings
+from trio_gossip._model.addresses import parse_address
+from trio_gossip._runtime.stand_in import TEST_MACHINE
+from trio_gossip._util.fork import loading
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncGenerator, Sequence
+    from datetime import datetime
+
+    from trio_gossip._api.cluster import Cluster
+    from trio_gossip._control.handlers import Control
+    from trio_gossip._model.addresses import Address
+    from trio_gossip._model.config.settings import Config
+    from trio_gossip._util.stop import StopRequest
+
+
+@attrs.frozen(kw_only=True)
+class Plan:
+    """What the arguments of ``open_member`` and the options of the agent both amount to.
+
+    Attributes:
+        config: The member's configuration, with its name, metadata and timing.
+        profile: The name of the timing preset.
+        bind: The address to listen on; port 0 picks a free port.
+        other_ports: The ports to try if that one is in use.
+        advertise: ``HOST[:PORT]`` for other members to use; the port defaults to the bound one.
+        seeds: Seed addresses in the form that :meth:`Cluster.join` accepts.
+        security: Keys and certificates.
+        control: The path of the control socket; None for all default locations.
+        is_controlled: Serve a control socket.
+    """
+
+    config: Config
+    profile: str
+    bind: Address
+    other_ports: Sequence[int] = ()
+    advertise: str | Address | None
+    seeds: Sequence[str]
+    security: SecuritySettings
+    control: str | None
+    is_controlled: bool = True
+
+
+class Assembly(NamedTuple):
+    """A member that listens, and its control service. The caller runs both.
+
+    The member has not started, so a subscription that is made now misses no event.
+
+    Attributes:
+        about: Further fields for the command ``info``, to which the caller may add.
+    """
+
+    member: Cluster[Any]
+    control: Control | None
+    about: dict[str, Any]
+
+
+@asynccontextmanager
+async def assemble(plan: Plan, stop: StopRequest | None = None) -> AsyncGenerator[Assembly]:
+    """Load the keys, bind the sockets and create the member. The block's end closes the sockets.
+
+    Args:
+        plan: The member's settings.
+        stop: Ends the agent's process when the control socket asks the member to leave.
+
+    Raises:
+        BadInputError: A key file, a certificate or the path of the control socket is unusable.
+        ConfigError: The configuration is incompatible with the transport.
+        OSError, ValueError: The address cannot be bound.
+    """
+    config, ports, serve = plan.config, [plan.bind.port, *plan.other_ports], None
+    security = Security(plan.security, config.name)
+
+    async def reload() -> datetime:
+        with as_config_error():
+            return await security.reload()
+
+    with ExitStack() as stack:
+        if plan.is_controlled:  # first, because it can fail without touching the network
+            with loading:
+                from trio_gossip._control.handlers import Control
+                from trio_gossip._control.locations import open_locations
+
+            locations = stack.enter_context(open_locations(plan.control, config.name))
+            serve = partial(Control, locations)
+        async with (
+            await listen(plan.bind.host, ports, plan.seeds, config.packet_bytes_max) as sockets,
+            security.wrap(sockets) as transport,
+        ):
+            bound = sockets.local_address
+            if plan.advertise is not None:
+                address = parse_address(str(plan.advertise), default_port=bound.port)
+                config = attrs.evolve(config, advertise=address)
+            if config.wire != "native" and not may_be_seed(sockets, ports, plan.seeds):
+                config = attrs.evolve(config, accept_joins=False)
+            member = await create_cluster(config, transport)
+            member._reload = reload
+            if (machine := TEST_MACHINE.get()) is not None:
+                machine.adopt(member)
+            about = {"bound": str(bound), "profile": plan.profile}
+            yield Assembly(member, serve(member, security, stop, about) if serve else None, about)

@@ -1,0 +1,156 @@
+"""Hosts that several processes share, and the faults of addresses, names and disks."""
+
+# pyright: reportPrivateUsage=false
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import attrs
+
+from trio_gossip._model.addresses import parse_address
+from trio_gossip.testing.kit.faults import Fault, FaultyNetwork, Place
+from trio_gossip.testing.kit.routes import Interface, Names, Outage, Routes
+from trio_gossip_transports._memory.links import Faults
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from os import PathLike
+
+LOOPBACK_SECONDS: Final = 0.00005
+"""Latency between the processes of one host. No link fault affects their traffic."""
+
+
+class HostNetwork(FaultyNetwork):
+    """A faulty network whose hosts have interfaces and disks, and which has a name server."""
+
+    def __init__(self, seed: int = 0, **options: Any) -> None:
+        super().__init__(seed, **options)
+        plain = attrs.asdict(self._memory._fabric, recurse=False)
+        self._routes = self._memory._fabric = Routes(**plain)
+        self._names = Names()
+        self._files: dict[tuple[str, Path], PathLike[str]] = {}
+        self._locks: list[str] = []
+
+    def add_host(self, host: str) -> None:
+        """Add a host without processes, so that faults can apply before its first one starts.
+
+        Until then, its ports are closed.
+        """
+        check_name(host, "host")
+        self._routes.hosts.add(host)
+        self._links.add_host(host)
+
+    def second_interface(self, host: Place, address: str, *, reachable: bool = True) -> Fault:
+        """Give a host a second interface, which has the default route.
+
+        The host's name stays its address on the cluster's network. A process that was started with
+        ``host=`` and listens on all interfaces advertises ``address`` until it learns better.
+
+        Args:
+            host: The host.
+            address: The address of the new interface.
+            reachable: Whether other hosts can reach that address, as with a public address. If
+                not, their traffic is dropped, as when the cluster's network is a VPN.
+        """
+        owner, interface = self._host(host), Interface(address, reachable)
+        check_name(address, "host")
+        return self._set(
+            "second_interface", self._routes.interfaces, owner, interface, f"{owner} {address}"
+        )
+
+    def virtual_address(self, address: str, *hosts: Place) -> Fault:
+        """Send each connection and datagram for an address to a random one of ``hosts``.
+
+        A Kubernetes service or a Swarm service does that. The sender's own host may be chosen.
+        """
+        check_name(address, "host")
+        if not (owners := [self._host(each) for each in hosts]):
+            raise ValueError("a virtual address needs at least one host")
+        text = f"{address} {' '.join(owners)}"
+        return self._set("virtual_address", self._routes.virtual, address, owners, text)
+
+    def set_name(self, name: str, *addresses: str, delay: float = 0.0) -> None:
+        """Set the addresses that a DNS name resolves to. Without any, the name does not exist.
+
+        Args:
+            name: The name. A name that was never set resolves to the host of that name.
+            addresses: Hosts, their second interfaces, or virtual addresses.
+            delay: Seconds that each lookup takes.
+        """
+        for each in (name, *addresses):
+            check_name(each, "host")
+        if not delay >= 0:
+            raise ValueError(f"delay must be seconds, 0 or more, not {delay!r}")
+        self._names.records[name] = addresses, delay
+        self._record("set_name", " ".join((name, *addresses)))
+
+    def unresolvable(
+        self, name: str, *, temporary: bool = False, source: Place | None = None
+    ) -> Fault:
+        """Make the lookups of a name fail.
+
+        Args:
+            name: The name of a host, or a name from :meth:`set_name`.
+            temporary: Fail as if the name server were down, instead of denying that the name
+                exists.
+            source: Fail only on this host. Defaults to all hosts.
+        """
+        check_name(name, "host")
+        outage = Outage(name, None if source is None else self._host(source), temporary)
+        self._names.outages.append(outage)
+        return self._fault("unresolvable", name, lambda: self._names.outages.remove(outage))
+
+    def lock_store(self, host: Place) -> Fault:
+        """Lock the :doc:`stores </store>` of a host, so that no member can read or write them."""
+        owner = self._host(host)
+        self._locks.append(owner)
+        return self._fault("lock_store", owner, lambda: self._locks.remove(owner))
+
+    # -- internals ----------------------------------------------------------------------
+
+    def _set(self, what: str, table: dict[str, Any], key: str, value: object, text: str) -> Fault:
+        """Start a fault that replaces any earlier one with the same key."""
+        table[key] = value
+        return self._fault(what, text, lambda: table.get(key) is value and table.pop(key))
+
+    def _fault(self, what: str, text: str, undo: Callable[[], object]) -> Fault:
+        def end() -> None:
+            undo()
+            self.trace.add(self.now, "fault", "", "", f"end of {what} {text}")
+
+        self._record(what, text)
+        return Fault(end)
+
+    def _share(self, host: str) -> None:
+        """Prepare a host for processes that reach each other over loopback."""
+        self.add_host(host)
+        self._routes.shared.add(host)
+        self._memory.set_link(host, host, **attrs.asdict(Faults(LOOPBACK_SECONDS)))
+
+    def _file(self, host: str, path: str | PathLike[str] | None) -> PathLike[str] | None:
+        """Return the store at a path of a host, creating it at its first use."""
+        if path is None:
+            return None
+        from trio_gossip.testing.kit.disk import MemoryFile  # loads SQLite
+
+        if (place := (host, Path(path).absolute())) not in self._files:
+            self._files[place] = MemoryFile(path, lambda: host in self._locks)
+        return self._files[place]
+
+
+def check_name(name: object, kind: str = "member") -> None:
+    """Check that the name of a member or a host can be used in an address.
+
+    Raises:
+        ValueError: It cannot.
+    """
+    try:
+        is_host = isinstance(name, str) and parse_address(f"{name}:1").host == name
+    except ValueError:
+        is_host = False
+    if not is_host:
+        raise ValueError(
+            f"a {kind} name must be a valid host name, without spaces or colons, not {name!r}"
+        )

@@ -1,0 +1,168 @@
+"""One call of ``open_member`` on a simulated network; see ``_runtime/stand_in.py``.
+
+The kit replaces only the sockets, the files, the clock and the signals. A process that has a host
+of its own listens on one port there, without keys. On a shared host, it starts as in production.
+"""
+
+# pyright: reportPrivateUsage=false
+
+from __future__ import annotations
+
+import os
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, Final
+
+import attrs
+import trio
+
+from trio_gossip._model.addresses import PORT_DEFAULT, Address, is_ip, parse_address
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.errors import ClusterStoppedError
+from trio_gossip._runtime.stand_in import TEST_MACHINE
+from trio_gossip._runtime.wall_clock import HOST_CLOCK
+from trio_gossip.testing.kit.hosts import check_name
+from trio_gossip.testing.kit.sockets import HostWire
+from trio_gossip.testing.kit.trio_tasks import pause_with
+from trio_gossip.testing.kit.wire import Wire
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from trio_gossip._api.cluster import Cluster
+    from trio_gossip._runtime.stand_in import Opened
+    from trio_gossip.testing.kit.members import MemberNetwork
+    from trio_gossip.testing.kit.processes import Process
+
+START_SECONDS: Final = 0.001
+"""Virtual seconds that a process on a shared host takes to start. Like a real one, it takes its
+life from the clock, which must differ from that of its predecessor.
+"""
+
+_REAL_IO: Final = ("snapshot", "control", "http", "tls_cert", "tls_key", "tls_ca", "tls_packets")
+_KEYS: Final = ("keyring", "label", "accept_plain", "send_plain")
+
+
+class Machine:
+    """The process and the host of one member.
+
+    Args:
+        network: The network.
+        nursery: The nursery in which the member runs.
+        name: The name of the program's process, or None if the test itself opens the member.
+        host: The shared host, if the process has none of its own.
+
+    Attributes:
+        block: The scope around the program's block on trio, which SIGTERM cancels.
+    """
+
+    _process: Process
+    _wire: Wire
+
+    def __init__(
+        self, network: MemberNetwork, nursery: trio.Nursery, name: str | None, host: str | None
+    ) -> None:
+        self._network, self._nursery, self._name, self._host = network, nursery, name, host
+        self.block, self._scope = trio.CancelScope(), trio.CancelScope()
+        self._released, self._ended = trio.Event(), trio.Event()
+        self._has_tls = self._is_adopted = False
+        self._given: dict[str, Any] = {}
+
+    async def run(
+        self, opener: Callable[[], Opened], *, task_status: trio.TaskStatus[Cluster]
+    ) -> None:
+        """Run ``open_member`` until :meth:`close` is called, or the process is killed."""
+        TEST_MACHINE.set(self)
+        member = None
+        try:
+            with self._scope:
+                async with opener() as member:
+                    task_status.started(member)
+                    await self._released.wait()
+        except ClusterStoppedError:
+            if not (self._is_adopted and self._wire.gate.is_dead):
+                raise
+        finally:
+            if self._is_adopted:
+                self._process.detach()
+            self._ended.set()
+        if member is None:
+            raise ClusterStoppedError("the member was killed while it started")
+
+    async def close(self, *, has_raised: bool) -> None:
+        """End the block of ``open_member``. After an exception, the member sends no leave."""
+        (self._scope.cancel if has_raised else self._released.set)()
+        with trio.CancelScope(shield=True):
+            await self._ended.wait()
+
+    # -- the hooks of open_member -------------------------------------------------------
+
+    def adjust(self, arguments: dict[str, Any]) -> dict[str, Any]:
+        """Return repeatable arguments, without those that would cause real I/O."""
+        network, config = self._network, arguments.get("config")
+
+        def given(setting: str) -> Any:
+            value = arguments.get(setting)
+            return getattr(config, setting, None) if value is None else value
+
+        name = self._name or given("name")
+        name = network._fill_in("{host}-{pid}" if name is None else name)
+        check_name(name)
+        if self._name is not None and name in network.running:
+            raise RuntimeError(f"{name} opens a second member; a simulated process has one")
+        # The members that the test opens itself share its files, as they would in reality.
+        store = network._file(self._host or self._name or "", arguments.get("store"))
+        process = self._process = network._new_process(self._nursery, name, self._host, store)
+        HOST_CLOCK.set(process.read_clock)
+        self._has_tls = arguments.get("tls_cert") is not None
+        self._given = {each: given(each) for each in ("seed", "incarnation")}
+        found = {key: value for key, value in arguments.items() if key not in _REAL_IO}
+        found |= {"name": name, "store": store, **process.next_identity(**self._given)}
+        if self._host is not None:
+            keys = {"keyring": _own_keyring(arguments.get("keyring"))}
+            return found | keys | {"incarnation": self._given["incarnation"]}
+        port = parse_address(arguments.get("bind", name)).port or PORT_DEFAULT
+        if given("wire") not in (None, "native") and not is_ip(name):
+            network._give_ip(process)
+        found |= {"bind": f"{name}:{port}", "advertise": process.ip or None}
+        if isinstance(config, Config):
+            found["config"] = attrs.evolve(config, advertise=None)
+        return {key: value for key, value in found.items() if key not in _KEYS}
+
+    async def bind(self, host: str, port: int) -> Wire:
+        """Open the process's transport, or raise OSError."""
+        network, name = self._network, self._process.name
+        if self._host is None:
+            self._wire = Wire(name, network.transport(host, port), network.trace, network._names)
+            return self._wire
+        if port == PORT_DEFAULT:
+            await trio.sleep(START_SECONDS)
+        self._wire = HostWire(name, network, self._host, Address(host, port))
+        pause_with(self._wire.gate)
+        return self._wire
+
+    def adopt(self, member: Cluster) -> None:
+        """Subject the member to the network's process faults."""
+        if self._has_tls:
+            member._reload = _reload_nothing
+        process = self._process
+        process.config = attrs.evolve(member.config, advertise=None, **self._given)
+        self._network._register(process)
+        process.attach(member, self._wire, self._scope, self._nursery, is_started=False)
+        self._is_adopted = True
+
+
+def _own_keyring(given: Any) -> Any:
+    """Return a keyring that no other process shares, and that saves nothing."""
+    if given is None:
+        return None
+    from trio_gossip_transports import Keyring  # loads cryptography
+
+    if isinstance(given, str | os.PathLike):
+        return Keyring.load(os.fspath(given))  # pyright: ignore[reportUnknownArgumentType] - a path
+    return Keyring(given.list(), grace=given.grace) if isinstance(given, Keyring) else given
+
+
+async def _reload_nothing() -> datetime:
+    """Stand in for a reload on a simulated network, where no file is read and nothing expires."""
+    await trio.lowlevel.checkpoint()
+    return datetime.max.replace(tzinfo=UTC)

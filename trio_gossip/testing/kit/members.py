@@ -1,0 +1,491 @@
+"""The members of a test network: starting, pausing and restarting them, in virtual time."""
+
+from __future__ import annotations
+
+import difflib
+import itertools
+import math
+import warnings
+from collections.abc import Iterable
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
+
+import attrs
+import trio
+from trio.testing import MockClock
+
+from trio_gossip._api.cluster import Cluster
+from trio_gossip._model.addresses import PORT_DEFAULT, Address, is_ip
+from trio_gossip._model.config.settings import Config
+from trio_gossip._model.members import MemberState
+from trio_gossip._runtime.exceptions import raise_unwrapped
+from trio_gossip.testing.kit.calendar import Calendar
+from trio_gossip.testing.kit.faults import Fault, Place
+from trio_gossip.testing.kit.hosts import HostNetwork, check_name
+from trio_gossip.testing.kit.processes import Process
+from trio_gossip.testing.kit.report import wait_locations
+from trio_gossip.testing.kit.wire import Wire
+from trio_gossip.testing.scheduling import make_scheduling_repeatable
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncGenerator, Callable, Mapping
+    from os import PathLike
+
+    from trio_gossip._model.members import Member
+
+    ConfigSource: TypeAlias = Callable[..., Config] | Config
+
+PATIENCE: Final = 3600.0
+"""Default time limit of a block in virtual seconds, not counting ``run_for``. Without a limit, a
+test on an autojump clock would spin forever while waiting for something that never happens.
+"""
+
+AGREEMENT: Final = 60.0
+"""Default number of virtual seconds within which members must see each other alive."""
+
+POLL_SECONDS: Final = 0.05
+"""Virtual seconds between polls while a member's view of another member is out of date."""
+
+_OVERRIDABLE: Final = tuple(field.name for field in attrs.fields(Config) if field.name != "name")
+"""The settings that a test may override. The name is passed separately."""
+
+
+class RealTimeWarning(UserWarning):
+    """The run uses a real-time clock, so waits take real time and the test is not reproducible."""
+
+
+class MemberNetwork(HostNetwork):
+    """The part of ``GossipNetwork`` that knows members, but no programs."""
+
+    def __init__(self, seed: int = 0, *, patience: float = PATIENCE, **options: Any) -> None:
+        super().__init__(seed, **options)
+        self.patience = patience
+        self._processes: dict[str, Process] = {}
+        self._calendar = Calendar(
+            lambda: filter(None, (p.cluster for p in self._processes.values()))
+        )
+        self._clocks: dict[str, float] = {}
+        self._pids = itertools.count(1)
+        self._run_for_total = 0.0
+        self._ended_at = 0.0
+        self._is_managed = False
+        self._is_fresh = False
+
+    # -- time ---------------------------------------------------------------------------
+
+    async def run_for(self, seconds: float) -> None:
+        """Let ``seconds`` of virtual time pass, without counting them against ``patience``."""
+        self._run_for_total += seconds
+        await trio.sleep(seconds)
+
+    @property
+    def date(self) -> datetime:
+        """Return the date and time on every host whose clock is right."""
+        return datetime.fromtimestamp(self._calendar.offset + self.now, UTC)
+
+    def set_date(self, date: datetime) -> None:
+        """Set the wall clocks of all hosts. A date without a time zone is taken as UTC."""
+        if not isinstance(date, datetime):  # pyright: ignore[reportUnnecessaryIsInstance] - untyped callers
+            raise TypeError(f"date must be a datetime, not {type(date).__name__}")
+        date = date if date.tzinfo else date.replace(tzinfo=UTC)
+        self._calendar.skip(date.timestamp() - self._calendar.offset - self.now)
+
+    async def run_calendar(self, seconds: float, *, longest_run: float = 3600.0) -> None:
+        """Advance the date by ``seconds``, and let each periodic job run when it is due.
+
+        Between runs only the wall clocks move, so a week of a daily job takes seconds of virtual
+        time. Timers and timeouts do not see the skipped time. While a function runs, virtual time
+        passes as usual, for up to ``longest_run`` seconds.
+        """
+        await self._calendar.run(seconds, longest_run, self.run_for)
+
+    # -- members ------------------------------------------------------------------------
+
+    @asynccontextmanager
+    async def clusters(
+        self,
+        *names: str,
+        config: ConfigSource = Config.lan,
+        store: str | PathLike[str] | None = None,
+        **changes: Any,
+    ) -> AsyncGenerator[tuple[Cluster, ...], None]:
+        """Run one member per name, and enter the block once all of them see each other alive.
+
+        All members join through the first. When the block ends, they stop immediately, without
+        leaving gracefully. A single exception, from the block or from a member, is raised directly
+        rather than in an exception group.
+
+        Args:
+            names: The names of the members and of their hosts.
+            config: A factory that is called with ``name=``, such as ``Config.wan``, or one
+                configuration for all members.
+            store: The path of each member's :doc:`store </store>` on its own host. The file exists
+                only in this network's memory, and survives crashes and restarts.
+            changes: Settings to override, such as ``drain_timeout=20``.
+
+        Raises:
+            ConfigError: A setting is invalid.
+            TypeError: A setting does not exist, or the names were passed as a list.
+            ValueError: A name is invalid, or a member with that name is already running.
+            trio.TooSlowError: The members did not find each other, or the block exceeded
+                ``patience``.
+        """
+        check_names(names)
+        _check_changes(changes)
+        async with self._block() as nursery:
+            made = [
+                await self._add(nursery, name, config, changes, store=self._file(name, store))
+                for name in names
+            ]
+            for cluster in made[1:]:
+                await cluster.join([self.address(names[0])])
+            await self.wait_agreed(*made)
+            yield tuple(made)
+
+    @asynccontextmanager
+    async def cluster(
+        self,
+        name: str,
+        *,
+        join: Place | Iterable[Place] = (),
+        config: ConfigSource = Config.lan,
+        store: str | PathLike[str] | None = None,
+        **changes: Any,
+    ) -> AsyncGenerator[Cluster, None]:
+        """Run one more member, and enter the block once it and its seeds see each other alive.
+
+        Args:
+            name: The name of the member and of its host.
+            join: The seed members to join through. By default the member starts alone.
+            config: As for :meth:`clusters`.
+            store: As for :meth:`clusters`.
+            changes: As for :meth:`clusters`.
+
+        Raises:
+            JoinError: No seed could be reached.
+            Exception: As for :meth:`clusters`.
+        """
+        check_name(name)
+        _check_changes(changes)
+        async with self._block() as nursery:
+            made = await self._add(nursery, name, config, changes, store=self._file(name, store))
+            seeds = [self.address(place) for place in _as_list(join)]
+            await made.join(seeds)
+            await self.wait_agreed(made, *seeds)
+            yield made
+
+    async def wait_agreed(self, *members: Place, within: float = AGREEMENT) -> None:
+        """Wait until the given members, or all running members, see each other alive.
+
+        Each member must be seen with its current incarnation and address. An entry from before a
+        restart or an address change does not count.
+
+        Raises:
+            trio.TooSlowError: The members still disagree after ``within`` virtual seconds. The
+                message lists the members that do not see each other.
+        """
+        clusters = [self.cluster_of(member) for member in members or self.running]
+        missing: list[tuple[Cluster, Cluster]] = []
+        with trio.move_on_after(within):
+            while missing := _missing(clusters):
+                observer, subject = missing[0]
+                name = subject.local.name
+                if _is_alive(observer.member(name)):
+                    # No event is emitted when only the incarnation changes, so poll.
+                    await trio.sleep(POLL_SECONDS)
+                else:
+                    await observer.wait_member(name)
+        if missing := _missing(clusters):
+            who = "; ".join(
+                _describe_mismatch(observer, subject) for observer, subject in missing[:5]
+            )
+            raise trio.TooSlowError(f"no agreement within {within:g} virtual seconds: {who}")
+        await trio.lowlevel.checkpoint()
+
+    @property
+    def running(self) -> tuple[str, ...]:
+        """Return the names of the running (or paused) members, in order of their first start."""
+        return tuple(each.name for each in self._processes.values() if each.cluster is not None)
+
+    def cluster_of(self, member: Place) -> Cluster:
+        """Return the cluster object of a running member. Each restart creates a new object."""
+        cluster = self._process(member).cluster
+        if cluster is None:
+            raise ValueError(f"{self._name(member)!r} is not running")
+        return cluster
+
+    def address(self, member: Place) -> Address:
+        """Return a member's current or last listening address, which others can use to join."""
+        return self._process(member).address
+
+    # -- process faults -----------------------------------------------------------------
+
+    async def _start_again(
+        self,
+        member: Place,
+        join: Place | Iterable[Place] | None,
+        lost_incarnation: bool,
+        port: int | None,
+    ) -> None:
+        """Start a member that has stopped; see ``GossipNetwork.restart``."""
+        process = self._process(member)
+        if process.is_over:
+            raise ValueError(f"the block in which {process.name!r} was started has ended")
+        seeds = [
+            each.name
+            for each in self._processes.values()
+            if each.state == "running" and (each.name in process.met or process.name in each.met)
+        ]
+        texts = [str(self.address(each)) for each in (seeds if join is None else _as_list(join))]
+        where = self.address(member).port if port is None else port
+        self._record("restart", "with incarnation 1" if lost_incarnation else "", process.name)
+        wire = self._wire(process.name, where)
+        cluster = await process.start(wire, lost_incarnation=lost_incarnation)
+        await cluster.join(texts)
+
+    def pause(self, member: Place) -> Fault:
+        """Pause a member's transport; see ``GossipNetwork.pause``."""
+        process = self._process(member)
+        name = self.cluster_of(member).local.name
+        if process.wire is not None and process.state == "running":
+            process.wire.pause()
+            self._record("pause", "", name)
+        pause = object()
+        process.pauses.add(pause)
+
+        def end() -> None:
+            if process.pauses == {pause}:
+                self.resume(name)
+            process.pauses.discard(pause)
+
+        return Fault(end)
+
+    def set_clock(self, member: Place, ahead: float) -> None:
+        """Set the offset of the wall clock on a member's host, even while the member runs.
+
+        Args:
+            member: The host, or a member on it. The offset persists across restarts.
+            ahead: Seconds by which the clock is ahead of the true time. A negative value puts it
+                behind, and 0 corrects it.
+        """
+        self._clocks[self._host(member)] = ahead
+        self._record("clock", f"{ahead:g} s ahead", self._name(member))
+
+    def resume(self, member: Place) -> None:
+        """Resume a member's transport; see ``GossipNetwork.resume``."""
+        process = self._process(member)
+        process.pauses.clear()
+        if process.wire is not None and process.state == "paused":
+            self._record("resume", "", process.name)
+            process.wire.resume()
+
+    # -- internals ----------------------------------------------------------------------
+
+    def _name(self, place: Place) -> str:
+        at = (
+            each.name for each in self._processes.values() if each.cluster and each.address == place
+        )
+        return next(at, None) or super()._name(place)
+
+    def _host(self, place: Place) -> str:
+        process = self._processes.get(self._name(place))
+        return super()._host(place) if process is None else process.host
+
+    def _process(self, member: Place) -> Process:
+        if (name := self._name(member)) not in self._processes:
+            raise ValueError(f"no member called {self._host(member)!r} was started")
+        return self._processes[name]
+
+    @asynccontextmanager
+    async def _block(self) -> AsyncGenerator[trio.Nursery, None]:
+        """Open a nursery that kills its members on exit and enforces the ``patience`` limit."""
+        self._check_clock()
+        if self._is_fresh:
+            # Reseed, because pytest-trio has run its fixtures in an order that the seed does not
+            # control.
+            self._is_fresh = False
+            make_scheduling_repeatable(self.seed)
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._enforce_patience, nursery)
+                try:
+                    yield nursery
+                finally:
+                    self._stop(nursery)
+                nursery.cancel_scope.cancel()
+        except BaseExceptionGroup as group:
+            raise_unwrapped(group)
+
+    def _stop(self, nursery: trio.Nursery) -> None:
+        """Kill all members of a nursery before any of them can notice that another has stopped."""
+        for process in self._processes.values():
+            if process.nursery is nursery:
+                process.is_over = True
+                if process.cluster is not None:
+                    self.trace.add(self.now, "end", process.name, "", "")
+                    process.kill()
+
+    async def _enforce_patience(self, nursery: trio.Nursery) -> None:
+        began, run_for_before = self.now, self._run_for_total
+        # Loop, because each call of run_for() in the meantime extends the deadline.
+        while self.now < (until := began + self.patience + self._run_for_total - run_for_before):  # noqa: ASYNC110 - no poll
+            await trio.sleep_until(until)
+        places = self._wait_locations(nursery)
+        raise trio.TooSlowError(
+            f"more than {self.patience:g} virtual seconds in one block: the test may be"
+            f" waiting forever{places and f', at {places}'}."
+            " Use run_for() for long waits, or increase the network's patience"
+        )
+
+    def _wait_locations(self, nursery: trio.Nursery) -> str:
+        return wait_locations(nursery.parent_task, nursery)
+
+    def _check_clock(self) -> None:
+        if not trio.lowlevel.in_trio_run():
+            raise RuntimeError(
+                "this network runs on trio; for asyncio, make the test async and mark it with"
+                " pytest.mark.asyncio or pytest.mark.anyio, or call AsyncioNetwork().run(main)"
+            )
+        clock = trio.lowlevel.current_clock()
+        if not isinstance(clock, MockClock):
+            if self._is_managed:
+                text = (
+                    "this run uses real time; add autojump_clock to the test's arguments."
+                    " With the anyio plugin, make the anyio_backend fixture return"
+                    ' "trio", {"clock": MockClock(autojump_threshold=0)}'
+                )
+                warnings.warn(text, RealTimeWarning, stacklevel=2)
+        elif clock.rate == 0.0 and clock.autojump_threshold == math.inf:
+            raise RuntimeError(
+                "the clock of this run is frozen, so no packet would ever arrive;"
+                " use autojump_clock, or set the clock's autojump_threshold to 0"
+            )
+
+    def _fill_in(self, name: str) -> str:
+        """Replace the placeholders of a name. The real values would make a run unrepeatable."""
+        check_name(name)
+        pid = str(next(self._pids)) if "{pid}" in name else ""
+        return name.replace("{host}", "host").replace("{pid}", pid)
+
+    def _wire(self, name: str, port: int) -> Wire:
+        return Wire(name, self.transport(name, port), self.trace, self._names)
+
+    def _new_process(
+        self, nursery: trio.Nursery, name: str, host: str | None, store: PathLike[str] | None
+    ) -> Process:
+        """Create the record of a member, which counts once it is registered."""
+        known, place = self._processes.get(name), host or name
+        if known is not None and known.cluster is not None:
+            raise ValueError(f"a member called {name!r} is already running")
+        return Process(
+            name,
+            place,
+            seed=self.seed,
+            nursery=nursery,
+            trace=self.trace,
+            read_clock=lambda: self._calendar.offset + self.now + self._clocks.get(place, 0.0),
+            starts=0 if known is None else known.starts,
+            store=store,
+        )
+
+    def _register(self, process: Process) -> None:
+        self._processes[process.name] = process
+
+    def _give_ip(self, process: Process) -> None:
+        """Give a member an IP address, because memberlist's format has no host names."""
+        at = [*self._processes, process.name].index(process.name) + 1
+        process.ip = f"10.0.{at // 250}.{at % 250 + 1}"
+        self._memory.add_address(process.name, process.ip)
+
+    async def _add(
+        self,
+        nursery: trio.Nursery,
+        name: str,
+        config: ConfigSource,
+        changes: dict[str, Any],
+        *,
+        store: PathLike[str] | None,
+    ) -> Cluster:
+        process = self._new_process(nursery, name, None, store)
+        made = config if isinstance(config, Config) else config(name=name)
+        made = process.config = attrs.evolve(made, name=name, **changes)
+        wire = self._wire(name, PORT_DEFAULT)
+        self._register(process)
+        self._clocks.pop(name, None)
+        if made.wire != "native" and made.advertise is None and not is_ip(name):
+            self._give_ip(process)
+        return await process.start(wire)
+
+
+def _missing(clusters: list[Cluster]) -> list[tuple[Cluster, Cluster]]:
+    """Return the ``(observer, subject)`` pairs in which the observer's view is out of date.
+
+    A view is current if it shows the subject alive, with its present incarnation and address.
+    """
+    return [
+        (observer, subject)
+        for observer in clusters
+        for subject in clusters
+        if not _sees(observer, subject)
+    ]
+
+
+def _sees(observer: Cluster, subject: Cluster) -> bool:
+    seen, true = observer.member(subject.local.name), subject.local
+    return (
+        seen is not None
+        and _is_alive(seen)
+        and (seen.address, seen.incarnation) == (true.address, true.incarnation)
+    )
+
+
+def _is_alive(member: Member | None) -> bool:
+    return member is not None and member.state is MemberState.ALIVE
+
+
+def _describe_mismatch(observer: Cluster, subject: Cluster) -> str:
+    one, other = observer.local.name, subject.local
+    seen = observer.member(other.name)
+    if seen is None or not _is_alive(seen):
+        return f"{one} does not see {other.name}"
+    return (
+        f"{one} sees {other.name} at {seen.address} with incarnation {seen.incarnation},"
+        f" but it is at {other.address} with incarnation {other.incarnation}"
+    )
+
+
+def _as_list(places: Place | Iterable[Place]) -> list[Place]:
+    """Return the members as a list, without splitting a single name into its characters."""
+    return [places] if isinstance(places, Place) else list(places)
+
+
+def _check_changes(changes: Mapping[str, object]) -> None:
+    """Check that every override names a member setting.
+
+    Raises:
+        TypeError: A setting does not exist.
+    """
+    for name in changes:
+        if name not in _OVERRIDABLE:
+            near = difflib.get_close_matches(name, _OVERRIDABLE, 1)
+            hint = f"; did you mean {near[0]!r}?" if near else "; see trio_gossip.Config"
+            raise TypeError(f"unknown member setting {name!r}{hint}")
+
+
+def check_names(names: tuple[object, ...]) -> None:
+    """Check that there is at least one name, and that the names are distinct host names.
+
+    Raises:
+        TypeError: The names were passed as a list.
+        ValueError: The names are missing, repeated or invalid.
+    """
+    for name in names:
+        if isinstance(name, Iterable) and not isinstance(name, str | bytes):
+            kind = type(cast("object", name)).__name__
+            raise TypeError(f'pass separate names, as in clusters("a", "b"), not a {kind}')
+    if not names or len(names) != len(set(names)):
+        given = ", ".join(map(str, names)) or "none"
+        raise ValueError(f"expected one distinct name per member, got {given}")
+    for name in names:
+        check_name(name)

@@ -1,0 +1,137 @@
+"""The routes and names of a simulated network: loopback, interfaces, virtual addresses and DNS."""
+
+from __future__ import annotations
+
+import math
+import random
+import socket
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import attrs
+import trio
+
+from trio_gossip._model.addresses import Address
+from trio_gossip._runtime.exposure import is_loopback
+from trio_gossip_transports._memory.fabric import Fabric
+from trio_gossip_transports._memory.links import Faults, Path
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+LOOPBACK: Final = "127.0.0.1"
+
+_NOWHERE: Final = ":nowhere"
+"""The host that traffic without a route goes to. No real host name has a colon."""
+
+
+class Interface(NamedTuple):
+    """A host's second interface, which has the default route."""
+
+    address: str
+    is_reachable: bool
+
+
+def _dead_end() -> Path:
+    path = Path(Faults(), 0, _NOWHERE, _NOWHERE)
+    path.cut_since = -math.inf
+    return path
+
+
+@attrs.define(eq=False)
+class Routes(Fabric):
+    """A fabric in which a host's name is only one of its addresses.
+
+    Attributes:
+        shared: The hosts that run several processes, and so have a loopback address.
+        interfaces: The second interface of each host that has one.
+        virtual: The hosts behind each virtual address.
+        bound: For each endpoint that does not listen on all addresses of its host, its address.
+    """
+
+    shared: set[str] = attrs.Factory(set[str])
+    interfaces: dict[str, Interface] = attrs.Factory(dict[str, Interface])
+    virtual: dict[str, Sequence[str]] = attrs.Factory(dict[str, "Sequence[str]"])
+    bound: dict[Address, str] = attrs.Factory(dict[Address, str])
+    _rng: random.Random = attrs.field(init=False)
+    _dead_end: Path = attrs.field(init=False, factory=_dead_end)
+
+    def __attrs_post_init__(self) -> None:
+        self._rng = random.Random(f"{self.seed} virtual addresses")
+
+    def is_own(self, host: str, address: str) -> bool:
+        """Return whether an address belongs to one of a host's interfaces."""
+        second = self.interfaces.get(host)
+        is_local = host in self.shared and is_loopback(Address(address, 0))
+        return is_local or address in (host, second and second.address)
+
+    def route(self, host: str, address: Address) -> Address:
+        """Return the endpoint address that traffic from ``host`` to ``address`` reaches."""
+        if not (self.shared or self.virtual or self.interfaces):
+            return super().route(host, address)
+        if address.host in self.virtual:
+            address = address._replace(host=self._rng.choice(self.virtual[address.host]))
+        found = super().route(host, address)
+        for owner, interface in self.interfaces.items():
+            if interface.address == address.host:
+                found = address._replace(host=owner if interface.is_reachable else _NOWHERE)
+        if self.is_own(host, address.host):
+            found = address._replace(host=host)
+        is_listening = self.bound.get(found, address.host) == address.host
+        return found if is_listening else found._replace(port=0)
+
+    def source(self, host: str, port: int, target: str) -> Address:
+        """Return the source address that receivers see on traffic from ``host`` to ``target``."""
+        if host not in self.shared:
+            return super().source(host, port, target)
+        return Address(self.bound.get(Address(host, port)) or self.towards(host, target), port)
+
+    def towards(self, host: str, target: str) -> str:
+        """Return the address of the interface through which a host sends to ``target``."""
+        if self.is_own(host, target):
+            return target
+        is_inside = target in self.hosts or target in self.virtual or target in self.added
+        second = self.interfaces.get(host)
+        return host if is_inside or second is None else second.address
+
+    def path(self, source: str, target: str, *, create: bool = False) -> Path:
+        """Return the path from ``source`` to ``target``."""
+        if _NOWHERE in (source, target):
+            return self._dead_end
+        return super().path(source, target, create=create)
+
+
+@attrs.frozen(eq=False)
+class Outage:
+    """A failure of the lookups of one name, on one host or, with None, on all."""
+
+    name: str
+    host: str | None
+    is_temporary: bool
+
+
+class Names:
+    """The name server of a simulated network. A name without records resolves to itself.
+
+    Attributes:
+        records: The addresses of each name, and the seconds that a lookup takes.
+        outages: The current failures.
+    """
+
+    def __init__(self) -> None:
+        self.records: dict[str, tuple[Sequence[str], float]] = {}
+        self.outages: list[Outage] = []
+
+    async def resolve(self, host: str, address: Address) -> list[Address]:
+        """Look up a name for a process on ``host``, and fail as ``getaddrinfo`` does."""
+        found, delay = self.records.get(address.host, ([address.host], 0.0))
+        await trio.sleep(delay)
+        failures = [
+            each.is_temporary
+            for each in self.outages
+            if each.name == address.host and each.host in (None, host)
+        ]
+        if any(failures):
+            raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+        if failures or not found:
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return [address._replace(host=each) for each in found]

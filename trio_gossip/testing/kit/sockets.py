@@ -1,0 +1,191 @@
+"""The transport of a process on a shared host, which behaves as real sockets do.
+
+It can listen on all interfaces, responds to beacons, and has a locator for the search.
+"""
+
+# pyright: reportPrivateUsage=false
+
+from __future__ import annotations
+
+import errno
+import socket
+from collections import deque
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.locator import QUERY_PREFIX
+from trio_gossip._runtime.exposure import is_loopback
+from trio_gossip.testing.kit.routes import LOOPBACK
+from trio_gossip.testing.kit.wire import GatedStream, Wire
+from trio_gossip_transports._sockets.advertise import refresh_advertised
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Generator, Sequence
+
+    from trio_gossip._model.locator import Labels
+    from trio_gossip.testing.kit.hosts import HostNetwork
+    from trio_gossip.transport import Packet
+    from trio_gossip_transports import MemoryTransport
+
+_WILDCARD: Final = "0.0.0.0"  # noqa: S104 - nothing is bound
+
+
+class HostWire(Wire):
+    """The sockets of one process, which are also their own locator.
+
+    Args:
+        name: The process's name.
+        network: The network.
+        host: The host of the process.
+        wanted: The address to listen on.
+
+    Raises:
+        OSError: The port is in use, or the address is not one of the host's.
+    """
+
+    def __init__(self, name: str, network: HostNetwork, host: str, wanted: Address) -> None:
+        routes = self._routes = network._routes
+        bound = _WILDCARD if wanted.is_wildcard else _literal(wanted.host)
+        if not (wanted.is_wildcard or routes.is_own(host, bound)):
+            text = f"cannot bind {wanted}: it is not an address of the host {host}"
+            raise OSError(errno.EADDRNOTAVAIL, text)
+        super().__init__(name, network.transport(host, wanted.port), network.trace, network._names)
+        self._network, self._host = network, host
+        self._local = self._advertised = Address(bound, self._inner.local_address.port)
+        if wanted.is_wildcard:
+            self.address_for([], keep=False)
+        else:
+            routes.bound[self._inner.local_address] = bound
+        self.respond: Callable[[bytes], bytes | None] | None = None
+        self.get_labels: Callable[[], Labels] = lambda: (b"", b"")
+        self.is_read = True
+        self._is_closed = False
+
+    @property
+    def local_address(self) -> Address:
+        """Return the bound address."""
+        return self._local
+
+    @property
+    def advertise_address(self) -> Address:
+        """Return the bound address, or the last result of :meth:`address_for`."""
+        return self._advertised
+
+    def address_for(self, peers: Sequence[Address], *, keep: bool) -> Address:
+        """Choose an address by the rules for real sockets, from the simulated routes."""
+
+        def source_towards(target: str, _family: socket.AddressFamily) -> str | None:
+            source = self._routes.towards(self._host, target)
+            return None if is_loopback(Address(source, 0)) else source
+
+        if self._local.is_wildcard:
+            self._advertised = refresh_advertised(
+                self._advertised, peers, {socket.AF_INET}, keep=keep, route=source_towards
+            )
+        return self._advertised
+
+    @property
+    def locator(self) -> HostWire:
+        """Return this object."""
+        return self
+
+    async def resolve(self, address: Address) -> list[Address]:
+        """Look up a name, which may be ``localhost``."""
+        return await super().resolve(address._replace(host=_literal(address.host)))
+
+    async def aclose(self) -> None:
+        """Release the port."""
+        if not self._is_closed:  # another process may have the port by now
+            self._is_closed = True
+            self._routes.bound.pop(self._inner.local_address, None)
+        await super().aclose()
+
+    def _can_reach(self, host: str) -> bool:
+        return not is_loopback(self._local) or self._routes.is_own(self._host, host)
+
+    def _send(self, data: bytes, address: Address, peer_name: str | None) -> None:
+        if self._can_reach(address.host):
+            super()._send(data, address, peer_name)
+
+    async def open_stream(self, address: Address, peer_name: str | None = None) -> GatedStream:
+        """Open a stream. A socket that is bound to loopback reaches no other host."""
+        if not self._can_reach(address.host):
+            raise OSError(errno.EINVAL, "Invalid argument")
+        return await super().open_stream(address, peer_name)
+
+    def _record_deliveries(self, packets: list[Packet]) -> list[Packet]:
+        others: list[Packet] = []
+        for packet in super()._record_deliveries(packets):
+            if self.respond is None or not packet.data.startswith(QUERY_PREFIX):
+                others.append(packet)
+            elif (response := self.respond(packet.data)) is not None:
+                self.send_packet(response, packet.source)
+        return others
+
+    def _record(self, kind: str, other: Address, data: bytes | str) -> None:
+        # Beacons and encrypted packets have random bytes, which would change the trace's digest.
+        super()._record(kind, other, data if isinstance(data, str) else f"{len(data)} bytes")
+
+    # -- the locator --------------------------------------------------------------------
+
+    @property
+    def own_host(self) -> str:
+        """Return the address at which the other processes of this host listen."""
+        return LOOPBACK if self._local.is_wildcard else self._local.host
+
+    async def serve(self) -> None:
+        """Respond to queries and discard all other datagrams, until cancelled."""
+        while True:
+            await self.receive_packets()
+            self.refusals_nowait()
+
+    def is_taken(self, port: int) -> bool:
+        """Return whether a process of this host listens on a port."""
+        return Address(self._host, port) in self._routes.endpoints
+
+    async def connect(self, address: Address) -> None:
+        """Open and close a stream."""
+        await (await self.open_stream(address)).aclose()
+
+    @contextmanager
+    def open_queries(self, host: str) -> Generator[_Queries]:
+        """Open an endpoint for queries to a host."""
+        endpoint = self._network.transport(self._host, 0)
+        try:
+            yield _Queries(self, endpoint, host)
+        finally:
+            self._routes.remove(endpoint._endpoint)
+
+    def service_resolver(self) -> Callable[[str], Awaitable[list[Address]]]:
+        """Return a function that finds no SRV records, so that the service's domain is used."""
+
+        async def look_up(_name: str) -> list[Address]:
+            await trio.lowlevel.checkpoint()
+            return []
+
+        return look_up
+
+
+class _Queries:
+    def __init__(self, wire: HostWire, endpoint: MemoryTransport, host: str) -> None:
+        self._wire, self._endpoint, self._host = wire, endpoint, host
+        self._unread: deque[Packet] = deque()
+
+    def send(self, data: bytes, port: int) -> None:
+        if self._wire._can_reach(self._host) and not self._wire.gate.is_dead:
+            self._wire._record("send", Address(self._host, port), "beacon query")
+            self._endpoint.send_packet(data, Address(self._host, port))
+
+    async def receive(self) -> tuple[bytes, int]:
+        while not self._unread:
+            self._unread += await self._endpoint.receive_packets()
+            self._endpoint.refusals_nowait()
+        data, source = self._unread.popleft()
+        return data, source.port
+
+
+def _literal(host: str) -> str:
+    return LOOPBACK if host == "localhost" else host

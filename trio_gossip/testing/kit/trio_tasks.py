@@ -1,0 +1,164 @@
+"""The trio tasks of a simulated process, which are paused and killed together.
+
+trio cannot suspend a task from outside. So an instrument wraps the coroutine of each new task of a
+process, and the wrapper puts off the task's next step while the process is paused.
+"""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from functools import wraps
+from typing import TYPE_CHECKING, Any, Final, cast
+
+import trio
+
+from trio_gossip._model.errors import ClusterStoppedError
+from trio_gossip._util.coroutine_proxy import CoroutineProxy
+from trio_gossip.testing.kit.tasks import CURRENT_PROCESS, Tasks
+from trio_gossip.testing.kit.wire import Gate
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+_GATE: Final[ContextVar[Gate | None]] = ContextVar("gate", default=None)
+
+
+class _Pausable(CoroutineProxy[Any]):
+    """A task's coroutine that takes no step while a gate is shut."""
+
+    def __init__(self, task: trio.lowlevel.Task, gate: Gate) -> None:
+        super().__init__(task.coro)
+        self._task, self._gate = task, gate
+        self._put_off: list[Any] = []
+
+    def send(self, value: Any) -> Any:
+        value = self._put_off.pop() if self._put_off else value
+        if not self._gate.is_shut:
+            return super().send(value)
+        self._put_off.append(value)
+        self._gate.stopped_tasks.append(self._task)
+        # A timeout is a cancellation, and a paused process must notice it only when it resumes.
+        waiting = trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.FAILED)  # noqa: ASYNC105 - stepped below
+        try:
+            return waiting.send(None)
+        finally:
+            waiting.close()
+
+
+class _Pauser(trio.abc.Instrument):
+    def task_spawned(self, task: trio.lowlevel.Task) -> None:
+        if (gate := task.context.get(_GATE)) is not None:
+            task.coro = cast("Any", _Pausable(task, gate))
+
+
+_PAUSER: Final = _Pauser()
+
+
+def pause_with(gate: Gate) -> None:
+    """Make the current task, and all that it starts from now on, stop while a gate is shut."""
+    trio.lowlevel.add_instrument(_PAUSER)
+    _GATE.set(gate)
+    _PAUSER.task_spawned(trio.lowlevel.current_task())
+
+
+class TrioTasks(Tasks):
+    """The tasks of a process on trio. An exception in one of them ends the ``nursery``."""
+
+    def __init__(self, name: str, nursery: trio.Nursery) -> None:
+        super().__init__(name)
+        self._nursery = nursery
+        self._gate = Gate()
+        self._running: dict[trio.CancelScope, trio.Event] = {}
+
+    def start(
+        self, function: Callable[[], Awaitable[object]], ended: Callable[[], object] = bool
+    ) -> Callable[[], object]:
+        """Start a task, and return a function that cancels it."""
+        scope = trio.CancelScope()
+
+        async def run() -> None:
+            CURRENT_PROCESS.set(self)
+            pause_with(self._gate)
+            try:
+                with scope:
+                    await trio.lowlevel.checkpoint()  # the process may be paused or dead already
+                    await function()
+            finally:
+                self._running.pop(scope).set()
+                ended()
+
+        if self.is_dead:
+            scope.cancel()
+        self._nursery.start_soon(run, name=self.name)
+        self._running[scope] = trio.Event()
+        return scope.cancel
+
+    def suspend(self, reason: object) -> None:
+        """Stop all tasks until :meth:`resume` is called with ``reason``."""
+        super().suspend(reason)
+        self._gate.shut()
+
+    def _continue(self) -> None:
+        self._gate.open()
+
+    def _cancel(self) -> None:
+        for scope in self._running:
+            scope.cancel()
+
+    async def wait_ended(self) -> None:
+        """Wait for the tasks after :meth:`kill`."""
+        while self._running:
+            await next(iter(self._running.values())).wait()
+
+
+class _Offering(CoroutineProxy[Any]):
+    """The coroutine of a task that offers jobs. A kill of their member ends it without an error."""
+
+    def __init__(self, task: trio.lowlevel.Task) -> None:
+        super().__init__(task.coro)
+        self.kills: list[BaseException] = []
+
+    def send(self, value: Any) -> Any:
+        try:
+            return super().send(value)
+        except (ClusterStoppedError, BaseExceptionGroup) as error:
+            if BaseExceptionGroup("", [error]).split(self.kills.__contains__)[1] is not None:
+                raise
+        raise StopIteration
+
+
+def ending_at_kill(
+    serve: Callable[..., Awaitable[Any]], gate: Gate, nursery: trio.Nursery
+) -> Callable[..., Awaitable[Any]]:
+    """Wrap a member's function that offers a job, so that a task in that call dies with the member.
+
+    In reality that task would be part of the killed process. The call still raises
+    ``ClusterStoppedError``, but if the task does not catch it, only that task ends.
+
+    Args:
+        serve: The function.
+        gate: The gate of the member's process.
+        nursery: The member's block. The test itself runs around it, and must not end silently.
+    """
+
+    @wraps(serve)
+    async def offer(*args: Any) -> Any:
+        task = trio.lowlevel.current_task()
+        coroutine: Any = task.coro
+        if gate.is_dead or _encloses(task, nursery):
+            return await serve(*args)
+        if not isinstance(coroutine, _Offering):
+            coroutine = task.coro = cast("Any", _Offering(task))
+        try:
+            return await serve(*args)
+        except ClusterStoppedError as error:
+            coroutine.kills += [error] * gate.is_dead
+            raise
+
+    return offer
+
+
+def _encloses(task: trio.lowlevel.Task, nursery: trio.Nursery | None) -> bool:
+    while nursery is not None and nursery.parent_task is not task:
+        nursery = nursery.parent_task.parent_nursery
+    return nursery is not None
