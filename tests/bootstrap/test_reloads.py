@@ -49,7 +49,7 @@ class Site:
                     [*namespace.prefix, sys.executable, "-P", str(PROGRAM)],
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
-                    env=os.environ | {"PYTHONPATH": path},
+                    env=os.environ | {"PYTHONPATH": path, "PYTEST_GOSSIP_RUN": ""},
                 )
                 self._readers.append(threading.Thread(target=self._read, args=[program]))
                 self._readers[-1].start()

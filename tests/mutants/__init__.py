@@ -12,7 +12,7 @@ from tests.mutants.patching import Patch, PatchError
 
 THEMES = (
     "claims entries announcements trust lifeguard evidence relaying gossip messaging anti_entropy"
-    " lost state machinery reporting wire jobs rpc topics presence"
+    " lost state machinery reporting wire jobs rpc topics presence finding"
 )
 
 for _theme in THEMES.split():

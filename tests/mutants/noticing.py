@@ -32,6 +32,7 @@ TESTS = (
     "tests/codec",
     "tests/model",
     "tests/util",
+    "tests/runtime/finding",
     *(f"tests/testing/{each}" for each in ("simulation", "checkers", "scenarios")),
 )
 NOT_QUICK = ("slow", "long", "peers")

@@ -14,9 +14,9 @@ from trio_gossip._runtime.exceptions import raise_unwrapped
 if TYPE_CHECKING:
     from trio_gossip._model.members import Member
     from trio_gossip._runtime.driver import Driver
-    from trio_gossip._runtime.finding.refusals import Refusals
     from trio_gossip._runtime.history import GoneMember
     from trio_gossip._runtime.rpc.server import Question
+    from trio_gossip.services._finding.finding import Finding
 
 FORGET: Final = "trio-gossip forget"
 """Name of the built-in RPC handler that removes a name from a member's list of gone members."""
@@ -41,9 +41,9 @@ SLOW_SCORE: Final = 3
 class DiagnosticsMixin:
     """The part of :class:`.Cluster` that reports membership history and local problems."""
 
-    def __init__(self, driver: Driver, refusals: Refusals | None) -> None:
+    def __init__(self, driver: Driver, finding: Finding) -> None:
         self._driver = driver
-        self._refusals = refusals
+        self._finding = finding
         if driver.config.wire == "native":
             driver.rpc_server.add(FORGET, self._forget_for, FORGETTING_MAX)
 
@@ -131,8 +131,8 @@ class DiagnosticsMixin:
         """
         driver = self._driver
         driver.own_thread.check()
-        if self._refusals is not None and self._refusals.advice is not None:
-            return "refused", self._refusals.advice
+        if (advice := self._finding.advice) is not None:
+            return "refused", advice
         engine, lag = driver.engine, driver.lag.snapshot().smoothed
         alive = sum(each.state is MemberState.ALIVE for each in engine.members())
         has_company = alive > 1

@@ -12,11 +12,9 @@ from trio_gossip._model.errors import (
     GossipError,
     JoinError,
     LocalProtocolError,
-    NameHeldError,
     NameTakenError,
-    PeerBusyError,
-    PeerUnreachableError,
 )
+from trio_gossip._model.refusals import is_final
 from trio_gossip._util.logs import get_logger
 
 if TYPE_CHECKING:
@@ -31,10 +29,6 @@ JOIN_SECONDS: Final = 1.8
 """Maximum time in seconds that startup waits for the seeds and their DNS lookups. The join then
 continues in the background. Celery kills a worker that takes four seconds to start.
 """
-
-
-_TRANSIENT: Final = (PeerUnreachableError, PeerBusyError, NameHeldError)
-"""Errors after which a seed is worth retrying."""
 
 
 async def first_join(
@@ -64,7 +58,7 @@ async def first_join(
             reasons = error.exceptions if isinstance(error, JoinError) else (error,)
             # A seed that can never be valid has been logged, and need not stop the others.
             valid = [each for each in reasons if not isinstance(each, LocalProtocolError)]
-            if valid and all(isinstance(each, _TRANSIENT) for each in valid):
+            if valid and not any(map(is_final, valid)):
                 logger.warning("%s; retrying in the background", error)
             else:
                 refused(error)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Collection
     from contextlib import AbstractContextManager
 
     from trio_gossip._model.addresses import Address
@@ -40,19 +40,29 @@ class Locator(Protocol):
     """Direct access to a transport's sockets, below any encryption.
 
     Attributes:
-        respond: Returns the response to a beacon query, if there is one. While this is None,
-            queries are ordinary packets.
+        respond: Returns the response to a beacon query from a host, if there is one. While this is
+            None, queries are ordinary packets.
         get_labels: Returns the current labels. A wrapper that adds a label replaces it.
         is_read: Whether the transport's user reads its datagrams. If not, :meth:`serve` must run.
+        test_run: The mark of the pytest run that this process belongs to, or empty.
     """
 
-    respond: Callable[[bytes], bytes | None] | None
+    respond: Callable[[bytes, str], bytes | None] | None
     get_labels: Callable[[], Labels]
     is_read: bool
+    test_run: bytes
 
     @property
     def own_host(self) -> str:
         """Return the address at which the other processes of this host listen."""
+        ...
+
+    def is_own(self, host: str) -> bool:
+        """Return whether this member listens on an IP address."""
+        ...
+
+    def find_other_users(self, ports: Collection[int]) -> dict[int, str]:
+        """Return the other users whose processes have these ports of this host, where known."""
         ...
 
     async def serve(self) -> None:

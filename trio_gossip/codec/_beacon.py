@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from trio_gossip._model.locator import QUERY_PREFIX
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from trio_gossip._model.locator import Labels
 
 _RESPONSE_PREFIX: Final = b"\xd2TG1"
@@ -47,13 +49,18 @@ class Beacon(NamedTuple):
     token: bytes = bytes(8)
     established_ms: int = 0
 
+    @property
+    def is_established_kin(self) -> bool:
+        """Return whether the process is an established member with the same cluster name."""
+        return self.kinship is Kinship.SAME and self.established_ms > 0
+
 
 def token_of(name: str, life: int) -> bytes:
     """Return the token of one process of a member."""
     return blake2b(f"{life} {name}".encode(), digest_size=8).digest()
 
 
-def _label_tags(labels: Labels, nonce: bytes) -> list[bytes]:
+def _label_tags(labels: Sequence[bytes], nonce: bytes) -> list[bytes]:
     return [blake2b(each, digest_size=4, key=nonce).digest() for each in labels]
 
 
@@ -62,7 +69,9 @@ def encode_query(nonce: bytes, cluster: bytes, labels: Labels) -> bytes:
     return _QUERY.pack(QUERY_PREFIX, nonce, cluster, *_label_tags(labels, nonce))
 
 
-def respond_untrusted(query: bytes, cluster: bytes, labels: Labels, own: Beacon) -> bytes | None:
+def respond_untrusted(
+    query: bytes, cluster: bytes, labels: Sequence[bytes], own: Beacon
+) -> bytes | None:
     """Return the response to a query, or None if the query is malformed."""
     if len(query) < _QUERY.size or not query.startswith(QUERY_PREFIX):
         return None

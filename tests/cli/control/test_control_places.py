@@ -191,14 +191,14 @@ async def test_a_deleted_control_socket_is_recreated(tmp_path, autojump_clock, c
             while not condition():
                 await trio.sleep(1)
 
-    async with serving(path):
+    async with serving(path) as server:
         path.unlink()
         await until(lambda: listens(path))
         assert caplog.text == ""
         shutil.rmtree(folder)
         await until(lambda: caplog.records)
         folder.mkdir()
-        await until(lambda: listens(path))
+        await until(lambda: server._locations[0].listener and listens(path))
     (record,) = caplog.records
     assert record.getMessage().endswith(f"(--control {path}: no such file or directory)")
     assert os.listdir(folder) == []

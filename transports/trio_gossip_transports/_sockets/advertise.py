@@ -64,6 +64,12 @@ def has_address(family: socket.AddressFamily) -> bool:
     return bool(_source_towards(_REMOTE_HOSTS[family], family) or any(_on_interfaces(family)))
 
 
+def is_local(host: str) -> bool:
+    """Return whether an IP address is this host's: the route to it then has it as its source."""
+    parsed = parse_literal(host)
+    return bool(parsed and (parsed.is_loopback or _source_towards(host, _family_of(host)) == host))
+
+
 def refresh_advertised(
     current: Address,
     peers: Sequence[Address],
@@ -86,8 +92,8 @@ def refresh_advertised(
         # peer on a different host is a better guide, so keep looking.
         local_host = local_host or host
     if local_host is not None:
-        is_local = route(current.host, _family_of(current.host)) == current.host
-        return current if is_local else Address(local_host, current.port)
+        is_kept = route(current.host, _family_of(current.host)) == current.host
+        return current if is_kept else Address(local_host, current.port)
     for family, target in _REMOTE_HOSTS.items():
         host = route(target, family) if family in families else None
         if host is not None:

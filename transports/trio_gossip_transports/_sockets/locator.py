@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import socket
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import trio
@@ -11,11 +13,12 @@ import trio
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._util.fork import close_in_children, loading
+from trio_gossip_transports._sockets.advertise import is_local
 from trio_gossip_transports._sockets.bind import is_taken
 from trio_gossip_transports._sockets.dial import dial
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Generator
+    from collections.abc import Awaitable, Callable, Collection, Generator
 
     from trio_gossip._model.locator import Labels
     from trio_gossip.transport import Transport
@@ -46,9 +49,12 @@ class SocketLocator:
     """The locator of a socket transport."""
 
     def __init__(self, transport: Transport[Any], source: SocketAddress | None) -> None:
-        self.respond: Callable[[bytes], bytes | None] | None = None
+        self.respond: Callable[[bytes, str], bytes | None] | None = None
         self.get_labels: Callable[[], Labels] = lambda: (b"", b"")
         self.is_read = True
+        # Our pytest plugin sets the first variable. Without the plugin, all runs count as one.
+        run = os.environ.get("PYTEST_GOSSIP_RUN", os.environ.get("PYTEST_VERSION", ""))
+        self.test_run = os.fsencode(run)
         self._transport = transport
         self._source = source
 
@@ -59,6 +65,22 @@ class SocketLocator:
         if not here.is_wildcard:
             return here.host
         return "::1" if ":" in self._transport.advertise_address.host else "127.0.0.1"
+
+    def is_own(self, host: str) -> bool:
+        """Return whether the transport listens on an IP address."""
+        here = self._transport.local_address
+        return is_local(host) if here.is_wildcard else host == here.host
+
+    def find_other_users(self, ports: Collection[int]) -> dict[int, str]:
+        """Return the ids of the other users whose processes have these UDP ports, on Linux."""
+        found: dict[int, str] = {}
+        for table in ("udp", "udp6"):  # see proc_net(5)
+            with suppress(OSError, ValueError, IndexError):
+                for line in Path("/proc/net", table).read_bytes().splitlines()[1:]:
+                    port, user = int(line.split()[1][-4:], 16), int(line.split()[7])
+                    if port in ports and user != os.geteuid():
+                        found[port] = str(user)
+        return found
 
     async def serve(self) -> None:
         """Respond to queries and discard all other datagrams, until cancelled."""

@@ -289,12 +289,11 @@ class SocketTransport(Transport[SocketStatistics]):
                     self._receive_errors[name_of(error)] += 1
                 continue
             if data.startswith(QUERY_PREFIX) and self._locator.respond is not None:
-                if (response := self._locator.respond(data)) is not None:
+                if (response := self._locator.respond(data, address_of(raw).host)) is not None:
                     with suppress(OSError):
                         self._udp.sendto(response, raw)
                 continue
-            source = book.sources.get(raw) or book.find_source(raw)
-            packets.append(Packet(data, source))
+            packets.append(Packet(data, book.sources.get(raw) or book.find_source(raw)))
             bytes_received += len(data)
         self._packets_received += len(packets)
         self._bytes_received += bytes_received

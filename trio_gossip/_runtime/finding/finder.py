@@ -1,32 +1,37 @@
-"""The periodic searches of a member, and their effect on its readiness and its shutdown."""
+"""The tasks that search for a member's cluster. ``services/_finding/`` makes their decisions."""
 
 from __future__ import annotations
 
-import math
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model import seeds
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.errors import GossipError, LocalProtocolError, QuestionRefusedError
 from trio_gossip._runtime.finding.beacons import Beacons
-from trio_gossip._runtime.finding.place import Place
-from trio_gossip._runtime.finding.refusals import Refusals
-from trio_gossip._runtime.finding.search import (
-    FIRST_ROUND_SECONDS,
-    PLACES_PER_ROUND,
-    Search,
-    is_rejection,
-)
+from trio_gossip._runtime.pump import describe_error
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip._util.logs import get_logger
+from trio_gossip.codec._beacon import Kinship
+from trio_gossip.engine.outputs import Remark
+from trio_gossip.services._finding.finding import PLACES_PER_ROUND, Finding, Stage, Standing
+from trio_gossip.services._finding.peers import Peers
+from trio_gossip.services._finding.place import Place, setback_of
+from trio_gossip.services._finding.search import Search, Step
+from trio_gossip.services._finding.survey import Plan, Survey
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+    from collections.abc import AsyncGenerator, Awaitable, Callable
 
-    from trio_gossip._model.addresses import Address
     from trio_gossip._model.events import JoinResult
-    from trio_gossip._runtime.driver import Driver
+    from trio_gossip._model.members import Member
+    from trio_gossip._runtime.drain import Draining
+    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.readiness import Readiness
+    from trio_gossip._runtime.rpc.client import RpcClient
+    from trio_gossip._runtime.rpc.server import Question, RpcServer
 
 logger = get_logger("trio_gossip.joining")
 
@@ -38,48 +43,54 @@ search continues, and counts in a later round.
 CONCLUSION_SECONDS: Final = 0.25
 """Maximum seconds that the first join waits for the verdict on readiness before it returns."""
 
+ESTABLISHED: Final = "trio-gossip established"
+"""Name of the built-in RPC handler that says whether a member has found or founded its cluster."""
+
+PEERS_ASKED: Final = 3
+"""Number of its oldest peers that a refused member asks whether they are ready."""
+
+ASKERS_MAX: Final = 1024
+"""Maximum number of these questions that a member handles concurrently. It refuses more as busy."""
+
 
 class Finder:
-    """The places that a member searches for its cluster.
+    """The searches of one member.
 
     Args:
-        driver: The driver.
+        host: The driver.
+        readiness: Takes the holds of a member that is joining, or is refused.
+        draining: Ends the searches.
+        rpc: Asks peers whether they are ready, and tells them.
         visit: Joins through one address, without remembering it.
-        targets: Returns the seeds' targets, each with whether its whole host is meant.
 
     Attributes:
-        beacons: None with the Go protocols, or on a transport without a locator.
-        refusals: None with the Go protocols.
-        expects_peers: Whether a seed other than this member, or a neighbour, could not be joined.
+        beacons: None with the Go protocols, or on a transport without a locator. A seed without a
+            port then means port 7946.
     """
 
     _nursery: trio.Nursery
 
     def __init__(
         self,
-        driver: Driver,
+        host: Host,
+        readiness: Readiness,
+        draining: Draining,
+        rpc: tuple[RpcClient, RpcServer],
         visit: Callable[[Address], Awaitable[JoinResult]],
-        targets: Callable[[], Sequence[tuple[Address, bool]]],
     ) -> None:
-        self._driver = driver
-        self._targets = targets
-        is_native, locator = driver.config.wire == "native", driver.transport.locator
-        self.beacons = Beacons(driver, locator, driver.readiness) if is_native and locator else None
-        self.refusals = Refusals(driver) if is_native else None
-        self._search = Search(driver, self.beacons, visit)
-        self._places: dict[tuple[str, int | None], Place] = {}
-        """The places of the seeds, the one that was searched longest ago first."""
-        self._own_host: Place | None = None
-        self._joins = 0
-        self._has_joined_once = self.expects_peers = False
+        self._host, self._readiness, self._draining, self._visit = host, readiness, draining, visit
+        self._is_native, locator = host.config.wire == "native", host.transport.locator
+        self.beacons = Beacons(host, locator, readiness) if self._is_native and locator else None
+        self._peers, (self._client, server) = Peers(host.engine), rpc
+        self.finding = Finding(self._peers, host.config, can_search=self.beacons is not None)
         self._pause = trio.CancelScope()
-        self._next_pause = FIRST_ROUND_SECONDS
-        driver.draining.add_intake("joins", self._count_awaited_joins, lambda _: None)
+        self._users_checked = -1
+        if self._is_native:
+            server.add(ESTABLISHED, self._respond, ASKERS_MAX)
 
     @property
-    def can_search(self) -> bool:
-        """Return whether a seed without a port means any member on its host."""
-        return self.beacons is not None
+    def _is_established(self) -> bool:
+        return self._readiness.established_seconds is not None
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Respond to beacon queries and search in rounds, until cancelled."""
@@ -91,155 +102,204 @@ class Finder:
                     if not locator.is_read:
                         self._nursery.start_soon(locator.serve)
                 task_status.started()
-                await self._run_rounds()
+                while True:
+                    with trio.move_on_after(self.finding.next_pause()) as self._pause:
+                        await trio.sleep_forever()
+                    if self._pause.deadline <= trio.current_time() and not self._draining.is_over:
+                        await self._run_round(self.finding.due(is_established=self._is_established))
+                        await self._check_lost()
+                        self._check_users()
         finally:
             if locator:
                 locator.respond = None
-            self._report_undelivered()
 
     # -- joins --------------------------------------------------------------------------
 
     @asynccontextmanager
     async def joining(self) -> AsyncGenerator[None]:
         """Treat the block as a join. The member is not ready until its first joins have ended."""
-        driver, concluded = self._driver, trio.Event()
-        # A later join holds nothing back, or a program that keeps retrying would never be ready.
-        if not self._has_joined_once and not driver.readiness.has_had_peers:
-            driver.readiness.set(Hold.JOINING, "this member is joining its cluster")
-        self._has_joined_once = True
-        self._joins += 1
+        finding, concluded = self.finding, trio.Event()
+
+        async def conclude(doubts: list[Place]) -> None:
+            await self._run_round(doubts)
+            self._conclude()
+            concluded.set()
+
+        finding.begin_join(has_had_peers=self._readiness.has_had_peers)
+        if finding.stage is Stage.JOINING:
+            self._readiness.set(Hold.JOINING, "this member is joining its cluster")
         try:
             yield
         finally:
-            self._joins -= 1
-            driver.draining.wake()
-            if not (self._joins or driver.stopped):
-                self._next_pause = FIRST_ROUND_SECONDS
+            finding.end_join()
+            self._draining.wake()
+            if not (finding.joins or self._host.stopped):
                 self._pause.cancel()
-                places = [each for each in self._due_places() if each.refusals or each.is_unsure]
-                if places:
-                    self._nursery.start_soon(self._conclude, places, concluded)
+                if doubts := finding.doubts(is_established=self._is_established):
+                    self._nursery.start_soon(conclude, doubts)
                     with trio.move_on_after(CONCLUSION_SECONDS):
                         await concluded.wait()
                 else:
-                    driver.readiness.set(Hold.JOINING, None)
+                    self._conclude()
 
-    async def _conclude(self, places: list[Place], concluded: trio.Event) -> None:
-        """Look at the refusals, and at seeds that the join has skipped, before becoming ready.
-
-        A join stops at its first success, which may be another member with the same wrong key.
-        """
-        await self._run_round(sorted(places, key=lambda each: not each.refusals))
-        if not self._joins:
-            self._driver.readiness.set(Hold.JOINING, None)
-        concluded.set()
-
-    def _place(self, host: str, port: int | None) -> Place:
-        return self._places.setdefault((host, port), Place(host, port))
-
-    async def search_host(self, host: str) -> JoinResult:
-        """Join the members on the host of a seed."""
-        return await self._search.search(self._place(host, None), is_join=True)
+    def _conclude(self) -> None:
+        self.finding.conclude()
+        if self.finding.stage is Stage.SETTLED:
+            self._readiness.set(Hold.JOINING, None)
 
     async def search_own_host(self) -> JoinResult | None:
         """Join the members on this host. Return None if it has no process that may be one."""
         if self.beacons is None:
             return None
         self.beacons.is_automatic = True
-        place = self._own_host = Place(self.beacons.locator.own_host, is_seed=False)
-        if self._driver.transport.local_address.port not in place.ports:
+        place = self.finding.own_host = Place(self.beacons.locator.own_host, is_seed=False)
+        if self._host.transport.local_address.port not in place.ports:
             place.name = ""  # no newcomer can find this member, so it has to keep searching
-        result = await self._search.search(place, is_join=True)
-        self.expects_peers |= place.has_candidates
+        # A silent process may be a development server that is paused or is of an older build.
+        place.dials_silent = not self.beacons.locator.test_run
+        result = await self.search(place, is_join=True)
+        self._check_users()
         return result if place.has_candidates or result.joined else None
 
     def record_dial(self, target: Address, error: Exception | None) -> None:
         """Record the outcome of a join through a seed with a port."""
-        if self.refusals is not None:
-            place = self._place(*target)
+        if self._is_native:
+            place, is_named = self.finding.place(*target), self._peers.is_named
             place.is_unsure = False
-            if is_rejection(error):
-                self._search.record_failure(place, target.port, None, error)
+            if setback_of(error).is_rejection:
+                place.record_failure(
+                    target.port, None, error, trio.current_time(), is_named=is_named
+                )
 
-    # -- rounds -------------------------------------------------------------------------
+    # -- searches -----------------------------------------------------------------------
 
-    def _due_places(self) -> list[Place]:
-        """Forget the places of former targets, and return the places that need a search."""
-        if self.refusals is None:
-            return []
-        keys = {
-            (host, None if is_whole else port): None for (host, port), is_whole in self._targets()
-        }
-        kept = {key: each for key, each in self._places.items() if key in keys or each.refusals}
-        self._places = {key: Place(*key) for key in keys if key not in kept} | kept
-        driver = self._driver
-        # The engine retries a seed with a port, so only a refusal is worth looking for there. A
-        # join that is under way will find it, and a second dial would add to a slow seed's load.
-        is_alone = driver.engine.active == 1 or driver.readiness.established_seconds is None
-        is_alone = is_alone and not self._joins
-        places = [*self._places.values(), *([self._own_host] if self._own_host else ())]
-        return [
-            each
-            for each in places
-            if (each.refusals or (self.can_search and (each.port is None or is_alone)))
-            and driver.engine.local.address != (each.host, each.port)
-            and self._search.is_due(each)
-        ]
+    async def search(self, place: Place, *, is_join: bool) -> JoinResult:
+        """Search a place, and join the members that it has. The result's ``seed`` is the host."""
+        host, beacons, ended = self._host, self.beacons, trio.Semaphore(0)
+        plan = Plan(listening=list(place.refusals))
+        if beacons is not None:
+            own_port = host.transport.local_address.port
+            plan = place.plan(own_port, beacons.locator.is_taken, is_join=is_join)
+        search = Search(place, self._peers, plan, host.config.stream_timeout, is_join=is_join)
+        errors: list[LocalProtocolError] = []
 
-    async def _run_rounds(self) -> None:
-        driver = self._driver
-        while True:
-            usual = self._search.round_seconds(is_refused=Hold.REFUSED in driver.readiness)
-            is_idle = not (self.can_search or any(p.refusals for p in self._places.values()))
-            with trio.move_on_after(math.inf if is_idle else min(self._next_pause, usual)) as pause:
-                self._pause = pause
-                await trio.sleep_forever()
-            if pause.deadline > trio.current_time() or driver.draining.is_over:
-                continue
-            self._next_pause = 2 * self._next_pause if self._next_pause < usual else math.inf
-            await self._run_round(self._due_places())
-            await self._search.check_lost()
+        async def dial(port: int) -> None:
+            try:
+                search.on_dial(
+                    port, await self._visit(Address(place.host, port)), trio.current_time()
+                )
+            except LocalProtocolError as error:  # the member has stopped, or has too many commands
+                errors.append(error)
+            ended.release()
+
+        place.is_busy = True
+        try:
+            if beacons is not None:
+                await beacons.run_survey(search.survey, place.host, is_seed=place.is_seed)
+            async with trio.open_nursery() as nursery:
+                while not errors:
+                    for port in search.advance(trio.current_time()):
+                        nursery.start_soon(dial, port)
+                    if search.step is Step.DONE:
+                        break
+                    await ended.acquire()
+                nursery.cancel_scope.cancel()
+        finally:
+            place.is_busy = False
+        if errors:
+            raise errors[0]
+        return search.result(describe_error)
 
     async def _run_round(self, due: list[Place]) -> None:
-        # Refusals must be seen again before they expire.
-        due = sorted((each for each in due if not each.is_busy), key=lambda p: not p.refusals)
         ended = trio.Semaphore(0)
 
         async def search(place: Place) -> None:
-            with suppress(LocalProtocolError):  # the member has stopped, or has too many commands
-                await self._search.search(place, is_join=False)
-            self._driver.draining.wake()
+            with suppress(LocalProtocolError):
+                await self.search(place, is_join=False)
+            self._draining.wake()
             ended.release()
 
-        for place in (chosen := due[:PLACES_PER_ROUND]):
-            if self._places.get(key := (place.host, place.port)) is place:
-                self._places[key] = self._places.pop(key)
+        for place in (chosen := self.finding.take_turns(due)):
             self._nursery.start_soon(search, place)
         with trio.move_on_after(ROUND_WAIT_SECONDS):
             for _ in chosen:
                 await ended.acquire()
-        if self.refusals is not None:
-            await self.refusals.judge([*self._places.values(), *filter(None, [self._own_host])])
+        await self._judge()
 
-    # -- shutdown -----------------------------------------------------------------------
+    async def _check_lost(self) -> None:
+        """Stop the engine's attempts on some addresses that another cluster has taken over.
 
-    def _has_messages(self) -> bool:
-        driver = self._driver
-        return bool(driver.topics.log_bytes or driver.engine.queued_broadcasts())
-
-    def _count_awaited_joins(self) -> int:
-        """Return the number of joins and busy neighbours that could get this member's data."""
-        driver, own = self._driver, self._own_host
-        if driver.engine.active > 1 or not (self._has_messages() or driver.state.written):
-            return 0
-        return self._joins or int(own is not None and own.has_silent_process)
-
-    def _report_undelivered(self) -> None:
-        driver = self._driver
-        if driver.readiness.has_had_peers or not self._has_messages():
+        Each attempt would put a warning into that cluster's log, for ``rejoin_memory`` seconds.
+        """
+        engine, beacons, ports = self._host.engine, self.beacons, set(seeds.member_ports())
+        lost = [each for each in engine.lost_addresses() if each.port in ports]
+        if beacons is None or not lost:
             return
-        if self._joins or self.expects_peers:
-            logger.error(
-                "this member has reached no other member, so its messages were not delivered;"
-                " check its seeds, keys and cluster name"
+
+        async def check(address: Address) -> None:
+            survey = Survey(Plan([[address.port]], is_patient=True), lambda _, __: True, 0.0)
+            await beacons.run_survey(survey, address.host)
+            if (beacon := survey.beacons.get(address.port)) and beacon.kinship is Kinship.OTHER:
+                self._host.turn(engine.forget_lost, address)
+
+        async with trio.open_nursery() as nursery:
+            for address in self.finding.rng.sample(lost, min(len(lost), PLACES_PER_ROUND)):
+                nursery.start_soon(check, address)
+
+    def _check_users(self) -> None:
+        """Warn if this member has no keys, and a member on its host belongs to another user."""
+        host, beacons, engine = self._host, self.beacons, self._host.engine
+        is_open = beacons and beacons.is_automatic and not host.transport.is_protected
+        if not (beacons and is_open) or self._users_checked == engine.version:
+            return
+        self._users_checked, (here, own) = engine.version, engine.local.address
+        ports = {m.address.port: m.name for m in engine.members() if m.address.host == here}
+        ports.pop(own, None)
+        for port, user in beacons.locator.find_other_users(ports).items():
+            text = (
+                f"member {ports[port]} is a process of the user {user}, and shares its state, jobs"
+                " and calls with this one; to keep them apart, set keys or another cluster name"
             )
+            host.remark(Remark("other user", text))
+
+    # -- refusals -----------------------------------------------------------------------
+
+    async def _judge(self) -> None:
+        """Set or clear the hold of a member that its own cluster refuses, and log any change."""
+        finding, readiness = self.finding, self._readiness
+        refusal = finding.find_refusal(readiness.established_seconds, trio.current_time())
+        is_supported = self._is_established or (bool(refusal) and await self._has_ready_peer())
+        was_reported = finding.advice and finding.standing
+        finding.judge(refusal, is_supported=is_supported)
+        gives_way = finding.standing is Standing.REFUSED
+        if finding.advice and finding.standing is not was_reported:
+            self._host.bump("join_refused")
+            outcome = "this member is not ready" if gives_way else "the cluster is split"
+            logger.error("%s: %s", outcome, finding.advice)
+        elif was_reported and refusal is None:
+            logger.warning("no member of this cluster refuses this one any more")
+        readiness.set(
+            Hold.REFUSED, finding.advice or refusal.text if refusal and gives_way else None
+        )
+
+    async def _respond(self, _: Question) -> bytes:
+        return b"yes" if self._is_established else b""
+
+    async def _has_ready_peer(self) -> bool:
+        host, answers = self._host, list[bool]()
+
+        async def ask(member: Member) -> None:
+            with trio.move_on_after(host.config.stream_timeout), suppress(GossipError):
+                try:
+                    answers.append(bool(await self._client.ask(member, ESTABLISHED, b"")))
+                except QuestionRefusedError as error:
+                    # An older member, which has no such handler, is always ready.
+                    answers.append(error.reason in ("no handler", "unsupported"))
+                if any(answers):
+                    nursery.cancel_scope.cancel()
+
+        peers = [each for each in host.engine.members() if each.name != host.config.name]
+        async with trio.open_nursery() as nursery:
+            for member in sorted(peers, key=lambda each: each.life)[:PEERS_ASKED]:
+                nursery.start_soon(ask, member)
+        return any(answers)

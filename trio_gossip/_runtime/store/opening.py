@@ -20,26 +20,36 @@ if TYPE_CHECKING:
     from os import PathLike
 
     from trio_gossip._model.config.settings import Config
-    from trio_gossip._runtime.driver import Driver
+    from trio_gossip._runtime.drain import Draining
+    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.jobs.runners import Runners
+    from trio_gossip._runtime.readiness import Readiness
     from trio_gossip._runtime.store.table import Row
+    from trio_gossip.services._state.service import State
 
 SHARED: Final = "shared"
 
 
 @asynccontextmanager
-async def open_store(driver: Driver, path: str | PathLike[str]) -> AsyncGenerator[Keeper]:
-    """Load a store into a driver that has not started, and save the last changes after the block.
+async def open_store(
+    host: Host,
+    path: str | PathLike[str],
+    *,
+    readiness: Readiness,
+    state: State,
+    jobs: Runners,
+    draining: Draining,
+) -> AsyncGenerator[Keeper]:
+    """Load a store into a member that has not started, and save the last changes after the block.
 
     Raises:
         ConfigError: The member cannot have a store, or the file is no store for it.
     """
-    _check_wire(driver.config)
-    keeper = Keeper(
-        driver, driver.readiness, path if isinstance(path, Location) else Location(path)
-    )
-    _add_shared_keys(driver, keeper)
-    add_job_records(driver, driver.jobs, keeper)
-    driver.draining.add_output("unsaved changes", keeper.count, keeper.flush)
+    _check_wire(host.config)
+    keeper = Keeper(host, readiness, path if isinstance(path, Location) else Location(path))
+    _add_shared_keys(host, state, keeper)
+    add_job_records(host, jobs, keeper)
+    draining.add_output("unsaved changes", keeper.count, keeper.flush)
     try:
         await keeper.load()
         yield keeper
@@ -65,17 +75,16 @@ def _check_wire(config: Config) -> None:
         raise ConfigError(f"store keeps shared state, which wire={config.wire!r} does not have")
 
 
-def _add_shared_keys(driver: Driver, keeper: Keeper) -> None:
-    state, backlog = driver.state, keeper.backlog
-    keys = state.shared
+def _add_shared_keys(host: Host, state: State, keeper: Keeper) -> None:
+    keys, backlog = state.shared, keeper.backlog
 
     def load(rows: list[Row], is_running: bool) -> None:
         records = decode_rows(rows)
         if len(records) < len(rows):
-            driver.bump("state_malformed", len(rows) - len(records))
+            host.bump("state_malformed", len(rows) - len(records))
         if is_running:
             with suppress(LocalProtocolError):  # too many commands are in progress
-                driver.submit(driver.engine.call_service, STATE_SERVICE, StateRestore(records))
+                host.submit(host.engine.call_service, STATE_SERVICE, StateRestore(records))
                 return
         state.restore(records)
 

@@ -22,10 +22,11 @@ from trio_gossip._model.errors import (
 )
 from trio_gossip._model.failures import DialFailure
 from trio_gossip._model.members import MemberState
+from trio_gossip._model.refusals import refusal_error, refusal_name
 from trio_gossip.codec.messages import SyncEnd, SyncMembers, SyncOpen
 from trio_gossip.engine._anti_entropy.session_host import PUSH_PULL
 from trio_gossip.engine._anti_entropy.tables import TableSender
-from trio_gossip.engine._streams.exchanges import Session, describe, refusal_name
+from trio_gossip.engine._streams.exchanges import Session, describe
 from trio_gossip.engine.membership._records import STATE_BY_NUMBER
 
 if TYPE_CHECKING:
@@ -89,7 +90,7 @@ class _Peek(Session):
     def refused(self, exchange: Exchange, refusal: Refusal) -> None:
         reason = refusal_name(refusal.reason)
         text = f"{exchange.address} refused us ({reason}): {refusal.text}"
-        self._on_table(exchange, [], RemoteProtocolError(text))
+        self._on_table(exchange, [], refusal_error(text, refusal.reason, refusal.text))
 
     def failed(self, exchange: Exchange, failure: DialFailure) -> None:
         if failure is DialFailure.ENDED and not exchange.detail:

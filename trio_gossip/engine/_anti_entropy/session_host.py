@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.failures import RefusalReason
 from trio_gossip._model.members import EXCHANGE_MODES, Member
+from trio_gossip._model.refusals import OTHER_CLUSTER
 from trio_gossip.codec._native.fields import are_other_clusters
 from trio_gossip.codec.messages import Record, SyncOpen
 from trio_gossip.engine._anti_entropy.tables import TableReader, TableSender
@@ -128,7 +129,7 @@ class SessionHost:
         """
         context = self._context
         if are_other_clusters(cluster, context.cluster):
-            return f"{context.name} belongs to {context.cluster_phrase}, and {name} to another one"
+            return f"{context.name} belongs to {context.cluster_phrase}, and {name}{OTHER_CLUSTER}"
         if invited:
             return None
         if context.traits.looks_first:

@@ -12,14 +12,13 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from trio_gossip._model.errors import (
     NameTakenError,
-    PeerBusyError,
     PeerUnreachableError,
-    RemoteProtocolError,
 )
 from trio_gossip._model.failures import DialFailure, RefusalReason
 from trio_gossip._model.members import EXCHANGE_MODES
+from trio_gossip._model.refusals import refusal_error, refusal_name
 from trio_gossip.codec.messages import Refusal, SyncEnd, SyncMembers, SyncOpen
-from trio_gossip.engine._streams.exchanges import Exchange, Session, describe, refusal_name
+from trio_gossip.engine._streams.exchanges import Exchange, Session, describe
 from trio_gossip.engine.membership._records import STATE_BY_NUMBER
 
 if TYPE_CHECKING:
@@ -190,12 +189,11 @@ class PushPullInitiator(_PushPullSession):
 
     def _refuse(self, exchange: Exchange, reason: RefusalReason, text: str) -> None:
         super()._refuse(exchange, reason, text)
-        self._end(RemoteProtocolError(f"we refused {exchange.address}: {text}"))
+        self._end(refusal_error(f"we refused {exchange.address}: {text}", reason, text))
 
     def refused(self, exchange: Exchange, refusal: Refusal) -> None:
-        reason = refusal_name(refusal.reason)
-        error = PeerBusyError if refusal.reason == RefusalReason.BUSY else RemoteProtocolError
-        self._end(error(f"{exchange.address} refused us ({reason}): {refusal.text}"))
+        message = f"{exchange.address} refused us ({refusal_name(refusal.reason)}): {refusal.text}"
+        self._end(refusal_error(message, refusal.reason, refusal.text))
 
     def failed(self, exchange: Exchange, failure: DialFailure) -> None:
         if failure is DialFailure.ENDED and self._joining and self._peer is None:

@@ -25,9 +25,6 @@ PEERS_MAX: Final = 1024
 seen peer is evicted.
 """
 
-TOO_OFTEN: Final = "exceeded the rate limit for state requests"
-"""The words of a refusal, by which the peer tells it from that of an unknown request."""
-
 
 class RateLimiter:
     """A token bucket of work units for each peer.

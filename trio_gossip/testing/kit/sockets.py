@@ -23,7 +23,7 @@ from trio_gossip.testing.kit.wire import GatedStream, Wire
 from trio_gossip_transports._sockets.advertise import refresh_advertised
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Generator, Sequence
+    from collections.abc import Awaitable, Callable, Collection, Generator, Sequence
 
     from trio_gossip._model.locator import Labels
     from trio_gossip.testing.kit.hosts import HostNetwork
@@ -59,9 +59,9 @@ class HostWire(Wire):
             self.address_for([], keep=False)
         else:
             routes.bound[self._inner.local_address] = bound
-        self.respond: Callable[[bytes], bytes | None] | None = None
+        self.respond: Callable[[bytes, str], bytes | None] | None = None
         self.get_labels: Callable[[], Labels] = lambda: (b"", b"")
-        self.is_read = True
+        self.is_read, self.test_run = True, b""
         self._is_closed = False
 
     @property
@@ -121,7 +121,7 @@ class HostWire(Wire):
         for packet in super()._record_deliveries(packets):
             if self.respond is None or not packet.data.startswith(QUERY_PREFIX):
                 others.append(packet)
-            elif (response := self.respond(packet.data)) is not None:
+            elif (response := self.respond(packet.data, packet.source.host)) is not None:
                 self.send_packet(response, packet.source)
         return others
 
@@ -135,6 +135,15 @@ class HostWire(Wire):
     def own_host(self) -> str:
         """Return the address at which the other processes of this host listen."""
         return LOOPBACK if self._local.is_wildcard else self._local.host
+
+    def is_own(self, host: str) -> bool:
+        """Return whether this process listens on an address."""
+        here = self._local
+        return self._routes.is_own(self._host, host) if here.is_wildcard else host == here.host
+
+    def find_other_users(self, ports: Collection[int]) -> dict[int, str]:
+        """Return nothing: a simulated host has one user."""
+        return {}
 
     async def serve(self) -> None:
         """Respond to queries and discard all other datagrams, until cancelled."""

@@ -122,7 +122,10 @@ class _Offering(CoroutineProxy[Any]):
         try:
             return super().send(value)
         except (ClusterStoppedError, BaseExceptionGroup) as error:
-            if BaseExceptionGroup("", [error]).split(self.kills.__contains__)[1] is not None:
+            if (
+                BaseExceptionGroup("", [error]).split(lambda each: each in self.kills)[1]
+                is not None
+            ):
                 raise
         raise StopIteration
 

@@ -4,9 +4,8 @@ import random
 
 import pytest
 
-from trio_gossip import LocalProtocolError
+from trio_gossip import LocalProtocolError, RemoteProtocolError
 from trio_gossip._model.seeds import NEAR_PORTS, member_ports, parse_seed, seed_texts
-from trio_gossip._runtime.finding.place import REDIAL_SECONDS_MAX, Place, Refusal
 from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec._beacon import (
     Beacon,
@@ -15,10 +14,12 @@ from trio_gossip.codec._beacon import (
     parse_response_untrusted,
     respond_untrusted,
 )
+from trio_gossip.services._finding.place import REDIAL_SECONDS_MAX, Place, Refusal
 
 PORTS = member_ports()
 FIRST, NEAR, FAR = PORTS[0], PORTS[NEAR_PORTS - 1], PORTS[NEAR_PORTS]
 NONCE, SHOP, BANK, UNNAMED = b"12345678", b"shop", b"bank", bytes(4)
+REJECTION = RemoteProtocolError("wrong key")
 NO_LABEL = (b"", b"")
 READY = Beacon(Kinship.SAME, True, b"token-01", 5000)
 
@@ -113,13 +114,13 @@ def test_which_processes_are_joined(is_seed, port, kinship, is_automatic, is_nam
     ],
 )
 def test_only_a_ready_member_of_the_own_cluster_can_refuse(place, beacon, is_named, counts):
-    place.record_failure(FIRST, beacon, "wrong key", 10.0, is_rejection=True, is_named=is_named)
+    place.record_failure(FIRST, beacon, REJECTION, 10.0, is_named=is_named)
     assert bool(place.refusals) is counts
 
 
 def test_a_refusal_outlasts_a_lost_response_but_not_its_process():
     place = Place("seed")
-    place.record_failure(FIRST, READY, "wrong key", 10.0, is_rejection=True, is_named=True)
+    place.record_failure(FIRST, READY, REJECTION, 10.0, is_named=True)
     place.record_survey({}, [], [], 11.0)
     assert place.refusals[FIRST] == Refusal("wrong key", 5.0, 10.0)
     assert not place.may_dial(FIRST, READY, 10.5)
@@ -147,7 +148,7 @@ def test_of_two_members_that_refuse_each_other_only_the_later_gives_way():
 
 def test_an_older_stranger_is_left_alone_until_its_port_has_been_closed():
     place = Place("seed")
-    place.record_failure(FIRST, None, "other key", 0.0, is_rejection=True, is_named=True)
+    place.record_failure(FIRST, None, REJECTION, 0.0, is_named=True)
     assert not place.may_dial(FIRST, None, 300.0)
     place.record_survey({}, [], [FIRST], 301.0)
     assert place.may_dial(FIRST, None, 302.0)
@@ -161,7 +162,7 @@ def test_an_unnamed_neighbour_with_other_keys_is_left_alone(is_seed, is_named, i
     place = Place("host", is_seed=is_seed)
     for now in (0.0, 1.0):
         assert place.may_dial(FIRST, READY, now)
-        place.record_failure(FIRST, READY, "other key", now, is_rejection=True, is_named=is_named)
+        place.record_failure(FIRST, READY, REJECTION, now, is_named=is_named)
     assert place.may_dial(FIRST, READY, 1000.0) is bool(place.unanswered) is is_retried
     assert place.may_dial(FIRST, READY._replace(token=b"token-02"), 1.0)
 

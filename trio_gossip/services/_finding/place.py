@@ -1,4 +1,4 @@
-"""The decisions of a search, without I/O: which ports to query and dial, and what a refusal means.
+"""What a member remembers of a place: which ports to query and dial, and who has refused it.
 
 A *place* is a host or one port of it, where a member of this cluster may listen. The processes of a
 host take the first free port, so a newcomer is nearly always on one of the first ports, or just
@@ -8,15 +8,20 @@ above those that are in use. Rounds query these often, and ever larger ranges ev
 from __future__ import annotations
 
 import math
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import attrs
 
 from trio_gossip._model import seeds
+from trio_gossip._model.errors import PeerBusyError, PeerUnreachableError, RemoteProtocolError
+from trio_gossip._model.failures import DialFailure
+from trio_gossip._model.refusals import is_final
 from trio_gossip.codec._beacon import Beacon, Kinship
+from trio_gossip.services._finding.survey import Plan
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Callable, Collection, Sequence
 
 ROUND_PORTS: Final = 4
 """Number of ports that every round queries, beyond the last one that was in use. Every second round
@@ -33,6 +38,32 @@ STRANGER_SECONDS: Final = 600.0
 """Seconds before a process without beacons is dialled again after it has rejected this member,
 unless its port is closed in between. It probably belongs to another cluster, and logs each attempt.
 """
+
+
+class Setback(Enum):
+    """What a failed join says about the process that was dialled."""
+
+    PASSING = auto()
+    """It could not be reached, or is leaving."""
+    BUSY = auto()
+    """It has our key and is reachable, so that is no refusal."""
+    REJECTED = auto()
+    """Keys or certificates do not match, or it has refused the join."""
+    OTHER_CLUSTER = auto()
+
+    @property
+    def is_rejection(self) -> bool:
+        """Return whether another attempt would fail in the same way."""
+        return self in (Setback.REJECTED, Setback.OTHER_CLUSTER)
+
+
+def setback_of(error: Exception | None) -> Setback:
+    """Classify the error of a join."""
+    if isinstance(error, RemoteProtocolError) and is_final(error):
+        return Setback.OTHER_CLUSTER if error.reason == "other cluster" else Setback.REJECTED
+    if isinstance(error, PeerUnreachableError) and error.failure is DialFailure.HANDSHAKE:
+        return Setback.REJECTED
+    return Setback.BUSY if isinstance(error, PeerBusyError) else Setback.PASSING
 
 
 class Refusal(NamedTuple):
@@ -79,6 +110,7 @@ class Place:
         unanswered: The ports that are in use, but whose processes are neither joined nor known to
             be strangers.
         refusals: The current refusals, by port.
+        dials_silent: Whether a process that does not respond to beacons is dialled.
         is_busy: Whether a search is under way.
         is_unsure: Whether the place may refuse this member unnoticed: it has not been searched or
             dialled yet, or a process there has rejected the last dial.
@@ -90,6 +122,7 @@ class Place:
     name: str | None = None
     unanswered: set[int] = attrs.Factory(set[int])
     refusals: dict[int, Refusal] = attrs.Factory(dict[int, Refusal])
+    dials_silent: bool = True
     is_busy: bool = False
     is_unsure: bool = True
     _is_reachable: bool = False
@@ -101,6 +134,11 @@ class Place:
     def ports(self) -> list[int]:
         """Return all ports of this place."""
         return seeds.member_ports() if self.port is None else [self.port]
+
+    @property
+    def pending(self) -> list[int]:
+        """Return the ports that each search has to follow up on."""
+        return sorted(self.unanswered | self.refusals.keys())
 
     @property
     def has_candidates(self) -> bool:
@@ -131,6 +169,19 @@ class Place:
             : max(ROUND_PORTS * (self._rounds & -self._rounds), self._used + ROUND_PORTS)
         ]
 
+    def plan(self, own_port: int, is_taken: Callable[[int], bool], *, is_join: bool) -> Plan:
+        """Return the ports of the next survey. ``is_taken`` tests a port of this member's host."""
+        ports, pending = self.ports if is_join else self.next_round(), self.pending
+        if not self.is_seed:
+            others = {*ports, *pending} - {own_port}
+            taken = [port for port in sorted(others) if is_taken(port)]
+            return Plan(_in_batches(taken), listening=taken, closed=others - {*taken})
+        near = ports[: seeds.NEAR_PORTS if len(ports) > seeds.NEAR_PORTS else 1]
+        if self.port is not None and not is_join:
+            near = []  # the engine retries a seed with a port
+        connect = list(dict.fromkeys([*near[:1], *pending, *near[1:]]))
+        return Plan(_in_batches([*dict.fromkeys(pending + ports)]), connect, is_patient=not is_join)
+
     def is_ours(self, port: int, beacon: Beacon, *, is_named: bool) -> bool:
         """Return whether the process that sent a beacon is to be joined."""
         if beacon.kinship is Kinship.OTHER or port not in (ports := self.ports):
@@ -157,7 +208,7 @@ class Place:
             self._backoffs.pop(port, None)
             self.refusals.pop(port, None)
         for port in self.refusals.keys() & beacons.keys():
-            if beacons[port].established_ms and beacons[port].kinship is Kinship.SAME:
+            if beacons[port].is_established_kin:
                 self.refusals[port] = self.refusals[port]._replace(seen_at=now)
             else:
                 del self.refusals[port]
@@ -169,8 +220,7 @@ class Place:
 
     def _can_refuse(self, beacon: Beacon, *, is_named: bool) -> bool:
         # Two programs without a cluster name that merely share a host need not be one cluster.
-        is_own = beacon.kinship is Kinship.SAME and (is_named or self.is_seed)
-        return is_own and beacon.established_ms > 0
+        return beacon.is_established_kin and (is_named or self.is_seed)
 
     def record_attempt(self, port: int, beacon: Beacon, now: float, *, is_named: bool) -> None:
         """Record the start of a dial. A starting member must not become ready before it ends."""
@@ -178,8 +228,9 @@ class Place:
             text = f"a running member on {self.host} has not been joined yet"
             self.refusals[port] = Refusal(text, None, now, is_certain=False)
 
-    def record_joined(self, port: int) -> None:
+    def record_joined(self, port: int, name: str | None = None) -> None:
         """Record that the process on a port is a member."""
+        self.name = name or self.name
         self.unanswered.discard(port)
         self.refusals.pop(port, None)
         self._backoffs.pop(port, None)
@@ -188,28 +239,24 @@ class Place:
         self,
         port: int,
         beacon: Beacon | None,
-        text: str,
+        error: Exception | None,
         now: float,
         *,
-        is_rejection: bool,
         is_named: bool,
     ) -> None:
-        """Record that a process could not be joined.
-
-        Args:
-            port: The process's port.
-            beacon: Its response, or None if it was silent.
-            text: The error.
-            now: The current time.
-            is_rejection: Whether the handshake failed, or the process refused the join.
-            is_named: Whether this member has a cluster name.
-        """
+        """Record that a process could not be joined. ``beacon`` is None if it was silent."""
+        setback, text = setback_of(error), str(error)
+        self.unanswered.add(port)
+        if setback is Setback.BUSY:
+            self.refusals.pop(port, None)
+            return
+        # The user has to hear of a seed with a port in another cluster, but that is no refusal.
+        is_rejection = setback is Setback.REJECTED or (setback.is_rejection and not self.port)
         token, before = beacon and beacon.token, self._backoffs.get(port)
         pause = 2 * before.pause if before and before.token == token else REDIAL_SECONDS
         pause = min(pause, REDIAL_SECONDS_MAX)
         is_repeated = pause > REDIAL_SECONDS
         is_namesake = is_named and beacon is not None and beacon.kinship is Kinship.SAME
-        self.unanswered.add(port)
         if beacon is not None and self._can_refuse(beacon, is_named=is_named):
             since = now - beacon.established_ms / 1000
             self.refusals[port] = Refusal(text, since, now, is_rejection or is_repeated)
@@ -222,3 +269,8 @@ class Place:
             pause = math.inf  # another program that only shares the host
             self.unanswered.discard(port)
         self._backoffs[port] = _Backoff(token, pause, now + pause)
+
+
+def _in_batches(ports: Sequence[int]) -> list[Sequence[int]]:
+    """Split ports into the first few, which usually suffice, and the rest."""
+    return [batch for batch in (ports[: seeds.NEAR_PORTS], ports[seeds.NEAR_PORTS :]) if batch]

@@ -1,0 +1,349 @@
+"""Random histories of start-up: two applications on three hosts, of which two are seeds.
+
+A history draws a layout, and then plays scenes. Each scene starts or stops workers under a fault,
+checks what must hold during the fault, and ends it. Then each application has to be whole again.
+
+=============  ======================================================================
+``split``      Members that can reach each other become one cluster, with one runner.
+``mixed``      Two applications never mix,
+``delayed``    and never delay each other.
+``early``      A member is not ready before it has the state,
+``stuck``      but becomes ready in bounded time, or says why not.
+``silent``     A member that has reached no other host of its seeds says so,
+``noisy``      but a healthy cluster logs no warning.
+=============  ======================================================================
+
+``python -m tests.runtime.finding.histories FIRST COUNT`` counts the broken promises of many seeds.
+"""
+
+import logging
+import random
+import sys
+from collections import Counter
+from contextlib import ExitStack
+
+import trio
+
+from tests.runtime.finding.site import HOSTS, KEY, WRONG_KEY, is_whole, open_site, until
+from trio_gossip.testing import GossipNetwork
+from trio_gossip_transports import Key
+
+SEED_HOSTS = HOSTS[:2]
+KEYS = {"shop": KEY, "blog": Key(b"b" * 32)}
+LAYOUTS = ("addresses", "name", "public interface", "vpn", "virtual address")
+SCENES = (
+    *("start", "reload", "crash", "restart_seed", "pause", "paused_stranger", "partition"),
+    *("late_firewall", "closed_firewall", "late_name", "wrong_key", "locked_store", "no_beacons"),
+)
+WORKERS_MAX = 3
+"""Maximum number of workers of one application on one host, except during a reload."""
+
+
+class BrokenPromiseError(AssertionError):
+    def __init__(self, promise, text):
+        super().__init__(f"{promise}: {text}")
+        self.promise = promise
+
+
+def check(promise, holds, text):
+    if not holds:
+        raise BrokenPromiseError(promise, text)
+
+
+class History:
+    def __init__(self, site, rng, layouts):
+        self.site, self.network, self.rng = site, site.network, rng
+        self.layout = rng.choice(layouts)
+        self.has_keys, self.has_store = rng.random() < 0.5, rng.random() < 0.5
+        self.story = [f"{self.layout}, keys: {self.has_keys}, store: {self.has_store}"]
+        self.stored = set()
+        """The applications and hosts whose store has the flag."""
+        self.seeds = list(SEED_HOSTS) if self.layout == "addresses" else ["seeds.example"]
+        self.network.set_name("seeds.example", *SEED_HOSTS, delay=rng.choice([0.001, 0.05]))
+        for number, host in enumerate(HOSTS):
+            if self.layout in ("public interface", "vpn"):
+                reachable = self.layout != "vpn"
+                self.network.second_interface(host, f"203.0.113.{number}", reachable=reachable)
+        if self.layout == "virtual address":
+            self.network.set_name("seeds.example", "10.96.0.1")
+            self.network.virtual_address("10.96.0.1", *SEED_HOSTS)
+
+    def note(self, text):
+        self.story.append(f"{trio.current_time():7.2f} {text}")
+
+    def of(self, app, hosts=HOSTS):
+        return [each for each in self.site.workers if each.cluster == app and each.host in hosts]
+
+    def holders(self, app, host):
+        """Return the workers with the flag that a new worker on ``host`` can find."""
+        found = self.of(app, {host, *SEED_HOSTS})
+        return [each for each in found if each.member.shared.get("flag")]
+
+    def launch(self, app, host, number=None, **options):
+        number = number or self.rng.randint(1, 2)
+        options = {"key": KEYS[app] if self.has_keys else None, "join": self.seeds} | options
+        options["store"] = f"{app}.db" if self.has_store else None
+        workers = self.site.launch(host, number, cluster=app, **options)
+        self.note(f"  start {workers}")
+        return workers
+
+    async def opened(self, workers):
+        for worker in workers:
+            await worker.opened.wait()
+            check("stuck", worker.error is None, f"{worker} has raised {worker.error}")
+        return workers
+
+    async def become_ready(self, workers, *, needs_flag, seconds=45.0):
+        await self.opened(workers)
+        await until(lambda: all(each.ready_after for each in workers), seconds)
+        for each in workers:
+            check("stuck", each.ready_after, f"{each} is not ready: {each.member.trouble()}")
+            has_flag = "flag" in each.keys_when_ready
+            check("early", has_flag or not needs_flag, f"{each} was ready after {each.ready_after}")
+
+    def has_flag(self, app, host, *, without=()):
+        """Return whether a new worker must have the flag when it becomes ready."""
+        return bool({*self.holders(app, host)} - {*without}) or (app, host) in self.stored
+
+    async def stop(self, workers, *, is_crash=False):
+        self.note(f"  {'kill' if is_crash else 'stop'} {workers}")
+        await self.site.stop(workers, is_crash=is_crash)
+
+    async def clear(self, app, host):
+        """Stop an application on a host, as before a new pod or a reboot."""
+        await self.stop(self.of(app, [host]))
+
+    # -- scenes ---------------------------------------------------------------------------
+
+    async def start(self, app, host):
+        needs_flag = self.has_flag(app, host)
+        await self.become_ready(self.launch(app, host), needs_flag=needs_flag)
+
+    async def reload(self, app, host):
+        old = self.of(app, [host])
+        needs_flag = self.has_flag(app, host, without=old)
+        is_healthy = all(self.of(app, [each]) for each in SEED_HOSTS)
+        new = await self.opened(self.launch(app, host, len(old)))
+        await trio.sleep(self.rng.choice([0.05, 1.0]))
+        await self.stop(old)
+        await self.become_ready(new, needs_flag=needs_flag)
+        await self.settle()
+        await trio.sleep(self.rng.choice([0, 12]))
+        for each in (
+            new if is_healthy and all(each.has_beacons for each in self.site.workers) else ()
+        ):
+            found = [text for text in self.site.warnings[each.name] if not is_misdirected(text)]
+            check("noisy", not (found or each.trouble), f"{each}: {found} {each.member.trouble()}")
+
+    async def crash(self, app, host):
+        present = self.of(app, [host])
+        victims = self.rng.sample(present, self.rng.randint(0, len(present)))
+        await self.stop(victims, is_crash=True)
+
+    async def restart_seed(self, app, host):
+        """Start workers in the moment in which the members of a seed are leaving."""
+        leaving = self.of(app, [self.rng.choice(SEED_HOSTS)])
+        needs_flag = bool({*self.holders(app, host)} - {*leaving})
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.stop, leaving)
+            await trio.sleep(self.rng.uniform(0.0, 0.5))
+            workers = self.launch(app, host)
+        await self.become_ready(workers, needs_flag=needs_flag)
+
+    async def pause(self, app, host):
+        """Start workers while all others of their application are busy for a few seconds."""
+        needs_flag, seconds = self.has_flag(app, host), self.rng.uniform(0.1, 3.0)
+        for each in self.of(app):
+            if each.has_beacons:
+                self.network.pause(each.name).end_after(seconds)
+        await self.become_ready(self.launch(app, host), needs_flag=needs_flag)
+        await trio.sleep(seconds)
+
+    async def paused_stranger(self, app, host):
+        needs_flag = self.has_flag(app, host)
+        with ExitStack() as pauses:
+            for each in self.site.workers:
+                if each.cluster != app and each.has_beacons:
+                    pauses.enter_context(self.network.pause(each.name))
+            workers = self.launch(app, host)
+            await self.become_ready(workers, needs_flag=needs_flag)
+        seconds = max(each.ready_after for each in workers)
+        check("delayed", seconds < 3.0, f"{workers} were ready after {seconds:.1f} s")
+
+    async def partition(self, app, host):
+        is_near = any(each.host == host for each in self.holders(app, host))
+        with self.network.isolate(host):
+            await trio.sleep(self.rng.choice([0, 15]))
+            await self.become_ready(self.launch(app, host), needs_flag=is_near)
+
+    def firewall(self, host):
+        """Drop a host's traffic in both directions, and return the two faults."""
+        return self.network.firewall(source=host), self.network.firewall(target=host)
+
+    async def late_firewall(self, app, host):
+        await self.clear(app, host)
+        needs_flag, seconds = self.has_flag(app, host), self.rng.uniform(0.5, 7.0)
+        for fault in self.firewall(host):
+            fault.end_after(seconds)
+        await self.become_ready(self.launch(app, host), needs_flag=needs_flag)
+        await trio.sleep(seconds)
+
+    async def closed_firewall(self, app, host):
+        await self.clear(app, host)
+        outgoing, incoming = self.firewall(host)
+        with outgoing, incoming:
+            workers = self.launch(app, host)
+            await self.become_ready(workers, needs_flag=(app, host) in self.stored)
+
+            def is_loud(worker):
+                texts = [*self.site.warnings[worker.name], str(worker.member.trouble())]
+                seeds = [each for each in self.seeds if each != host]
+                return worker.trouble and all(any(s in text for text in texts) for s in seeds)
+
+            # A virtual address that leads to the own host has responded.
+            if self.layout != "virtual address" or host not in SEED_HOSTS:
+                await until(lambda: all(map(is_loud, workers)), 15.0)
+                check("silent", all(map(is_loud, workers)), f"{workers} report nothing")
+
+    async def late_name(self, app, host):
+        await self.clear(app, host)
+        is_temporary, seconds = self.rng.random() < 0.7, self.rng.uniform(0.5, 12.0)
+        # A name that does not exist is an answer: so it is when the first pod starts.
+        needs_flag = self.has_flag(app, host) if is_temporary else (app, host) in self.stored
+        fault = self.network.unresolvable("seeds.example", temporary=is_temporary, source=host)
+        fault.end_after(seconds)
+        workers = self.launch(app, host, join=["seeds.example"])
+        await self.become_ready(workers, needs_flag=needs_flag)
+        await trio.sleep(seconds)
+
+    async def wrong_key(self, app, host):
+        await self.clear(app, host)
+        good = [each for each in self.of(app, SEED_HOSTS) if each.has_beacons]
+        if not good:
+            return
+        for fault in self.firewall(host) if self.rng.random() < 0.3 else ():
+            fault.end_after(6.0)
+        wrong = self.launch(app, host, key=WRONG_KEY)
+        await self.opened(wrong)
+        await until(lambda: all(each.trouble == "refused" for each in wrong), 20.0)
+        if self.rng.random() < 0.5:
+            others = [each for each in self.of(app) if each not in wrong]
+            await self.stop(others)
+            await trio.sleep(self.rng.uniform(1.0, 15.0))
+            await self.become_ready(self.launch(app, good[0].host), needs_flag=False)
+            await until(lambda: all(each.trouble == "refused" for each in wrong), 20.0)
+        for each in wrong:
+            check("early", not each.ready_after, f"{each} was ready with a wrong key")
+            check("stuck", each.trouble == "refused", f"{each} reports {each.member.trouble()}")
+        await self.stop(wrong, is_crash=True)
+
+    async def locked_store(self, app, host):
+        if self.rng.random() < 0.5:
+            await self.stop(self.of(app))
+        needs_flag, seconds = self.has_flag(app, host), self.rng.uniform(1.0, 20.0)
+        with self.network.lock_store(host):
+            workers = await self.opened(self.launch(app, host))
+            await trio.sleep(seconds)
+            for each in workers:
+                is_explained = each.member.is_ready or each.trouble or seconds < 5.0
+                check("stuck", is_explained, f"{each} is not ready, and reports nothing")
+        await self.become_ready(workers, needs_flag=needs_flag)
+
+    async def no_beacons(self, app, host):
+        if self.layout in ("addresses", "name") and host in SEED_HOSTS:
+            known = [each.member.local.address for each in self.of(app)[:1]]
+            key = KEYS[app] if self.has_keys else None
+            old = await self.site.start_without_beacons(host, cluster=app, key=key, join=known)
+            self.note(f"  start {old} without beacons")
+
+    # -- after each scene -----------------------------------------------------------------
+
+    def check_apart(self):
+        for worker in self.site.workers:
+            names = set() if worker.member is None else worker.view
+            strangers = {name for name in names if not name.startswith(worker.cluster)}
+            check("mixed", not strangers, f"{worker} lists {strangers}")
+
+    def describe_split(self):
+        """Return how an application that has a seed fails to be one cluster, or None."""
+        self.check_apart()
+        for app in KEYS:
+            workers = self.of(app) if self.of(app, SEED_HOSTS) else []
+            runners = [each for each in workers if each in self.site.runners]
+            if not is_whole(workers):
+                return {each: (each.member.is_ready, sorted(each.view)) for each in workers}
+            if any(each.has_beacons for each in workers) and len(runners) != 1:
+                return f"{app} has the runners {runners}"
+        return None
+
+    async def settle(self):
+        await until(lambda: not self.describe_split(), 60.0)
+        check("split", not self.describe_split(), self.describe_split())
+
+    async def write_flags(self):
+        """Give each application a key, and wait until all its workers have saved it."""
+        writers = [each for each in self.site.workers if not each.member.shared.get("flag")]
+        for each in writers:
+            each.member.shared.set("flag", b"1")
+        await trio.sleep(1.0)
+        if self.has_store:
+            self.stored |= {(w.cluster, w.host) for w in self.site.workers if w.has_beacons}
+
+    async def play(self, scenes, steps):
+        for host in self.rng.sample(HOSTS, 2):
+            await self.start("shop", host)
+        await self.start("blog", self.rng.choice(HOSTS))
+        for step in range(steps):
+            await self.settle()
+            await self.write_flags()
+            app, host = self.rng.choice(["shop", "shop", "blog"]), self.rng.choice(HOSTS)
+            await self.stop(self.of(app, [host])[WORKERS_MAX - 1 :])
+            scene = (
+                scenes[0] if step == 0 and len(scenes) < len(SCENES) else self.rng.choice(scenes)
+            )
+            self.note(f"{scene} of {app} on {host}")
+            await getattr(self, scene)(app, host)
+        await self.settle()
+
+
+def is_misdirected(text):
+    """Return whether a warning is about traffic for the process that had the port before."""
+    return any(words in text for words in ("another cluster", "not on our keyring"))
+
+
+def play(seed, *, scenes=SCENES, layouts=LAYOUTS, steps=6):
+    """Play one history, and raise BrokenPromiseError with its story if it breaks a promise."""
+    network, rng = GossipNetwork(seed), random.Random(seed)
+
+    async def main():
+        async with open_site(network) as site:
+            history = History(site, rng, layouts)
+            try:
+                await history.play(scenes, steps)
+            except BrokenPromiseError as error:
+                error.add_note("\n".join(history.story))
+                return error
+        return None
+
+    if (error := network.run(main)) is not None:
+        raise error
+    return network
+
+
+def main(first, count):
+    logging.getLogger().addHandler(logging.NullHandler())
+    outcomes = Counter()
+    for seed in range(first, first + count):
+        try:
+            play(seed)
+        except BrokenPromiseError as error:
+            outcomes[error.promise] += 1
+            last = [line for line in error.__notes__[0].splitlines() if " of " in line][-1:]
+            print(f"seed {seed}: {error.promise}", *last, flush=True)
+        else:
+            outcomes["kept"] += 1
+    print(dict(outcomes))
+
+
+if __name__ == "__main__":
+    main(*map(int, sys.argv[1:]))

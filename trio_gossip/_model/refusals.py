@@ -1,0 +1,39 @@
+"""The meaning of a peer's refusal. All other code reads its ``reason``, and never its text."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from trio_gossip._model.errors import NameHeldError, PeerBusyError, RemoteProtocolError
+from trio_gossip._model.failures import RefusalReason
+
+OTHER_CLUSTER: Final = " to another one"
+TOO_OFTEN: Final = "exceeded the rate limit for state requests"
+"""Words by which two kinds of refusal differ from others with their number. Released versions send
+and expect them, so they must not change.
+"""
+
+
+def refusal_name(number: int) -> str:
+    """Return a refusal reason as text, or "unknown" for a code from a newer version."""
+    known = number in RefusalReason.__members__.values()
+    reason = RefusalReason(number) if known else RefusalReason.UNKNOWN
+    return reason.name.lower().replace("_", " ")
+
+
+def refusal_error(message: str, number: int, text: str) -> RemoteProtocolError:
+    """Return an error with ``message`` for the refusal that has this number and text."""
+    error = (PeerBusyError if number == RefusalReason.BUSY else RemoteProtocolError)(message)
+    error.reason = refusal_name(number)
+    if number == RefusalReason.NOT_ADMITTED and OTHER_CLUSTER in text:
+        error.reason = "other cluster"
+    elif number == RefusalReason.MALFORMED and TOO_OFTEN in text:
+        error.reason = "too often"
+    return error
+
+
+def is_final(error: Exception | None) -> bool:
+    """Return whether a peer has refused a join for a reason that does not pass by itself."""
+    if not isinstance(error, RemoteProtocolError) or isinstance(error, NameHeldError):
+        return False
+    return error.reason not in ("busy", "leaving")
