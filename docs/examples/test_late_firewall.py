@@ -3,7 +3,7 @@ import trio
 from trio_gossip import open_member
 
 
-async def worker(name):
+async def worker(_name):
     async with open_member(cluster="shop", join=["10.0.0.1"]):
         await trio.sleep_forever()
 
