@@ -76,15 +76,20 @@ async def test_another_host_reaches_a_test_as_its_seed(member):
 
 
 @pytest.mark.long
-def test_each_run_has_one_mark_for_all_its_workers(pytester, monkeypatch):
-    monkeypatch.delenv(RUN_VARIABLE)
+def test_each_run_has_one_mark_for_all_its_workers_and_subprocesses(pytester):
     pytester.makepyfile(
         f"""
-        import os, pathlib, pytest
+        import os, pathlib, subprocess, sys, pytest
+
+        READ = "from trio_gossip._util.run_mark import *; print(find_test_run().decode(), end='')"
 
         @pytest.mark.parametrize("number", range(4))
         def test_mark(number):
             pathlib.Path("mark-" + os.environ["{RUN_VARIABLE}"]).touch()
+            if sys.platform == "linux":
+                clean = {{"PYTHONPATH": os.pathsep.join(sys.path)}}
+                mark = subprocess.check_output([sys.executable, "-c", READ], env=clean, text=True)
+                pathlib.Path("mark-" + mark).touch()
         """
     )
     for _ in range(2):

@@ -1,10 +1,12 @@
 """The two Kubernetes manifests. The web recipe is updated under load, and watched by Prometheus."""
 
 import json
+import time
+from contextlib import contextmanager, nullcontext
 
 from tests.platforms import kubernetes, prometheus
 from tests.platforms.journal import Journal
-from tests.platforms.kubernetes import REGISTRY, get
+from tests.platforms.kubernetes import PODS, REGISTRY, get
 from tests.platforms.shell import (
     HOST,
     PATIENCE,
@@ -90,14 +92,29 @@ def rolling_update(journal):
     return running
 
 
-def wrong_key(journal, key, running):
-    before = pods()
+@contextmanager
+def late_network(known):
+    """Drop the traffic of new pods in the block and three seconds longer, as a late policy does."""
+    sh("iptables -N LATE")
+    for address in known:
+        sh(f"iptables -A LATE -s {address} -d {','.join(known)} -j RETURN")
+    sh(f"iptables -A LATE -s {PODS} -d {PODS} -j DROP; iptables -I FORWARD -j LATE")
+    yield
+    time.sleep(3)
+    dropped = int(sh("iptables -L LATE -vxn").splitlines()[-1].split()[0])
+    sh("iptables -D FORWARD -j LATE; iptables -F LATE; iptables -X LATE")
+    check("its network has opened late", dropped > 0, f"{dropped} packets were dropped")
+
+
+def wrong_key(journal, key, running, *, is_late):
+    before, subscribed = pods(), len(journal.of("subscribed"))
     set_secret("web", keygen())
-    sh("kubectl rollout restart deployment/web")
-    expect(
-        "both workers of a pod with a wrong key serve",
-        lambda: len(journal.of("subscribed")) == 6 + 6 + 2,
-    )
+    with late_network(before.values()) if is_late else nullcontext():
+        sh("kubectl rollout restart deployment/web")
+        expect(
+            "both workers of a pod with a wrong key serve",
+            lambda: len(journal.of("subscribed")) == subscribed + 2,
+        )
     (new,) = pods().keys() - before.keys()
     refusal = '"GET /readyz HTTP/1.1" 503'
     expect("it fails six probes", lambda: sh(f"kubectl logs {new}").count(refusal) >= 6)
@@ -158,7 +175,8 @@ def web(key):
     running = rolling_update(journal)
     alerts = prometheus.query('count_over_time(ALERTS{alertstate="firing"}[1h])')
     check("no alert has fired", not alerts, alerts)
-    wrong_key(journal, key, running)
+    for is_late in (False, True):
+        wrong_key(journal, key, running, is_late=is_late)
     frozen_and_killed_worker()
     partition()
     prometheus.check_dashboard()

@@ -11,6 +11,7 @@ import trio
 from trio.testing import MockClock
 
 from tests.project.files import ROOT
+from tests.runtime.finding.site import HOSTS, WRONG_KEY, open_site
 from trio_gossip import Config, GossipError, JoinError, Keyring, open_cluster, open_member
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork
 from trio_gossip_transports import MemoryNetwork
@@ -98,6 +99,15 @@ async def a_seed_is_silent(network):
                 pass
 
 
+async def hosts_stay_apart(network):
+    async with open_site(network) as site:
+        good = await site.start(HOSTS[0], join=["10.0.0.2"])
+        await site.start(HOSTS[1], key=WRONG_KEY, join=HOSTS[:1])
+        await network.run_for(15)
+        await site.stop(good)
+        await network.run_for(5)
+
+
 async def a_member_on_loopback_has_a_remote_seed():
     transport = MemoryNetwork().transport("127.0.0.1")
     async with open_cluster(Config.lan(name="a", leave_linger=0), transport) as a:
@@ -122,7 +132,7 @@ def without_numbers(text):
 
 
 def test_the_page_quotes_real_log_lines(caplog):
-    for scene in (jobs_go_wrong, members_go_away, the_last_member_stops):
+    for scene in (jobs_go_wrong, members_go_away, the_last_member_stops, hosts_stay_apart):
         (network := GossipNetwork()).run(scene, network)
     for scene in (a_loop_hangs, a_seed_is_silent):
         (network := AsyncioNetwork()).run(scene, network)

@@ -10,13 +10,14 @@ import trio
 from trio_gossip._model.errors import GossipError, LocalProtocolError, QuestionRefusedError
 from trio_gossip._model.members import MemberState, name_error
 from trio_gossip._runtime.exceptions import raise_unwrapped
+from trio_gossip.services._finding.silence import describe_silence
 
 if TYPE_CHECKING:
     from trio_gossip._model.members import Member
     from trio_gossip._runtime.driver import Driver
     from trio_gossip._runtime.history import GoneMember
+    from trio_gossip._runtime.join import Joiner
     from trio_gossip._runtime.rpc.server import Question
-    from trio_gossip.services._finding.finding import Finding
 
 FORGET: Final = "trio-gossip forget"
 """Name of the built-in RPC handler that removes a name from a member's list of gone members."""
@@ -41,9 +42,9 @@ SLOW_SCORE: Final = 3
 class DiagnosticsMixin:
     """The part of :class:`.Cluster` that reports membership history and local problems."""
 
-    def __init__(self, driver: Driver, finding: Finding) -> None:
+    def __init__(self, driver: Driver, joiner: Joiner) -> None:
         self._driver = driver
-        self._finding = finding
+        self._joiner = joiner
         if driver.config.wire == "native":
             driver.rpc_server.add(FORGET, self._forget_for, FORGETTING_MAX)
 
@@ -126,12 +127,12 @@ class DiagnosticsMixin:
         """Return this member's most serious problem, or None if it has none.
 
         Returns:
-            A pair of ``"refused"``, ``"cut off"``, ``"hard to reach"``, ``"not saving"`` or
-            ``"slow"``, and a sentence of advice.
+            A pair of ``"refused"``, ``"cut off"``, ``"hard to reach"``, ``"not saving"``,
+            ``"refusing"``, ``"alone"`` or ``"slow"``, and a sentence of advice.
         """
         driver = self._driver
         driver.own_thread.check()
-        if (advice := self._finding.advice) is not None:
+        if (advice := self._joiner.finder.finding.advice) is not None:
             return "refused", advice
         engine, lag = driver.engine, driver.lag.snapshot().smoothed
         alive = sum(each.state is MemberState.ALIVE for each in engine.members())
@@ -145,6 +146,10 @@ class DiagnosticsMixin:
             return "hard to reach", reach_trouble
         if driver.store is not None and driver.store.trouble is not None:
             return "not saving", driver.store.trouble
+        if advice := self._joiner.finder.finding.describe_refusing(trio.current_time()):
+            return "refusing", advice
+        if seeds := self._joiner.silent_seeds():
+            return "alone", describe_silence(seeds)
         if lag > SLOW_SECONDS:
             return (
                 "slow",

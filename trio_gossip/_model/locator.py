@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeAlias
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection
     from contextlib import AbstractContextManager
+
+    from trio.abc import HalfCloseableStream, Stream
 
     from trio_gossip._model.addresses import Address
 
@@ -20,6 +22,14 @@ Labels: TypeAlias = tuple[bytes, bytes]
 """A member's label, and the label of the traffic that it sends. They differ in the first step of
 enabling encryption, because unencrypted traffic has no label.
 """
+
+
+class ServiceRecord(NamedTuple):
+    """A DNS SRV record. An empty host says that the service is not available."""
+
+    priority: int
+    weight: int
+    address: Address
 
 
 class Queries(Protocol):
@@ -81,16 +91,24 @@ class Locator(Protocol):
         """Return whether a process of this host that could be a member listens on a port."""
         ...
 
-    async def connect(self, address: Address) -> None:
-        """Open and close a TCP connection, which works even if the listening process is paused.
+    def listen(self, port: int) -> AbstractContextManager[Callable[[], Awaitable[Stream]]]:
+        """Listen on another TCP port, and yield a function that accepts a connection.
+
+        Raises:
+            OSError: The port is in use.
+        """
+        ...
+
+    async def connect(self, address: Address) -> HalfCloseableStream:
+        """Open a TCP connection, which works even if the listening process is paused.
 
         Raises:
             OSError: Nothing listens there.
         """
         ...
 
-    def service_resolver(self) -> Callable[[str], Awaitable[list[Address]]]:
-        """Return a function that looks up DNS SRV records, and raises OSError if that fails.
+    def service_resolver(self) -> Callable[[str], Awaitable[list[ServiceRecord]]]:
+        """Return a function that looks up DNS SRV records, and raises if it gets no answer.
 
         Raises:
             LocalProtocolError: The optional package for that is not installed.

@@ -17,6 +17,9 @@ from trio_gossip._model.errors import LocalProtocolError
 NEXT_PORTS: Final = range(17946, 18458)
 """Ports for the processes of a host that find 7946 in use. Each takes the first free one."""
 
+SIGNPOST_PORTS: Final = NEXT_PORTS[-256:]
+"""Ports from which a cluster's name picks two, at which its processes tell their own ports."""
+
 NEAR_PORTS: Final = 17
 """Number of ports, counting from 7946, that members without beacons take and search."""
 

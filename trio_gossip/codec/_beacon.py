@@ -13,6 +13,7 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trio_gossip._model.locator import QUERY_PREFIX
+from trio_gossip._model.seeds import SIGNPOST_PORTS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -23,6 +24,7 @@ _RESPONSE_PREFIX: Final = b"\xd2TG1"
 _QUERY: Final = Struct(">4s8s4s4s4s6x")
 """Padded to the size of a response, so that a forged source gains an attacker nothing."""
 _RESPONSE: Final = Struct(">4s8sB?8sQ")
+"""One more byte may follow in both: whether the sender is refused, and ``wait_seconds``."""
 
 
 class Kinship(IntEnum):
@@ -42,12 +44,14 @@ class Beacon(NamedTuple):
         token: Identifies the process to those who know its name; see :func:`token_of`.
         established_ms: Milliseconds since the member first became ready; 0 if it has not, is
             refused by its cluster, or is leaving.
+        wait_seconds: Seconds for which the member waits for a cluster that has refused it.
     """
 
     kinship: Kinship
     is_automatic: bool = False
     token: bytes = bytes(8)
     established_ms: int = 0
+    wait_seconds: int = 0
 
     @property
     def is_established_kin(self) -> bool:
@@ -60,13 +64,27 @@ def token_of(name: str, life: int) -> bytes:
     return blake2b(f"{life} {name}".encode(), digest_size=8).digest()
 
 
+def signposts_of(cluster: bytes, label: bytes) -> list[int]:
+    """Return the two ports at which the processes of a cluster tell their own ports."""
+    first, step = blake2b(cluster + label, digest_size=2).digest()
+    return [SIGNPOST_PORTS[first], SIGNPOST_PORTS[(first + (step | 1)) % 256]]
+
+
 def _label_tags(labels: Sequence[bytes], nonce: bytes) -> list[bytes]:
     return [blake2b(each, digest_size=4, key=nonce).digest() for each in labels]
 
 
-def encode_query(nonce: bytes, cluster: bytes, labels: Labels) -> bytes:
+def encode_query(
+    nonce: bytes, cluster: bytes, labels: Labels, *, is_refused: bool = False
+) -> bytes:
     """Encode a query, given eight random bytes, the cluster id and the labels."""
-    return _QUERY.pack(QUERY_PREFIX, nonce, cluster, *_label_tags(labels, nonce))
+    query = _QUERY.pack(QUERY_PREFIX, nonce, cluster, *_label_tags(labels, nonce))
+    return query + bytes([is_refused])
+
+
+def is_refused_kin(query: bytes, response: bytes) -> bool:
+    """Return whether a process of this cluster says in a query that its target refuses it."""
+    return query[_QUERY.size :][:1] == b"\1" and _RESPONSE.unpack_from(response)[2] == Kinship.SAME
 
 
 def respond_untrusted(
@@ -81,7 +99,7 @@ def respond_untrusted(
         own = Beacon(Kinship.OTHER)
     elif theirs != cluster:
         own = own._replace(kinship=Kinship.COMPATIBLE)
-    return _RESPONSE.pack(_RESPONSE_PREFIX, nonce, *own)
+    return (_RESPONSE.pack(_RESPONSE_PREFIX, nonce, *own[:-1]) + bytes(own[-1:]))[: len(query)]
 
 
 def parse_response_untrusted(data: bytes, nonce: bytes) -> Beacon | None:
@@ -89,4 +107,5 @@ def parse_response_untrusted(data: bytes, nonce: bytes) -> Beacon | None:
     if len(data) < _RESPONSE.size or not data.startswith(_RESPONSE_PREFIX + nonce):
         return None
     _, _, kinship, *rest = _RESPONSE.unpack_from(data)
+    rest += data[_RESPONSE.size :][:1]
     return Beacon(Kinship(kinship), *rest) if kinship <= Kinship.SAME else None

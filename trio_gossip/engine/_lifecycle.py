@@ -101,6 +101,7 @@ class Lifecycle:
         if context.leaving or address == before.address:
             return
         after = attrs.evolve(before, incarnation=before.incarnation + 1, address=address)
+        self._components.refutation.former.append(before.address)
         self._announce(before, after)
         self._components.reach.start()
 

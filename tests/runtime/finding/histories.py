@@ -64,9 +64,18 @@ class History:
             if self.layout in ("public interface", "vpn"):
                 reachable = self.layout != "vpn"
                 self.network.second_interface(host, f"203.0.113.{number}", reachable=reachable)
-        if self.layout == "virtual address":
+        self.apps, self.service = ["shop", "shop", "blog"], None
+        if self.layout == "virtual address":  # of a platform on which each host is a container
             self.network.set_name("seeds.example", "10.96.0.1")
-            self.network.virtual_address("10.96.0.1", *SEED_HOSTS)
+            self.apps = ["shop"]
+
+    def update_service(self):
+        """Let the virtual address lead to the seed hosts that have workers, as a platform does."""
+        if self.layout == "virtual address":
+            if self.service is not None:
+                self.service.end()
+            hosts = [host for host in SEED_HOSTS if self.of("shop", [host])]
+            self.service = self.network.virtual_address("10.96.0.1", *hosts) if hosts else None
 
     def note(self, text):
         self.story.append(f"{trio.current_time():7.2f} {text}")
@@ -85,6 +94,7 @@ class History:
         options["store"] = f"{app}.db" if self.has_store else None
         workers = self.site.launch(host, number, cluster=app, **options)
         self.note(f"  start {workers}")
+        self.update_service()
         return workers
 
     async def opened(self, workers):
@@ -108,6 +118,7 @@ class History:
     async def stop(self, workers, *, is_crash=False):
         self.note(f"  {'kill' if is_crash else 'stop'} {workers}")
         await self.site.stop(workers, is_crash=is_crash)
+        self.update_service()
 
     async def clear(self, app, host):
         """Stop an application on a host, as before a new pod or a reboot."""
@@ -292,11 +303,11 @@ class History:
     async def play(self, scenes, steps):
         for host in self.rng.sample(HOSTS, 2):
             await self.start("shop", host)
-        await self.start("blog", self.rng.choice(HOSTS))
+        await self.start(self.apps[-1], self.rng.choice(HOSTS))
         for step in range(steps):
             await self.settle()
             await self.write_flags()
-            app, host = self.rng.choice(["shop", "shop", "blog"]), self.rng.choice(HOSTS)
+            app, host = self.rng.choice(self.apps), self.rng.choice(HOSTS)
             await self.stop(self.of(app, [host])[WORKERS_MAX - 1 :])
             scene = (
                 scenes[0] if step == 0 and len(scenes) < len(SCENES) else self.rng.choice(scenes)

@@ -132,8 +132,44 @@ async def test_workers_with_a_wrong_key_wait_until_the_cluster_is_gone(site, key
     assert wrong[1].view == {each.name for each in wrong}
     assert [each.ready_after for each in wrong] == [None, None]
     await site.stop(good, is_crash=True)
+    await trio.sleep(50)
+    assert [each.ready_after for each in wrong] == [None, None]
     assert await until(lambda: is_whole(wrong) and site.runners, 120)
     assert wrong[0].trouble != "refused"
+
+
+@pytest.mark.parametrize("is_reloaded", [False, True])
+async def test_a_wrong_key_does_not_take_over_while_the_cluster_restarts(site, is_reloaded):
+    good = await site.start(ONE, join=[ONE, TWO])
+    wrong = await site.start(TWO, key=WRONG_KEY, join=[ONE, TWO])
+    assert await until(lambda: wrong[0].trouble == "refused")
+    await site.stop(good)
+    await trio.sleep(5)
+    if is_reloaded:  # these workers have never been refused themselves
+        old, wrong = wrong, await site.start(TWO, 2, key=WRONG_KEY, join=[ONE, TWO])
+        await site.stop(old)
+    await trio.sleep(15)
+    good = await site.start(ONE, join=[ONE, TWO])
+    assert await until(lambda: is_whole(good) and good[0].trouble == "refusing", 15)
+    assert not any(each.ready_after for each in wrong)
+
+
+async def test_both_sides_report_a_wrong_key_until_one_has_gone(site):
+    (old,) = await site.start(ONE)
+    wrong = await site.start(TWO, key=WRONG_KEY, join=[ONE])
+    assert await until(lambda: (old.trouble, wrong[0].trouble) == ("refusing", "refused"), 5)
+    assert TWO in old.member.trouble()[1]
+    assert any("cannot join this member" in text for text in site.warnings[old.name])
+    await site.stop(wrong)
+    assert await until(lambda: old.trouble is None)
+
+
+async def test_a_member_that_a_firewall_has_refused_is_ready_as_soon_as_it_has_joined(site):
+    workers = await site.start(ONE)
+    with site.network.firewall(datagrams=True):
+        workers += await site.start(TWO, join=[ONE], stream_timeout=2)
+        assert await until(lambda: workers[1].trouble == "refused")
+    assert await until(lambda: is_whole(workers), 15)
 
 
 async def test_a_refusal_ends_when_its_host_has_vanished(site):

@@ -92,6 +92,15 @@ async def test_a_seed_means_a_member_on_any_port_behind_another_cluster(start, h
     assert warnings(caplog) == []
 
 
+async def test_a_signpost_leads_to_a_member_on_a_port_that_no_search_tries(start, hosts):
+    first = await start("first", f"{hosts[0]}:9002")
+    await start("second", f"{hosts[0]}:9007", join=[f"{hosts[0]}:9002"])
+    last = await start("last", f"{hosts[0]}:9030", join=[f"{hosts[0]}:9002"])
+    await first.leave()
+    await until(lambda: last._joiner.finder._signpost._held)
+    assert names(await start("new", hosts[1], join=[hosts[0]])) == ["last", "new", "second"]
+
+
 async def test_a_seed_that_starts_later_on_another_port_is_found(start, hosts):
     await start("bank", hosts[0], cluster="bank")
     early = await start("early", hosts[1], join=[hosts[0]])
@@ -109,7 +118,8 @@ async def test_members_with_certificates_find_each_other(start, hosts, tmp_path,
         return paths | {"tls_packets": packets}
 
     bank = await start("bank", hosts[0], cluster="bank", **tls("bank"))
-    await bank._driver.transport.locator.connect(bank.local.address)  # as if it responded late
+    stream = await bank._driver.transport.locator.connect(bank.local.address)
+    await stream.aclose()  # as if it had responded late
     await until(lambda: bank._driver.transport.statistics().accept_faults)
     await start("a", hosts[0], **tls("a"))
     assert names(await start("b", hosts[1], join=[hosts[0]], **tls("b"))) == ["a", "b"]
@@ -187,3 +197,9 @@ async def test_srv_records_give_the_hosts_and_ports_of_a_seed(start, hosts, monk
     async with name_server(monkeypatch, f"0 0 {a.local.address.port} localhost."):
         b = await start("b", "127.0.0.1:0", join=["dnssrv+_gossip._tcp.shop.invalid."])
     assert names(b) == ["a", "b"]
+
+
+async def test_an_srv_record_without_a_target_leads_nowhere(start, monkeypatch, caplog):
+    async with name_server(monkeypatch, "0 0 0 ."):
+        await start("b", "127.0.0.1:0", join=["dnssrv+_gossip._tcp.localhost."])
+    assert "the service is not available" in caplog.text

@@ -13,6 +13,7 @@ from trio_gossip.codec._beacon import (
     encode_query,
     parse_response_untrusted,
     respond_untrusted,
+    signposts_of,
 )
 from trio_gossip.services._finding.place import REDIAL_SECONDS_MAX, Place, Refusal
 
@@ -46,6 +47,18 @@ def test_a_response_tells_the_kinship_and_is_no_larger_than_its_query(asker, res
         NativeCodec().unpack_untrusted(query)
 
 
+def test_a_query_of_the_build_with_shorter_beacons_gets_a_shorter_response():
+    query, waiting = encode_query(NONCE, SHOP, NO_LABEL), READY._replace(wait_seconds=60)
+    long, short = (respond_untrusted(each, SHOP, NO_LABEL, waiting) for each in (query, query[:30]))
+    assert (len(short), parse_response_untrusted(short, NONCE)) == (30, READY)
+    assert parse_response_untrusted(long, NONCE) == waiting
+
+
+def test_the_signposts_of_a_cluster_never_change():
+    assert signposts_of(SHOP, b"") == [18204, 18341] != signposts_of(SHOP, b"label")
+    assert all(len({*signposts_of(b"%d" % n, b"")} & {*PORTS[-256:]}) == 2 for n in range(500))
+
+
 def test_damaged_beacons_never_raise():
     rng, query = random.Random(0), encode_query(NONCE, SHOP, NO_LABEL)
     response, parsed = respond_untrusted(query, SHOP, NO_LABEL, READY), set()
@@ -56,30 +69,6 @@ def test_damaged_beacons_never_raise():
         assert len(respond_untrusted(data, SHOP, NO_LABEL, READY) or b"") <= len(data)
         parsed.add(type(parse_response_untrusted(data, NONCE)))
     assert parsed == {Beacon, type(None)}
-
-
-def test_rounds_are_small_on_average_and_reach_every_port():
-    place = Place("host")
-    rounds = [place.next_round() for _ in range(256)]
-    assert sum(map(len, rounds)) / len(rounds) < 25
-    assert {port for ports in rounds for port in ports} == set(PORTS)
-
-
-def test_a_new_host_and_one_that_is_back_are_searched_on_all_ports():
-    place = Place("host")
-    assert place.next_round() == PORTS
-    is_whole = []
-    for is_reachable in (False, True, True, False, True):
-        place.record_reachable(is_reachable)
-        is_whole.append(place.next_round() == PORTS)
-    assert is_whole == [False, True, False, False, True]
-
-
-def test_a_round_covers_the_port_that_a_newcomer_takes_on_a_crowded_host():
-    place = Place("host")
-    place.next_round()
-    place.record_survey(dict.fromkeys(PORTS[:100], Beacon(Kinship.OTHER)), [], [], 0.0)
-    assert all(PORTS[100] in place.next_round() for _ in range(4))
 
 
 @pytest.mark.parametrize(
@@ -122,7 +111,7 @@ def test_a_refusal_outlasts_a_lost_response_but_not_its_process():
     place = Place("seed")
     place.record_failure(FIRST, READY, REJECTION, 10.0, is_named=True)
     place.record_survey({}, [], [], 11.0)
-    assert place.refusals[FIRST] == Refusal("wrong key", 5.0, 10.0)
+    assert place.refusals[FIRST] == Refusal("wrong key", 5.0, 10.0, is_lasting=True)
     assert not place.may_dial(FIRST, READY, 10.5)
     assert place.may_dial(FIRST, READY, 10.0 + REDIAL_SECONDS_MAX)
     successor = READY._replace(token=b"token-02")

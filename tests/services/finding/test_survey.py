@@ -16,9 +16,14 @@ CLOSED = ConnectionRefusedError(errno.ECONNREFUSED, "refused")
 OURS, OTHER = Beacon(Kinship.SAME, True, b"token-01", 5000), Beacon(Kinship.OTHER)
 
 
+PORTS, SIGNPOST = list(range(1, 20)), 99
+WAVES = {"waves": [[SIGNPOST], [2, 3]], "connected": {2, SIGNPOST}, "signposts": [SIGNPOST]}
+PLAN = Plan(10.0, [[1]], 1, **WAVES, ports=PORTS, is_thorough=True)
+
+
 def play(plan, ports, *, is_up=True):
-    """Survey a host whose open ports have these beacons, or None. Return the survey and its log."""
-    survey, now, log = Survey(plan, lambda _, beacon: beacon == OURS, timeout=10.0), 0.0, []
+    """Survey a host whose open ports have a beacon, a signpost's number, or None for silence."""
+    survey, now, log = Survey(plan, lambda _, beacon: beacon == OURS), 0.0, []
     while survey.phase is not Phase.DONE:
         to_query, to_connect = survey.advance(now)
         log.append((survey.phase, [*to_query, *to_connect]))
@@ -27,36 +32,58 @@ def play(plan, ports, *, is_up=True):
                 survey.on_beacon(port, ports[port], now)
         for port in to_connect if is_up else ():
             survey.on_connect(port, None if port in ports else CLOSED)
-        now = now if to_connect and is_up else survey.deadline
-    return survey, log, now
+            if port == SIGNPOST and ports.get(port):
+                survey.on_signpost(port, ports[port])
+        now = now if to_connect and is_up else max(now, survey.deadline)
+    return survey, [(phase, ports) for phase, ports in log if ports], now
 
 
-def test_a_wanted_response_ends_a_survey_before_the_next_batch():
-    survey, log, _ = play(Plan([[1, 2], [3]], connect=[1]), {2: OURS})
-    assert (survey.is_found, log) == (True, [(Phase.QUERYING, [1, 2])])
+def test_a_member_on_the_first_port_takes_one_packet():
+    survey, log, _ = play(PLAN, {1: OURS})
+    assert (survey.is_found, log) == (True, [(Phase.QUERYING, [1])])
 
 
-def test_only_ports_without_a_response_are_connected_to():
-    survey, log, _ = play(Plan([[1, 2, 3]], connect=[1, 2, 3]), {1: OTHER})
-    assert log[1:] == [(Phase.KNOCKING, [2]), (Phase.SCANNING, [3]), (Phase.DONE, [])]
-    assert (survey.is_reachable, survey.silent, set(survey.closed)) == (True, [], {2, 3})
+def test_a_signpost_leads_to_a_member_before_any_other_port_is_probed():
+    survey, log, _ = play(PLAN, {1: OTHER, 17: OURS, SIGNPOST: 17})
+    assert (survey.is_found, [ports for _, ports in log]) == (True, [[1], [SIGNPOST], [17]])
+
+
+def test_an_empty_host_gets_each_wave_once():
+    survey, log, _ = play(PLAN, {})
+    assert log[1:] == [
+        (Phase.KNOCKING, [1]),
+        (Phase.SCANNING, [SIGNPOST]),
+        (Phase.SCANNING, [3, 2]),
+    ]
+    assert (survey.is_reachable, survey.silent, survey.has_read_signposts) == (True, [], True)
+
+
+def test_the_ports_beyond_those_in_use_are_probed_until_they_are_free():
+    survey, _, _ = play(PLAN, dict.fromkeys(range(1, 11), OTHER) | {11: OURS})
+    assert survey.is_found
 
 
 def test_a_host_that_is_down_gets_one_connection_attempt_for_the_whole_timeout():
-    survey, log, now = play(Plan([[1, 2]], connect=[1, 2]), {1: OURS}, is_up=False)
-    assert log[1:] == [(Phase.KNOCKING, [1]), (Phase.DONE, [])]
+    survey, log, now = play(PLAN, {1: OURS}, is_up=False)
+    assert log[1:] == [(Phase.KNOCKING, [1])]
     assert (survey.is_reachable, now) == (False, pytest.approx(10.01))
 
 
 def test_a_silent_port_is_queried_again_for_a_limited_time():
-    survey, log, now = play(Plan([[1]], connect=[1]), {1: None})
-    assert [ports for phase, ports in log if phase is Phase.LISTENING] == [[], [1], [1]]
-    assert (survey.silent, now) == ([1], pytest.approx(0.01 + SILENT_SECONDS))
+    survey, log, now = play(PLAN, {1: None})
+    assert [ports for phase, ports in log if phase is Phase.LISTENING] == [[1], [1]]
+    assert (survey.silent, SILENT_SECONDS < now < 1.0) == ([1], True)
+
+
+def test_a_silent_signpost_is_waited_for_and_all_ports_are_probed():
+    survey, log, now = play(PLAN, {SIGNPOST: None})
+    assert {port for _, ports in log for port in ports} == {*PORTS, SIGNPOST}
+    assert (survey.has_silent_signpost, now) == (True, 10.0)
 
 
 def test_a_survey_of_known_processes_ends_with_the_last_response():
-    _, log, _ = play(Plan([[1, 2]], listening=[1, 2]), {1: OTHER, 2: OTHER})
-    assert log == [(Phase.QUERYING, [1, 2])]
+    plan = PLAN._replace(batches=[[1, 2]], knock=None, listening=[1, 2])
+    assert play(plan, {1: OTHER, 2: OTHER})[1] == [(Phase.QUERYING, [1, 2])]
 
 
 def unreachable(failure):

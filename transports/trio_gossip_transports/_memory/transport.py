@@ -187,6 +187,10 @@ class MemoryTransport(Transport[MemoryStatistics]):
 
     async def aclose(self) -> None:
         """Release the address, reset the open streams and wake all waiting tasks. Idempotent."""
+        self._close()
+        await trio.lowlevel.checkpoint()
+
+    def _close(self) -> None:
         if not self._is_closed:
             self._is_closed = True
             self._fabric.remove(self._endpoint)
@@ -197,7 +201,6 @@ class MemoryTransport(Transport[MemoryStatistics]):
             for stream in list(self._endpoint.streams):
                 stream.close_now(is_reset=True)
             self._endpoint.changed.notify()
-        await trio.lowlevel.checkpoint()
 
     def _check_open(self) -> None:
         if self._is_closed:

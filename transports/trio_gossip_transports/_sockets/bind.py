@@ -136,6 +136,17 @@ def _bind_once(
         return udp, tcp
 
 
+def listen_beside(raw: SocketAddress, port: int) -> socket.socket:
+    """Return a non-blocking TCP socket that listens on another port of a socket's address."""
+    family = socket.AF_INET6 if ":" in raw[0] else socket.AF_INET
+    with ExitStack() as undo:
+        tcp = _unbound(undo, family, socket.SOCK_STREAM, raw)
+        tcp.bind((raw[0], port, *raw[2:]))
+        tcp.listen(_BACKLOG)
+        undo.pop_all()
+        return tcp
+
+
 def _unbound(undo: ExitStack, family: int, kind: int, raw: SocketAddress) -> socket.socket:
     unbound = undo.enter_context(socket.socket(family, kind))
     unbound.setblocking(False)

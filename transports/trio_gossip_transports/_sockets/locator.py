@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import io
 import os
 import socket
 from contextlib import contextmanager, suppress
@@ -10,11 +12,14 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import trio
 
-from trio_gossip._model.addresses import Address
+from trio_gossip._model.addresses import Address, is_ip
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.locator import ServiceRecord
 from trio_gossip._util.fork import close_in_children, loading
+from trio_gossip._util.run_mark import find_test_run
+from trio_gossip_transports._sockets.accept import Accepter
 from trio_gossip_transports._sockets.advertise import is_local
-from trio_gossip_transports._sockets.bind import is_taken
+from trio_gossip_transports._sockets.bind import is_taken, listen_beside
 from trio_gossip_transports._sockets.dial import dial
 
 if TYPE_CHECKING:
@@ -24,8 +29,10 @@ if TYPE_CHECKING:
     from trio_gossip.transport import Transport
     from trio_gossip_transports._sockets.addresses import SocketAddress
 
-SRV_SECONDS: Final = 3.0
-"""Seconds after which a lookup of SRV records counts as failed. It is repeated later."""
+SRV_SECONDS: Final = 30.0
+"""Seconds after which a lookup of SRV records counts as failed, and is repeated later. A name
+server that is down takes its whole timeout for each search domain.
+"""
 
 
 class _Queries:
@@ -52,9 +59,7 @@ class SocketLocator:
         self.respond: Callable[[bytes, str], bytes | None] | None = None
         self.get_labels: Callable[[], Labels] = lambda: (b"", b"")
         self.is_read = True
-        # Our pytest plugin sets the first variable. Without the plugin, all runs count as one.
-        run = os.environ.get("PYTEST_GOSSIP_RUN", os.environ.get("PYTEST_VERSION", ""))
-        self.test_run = os.fsencode(run)
+        self.test_run = find_test_run()
         self._transport = transport
         self._source = source
 
@@ -108,11 +113,27 @@ class SocketLocator:
         # A member also has the UDP port. Most other servers do not, and are left alone.
         return is_taken(address) and is_taken(address, socket.SOCK_DGRAM)
 
-    async def connect(self, address: Address) -> None:
-        """Open and close a TCP connection."""
-        (await dial(address, self._source)).socket.close()
+    @contextmanager
+    def listen(self, port: int) -> Generator[Callable[[], Awaitable[trio.abc.Stream]]]:
+        """Listen on another TCP port of the transport's address."""
 
-    def service_resolver(self) -> Callable[[str], Awaitable[list[Address]]]:
+        async def accept() -> trio.abc.Stream:
+            return (await accepter.accept())[0]
+
+        with listen_beside(self._source or self._transport.local_address, port) as tcp:
+            close_in_children(tcp)
+            accepter = Accepter(tcp, closed := trio.Event())
+            try:
+                yield accept
+            finally:
+                closed.set()
+                trio.lowlevel.notify_closing(tcp)
+
+    async def connect(self, address: Address) -> trio.SocketStream:
+        """Open a TCP connection."""
+        return await dial(address, self._source)
+
+    def service_resolver(self) -> Callable[[str], Awaitable[list[ServiceRecord]]]:
         """Return a function that looks up DNS SRV records."""
         try:
             with loading:
@@ -126,17 +147,29 @@ class SocketLocator:
             text = "a dnssrv+ seed needs dnspython: install the 'dns' extra of trio-gossip"
             raise LocalProtocolError(text) from None
 
-        def look_up(name: str) -> list[Address]:
+        def new_resolver() -> dns.resolver.Resolver:
+            """Read the system's configuration again, without the lines that libc would skip."""
+            with suppress(ValueError):
+                return dns.resolver.Resolver()
+            lines = Path("/etc/resolv.conf").read_bytes().decode("latin-1").splitlines()
+            servers = [each for each in lines if each.split()[:1] == ["nameserver"]]
+            odd = [each for each in servers if not any(map(is_ip, each.split()[1:2]))]
+            resolver = dns.resolver.Resolver(configure=False)
+            text = io.StringIO("\n".join(each for each in lines if each not in odd))
+            resolver.read_resolv_conf(text)  # pyright: ignore[reportUnknownMemberType]
+            return resolver
+
+        def look_up(name: str) -> list[ServiceRecord]:
             try:
-                # A new resolver reads the system's configuration again.
-                records = dns.resolver.Resolver().resolve(
-                    name, "SRV", search=True, lifetime=SRV_SECONDS
-                )
+                found = new_resolver().resolve(name, "SRV", search=True, lifetime=SRV_SECONDS)
+            except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+                return []
             except dns.exception.DNSException as error:
-                raise OSError(str(error)) from None
-            found = (
-                Address(each.target.to_text(omit_final_dot=True), each.port) for each in records
-            )
-            return [each for each in found if each.host not in ("@", ".") and each.port]
+                raise OSError(errno.EAGAIN, str(error)) from None
+            hosts = (each.target.to_text().removesuffix(".") for each in found)
+            return [
+                ServiceRecord(each.priority, each.weight, Address(host, each.port))
+                for each, host in zip(found, hosts, strict=True)
+            ]
 
         return lambda name: trio.to_thread.run_sync(look_up, name, abandon_on_cancel=True)

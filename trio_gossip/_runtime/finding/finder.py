@@ -10,7 +10,11 @@ import trio
 from trio_gossip._model import seeds
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.errors import GossipError, LocalProtocolError, QuestionRefusedError
+from trio_gossip._model.events import MemberFailed
+from trio_gossip._model.failures import Evidence
 from trio_gossip._runtime.finding.beacons import Beacons
+from trio_gossip._runtime.finding.signposts import Signpost
+from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.pump import describe_error
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip._util.logs import get_logger
@@ -24,8 +28,9 @@ from trio_gossip.services._finding.survey import Plan, Survey
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable
+    from contextlib import AbstractAsyncContextManager
 
-    from trio_gossip._model.events import JoinResult
+    from trio_gossip._model.events import JoinResult, MemberEvent
     from trio_gossip._model.members import Member
     from trio_gossip._runtime.drain import Draining
     from trio_gossip._runtime.host import Host
@@ -53,7 +58,7 @@ ASKERS_MAX: Final = 1024
 """Maximum number of these questions that a member handles concurrently. It refuses more as busy."""
 
 
-class Finder:
+class Finder(Feature):
     """The searches of one member.
 
     Args:
@@ -64,11 +69,14 @@ class Finder:
         visit: Joins through one address, without remembering it.
 
     Attributes:
+        peers: The known members.
+        finding: The decisions.
         beacons: None with the Go protocols, or on a transport without a locator. A seed without a
             port then means port 7946.
     """
 
     _nursery: trio.Nursery
+    _is_running = False
 
     def __init__(
         self,
@@ -80,9 +88,15 @@ class Finder:
     ) -> None:
         self._host, self._readiness, self._draining, self._visit = host, readiness, draining, visit
         self._is_native, locator = host.config.wire == "native", host.transport.locator
-        self.beacons = Beacons(host, locator, readiness) if self._is_native and locator else None
-        self._peers, (self._client, server) = Peers(host.engine), rpc
-        self.finding = Finding(self._peers, host.config, can_search=self.beacons is not None)
+        self.peers = Peers(host.engine, locator.is_own if locator else lambda _: False)
+        self.finding = Finding(
+            self.peers, host.config, can_search=self._is_native and bool(locator)
+        )
+        self.beacons = self._signpost = None
+        if self._is_native and locator:
+            self.beacons = Beacons(host, locator, readiness, self.finding)
+            self._signpost = Signpost(host.transport, locator)
+        self._client, server = rpc
         self._pause = trio.CancelScope()
         self._users_checked = -1
         if self._is_native:
@@ -101,23 +115,53 @@ class Finder:
                     locator.respond = self.beacons.respond
                     if not locator.is_read:
                         self._nursery.start_soon(locator.serve)
+                self._is_running = True
+                self._hold_signpost()
                 task_status.started()
                 while True:
                     with trio.move_on_after(self.finding.next_pause()) as self._pause:
                         await trio.sleep_forever()
                     if self._pause.deadline <= trio.current_time() and not self._draining.is_over:
-                        await self._run_round(self.finding.due(is_established=self._is_established))
+                        self._hold_signpost()
+                        now, is_established = trio.current_time(), self._is_established
+                        await self._run_round(self.finding.due(now, is_established=is_established))
                         await self._check_lost()
                         self._check_users()
         finally:
-            if locator:
+            self._is_running = False
+            if locator and self._signpost:
                 locator.respond = None
+                self._signpost.release()
+
+    def _hold_signpost(self) -> None:
+        if self.beacons and self._signpost and self._is_running and not self._host.stopped:
+            if self._host.engine.local.is_active:
+                self._signpost.hold(self.beacons.signposts(), self._nursery)
+            else:  # before the neighbours hear of the leave, and try to take over
+                self._signpost.release()
+
+    def member_changed(self, event: MemberEvent) -> None:
+        """Keep track of the other hosts, and take over the signpost of a neighbour that ends."""
+        peers, member = self.peers, event.member
+        was_remote = member.name in peers.remote
+        peers.update(member)
+        if was_remote and not peers.remote:
+            is_unheard = isinstance(event, MemberFailed) and event.evidence is not Evidence.REFUSED
+            self.finding.silence.lose_last_host(trio.current_time(), has_ended=not is_unheard)
+        if not member.is_active and peers.is_own(member.address.host):
+            self._hold_signpost()
 
     # -- joins --------------------------------------------------------------------------
 
+    def joining(self) -> AbstractAsyncContextManager[None]:
+        """Begin a join, which ends with the result's block. A first one holds readiness back."""
+        self.finding.begin_join(has_had_peers=self._readiness.has_had_peers)
+        if self.finding.stage is Stage.JOINING:
+            self._readiness.set(Hold.JOINING, "this member is joining its cluster")
+        return self._ending_join()
+
     @asynccontextmanager
-    async def joining(self) -> AsyncGenerator[None]:
-        """Treat the block as a join. The member is not ready until its first joins have ended."""
+    async def _ending_join(self) -> AsyncGenerator[None]:
         finding, concluded = self.finding, trio.Event()
 
         async def conclude(doubts: list[Place]) -> None:
@@ -125,9 +169,6 @@ class Finder:
             self._conclude()
             concluded.set()
 
-        finding.begin_join(has_had_peers=self._readiness.has_had_peers)
-        if finding.stage is Stage.JOINING:
-            self._readiness.set(Hold.JOINING, "this member is joining its cluster")
         try:
             yield
         finally:
@@ -135,7 +176,8 @@ class Finder:
             self._draining.wake()
             if not (finding.joins or self._host.stopped):
                 self._pause.cancel()
-                if doubts := finding.doubts(is_established=self._is_established):
+                doubts = finding.doubts(is_established=self._is_established)
+                if doubts or finding.wait_seconds(trio.current_time()):
                     self._nursery.start_soon(conclude, doubts)
                     with trio.move_on_after(CONCLUSION_SECONDS):
                         await concluded.wait()
@@ -157,14 +199,18 @@ class Finder:
             place.name = ""  # no newcomer can find this member, so it has to keep searching
         # A silent process may be a development server that is paused or is of an older build.
         place.dials_silent = not self.beacons.locator.test_run
-        result = await self.search(place, is_join=True)
+        result = (await self._search(place, is_join=True)).result(describe_error)
         self._check_users()
         return result if place.has_candidates or result.joined else None
+
+    async def search_host(self, host: str) -> Search:
+        """Join the members on the host of a seed."""
+        return await self._search(self.finding.place(host, None), is_join=True)
 
     def record_dial(self, target: Address, error: Exception | None) -> None:
         """Record the outcome of a join through a seed with a port."""
         if self._is_native:
-            place, is_named = self.finding.place(*target), self._peers.is_named
+            place, is_named = self.finding.place(*target), self.peers.is_named
             place.is_unsure = False
             if setback_of(error).is_rejection:
                 place.record_failure(
@@ -173,14 +219,25 @@ class Finder:
 
     # -- searches -----------------------------------------------------------------------
 
-    async def search(self, place: Place, *, is_join: bool) -> JoinResult:
-        """Search a place, and join the members that it has. The result's ``seed`` is the host."""
-        host, beacons, ended = self._host, self.beacons, trio.Semaphore(0)
-        plan = Plan(listening=list(place.refusals))
-        if beacons is not None:
-            own_port = host.transport.local_address.port
-            plan = place.plan(own_port, beacons.locator.is_taken, is_join=is_join)
-        search = Search(place, self._peers, plan, host.config.stream_timeout, is_join=is_join)
+    def _plan(self, place: Place, timeout: float | None) -> Plan:
+        if (beacons := self.beacons) is None:
+            return Plan(listening=list(place.refusals))
+        signposts = beacons.signposts(is_public=place.is_seed)
+        if place.is_seed:
+            return place.prober.plan(place.pending, signposts, trio.current_time(), timeout)
+        own_port = self._host.transport.local_address.port
+
+        def is_taken(port: int) -> bool:
+            return port != own_port and beacons.locator.is_taken(port)
+
+        return place.prober.plan_nearby(place.pending, signposts, is_taken, timeout)
+
+    async def _search(self, place: Place, *, is_join: bool) -> Search:
+        """Search a place, and join the members that it has."""
+        beacons, ended = self.beacons, trio.Semaphore(0)
+        plan = self._plan(place, self._host.config.stream_timeout if is_join else None)
+        search = Search(place, self.peers, plan, is_join=is_join)
+        refusing = [port for port, refusal in place.refusals.items() if refusal.is_certain]
         errors: list[LocalProtocolError] = []
 
         async def dial(port: int) -> None:
@@ -195,27 +252,30 @@ class Finder:
         place.is_busy = True
         try:
             if beacons is not None:
-                await beacons.run_survey(search.survey, place.host, is_seed=place.is_seed)
+                await beacons.run_survey(
+                    search.survey, place.host, is_seed=place.is_seed, refusing=refusing
+                )
             async with trio.open_nursery() as nursery:
                 while not errors:
                     for port in search.advance(trio.current_time()):
                         nursery.start_soon(dial, port)
                     if search.step is Step.DONE:
                         break
-                    await ended.acquire()
+                    with trio.move_on_at(search.deadline):
+                        await ended.acquire()
                 nursery.cancel_scope.cancel()
         finally:
             place.is_busy = False
         if errors:
             raise errors[0]
-        return search.result(describe_error)
+        return search
 
     async def _run_round(self, due: list[Place]) -> None:
         ended = trio.Semaphore(0)
 
         async def search(place: Place) -> None:
             with suppress(LocalProtocolError):
-                await self.search(place, is_join=False)
+                await self._search(place, is_join=False)
             self._draining.wake()
             ended.release()
 
@@ -237,7 +297,7 @@ class Finder:
             return
 
         async def check(address: Address) -> None:
-            survey = Survey(Plan([[address.port]], is_patient=True), lambda _, __: True, 0.0)
+            survey = Survey(Plan(batches=[[address.port]], is_patient=True), lambda _, __: True)
             await beacons.run_survey(survey, address.host)
             if (beacon := survey.beacons.get(address.port)) and beacon.kinship is Kinship.OTHER:
                 self._host.turn(engine.forget_lost, address)
@@ -267,20 +327,19 @@ class Finder:
     async def _judge(self) -> None:
         """Set or clear the hold of a member that its own cluster refuses, and log any change."""
         finding, readiness = self.finding, self._readiness
-        refusal = finding.find_refusal(readiness.established_seconds, trio.current_time())
-        is_supported = self._is_established or (bool(refusal) and await self._has_ready_peer())
+        now = trio.current_time()
+        refusal = finding.find_refusal(readiness.established_seconds, now)
+        is_doubted = refusal is not None or finding.wait_seconds(now) > 0
+        is_supported = self._is_established or (is_doubted and await self._has_ready_peer())
         was_reported = finding.advice and finding.standing
-        finding.judge(refusal, is_supported=is_supported)
-        gives_way = finding.standing is Standing.REFUSED
+        finding.judge(refusal, now, is_supported=is_supported)
         if finding.advice and finding.standing is not was_reported:
-            self._host.bump("join_refused")
-            outcome = "this member is not ready" if gives_way else "the cluster is split"
+            self._host.bump("join_refused", finding.standing is not Standing.WAITING)
+            outcome = "this member is not ready" if finding.hold else "the cluster is split"
             logger.error("%s: %s", outcome, finding.advice)
-        elif was_reported and refusal is None:
+        elif was_reported and finding.standing is Standing.ACCEPTED:
             logger.warning("no member of this cluster refuses this one any more")
-        readiness.set(
-            Hold.REFUSED, finding.advice or refusal.text if refusal and gives_way else None
-        )
+        readiness.set(Hold.REFUSED, finding.hold)
 
     async def _respond(self, _: Question) -> bytes:
         return b"yes" if self._is_established else b""

@@ -62,7 +62,7 @@ class SessionHost:
         self.streams = streams
         self.merge = merge
         self._admission = admission
-        self._refutation = refutation
+        self.refutation = refutation
         self.name_check = name_check
         self.responders = 0
         """Number of incoming exchanges that are open or still being merged."""
@@ -193,7 +193,7 @@ class SessionHost:
             return RefusalReason.MALFORMED, f"{name} is not in its own table"
         # We reached ourselves through another address, or another process uses our name.
         if name == context.name:
-            self._refutation.met(record.address)
+            self.refutation.met(record.address)
             return None
         claim = claim_of(record)
         if not self._admission.compatible(record.versions):

@@ -182,7 +182,7 @@ class PushPullInitiator(_PushPullSession):
         is_active = held is not None and STATE_BY_NUMBER[held.state].is_active
         had_preflight = self._context.traits.looks_first
         must_check = self._joining and is_active and not had_preflight
-        if must_check and held is not None and held.address != local.address:
+        if must_check and held is not None and not self._host.refutation.is_mine(held.address):
             self._host.name_check.ask(held, done)
         else:
             done(is_taken=False)

@@ -15,6 +15,7 @@ Invariants:
 from __future__ import annotations
 
 import math
+from collections import deque
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -55,6 +56,12 @@ class Refutation:
         self._next_refutation = -math.inf
         self._next_health_penalty = -math.inf
         self._reported: LRUDict[tuple[str, Address], float] = LRUDict()
+        self.former: deque[Address] = deque(maxlen=4)
+        """The last addresses that this process had before its current one."""
+
+    def is_mine(self, address: Address) -> bool:
+        """Return whether this process has or had an address, so that it may respond there."""
+        return address == self._context.me.member.address or address in self.former
 
     def accused(self, incarnation: int, origin: Origin, accusers: Iterable[str] = ()) -> None:
         """Refute a claim that this member is suspect or dead.
@@ -183,9 +190,8 @@ class Refutation:
 
         There may be no third member that could detect the conflict.
         """
-        mine = self._context.me.member
-        if address != mine.address:
-            self.report(mine, address, None)
+        if not self.is_mine(address):
+            self.report(self._context.me.member, address, None)
 
     def report(self, existing: Member, other: Address, holder: Address | None) -> None:
         """Emit a ``NameConflict`` event, at most once per ``CONFLICT_QUIET`` for each claimant."""

@@ -10,6 +10,8 @@ it. The rules, for a refusal by a member that was ready before this one:
 - A member that is starting gives way unless one of its peers is ready. The workers of a pod with a
   wrong key do find each other.
 - A member that is ready and has peers stays ready, so that an outsider cannot stop it.
+- A member that has given way waits ``RESTART_SECONDS`` after the refusal has ended, unless it joins
+  a ready member, because the cluster may only be restarting. One that joins it waits as long.
 """
 
 from __future__ import annotations
@@ -19,10 +21,12 @@ import random
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
+from trio_gossip._util.lru import LRUDict
 from trio_gossip.services._finding.place import Place, Refusal
+from trio_gossip.services._finding.silence import Silence
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping, Sequence
 
     from trio_gossip._model.addresses import Address
     from trio_gossip._model.config.settings import Config
@@ -44,6 +48,15 @@ PLACES_PER_ROUND: Final = 4
 take their turns in later rounds.
 """
 
+RESTART_SECONDS: Final = 60.0
+"""Seconds for which a refused member stays unready after the refusing members have gone."""
+
+REFUSING_SECONDS: Final = 30.0
+"""Seconds for which a member reports that it refuses a host, after that host has last said so."""
+
+REFUSING_MAX: Final = 8
+"""Maximum number of hosts that such a report names. The one that was heard first is dropped."""
+
 
 class Stage(Enum):
     """How far a member's start has come. Only its first joins hold its readiness back, or a
@@ -63,6 +76,13 @@ class Standing(Enum):
     """It is refused, but stays ready."""
     REFUSED = auto()
     """It is refused, and gives way."""
+    WAITING = auto()
+    """It has given way to members that have gone since."""
+
+    @property
+    def gives_way(self) -> bool:
+        """Return whether the member must not be ready."""
+        return self in (Standing.REFUSED, Standing.WAITING)
 
 
 class Finding:
@@ -71,7 +91,7 @@ class Finding:
     Attributes:
         joins: The number of joins that are under way.
         own_host: The place of this member's host, if the member has chosen its port by itself.
-        refusal: The refusal that decides ``standing``, if there is one.
+        silence: The seeds that have led to no other host.
     """
 
     def __init__(self, peers: Peers, config: Config, *, can_search: bool) -> None:
@@ -80,7 +100,10 @@ class Finding:
         self.stage, self.standing = Stage.NEW, Standing.ACCEPTED
         self.joins = 0
         self.own_host: Place | None = None
-        self.refusal: Refusal | None = None
+        self.silence = Silence(peers)
+        self._refusal: Refusal | None = None
+        self._wait_until = -math.inf
+        self._refusing: LRUDict[str, float] = LRUDict()
         self._places: dict[tuple[str, int | None], Place] = {}
         """The places of the seeds, the one that was searched longest ago first."""
         self._pause = FIRST_ROUND_SECONDS
@@ -92,9 +115,10 @@ class Finding:
     def _all_places(self) -> list[Place]:
         return [*self._places.values(), *filter(None, [self.own_host])]
 
-    def set_targets(self, targets: Iterable[tuple[Address, bool]]) -> None:
-        """Replace the seeds' targets, each with whether its whole host is meant."""
-        keys = {(host, None if is_whole else port): None for (host, port), is_whole in targets}
+    def set_seeds(self, seeds: Mapping[str, Sequence[Address]], now: float) -> None:
+        """Replace the seeds, each with its targets. Port 0 means any member on that host."""
+        self.silence.set_seeds(seeds, now)
+        keys = {(host, port or None): None for targets in seeds.values() for host, port in targets}
         kept = {key: each for key, each in self._places.items() if key in keys or each.refusals}
         self._places = {key: Place(*key) for key in keys if key not in kept} | kept
 
@@ -110,13 +134,15 @@ class Finding:
         """Count a join that has ended. The rounds that follow come in quick succession."""
         self.joins -= 1
         self._pause = FIRST_ROUND_SECONDS
+        if self.stage is Stage.JOINING:
+            self._wait_until = max([self._wait_until, *(p.wait_until for p in self._all_places())])
 
     def doubts(self, *, is_established: bool) -> list[Place]:
         """Return the places to search before the member is ready: they may refuse it.
 
         A join stops at its first success, which may be another member with the same wrong key.
         """
-        due = self.due(is_established=is_established)
+        due = self._open_places(is_established=is_established)
         return [each for each in due if each.refusals or each.is_unsure]
 
     def conclude(self) -> None:
@@ -126,11 +152,15 @@ class Finding:
 
     # -- rounds -------------------------------------------------------------------------
 
-    def due(self, *, is_established: bool) -> list[Place]:
-        """Return the places that need a search."""
+    def due(self, now: float, *, is_established: bool) -> list[Place]:
+        """Return the places that the next round should search."""
+        places = self._open_places(is_established=is_established)
+        return [each for each in places if each.pending or each.prober.is_rested(now)]
+
+    def _open_places(self, *, is_established: bool) -> list[Place]:
         # The engine retries a seed with a port, so only a refusal is worth looking for there. A
         # join that is under way will find it, and a second dial would add to a slow seed's load.
-        is_alone = not self.joins and (self._peers.table.active == 1 or not is_established)
+        is_alone = not self.joins and not (self._peers.remote and is_established)
         return [
             each
             for each in self._all_places()
@@ -156,10 +186,11 @@ class Finding:
 
     def next_pause(self) -> float:
         """Return the seconds until the next round."""
-        if not (self._can_search or any(each.refusals for each in self._places.values())):
+        is_refused = self.standing.gives_way or any(each.refusals for each in self._all_places())
+        if not (self._can_search or is_refused):
             return math.inf
         # No peer can end this member's refusal for it.
-        sharing = 1 if self.standing is Standing.REFUSED else max(1, self._peers.table.active / 2)
+        sharing = 1 if self.standing.gives_way else max(1, self._peers.table.active / 2)
         usual = min(ROUND_SECONDS * sharing, ROUND_SECONDS_MAX) * self.rng.uniform(0.5, 1.5)
         pause, self._pause = min(self._pause, usual), min(2 * self._pause, 2 * ROUND_SECONDS_MAX)
         return pause
@@ -176,19 +207,58 @@ class Finding:
             found += [r for r in place.refusals.values() if r.outranks(established_seconds, now)]
         return max(found, key=lambda each: each.is_certain, default=None)
 
-    def judge(self, refusal: Refusal | None, *, is_supported: bool) -> None:
+    def wait_seconds(self, now: float) -> int:
+        """Return the seconds for which this member may not found a cluster."""
+        return math.ceil(min(max(0.0, self._wait_until - now), RESTART_SECONDS))
+
+    def judge(self, refusal: Refusal | None, now: float, *, is_supported: bool) -> None:
         """Set the standing. ``is_supported`` says that this member or one of its peers is ready."""
-        self.refusal, self.standing = refusal, Standing.ACCEPTED
-        if refusal is not None:
-            stays = is_supported and self._peers.table.active > 1
-            self.standing = Standing.SPLIT if stays else Standing.REFUSED
+        if is_supported and self._peers.table.active > 1:
+            self.standing, self._wait_until = Standing.SPLIT, -math.inf
+        elif refusal is not None and refusal.is_certain:
+            self.standing = Standing.REFUSED
+            if refusal.is_lasting:
+                self._wait_until = max(self._wait_until, refusal.seen_at + RESTART_SECONDS)
+        else:
+            self.standing = Standing.WAITING if self.wait_seconds(now) else Standing.REFUSED
+        if refusal is None and self.standing is not Standing.WAITING:
+            self.standing = Standing.ACCEPTED
+        self._refusal = refusal
 
     @property
     def advice(self) -> str | None:
         """Return a sentence on the refusal once it is certain, also if this member stays ready."""
-        if self.refusal is None or not self.refusal.is_certain:
+        if self.standing is Standing.WAITING:
+            return (
+                "the members that refused this host have gone; it waits for up to"
+                f" {RESTART_SECONDS:g} s, in case they are restarting"
+            )
+        if self._refusal is None or not self._refusal.is_certain:
             return None
         return (
-            f"a running member of this cluster cannot be joined ({self.refusal.text}); check the"
+            f"a running member of this cluster cannot be joined ({self._refusal.text}); check the"
             " keys, certificates and firewall, or give another cluster its own name"
+        )
+
+    @property
+    def hold(self) -> str | None:
+        """Return why the standing keeps this member from being ready, or None if it does not."""
+        return (
+            (self.advice or (self._refusal and self._refusal.text))
+            if self.standing.gives_way
+            else None
+        )
+
+    def record_refusing(self, host: str, now: float) -> None:
+        """Record that a process of this cluster on a host says that it cannot join this member."""
+        self._refusing.put(host, now, REFUSING_MAX)
+
+    def describe_refusing(self, now: float) -> str | None:
+        """Return a sentence on the processes that cannot join this member, if there are any."""
+        hosts = sorted(host for host, at in self._refusing.items() if now < at + REFUSING_SECONDS)
+        if not hosts:
+            return None
+        return (
+            f"processes of this cluster on {', '.join(hosts)} cannot join this member; compare the"
+            " keys and certificates, check the firewall, and stop the side that is wrong"
         )

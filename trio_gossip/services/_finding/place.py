@@ -1,8 +1,6 @@
 """What a member remembers of a place: which ports to query and dial, and who has refused it.
 
-A *place* is a host or one port of it, where a member of this cluster may listen. The processes of a
-host take the first free port, so a newcomer is nearly always on one of the first ports, or just
-above those that are in use. Rounds query these often, and ever larger ranges ever more rarely.
+A *place* is a host or one port of it, where a member of this cluster may listen.
 """
 
 from __future__ import annotations
@@ -14,19 +12,19 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import attrs
 
 from trio_gossip._model import seeds
-from trio_gossip._model.errors import PeerBusyError, PeerUnreachableError, RemoteProtocolError
+from trio_gossip._model.errors import (
+    NameTakenError,
+    PeerBusyError,
+    PeerUnreachableError,
+    RemoteProtocolError,
+)
 from trio_gossip._model.failures import DialFailure
 from trio_gossip._model.refusals import is_final
 from trio_gossip.codec._beacon import Beacon, Kinship
-from trio_gossip.services._finding.survey import Plan
+from trio_gossip.services._finding.ports import Prober
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
-
-ROUND_PORTS: Final = 4
-"""Number of ports that every round queries, beyond the last one that was in use. Every second round
-queries twice as many, every fourth round four times as many, and so on.
-"""
+    from collections.abc import Collection
 
 REDIAL_SECONDS: Final = 1.0
 """Seconds before a process that could not be joined is dialled again. The pause then doubles."""
@@ -75,12 +73,14 @@ class Refusal(NamedTuple):
         seen_at: The time at which that member was last seen.
         is_certain: False during the first attempt, and after one failure that the member's end
             or another cluster would explain as well.
+        is_lasting: Whether the cause would remain if that member restarted, as a wrong key does.
     """
 
     text: str
     established_at: float | None
     seen_at: float
     is_certain: bool = True
+    is_lasting: bool = False
 
     def outranks(self, established_seconds: float | None, now: float) -> bool:
         """Return whether the refusing member was there first, so that this member is the one to
@@ -114,6 +114,8 @@ class Place:
         is_busy: Whether a search is under way.
         is_unsure: Whether the place may refuse this member unnoticed: it has not been searched or
             dialled yet, or a process there has rejected the last dial.
+        has_busy_member: Whether a process that seems to be of this cluster does not respond.
+        wait_until: Until when a member that was joined here waits for a cluster that refused it.
     """
 
     host: str
@@ -125,15 +127,15 @@ class Place:
     dials_silent: bool = True
     is_busy: bool = False
     is_unsure: bool = True
-    _is_reachable: bool = False
-    _rounds: int = -1
-    _used: int = 0
+    has_busy_member: bool = False
+    wait_until: float = -math.inf
+    prober: Prober = attrs.Factory(lambda self: Prober(self.port), takes_self=True)
     _backoffs: dict[int, _Backoff] = attrs.Factory(dict[int, _Backoff])
 
     @property
     def ports(self) -> list[int]:
         """Return all ports of this place."""
-        return seeds.member_ports() if self.port is None else [self.port]
+        return self.prober.ports
 
     @property
     def pending(self) -> list[int]:
@@ -143,44 +145,7 @@ class Place:
     @property
     def has_candidates(self) -> bool:
         """Return whether a process that may be of this cluster has not been joined."""
-        return bool(self.unanswered or self._backoffs)
-
-    @property
-    def has_silent_process(self) -> bool:
-        """Return whether a process has neither responded nor been dialled, so it may be busy."""
-        return bool(self.unanswered - self._backoffs.keys())
-
-    def search_all_again(self) -> None:
-        """Make the next round query all ports, as the first one does."""
-        self._rounds = -1
-
-    def record_reachable(self, is_reachable: bool) -> None:
-        """Record whether the host has responded. If it is back, its members may be on any port."""
-        if is_reachable and not self._is_reachable:
-            self.search_all_again()
-        self._is_reachable = is_reachable
-
-    def next_round(self) -> list[int]:
-        """Return the ports to query in a periodic round."""
-        self._rounds += 1
-        if not self._rounds:
-            return self.ports
-        return self.ports[
-            : max(ROUND_PORTS * (self._rounds & -self._rounds), self._used + ROUND_PORTS)
-        ]
-
-    def plan(self, own_port: int, is_taken: Callable[[int], bool], *, is_join: bool) -> Plan:
-        """Return the ports of the next survey. ``is_taken`` tests a port of this member's host."""
-        ports, pending = self.ports if is_join else self.next_round(), self.pending
-        if not self.is_seed:
-            others = {*ports, *pending} - {own_port}
-            taken = [port for port in sorted(others) if is_taken(port)]
-            return Plan(_in_batches(taken), listening=taken, closed=others - {*taken})
-        near = ports[: seeds.NEAR_PORTS if len(ports) > seeds.NEAR_PORTS else 1]
-        if self.port is not None and not is_join:
-            near = []  # the engine retries a seed with a port
-        connect = list(dict.fromkeys([*near[:1], *pending, *near[1:]]))
-        return Plan(_in_batches([*dict.fromkeys(pending + ports)]), connect, is_patient=not is_join)
+        return self.has_busy_member or bool(self._backoffs)
 
     def is_ours(self, port: int, beacon: Beacon, *, is_named: bool) -> bool:
         """Return whether the process that sent a beacon is to be joined."""
@@ -201,8 +166,6 @@ class Place:
         now: float,
     ) -> None:
         """Record the responses of a survey, and the ports that were silent or closed."""
-        used = [n for n, port in enumerate(self.ports, 1) if port in beacons or port in silent]
-        self._used = max(used, default=0)
         self.unanswered = (self.unanswered - {*beacons, *closed}) | {*silent}
         for port in closed:
             self._backoffs.pop(port, None)
@@ -252,25 +215,23 @@ class Place:
             return
         # The user has to hear of a seed with a port in another cluster, but that is no refusal.
         is_rejection = setback is Setback.REJECTED or (setback.is_rejection and not self.port)
+        is_lasting = is_rejection and not isinstance(error, NameTakenError)
         token, before = beacon and beacon.token, self._backoffs.get(port)
         pause = 2 * before.pause if before and before.token == token else REDIAL_SECONDS
+        if before and before.token == token and now < before.until and setback is Setback.PASSING:
+            return  # a join has tried again at once, which proves no more than the first time
         pause = min(pause, REDIAL_SECONDS_MAX)
         is_repeated = pause > REDIAL_SECONDS
         is_namesake = is_named and beacon is not None and beacon.kinship is Kinship.SAME
         if beacon is not None and self._can_refuse(beacon, is_named=is_named):
             since = now - beacon.established_ms / 1000
-            self.refusals[port] = Refusal(text, since, now, is_rejection or is_repeated)
+            self.refusals[port] = Refusal(text, since, now, is_rejection or is_repeated, is_lasting)
         elif is_rejection and beacon is None:
             if self.port is None:
                 pause = STRANGER_SECONDS
             else:  # the user has named this very process
-                self.refusals[port] = Refusal(text, None, now, is_repeated)
+                self.refusals[port] = Refusal(text, None, now, is_repeated, is_lasting)
         elif is_rejection and is_repeated and not (self.is_seed or is_namesake):
             pause = math.inf  # another program that only shares the host
             self.unanswered.discard(port)
         self._backoffs[port] = _Backoff(token, pause, now + pause)
-
-
-def _in_batches(ports: Sequence[int]) -> list[Sequence[int]]:
-    """Split ports into the first few, which usually suffice, and the rest."""
-    return [batch for batch in (ports[: seeds.NEAR_PORTS], ports[seeds.NEAR_PORTS :]) if batch]

@@ -5,12 +5,14 @@ Only processes that claim to be of this cluster, and those that may be older mem
 
 from __future__ import annotations
 
+import math
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model import seeds
 from trio_gossip._model.errors import NameTakenError, PeerUnreachableError
 from trio_gossip._model.events import JoinResult
+from trio_gossip._model.failures import DialFailure
 from trio_gossip.codec._beacon import Beacon, Kinship
 from trio_gossip.services._finding.place import Place, Setback, setback_of
 from trio_gossip.services._finding.survey import Plan, Survey
@@ -22,6 +24,11 @@ if TYPE_CHECKING:
 
 DIALS_MAX: Final = 3
 """Maximum number of processes that one search fails to join. The next round tries others."""
+
+STRANGER_DIAL_SECONDS: Final = 1.0
+"""Seconds for which a join waits for a silent process that no signpost of this cluster has named.
+It is probably a paused process of another application. Later rounds dial it again.
+"""
 
 
 class Step(Enum):
@@ -38,23 +45,23 @@ class Step(Enum):
 
 
 class Search:
-    """One search. Run its ``survey``, then call :meth:`advance` at first and after each dial.
+    """One search. Run its ``survey``, then call :meth:`advance` at first, after each dial, and at
+    ``deadline``.
 
     Args:
         place: The place, which records what the search finds.
         peers: The known members.
         plan: The ports of the survey.
-        timeout: Seconds to wait for a host that does not respond.
         is_join: Whether to exchange tables even with a known member, and to ignore pauses.
     """
 
-    def __init__(
-        self, place: Place, peers: Peers, plan: Plan, timeout: float, *, is_join: bool
-    ) -> None:
+    def __init__(self, place: Place, peers: Peers, plan: Plan, *, is_join: bool) -> None:
         self._place, self._peers, self._is_join = place, peers, is_join
         self.step = Step.SURVEYING
-        self.survey = Survey(plan, self._is_enough, timeout)
+        self.survey = Survey(plan, self._is_enough)
+        self.deadline = math.inf
         self._found: list[int] = []
+        self._silent: list[int] = []
         self._own_port: int | None = None
         self._dialling: set[int] = set()
         self._results: list[JoinResult] = []
@@ -73,21 +80,48 @@ class Search:
     def _has_joined(self) -> bool:
         return any(each.joined for each in self._results)
 
+    @property
+    def _has_woken(self) -> bool:
+        """Return whether a silent process has been joined."""
+        return any(each.address and each.address.port in self._silent for each in self._results)
+
+    @property
+    def has_led_home(self) -> bool:
+        """Return whether an address of no interface here has led to this member's own host."""
+        peers, beacons = self._peers, self.survey.beacons.values()
+        is_home = self._has_joined or any(map(peers.name_of, beacons))
+        return is_home and not (peers.remote or peers.is_own(self._place.host))
+
+    @property
+    def is_contradictory(self) -> bool:
+        """Return whether a process has responded, but its port was closed for the dial.
+
+        It may have ended in between, or a virtual address has led to two different hosts.
+        """
+        failures = [getattr(each.error, "failure", None) for each in self._results]
+        return DialFailure.REFUSED in failures and not self._has_joined
+
     def advance(self, now: float) -> list[int]:
         """Go on as far as possible, and return the ports to dial."""
         if self.step is Step.SURVEYING:
             self._read_survey(now)
-        if self.step is Step.DIALLING_SILENT and self._has_joined:
+        if self.step is Step.DIALLING_SILENT and (self._has_woken or now >= self.deadline):
             self._dialling.clear()
+            self.deadline = math.inf
         ports: list[int] = []
         while not (self._dialling or self.step is Step.DONE):
-            ports = [port for port in self._next_ports() if self._start_dial(port, now)]
+            ports = [port for port in self._next_ports(now) if self._start_dial(port, now)]
         return ports
 
     def _read_survey(self, now: float) -> None:
         place, survey, is_named = self._place, self.survey, self._peers.is_named
-        place.record_survey(survey.beacons, survey.silent, survey.closed, now)
-        place.record_reachable(survey.is_reachable)
+        # The response of this very host at a virtual address says nothing about the others there.
+        names = {port: self._peers.name_of(beacon) for port, beacon in survey.beacons.items()}
+        beacons = {p: b for p, b in survey.beacons.items() if not self._is_astray(names[p])}
+        place.record_survey(beacons, survey.silent, survey.closed, now)
+        place.prober.record(survey)
+        is_named_silent = not set(survey.signposted.values()).isdisjoint(survey.silent)
+        place.has_busy_member = survey.has_silent_signpost or is_named_silent
         found = {p: b for p, b in survey.beacons.items() if place.is_ours(p, b, is_named=is_named)}
         # Established members come first: they know the others, and their refusal counts.
         self._found = sorted(
@@ -95,32 +129,37 @@ class Search:
         )
         self.step = Step.DIALLING
 
-    def _next_ports(self) -> list[int]:
+    def _is_astray(self, name: str | None) -> bool:
+        return name is not None and not self._peers.belongs_at(self._place, name)
+
+    def _next_ports(self, now: float) -> list[int]:
         if self._found:
-            return [port] if self._wants(port := self._found.pop(0)) else []
+            return [port] if self._wants(port := self._found.pop(0), now) else []
         if self.step is Step.DIALLING:
-            self.step = Step.DIALLING_SILENT
-            return [port for port in self.survey.silent if self._wants_silent(port)]
+            survey, self.step = self.survey, Step.DIALLING_SILENT
+            self._silent = [port for port in survey.silent if self._wants_silent(port)]
+            is_named = not set(survey.signposted.values()).isdisjoint(self._silent)
+            if self._is_join and self._silent and survey.has_read_signposts and not is_named:
+                self.deadline = now + STRANGER_DIAL_SECONDS
+            return self._silent
+        self.deadline = math.inf
         is_last = self.step is Step.DIALLING_SELF or self._results or not self._is_join
-        if self._own_port is not None and not is_last:
+        if self._own_port is not None and self._place.is_seed and not is_last:
             self.step = Step.DIALLING_SELF
             return [self._own_port]
         self.step = Step.DONE
         # A silent process that rejects a dial may just have woken up, and responds next time.
         self._place.is_unsure = bool(self._results) and setback_of(self._best().error).is_rejection
-        # A join does not wait long for a busy process, and a member's successor has a new port.
-        if self._is_join or self._has_joined:
-            self._place.search_all_again()
         return []
 
-    def _wants(self, port: int) -> bool:
+    def _wants(self, port: int, now: float) -> bool:
         """Return whether to dial a process of this cluster, and record it if not."""
         place, beacon = self._place, self.survey.beacons[port]
         name = self._peers.name_of(beacon)
         if name == self._peers.table.local.name:
             self._own_port = port
         elif name is not None and (self._has_joined or not self._is_join):
-            place.record_joined(port, name)
+            self._record_joined(port, beacon, now)
         elif sum(not each.joined for each in self._results) >= DIALS_MAX:
             place.unanswered.add(port)
         else:  # a member without a name adopts the first, which rules out all others
@@ -134,8 +173,8 @@ class Search:
             place.record_joined(port)
             return False
         # If the survey has ended early, the process has had no time to respond.
-        is_needless = self.survey.is_found or (self._is_join and self._has_joined)
-        return port in place.ports[: seeds.NEAR_PORTS] and place.dials_silent and not is_needless
+        is_member = port in (*place.ports[: seeds.NEAR_PORTS], *self.survey.signposted.values())
+        return is_member and place.dials_silent and not self.survey.is_found
 
     def _start_dial(self, port: int, now: float) -> bool:
         beacon = self.survey.beacons.get(port)
@@ -153,11 +192,19 @@ class Search:
         # take the other for the younger one, and neither would give way.
         place, beacon = self._place, self.survey.beacon_at(port, now)
         if self.step is not Step.DIALLING_SELF and result.joined:
-            place.record_joined(port, beacon and self._peers.name_of(beacon))
+            self._record_joined(port, beacon, now)
         elif self.step is not Step.DIALLING_SELF:
             place.record_failure(port, beacon, result.error, now, is_named=self._peers.is_named)
         if setback_of(result.error) is not Setback.OTHER_CLUSTER:
             self._results.append(result)
+
+    def _record_joined(self, port: int, beacon: Beacon | None, now: float) -> None:
+        place, name = self._place, beacon and self._peers.name_of(beacon)
+        if beacon is not None and name is not None and beacon.wait_seconds:
+            place.wait_until = max(place.wait_until, now + beacon.wait_seconds)
+        # At a virtual address, the dial may have reached another process than the query did.
+        if beacon is None or self._peers.belongs_at(place, name):
+            place.record_joined(port, name)
 
     def _best(self) -> JoinResult:
         return min(

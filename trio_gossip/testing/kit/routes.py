@@ -46,12 +46,14 @@ class Routes(Fabric):
         interfaces: The second interface of each host that has one.
         virtual: The hosts behind each virtual address.
         bound: For each endpoint that does not listen on all addresses of its host, its address.
+        borrowed: The endpoints that stand for a single socket, and not for a member's two.
     """
 
     shared: set[str] = attrs.Factory(set[str])
     interfaces: dict[str, Interface] = attrs.Factory(dict[str, Interface])
     virtual: dict[str, Sequence[str]] = attrs.Factory(dict[str, "Sequence[str]"])
     bound: dict[Address, str] = attrs.Factory(dict[Address, str])
+    borrowed: set[Address] = attrs.Factory(set[Address])
     _rng: random.Random = attrs.field(init=False)
     _dead_end: Path = attrs.field(init=False, factory=_dead_end)
 

@@ -25,7 +25,7 @@ from trio_gossip_transports._sockets.advertise import refresh_advertised
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Generator, Sequence
 
-    from trio_gossip._model.locator import Labels
+    from trio_gossip._model.locator import Labels, ServiceRecord
     from trio_gossip.testing.kit.hosts import HostNetwork
     from trio_gossip.transport import Packet
     from trio_gossip_transports import MemoryTransport
@@ -152,26 +152,47 @@ class HostWire(Wire):
             self.refusals_nowait()
 
     def is_taken(self, port: int) -> bool:
-        """Return whether a process of this host listens on a port."""
-        return Address(self._host, port) in self._routes.endpoints
+        """Return whether a member of this host listens on a port."""
+        address = Address(self._host, port)
+        return address in self._routes.endpoints and address not in self._routes.borrowed
 
-    async def connect(self, address: Address) -> None:
-        """Open and close a stream."""
-        await (await self.open_stream(address)).aclose()
+    async def connect(self, address: Address) -> GatedStream:
+        """Open a stream."""
+        return await self.open_stream(address)
+
+    @contextmanager
+    def listen(self, port: int) -> Generator[Callable[[], Awaitable[trio.abc.Stream]]]:
+        """Listen on another port."""
+
+        async def accept() -> trio.abc.Stream:
+            return GatedStream((await endpoint.accept_stream())[0], self.gate, lambda _: None)
+
+        with self._borrow(port) as endpoint:
+            yield accept
+
+    @contextmanager
+    def _borrow(self, port: int) -> Generator[MemoryTransport]:
+        endpoint = self._network.transport(self._host, port)
+        if not self._local.is_wildcard:
+            self._routes.bound[endpoint.local_address] = self._local.host
+        self._routes.borrowed.add(endpoint.local_address)
+        try:
+            yield endpoint
+        finally:
+            self._routes.borrowed.remove(endpoint.local_address)
+            self._routes.bound.pop(endpoint.local_address, None)
+            endpoint._close()
 
     @contextmanager
     def open_queries(self, host: str) -> Generator[_Queries]:
         """Open an endpoint for queries to a host."""
-        endpoint = self._network.transport(self._host, 0)
-        try:
+        with self._borrow(0) as endpoint:
             yield _Queries(self, endpoint, host)
-        finally:
-            self._routes.remove(endpoint._endpoint)
 
-    def service_resolver(self) -> Callable[[str], Awaitable[list[Address]]]:
+    def service_resolver(self) -> Callable[[str], Awaitable[list[ServiceRecord]]]:
         """Return a function that finds no SRV records, so that the service's domain is used."""
 
-        async def look_up(_name: str) -> list[Address]:
+        async def look_up(_name: str) -> list[ServiceRecord]:
             await trio.lowlevel.checkpoint()
             return []
 
