@@ -13,6 +13,13 @@ K1, K2, K3 = (bytes([number]) * 32 for number in (1, 2, 3))
 A, B, C = (Address(name, 1) for name in "abc")
 
 
+def switched(old=K1, new=K2):
+    """Return a keyring in the middle of a rotation: it uses the new key, and has the old one."""
+    ring = Keyring([old, new])
+    ring.use(new)
+    return ring
+
+
 def rotated(ring, *, leaked=False):
     """Run a complete rotation from the first key to the second."""
     ring.install(K2)

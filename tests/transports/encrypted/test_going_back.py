@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from tests.transports.encrypted_helpers import K1, K2, K3, rotated, sealing
+from tests.transports.encrypted_helpers import K1, K2, K3, rotated, sealing, switched
 from trio_gossip_transports import Key, Keyring, MemoryNetwork
 from trio_gossip_transports._encrypted.sealing.streams import (
     NewKeyringError,
@@ -145,7 +145,7 @@ async def test_a_key_handover_delayed_until_after_a_rotation_is_ignored(autojump
     served = []
 
     async def hold_back():
-        sealer = StreamSealer(Keyring([K3, K1]), accepted=True)
+        sealer = StreamSealer(switched(K1, K3), accepted=True)
         stream, _ = await other.accept_stream()
         async with stream:
             while True:

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.transports.encrypted_helpers import K1, K2, K3
+from tests.transports.encrypted_helpers import K1, K2, K3, switched
 from trio_gossip_transports import Key, Keyring
 from trio_gossip_transports._encrypted.sealing.streams import (
     ACCEPTOR,
@@ -181,7 +181,7 @@ def removed(grace=10.0):
     [
         (removed, (K2, K3), "uses a removed key, and was sent the current keys"),
         # The member missed the new key's installation and returned before the old key's removal.
-        (lambda: Keyring([K2, K1]), (K2, K1), "lacks our primary key"),
+        (switched, (K2, K1), "lacks our primary key"),
     ],
 )
 def test_a_member_that_missed_a_rotation_gets_the_keys_after_proving_the_old_key(
@@ -202,7 +202,7 @@ def test_a_member_that_missed_a_rotation_gets_the_keys_after_proving_the_old_key
     assert Key(K2).text not in f"{caught.value!r} {caught.value}"
 
 
-@pytest.mark.parametrize("theirs", [removed, lambda: Keyring([K2, K1])], ids=["removed", "in use"])
+@pytest.mark.parametrize("theirs", [removed, switched], ids=["removed", "in use"])
 def test_a_peer_that_knows_only_the_id_of_an_old_key_gets_no_keys(theirs):
     _, acceptor = ends(theirs=theirs())
     acceptor.feed_untrusted(bytes((OPENER,)) + ID1 + bytes(16))
@@ -211,6 +211,28 @@ def test_a_peer_that_knows_only_the_id_of_an_old_key_gets_no_keys(theirs):
         acceptor, (21 + 1).to_bytes(4, "big") + bytes(22), "does not hold the key that it names"
     )
     assert take_outgoing(acceptor) == bytes((REFUSAL, 2)) + ID1
+
+
+def asked(theirs):
+    """Return both ends after the opener has learned of a primary key that it lacks."""
+    opener, acceptor = ends(theirs=theirs)
+    acceptor.feed_untrusted(take_outgoing(opener))
+    opener.feed_untrusted(take_outgoing(acceptor))
+    return opener, acceptor
+
+
+def test_a_peer_whose_configuration_dropped_our_primary_key_is_not_sent_it():
+    opener, acceptor = asked(Keyring([K2, K1]))
+    assert_rejected(acceptor, take_outgoing(opener), "missed no rotation")
+    response = take_outgoing(acceptor)
+    assert len(response) < 2 * 21 + len(K2), "two records without a key"
+    assert_rejected(opener, response, "a key that our configuration does not list")
+
+
+def test_keys_that_an_older_build_sends_without_a_rotation_are_not_adopted():
+    opener, acceptor = asked(Keyring([K2, K1]))
+    keys = acceptor._ours.seal(b"\2", bytes([len(K2)]) + K2)
+    assert_rejected(opener, keys, "a key that our configuration does not list")
 
 
 def test_without_grace_a_removed_key_is_unknown():
@@ -229,7 +251,7 @@ def test_peers_with_the_same_keys_but_different_primaries_connect_normally():
 @pytest.mark.parametrize(
     "theirs", [[K1], [K1, K2], Keyring([K2, K1], grace=0.0)], ids=["alone", "in use", "no grace"]
 )
-@pytest.mark.parametrize("kind", [b"\2", b"\3", b"\4", b"\5"])
+@pytest.mark.parametrize("kind", [b"\2", b"\3", b"\4", b"\5", b"\6"])
 def test_an_acceptor_rejects_key_handover_records_on_a_normal_stream(theirs, kind):
     opener, acceptor = established(theirs=theirs)
     assert_rejected(acceptor, opener._ours.seal(kind, b""), "unknown kind")

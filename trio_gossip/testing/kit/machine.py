@@ -8,6 +8,7 @@ of its own listens on one port there, without keys. On a shared host, it starts 
 
 from __future__ import annotations
 
+import copy
 import os
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
@@ -159,7 +160,10 @@ def _own_keyring(given: Any) -> Any:
 
     if isinstance(given, str | os.PathLike):
         return Keyring.load(os.fspath(given))  # pyright: ignore[reportUnknownArgumentType] - a path
-    return Keyring(given.list(), grace=given.grace) if isinstance(given, Keyring) else given
+    if isinstance(given, Keyring):
+        given = copy.copy(given)  # with its removed and former keys, which decide a handover
+        given.path = None
+    return given
 
 
 async def _reload_nothing() -> datetime:
