@@ -332,10 +332,10 @@ def _unknown(request: str) -> RequestError:
 
 
 def _key_rows(report: KeyReport) -> list[Row]:
-    """Return a row for each member: name, success, error and key IDs."""
+    """Return a row for each member: name, success, its error or else its warning, and key IDs."""
     # A peer may report more keys than a keyring holds, which must not break the whole response.
     return [
-        (name, answer.ok, answer.error, *answer.keys[:KEYS_SHOWN_MAX])
+        (name, answer.ok, answer.error or answer.warning, *answer.keys[:KEYS_SHOWN_MAX])
         for name, answer in report.answers.items()
     ]
 

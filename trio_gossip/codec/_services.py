@@ -44,6 +44,8 @@ MESSAGES_CAPABILITY: Final = 0x40
 JOBS_CAPABILITY: Final = 0x80
 HINTS_CAPABILITY: Final = 0x100
 """Hints. The Socket.IO managers also take it to mean that a build reads the topics of rooms."""
+KEY_WARNINGS_CAPABILITY: Final = 0x200
+"""Reading a warning in the response to a key request."""
 
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""

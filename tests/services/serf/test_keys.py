@@ -62,7 +62,9 @@ def world():
 
 def test_an_agent_can_install_use_and_remove_keys(world):
     ring = world.rings[NAMES[0]]
-    assert world.query_keys("install-key", NEW) == {"Message": "", "Result": True}
+    response = world.query_keys("install-key", NEW)
+    assert response.pop("Message").startswith("not saved")
+    assert response == {"Result": True}
     assert ring.list() == (OLD, NEW)
     assert world.query_keys("use-key", NEW)["Result"]
     assert world.query_keys("remove-key", OLD)["Result"]
@@ -159,3 +161,11 @@ def test_a_malformed_response_fails_only_its_sender(world, response):
     world.services[NAMES[3]].queries.internal["list-keys"] = lambda _: response
     report, _ = world.call(LIST)
     assert report.failed == (NAMES[3],)
+
+
+def test_a_report_names_the_members_that_did_not_save_a_change(world, tmp_path):
+    saves, fails, *others = NAMES
+    world.rings[saves].path, world.rings[fails].path = tmp_path / "keys", tmp_path / "no" / "keys"
+    answers = world.call(INSTALL, NEW.secret)[0].answers
+    assert not answers[saves].warning
+    assert all(answers[name].warning.startswith("not saved") for name in (fails, *others))

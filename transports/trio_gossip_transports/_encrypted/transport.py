@@ -299,6 +299,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         except KeyringError as fault:
             raise DialError(DialFailure.HANDSHAKE, f"{address} {error}: {fault}") from None
         _log.warning("this member missed a key rotation, and got the current keys from %s", address)
+        self._store.log_warning()
 
     async def _open_plain(
         self, address: Address, peer_name: str | None, connected: Callable[[], None]

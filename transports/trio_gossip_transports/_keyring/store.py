@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from trio_gossip._util.logs import get_logger
 from trio_gossip_transports._keyring.key import Key
 from trio_gossip_transports._keyring.keyring import KEYS_MAX, Keyring, KeyringError
 
 if TYPE_CHECKING:
     from trio_gossip_transports._keyring.keyring import KeyringSnapshot
+
+_NO_FILE: Final = (
+    "not saved, so a restart brings back the old keys: they come from TRIO_GOSSIP_KEY, or from a"
+    " Keyring without autosave"
+)
+
+_log = get_logger("trio_gossip_transports.keyring")
 
 
 class KeyringStore:
@@ -24,6 +32,8 @@ class KeyringStore:
     def __init__(self, keyring: Keyring, fault: Callable[[], str]) -> None:
         self._keyring = keyring
         self._fault = fault
+        self._initial_keys = keyring.list()
+        self._has_warned = False
 
     def ids(self) -> tuple[bytes, ...]:
         """Return the IDs of all keys, primary first."""
@@ -49,6 +59,7 @@ class KeyringStore:
     def install(self, secret: bytes) -> None:
         """Add a key to the keyring."""
         self._keyring.install(secret)
+        self.log_warning()
 
     def use(self, key_id: bytes) -> None:
         """Make a key the primary. Raise KeyringError if it is not installed."""
@@ -56,6 +67,7 @@ class KeyringStore:
         if key is None:
             raise KeyringError(f"key {key_id.hex()} is not installed")
         self._keyring.use(key)
+        self.log_warning()
 
     def remove(self, key_id: bytes, *, leaked: bool) -> None:
         """Remove a key, with no grace period if ``leaked``. Raise KeyringError for the primary."""
@@ -64,6 +76,24 @@ class KeyringStore:
             self._keyring.remove(key, grace=0.0 if leaked else None)
         elif leaked:
             self._keyring.forget(key_id)
+        self.log_warning()
+
+    def warning(self) -> str:
+        """Return why a restart would undo the changes so far, or an empty string.
+
+        Unlike :meth:`unsaved`, this is no failure: no retry helps, and the program may save the
+        keys itself.
+        """
+        keyring = self._keyring
+        is_lasting = keyring.list() == (keyring.saved or self._initial_keys)
+        return _NO_FILE if keyring.path is None and not is_lasting else ""
+
+    def log_warning(self) -> None:
+        """Log :meth:`warning` after a change, once for all steps of a rotation."""
+        warning = self.warning()
+        if warning and not self._has_warned:
+            _log.warning("the keys were changed, but %s", warning)
+        self._has_warned = bool(warning)
 
     def unsaved(self) -> str:
         """Return why the last change could not be saved, or an empty string if nothing failed."""

@@ -95,8 +95,9 @@ def key_records(rows: Iterable[Row]) -> list[Tree]:
     records: list[Tree] = []
     for row in rows:
         match row:
-            case [str(name), bool(ok), str(error), *ids] if all(isinstance(i, str) for i in ids):
-                records.append({"name": name, "ok": ok, "error": error, "keys": ids})
+            case [str(name), bool(ok), str(text), *ids] if all(isinstance(i, str) for i in ids):
+                said = {"error": "" if ok else text, "warning": text if ok else ""}
+                records.append({"name": name, "ok": ok, "keys": ids, **said})
             case _:
                 raise ControlWireError("invalid key row")
     return records
@@ -105,7 +106,13 @@ def key_records(rows: Iterable[Row]) -> list[Tree]:
 def key_lines(result: Tree) -> Iterator[str]:
     """Format a table with one row per member, listing its primary key first."""
     rows = [
-        [each["name"], "yes" if each["ok"] else "no", " ".join(each["keys"]) or "?", each["error"]]
+        [
+            each["name"],
+            "yes" if each["ok"] else "no",
+            " ".join(each["keys"]) or "?",
+            each["error"],
+            each["warning"],
+        ]
         for each in result["members"]
     ]
-    return table(("name", "ok", "keys", "error"), rows)
+    return table(("name", "ok", "keys", "error", "warning"), rows)

@@ -24,11 +24,14 @@ class KeyAnswer:
         error: A one-line reason for the failure, or an empty string if ``ok`` is true.
         keys: The hexadecimal IDs of the member's keys, primary key first. Empty if the member did
             not respond.
+        warning: One line if the member has changed its keys but cannot save them, so that a restart
+            undoes the change. Otherwise an empty string.
     """
 
     ok: bool
     error: str = ""
     keys: tuple[str, ...] = ()
+    warning: str = ""
 
     @property
     def primary(self) -> str:

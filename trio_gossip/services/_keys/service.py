@@ -14,7 +14,7 @@ import attrs
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.keystore import KEY_ID_BYTES
 from trio_gossip.codec import DecodeError
-from trio_gossip.codec._services import KEYS_SERVICE
+from trio_gossip.codec._services import KEY_WARNINGS_CAPABILITY, KEYS_SERVICE, supports
 from trio_gossip.services._keys.coordinator import KeyChange, KeyListing
 from trio_gossip.services._keys.participant import KeyParticipant
 from trio_gossip.services._keys.report import KeyAnswer, KeyChangeError, KeyReport
@@ -75,6 +75,7 @@ class Keys(Service):
         # These methods are optional, because existing KeyStore implementations may lack them.
         self._unsaved: Callable[[], str] = getattr(store, "unsaved", str)
         self._save_again: Callable[[], object] = getattr(store, "save_again", str)
+        self._warning: Callable[[], str] = getattr(store, "warning", str)
         self._listings: dict[int, KeyListing] = {}
         self._change: KeyChange | None = None
         self._change_token: int | None = None
@@ -113,7 +114,12 @@ class Keys(Service):
             request = decode_request_untrusted(payload)
         except DecodeError as error:
             raise RequestRefusedError(f"malformed key request: {error.reason}") from None
-        return encode_answer(*self._act(request, source))
+        fault, ids = self._act(request, source)
+        is_capable = any(
+            member.name == source and supports(member, KEY_WARNINGS_CAPABILITY)
+            for member in self._host.members()
+        )
+        return encode_answer(fault, ids, self._warning() if is_capable else "")
 
     # -- internals ----------------------------------------------------------------------
 
@@ -146,7 +152,7 @@ class Keys(Service):
         """
         error, ids = self._act(request, self._host.name)
         is_done = error in ("", self._unsaved())
-        return KeyAnswer(is_done, error, tuple(each.hex() for each in ids))
+        return KeyAnswer(is_done, error, tuple(each.hex() for each in ids), self._warning())
 
     def _list(self, token: int) -> None:
         if len(self._listings) >= LISTINGS_MAX:

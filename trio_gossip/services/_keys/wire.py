@@ -120,10 +120,14 @@ def decode_request_untrusted(payload: bytes) -> KeyRequest:
     return request
 
 
-def encode_answer(error: str, ids: tuple[bytes, ...]) -> bytes:
-    """Encode a response. An empty ``error`` means success."""
-    plain = "".join(letter if letter.isprintable() else " " for letter in error[:ERROR_TEXT_MAX])
-    return dumps([KEYS_VERSION, plain, b"".join(ids[:IDS_MAX])])
+def encode_answer(error: str, ids: tuple[bytes, ...], warning: str = "") -> bytes:
+    """Encode a response. An empty ``error`` means success. Older builds reject a ``warning``."""
+    more = [_printable(warning)] if warning else []
+    return dumps([KEYS_VERSION, _printable(error), b"".join(ids[:IDS_MAX]), *more])
+
+
+def _printable(message: str) -> str:
+    return "".join(letter if letter.isprintable() else " " for letter in message[:ERROR_TEXT_MAX])
 
 
 def decode_answer_untrusted(payload: bytes) -> KeyAnswer:
@@ -132,18 +136,19 @@ def decode_answer_untrusted(payload: bytes) -> KeyAnswer:
     Raises:
         DecodeError: The payload is not a valid response.
     """
-    items = _items(payload, 3)
+    items = _items(payload, 3, 4)
     error = text(items[1], ERROR_TEXT_MAX)
     ids = data(items[2], IDS_MAX * KEY_ID_BYTES)
     if not ids or len(ids) % KEY_ID_BYTES:
         raise DecodeError("field")
     starts = range(0, len(ids), KEY_ID_BYTES)
-    return KeyAnswer(not error, error, tuple(ids[at : at + KEY_ID_BYTES].hex() for at in starts))
+    keys = tuple(ids[at : at + KEY_ID_BYTES].hex() for at in starts)
+    return KeyAnswer(not error, error, keys, *(text(each, ERROR_TEXT_MAX) for each in items[3:]))
 
 
-def _items(payload: bytes, count: int) -> list[object]:
+def _items(payload: bytes, *counts: int) -> list[object]:
     (items,) = load_arrays_untrusted(payload, 0, 1)
-    if len(items) != count or type(items[0]) is not int:
+    if len(items) not in counts or type(items[0]) is not int:
         raise DecodeError("shape")
     if items[0] != KEYS_VERSION:
         raise DecodeError("version")

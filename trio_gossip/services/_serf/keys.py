@@ -83,10 +83,14 @@ class SerfKeys(Service):
             self._host.bump("key_request_denied")
             return write_map(KEY_RESPONSE, Message=str(error)[:200], Result=False)
         self._host.bump("key_request_done")
+        # Serf takes the message of a successful response for a warning. Both methods are optional.
+        warning = "".join(getattr(self._store, each, str)() for each in ("unsaved", "warning"))
         if operation is not KeyOperation.LIST:
-            return write_map(KEY_RESPONSE, Message="", Result=True)
+            return write_map(KEY_RESPONSE, Message=warning[:200], Result=True)
         keys = [base64.b64encode(each).decode() for each in self._secrets()]
-        return write_map(KEY_RESPONSE, Keys=keys, Message="", PrimaryKey=keys[0], Result=True)
+        return write_map(
+            KEY_RESPONSE, Keys=keys, Message=warning[:200], PrimaryKey=keys[0], Result=True
+        )
 
     def _act(self, operation: KeyOperation, payload: bytes) -> None:
         store = self._store
@@ -172,13 +176,12 @@ class SerfKeys(Service):
             if data[:1] != bytes((KEY_RESPONSE,)):
                 raise DecodeError("type")
             found = read_map(data[1:])
+            text = ascii(fields.data(found, b"Message").decode(errors="replace"))[1:-1][:200]
             if found.get(b"Result") is not True:
-                text = fields.data(found, b"Message").decode(errors="replace")
-                return KeyAnswer(ok=False, error=ascii(text)[1:-1][:200] or "not possible")
+                return KeyAnswer(ok=False, error=text or "not possible")
             keys = [found.get(b"PrimaryKey"), *cast("list[object]", found.get(b"Keys") or [])]
-            return KeyAnswer(
-                ok=True, keys=tuple(dict.fromkeys(map(self._id_of, filter(None, keys))))
-            )
+            ids = tuple(dict.fromkeys(map(self._id_of, filter(None, keys))))
+            return KeyAnswer(ok=True, keys=ids, warning=text)
         except (ValueError, TypeError):
             return KeyAnswer(ok=False, error="malformed response")
 
