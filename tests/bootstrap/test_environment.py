@@ -6,12 +6,23 @@ import re
 import socket
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
-from trio_gossip import Config, ConfigError, Key, Keyring, Versions, open_member, start_member
+from trio_gossip import (
+    Address,
+    Config,
+    ConfigError,
+    Key,
+    Keyring,
+    Versions,
+    open_member,
+    start_member,
+)
 from trio_gossip._bootstrap.options.table import OPTIONS
 from trio_gossip._bootstrap.resolution import resolve_arguments
+from trio_gossip.contrib._member import ProcessMember
 from trio_gossip_transports import TLSTransport
 
 HERE = "127.0.0.1:0"
@@ -140,6 +151,59 @@ with trio_gossip.start_member(env=True) as member: print(member.config.cluster)
     assert subprocess.check_output([sys.executable, "-c", program], timeout=60) == b"shop\n"
 
 
+# -- variables that an argument overrules -----------------------------------------------
+
+
+def overruled(caplog, **explicit):
+    """Return what the warnings of a call name. The member is not started."""
+    open_member(env=True, **explicit)
+    assert ONE.text[:20] not in caplog.text
+    return [line.partition(" is ignored")[0] for line in caplog.messages]
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "same", "other"),
+    [
+        ("CLUSTER", '"staging"', {"cluster": "staging"}, {"cluster": "shop"}),
+        ("JOIN", "a:1 b", {"join": ("b", Address("a", 1))}, {"join": ()}),
+        ("JOIN", "a b", {"join": "a,b"}, {"join": ["a"]}),
+        ("KEY", ONE.text, {"keyring": Keyring([ONE])}, {"keyring": Keyring([TWO, ONE])}),
+        ("KEYRING", ONE.text, {"keyring": ONE.text}, {"keyring": None}),
+        ("STORE", "a.db", {"store": Path("a.db")}, {"store": None}),
+        ("LABEL", "prod", {"label": b"prod"}, {"label": ""}),
+        ("ADVERTISE", "a:1", {"advertise": Address("a", 1)}, {"advertise": "a:2"}),
+        ("TAG", "a=1,b=2", {"tags": {"b": "2", "a": "1"}}, {"tags": {"a": "1"}}),
+        ("NO_CONTROL", "yes", {"control": "off"}, {"control": True}),
+        ("NAME", "a", {"config": Config.lan(name="a")}, {"config": Config.lan(name="b")}),
+    ],
+    ids=range(11),
+)
+def test_an_overruled_variable_is_reported_if_it_differs(export, caplog, name, text, same, other):
+    export(**{name: text})
+    assert overruled(caplog, **same) == []
+    assert overruled(caplog, **other) == [f"TRIO_GOSSIP_{name}"]
+
+
+def test_an_invalid_variable_that_is_overruled_only_gets_the_warning(export, caplog):
+    export(CLUSTER="${CLUSTER}", KEY=ONE.text[:30])
+    found = overruled(caplog, cluster="shop", keyring=None)
+    assert found == ["TRIO_GOSSIP_CLUSTER", "TRIO_GOSSIP_KEY"]
+
+
+def test_only_the_overruled_settings_of_a_variable_are_reported(export, caplog):
+    export(SET="helpers=1 quiet=1 drain_timeout=5", LABEL="")
+    assert overruled(caplog, helpers=2, quiet=1.0, label="a") == ["helpers in TRIO_GOSSIP_SET"]
+
+
+@pytest.mark.sockets
+def test_an_adapter_reports_an_overruled_variable_once(export, caplog):
+    export(CLUSTER="staging", KEY=ONE.text, TAG="a=1", SET="helpers=1", BIND=HERE)
+    member = ProcessMember({"cluster": "shop", "env": True, **QUICK})
+    member.start()
+    member.close()
+    assert [line.split()[0] for line in caplog.messages] == ["TRIO_GOSSIP_CLUSTER"]
+
+
 # -- the forms of a value ---------------------------------------------------------------
 
 
@@ -208,6 +272,9 @@ def test_every_list_accepts_the_same_separators(export, separator, has_trailer):
         ("a=it's b=it's", {"a": "it's", "b": "it's"}),
         ('["a=1", "b=2"]', {"a": "1", "b": "2"}),
         ("a=,b=", {"a": "", "b": ""}),
+        ("role=web,version=1.2+3", {"role": "web", "version": "1.2+3"}),
+        ("k8s.io/app=a@b;zones=a,b,c=é!", {"k8s.io/app": "a@b", "zones": "a,b", "c": "é!"}),
+        ('note="a # b" path=/${id}/x', {"note": "a # b", "path": "/${id}/x"}),
     ],
 )
 def test_a_separator_inside_the_value_of_a_tag_is_kept(export, text, tags):
@@ -215,15 +282,58 @@ def test_a_separator_inside_the_value_of_a_tag_is_kept(export, text, tags):
     assert resolved() == {"tags": tags}
 
 
+@pytest.mark.parametrize(
+    ("name", "text", "fault"),
+    [
+        *(("CLUSTER", each, "placeholder") for each in ("${CLUSTER}", '"${A:-b}"', "$cluster")),
+        *(("NAME", each, "placeholder") for each in ("$(POD)", "a-$HOST", "{{ .Values.name }}")),
+        ("STORE", "%APPDATA%/a.db", "placeholder"),
+        ("LABEL", "<no value>", "placeholder"),
+        ("JOIN", "a,${SEED}", "placeholder"),
+        ("META", "${META}", "placeholder"),
+        ("TAG", "version=${VERSION},role=web", "placeholder"),
+        *(("CLUSTER", each, "comment") for each in ("shop # prod", '"shop"\t#prod', " # later")),
+        ("JOIN", "a # b", "comment"),
+        ("STORE", "none", "boolean"),
+        ("SNAPSHOT", "Disabled", "boolean"),
+    ],
+)
+def test_a_value_that_is_clearly_a_mistake_is_refused(export, name, text, fault):
+    export(**{name: text})
+    with pytest.raises(ConfigError, match=f"^TRIO_GOSSIP_{name}: .*{fault}"):
+        resolved()
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "value"),
+    [
+        *(("CLUSTER", each, each) for each in ("none", "c#", "team #1", "$5 shop", "pay$day")),
+        ("CLUSTER", '"shop # prod"', "shop # prod"),
+        ("NAME", "{host}-{pid}", "{host}-{pid}"),
+        *(("STORE", each, each) for each in ("./none", "a%C3%A9.db", r"\\host\c$\a.db")),
+        ("META", '{"a": {"b": "${c} # d"}}', b'{"a": {"b": "${c} # d"}}'),
+        ("CONTROL", "disabled", False),
+        ("CONTROL", "Enabled", True),
+    ],
+)
+def test_an_unusual_value_means_what_it_says(export, name, text, value):
+    export(**{name: text})
+    assert resolved() == {name.lower(): value}
+
+
 # -- keys -------------------------------------------------------------------------------
 
 
-def test_the_key_variable_may_hold_the_contents_of_a_key_file(export, tmp_path):
+@pytest.mark.parametrize("line_break", ["\n", " ", r"\n", r"\r\n"])
+def test_the_key_variable_may_hold_the_contents_of_a_key_file(export, tmp_path, line_break):
     keyring = Keyring([ONE, TWO])
     keyring.use(TWO)
     keyring.remove(ONE)
     keyring.save(tmp_path / "keys")
-    export(KEY=(tmp_path / "keys").read_text(), KEYRING="")
+    text = (tmp_path / "keys").read_text().replace("\n", line_break)
+    (tmp_path / "keys").write_text(text)
+    assert Keyring.load(tmp_path / "keys").list() == (TWO,)
+    export(KEY=text, KEYRING="")
     assert resolved()["keyring"].list() == (TWO,)
 
 
@@ -233,6 +343,7 @@ def test_the_key_variable_may_hold_the_contents_of_a_key_file(export, tmp_path):
         ({"KEY": ""}, "TRIO_GOSSIP_KEY is empty"),
         ({"KEY": "# nothing"}, "TRIO_GOSSIP_KEY: a keyring needs at least one key"),
         ({"KEY": f"{ONE.text},{ONE.text[:30]}"}, "TRIO_GOSSIP_KEY: a key must have"),
+        ({"KEY": f"# old: {ONE.text} {TWO.text}"}, "restore the line breaks"),
         ({"KEY": "/etc/cluster.keys"}, "a path goes in TRIO_GOSSIP_KEYRING"),
         ({"KEY": ONE.text, "KEYRING": "a"}, "either TRIO_GOSSIP_KEYRING or TRIO_GOSSIP_KEY, not"),
         ({"ACCEPT_PLAIN": "nope"}, "TRIO_GOSSIP_ACCEPT_PLAIN: 'nope' is neither true nor false"),
@@ -240,7 +351,7 @@ def test_the_key_variable_may_hold_the_contents_of_a_key_file(export, tmp_path):
         ({"TAG": "role=web zone"}, "TRIO_GOSSIP_TAG: 'zone' is not a tag"),
         ({"SET": "seeds=a"}, "did you mean --join or TRIO_GOSSIP_JOIN"),
     ],
-    ids=range(9),
+    ids=range(10),
 )
 def test_an_invalid_variable_is_named_in_one_line_without_a_key(export, variables, text):
     export(**variables)

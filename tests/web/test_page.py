@@ -205,6 +205,21 @@ def test_the_agent_rejects_a_host_name_or_a_public_address_without_a_token(addre
     assert text in result.stderr
 
 
+@pytest.mark.parametrize("form", ['"{}"', "\ufeff'{}'\r\n", " {} "])
+@pytest.mark.parametrize("token", [TOKEN, "#a$BC%DEF%${g}0123456789"])
+def test_the_token_is_cleaned_like_any_variable(monkeypatch, form, token):
+    monkeypatch.setenv("TRIO_GOSSIP_HTTP_TOKEN", form.format(token))
+    assert Web(Address("::", 0))._token == token
+
+
+@pytest.mark.parametrize("text", ["${TRIO_GOSSIP_HTTP_TOKEN}", "$(cat http-token)", f"{TOKEN} # a"])
+def test_a_token_that_is_clearly_a_mistake_is_refused_without_being_shown(monkeypatch, text):
+    monkeypatch.setenv("TRIO_GOSSIP_HTTP_TOKEN", text)
+    with pytest.raises(ValueError, match="TRIO_GOSSIP_HTTP_TOKEN: the value has a") as caught:
+        Web(Address("::", 0))
+    assert TOKEN not in str(caught.value)
+
+
 @pytest.mark.sockets
 def test_the_ipv6_wildcard_address_listens_on_both_families(monkeypatch):
     monkeypatch.setenv("TRIO_GOSSIP_HTTP_TOKEN", TOKEN)

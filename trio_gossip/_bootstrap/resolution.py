@@ -5,7 +5,6 @@ Only the call shows which arguments are explicit, so this runs before their defa
 
 from __future__ import annotations
 
-import os
 from functools import wraps
 from inspect import signature
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
@@ -13,7 +12,11 @@ from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
 import attrs
 
 from trio_gossip._bootstrap.options import values
-from trio_gossip._bootstrap.options.environment import describe_unknown_variables, read_options
+from trio_gossip._bootstrap.options.environment import (
+    describe_overruled_variables,
+    describe_unknown_variables,
+    read_options,
+)
 from trio_gossip._bootstrap.options.option import hint, spellings
 from trio_gossip._bootstrap.options.settings import SETTINGS
 from trio_gossip._bootstrap.options.table import OPTIONS
@@ -22,6 +25,7 @@ from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import ConfigError
 from trio_gossip._runtime.stand_in import TEST_MACHINE
 from trio_gossip._util.logs import get_logger
+from trio_gossip._util.variables import variable_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -49,7 +53,7 @@ def with_resolved_arguments(opener: Callable[P, T]) -> Callable[P, T]:
     def opened(*args: P.args, **kwargs: P.kwargs) -> T:
         arguments = resolve_arguments(explicit_arguments(parameters.bind(*args, **kwargs)))
         if arguments["env"]:
-            _log_ignored_variables()
+            _log_ignored_variables(arguments)
         if (machine := TEST_MACHINE.get()) is not None:
             arguments = machine.adjust(arguments)
         call: Callable[..., T] = opener
@@ -131,17 +135,20 @@ def _parsed(option: Option, value: Any) -> Any:
     return value
 
 
-def _chosen_in(config: object) -> set[str]:
+def _chosen_in(config: object) -> dict[str, Any]:
     """Return what a ``config`` argument decides: the profile, and its fields without defaults."""
     if not isinstance(config, Config):
-        return set()
+        return {}
     fields = attrs.fields_dict(Config)
-    return {"profile", *(name for name in fields if getattr(config, name) != fields[name].default)}
+    chosen = attrs.asdict(config, recurse=False).items()
+    return {"profile": None} | {key: value for key, value in chosen if value != fields[key].default}
 
 
-def _log_ignored_variables() -> None:
-    for line in describe_unknown_variables():
+def _log_ignored_variables(arguments: Mapping[str, Any]) -> None:
+    # Resolved arguments include the values of the variables in force, which so never differ.
+    given = {**_chosen_in(arguments.get("config")), **arguments}
+    for line in describe_unknown_variables() + describe_overruled_variables(given, _FOR_PROGRAMS):
         logger.warning("%s", line)
     for option in OPTIONS:
-        if not option.is_for_programs and os.environ.get(option.variable):
+        if not option.is_for_programs and variable_text(option.variable):
             logger.info("%s is ignored: it applies only to an agent", option.variable)

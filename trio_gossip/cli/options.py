@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -9,9 +10,12 @@ import click
 from trio_gossip._bootstrap.options.option import normalized
 from trio_gossip._bootstrap.options.table import OPTIONS
 from trio_gossip._model.config.settings import PROFILES
+from trio_gossip._util.variables import check_filled_in
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from trio_gossip._bootstrap.options.option import Option
 
 ON_COMMAND_LINE: Final = {normalized(each.name): each for each in OPTIONS if not each.is_secret}
 """The agent's options by parameter name. Every user of a host can read a process's arguments."""
@@ -39,6 +43,11 @@ class Parsed(click.types.StringParamType):
             raise click.BadParameter(str(error)) from None
 
 
+def _parse(option: Option, text: str) -> Any:
+    check_filled_in(text, option.placeholder)  # no shell reads the command of a container
+    return option.parse(text)
+
+
 def agent_parameters() -> list[click.Parameter]:
     """Return the agent's options. They have no defaults, and do not read the environment."""
     return [
@@ -47,7 +56,7 @@ def agent_parameters() -> list[click.Parameter]:
         else click.Option(
             [f"--{each.name}"],
             metavar=each.metavar,
-            type=Parsed(each.parse),
+            type=Parsed(partial(_parse, each)),
             multiple=each.is_repeatable,
             help=each.help,
         )

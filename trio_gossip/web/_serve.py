@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ipaddress
-import os
 import socket
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -13,11 +12,13 @@ import trio
 
 from trio_gossip._api.cluster import Cluster
 from trio_gossip._model.addresses import Address, parse_address
+from trio_gossip._model.errors import ConfigError
 from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip._runtime.exposure import is_reachable
 from trio_gossip._util.binding import allow_rebinding, is_in_use, share_port, take_connections
 from trio_gossip._util.fork import close_in_children
 from trio_gossip._util.logs import get_logger
+from trio_gossip._util.variables import WHOLE_PLACEHOLDER, checked_variable, unquoted
 from trio_gossip.web._app import Site
 from trio_gossip.web._auth import Guard
 from trio_gossip.web._exposition import render
@@ -98,12 +99,15 @@ class Web:
 
     Raises:
         ValueError: The host is not an IP address or ``localhost``, or other hosts can reach it and
-            no sufficient token is set.
+            no sufficient token is set, or the token is clearly a mistake.
     """
 
     def __init__(self, wanted: Address) -> None:
-        # Strip the whitespace and byte order mark that a file or an editor may have added.
-        self._token = os.environ.get("TRIO_GOSSIP_HTTP_TOKEN", "").strip("\ufeff \t\r\n")
+        try:
+            token = checked_variable("TRIO_GOSSIP_HTTP_TOKEN", WHOLE_PLACEHOLDER, has_hashes=False)
+        except ValueError as error:
+            raise ConfigError(f"{wanted}: TRIO_GOSSIP_HTTP_TOKEN: {error}") from None
+        self._token = unquoted(token)
         self._wanted = Address("127.0.0.1", wanted.port) if wanted.host == "localhost" else wanted
         self._listening: socket.socket | None = None
         try:

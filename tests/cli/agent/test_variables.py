@@ -123,3 +123,20 @@ def test_the_quotes_around_a_command_are_the_shells(agent_settings, monkeypatch,
     monkeypatch.setenv("TRIO_GOSSIP_NAME", "a-{pid}")
     found = agent_settings()
     assert (found.on_event, found.config.name) == ([f"{tmp_path}/a b"], f"a-{os.getpid()}")
+
+
+def test_a_variable_that_an_option_overrules_is_reported(agent_settings, monkeypatch, caplog):
+    variables = {"CLUSTER": "staging", "NAME": "a", "SET": "helpers=1", "NO_CONTROL": "1"}
+    for name, value in (variables | {"KEY": KEY.text, "CONFIG": "other.toml"}).items():
+        monkeypatch.setenv(f"TRIO_GOSSIP_{name}", value)
+    options = "--cluster shop --name a --set helpers=2 --control a.sock --keyring a.keys"
+    assert agent_settings(*options.split()).control == "a.sock"
+    named = [line.partition("TRIO_GOSSIP_")[2].split()[0] for line in caplog.messages]
+    assert named == ["CONFIG", "CLUSTER", "SET", "KEY", "NO_CONTROL"]
+    assert KEY.text[:20] not in caplog.text
+
+
+def test_a_placeholder_is_refused_in_an_option_but_not_in_a_command(agent_settings, monkeypatch):
+    assert "placeholder" in refusal(*CHECK, "--cluster", "${CLUSTER}")
+    monkeypatch.setenv("TRIO_GOSSIP_ON_EVENT", "env a=${A} # b")
+    assert agent_settings("--answer", "q=env a=$HOME").on_event == ["env", "a=${A}", "#", "b"]

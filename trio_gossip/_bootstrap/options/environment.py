@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import os
 import re
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from trio_gossip._bootstrap.options.option import PREFIX, hint, spellings
 from trio_gossip._bootstrap.options.settings import SETTINGS
 from trio_gossip._bootstrap.options.table import BY_NAME, OPTIONS
-from trio_gossip._bootstrap.options.text import stripped, unquoted
+from trio_gossip._model.addresses import Address, split_seeds
 from trio_gossip._model.errors import ConfigError
 from trio_gossip._util.fork import loading
 from trio_gossip._util.text import in_one_line, visible
+from trio_gossip._util.variables import checked_variable, unquoted
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from trio_gossip._bootstrap.options.option import Option
 
@@ -36,8 +37,8 @@ _SERVICE_LINK: Final = re.compile(
 def read_options(given: Mapping[str, Any], options: Sequence[Option] = OPTIONS) -> dict[str, Any]:
     """Return the values of ``options`` by their ``key``, from every source.
 
-    ``given`` overrides the variables, which override the file. A variable that is overridden is not
-    parsed. Settings are merged individually, under the key ``"changes"``.
+    ``given`` overrides the variables, which override the file. A variable that is overridden may be
+    invalid. Settings are merged individually, under the key ``"changes"``.
 
     Raises:
         ConfigError: A variable or the file is invalid. The message has a line for each error.
@@ -55,7 +56,7 @@ def read_options(given: Mapping[str, Any], options: Sequence[Option] = OPTIONS) 
     found = {key: value for each in sources for key, value in each.items()}
     found["changes"] = BY_NAME["set"].merge(each.get("changes", {}) for each in sources)
     found.pop("config_file", None)
-    if found.pop("no_control", False):
+    if found.pop("no_control", False) and ("no_control" in given or "control" not in given):
         found["control"] = False
     return found
 
@@ -80,12 +81,61 @@ def read_variable(option: Option) -> Any:
     Raises:
         ConfigError: The value is invalid.
     """
-    text = stripped(os.environ.get(option.variable, ""))
     try:
+        text = checked_variable(option.variable, option.placeholder, has_hashes=option.has_hashes)
         values = [option.parse(each) for each in option.split(text) if unquoted(text)]
     except ValueError as error:
         raise ConfigError(in_one_line(f"{option.variable}: {error}")) from None
     return option.merge(values) if values else None
+
+
+def describe_overruled_variables(
+    given: Mapping[str, Any], options: Sequence[Option] = OPTIONS
+) -> list[str]:
+    """Return a line for each variable whose value differs from the one in ``given``.
+
+    No line has a value, because any variable may hold a misplaced secret.
+
+    Args:
+        given: The values of the arguments by ``key``, with the settings among them.
+        options: The options whose variables count.
+    """
+    if given.get("no_control"):
+        given = {**given, "control": False}
+    lines: list[str] = []
+    for option in options:
+        for key, value in _wishes(option).items():
+            if key in given and _comparable(key, value) != _comparable(key, given[key]):
+                what = f"{key} in {option.variable}" if option.key == "changes" else option.variable
+                lines.append(f"{what} is ignored, because an argument gives a different value")
+    return lines
+
+
+def _wishes(option: Option) -> dict[str, Any]:
+    """Return the values that an option's variable would give, by ``key``."""
+    try:
+        value = read_variable(option)
+    except ConfigError as error:
+        return {option.key: error}  # which differs from every argument
+    if option.key == "no_control" and value:
+        return {"control": False}
+    if value is None:
+        return {}
+    return dict(value) if option.key == "changes" else {option.key: value}
+
+
+def _comparable(key: str, value: Any) -> object:
+    """Return a value in a form that does not depend on the type in which a program gave it."""
+    if isinstance(value, bytes | os.PathLike):
+        return os.fsdecode(value)  # pyright: ignore[reportUnknownArgumentType] - any path
+    if key == "keyring" and hasattr(value, "snapshot"):
+        return value.list()
+    if isinstance(value, Address):
+        return str(value)
+    if isinstance(value, list | tuple | set | frozenset):
+        items = [str(each) for each in cast("Iterable[object]", value)]
+        return set(split_seeds(" ".join(items))) if key == "join" else items
+    return value
 
 
 def describe_unknown_variables() -> list[str]:

@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
-from trio_gossip._bootstrap.options.text import unquoted
 from trio_gossip._bootstrap.options.values import boolean
+from trio_gossip._util.variables import PLACEHOLDER, unquoted
 
 if TYPE_CHECKING:
+    import re
     from collections.abc import Callable, Iterable, Mapping
 
 PREFIX: Final = "TRIO_GOSSIP_"
@@ -46,6 +47,8 @@ class Option:
         key: The argument or setting of ``open_member`` that receives the value.
         is_repeatable: Whether several values are merged.
         split: Divides the text of the variable into the values that the option would be given.
+        placeholder: Finds a placeholder that was not filled in; None if any text is valid.
+        has_hashes: Whether a ``#`` in the variable can be part of the value, and not a comment.
         has_literal_table: Whether the entries of a table in a file are used without parsing.
         is_for_programs: Whether ``env=True`` reads the option.
         is_secret: Whether only the variable exists, which is withheld from the agent's hooks.
@@ -59,6 +62,8 @@ class Option:
     key: str = attrs.Factory(_default_key, takes_self=True)
     is_repeatable: bool = False
     split: Callable[[str], list[str]] = _one_value
+    placeholder: re.Pattern[str] | None = PLACEHOLDER
+    has_hashes: bool = False
     has_literal_table: bool = False
     is_for_programs: bool = True
     is_secret: bool = False

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 from trio_gossip._bootstrap.options.option import hint, normalized, spellings
-from trio_gossip._bootstrap.options.text import split_items, split_pairs, unquoted
+from trio_gossip._bootstrap.options.text import split_items, split_pairs
 from trio_gossip._bootstrap.options.values import boolean
 from trio_gossip._model.config.settings import Config
+from trio_gossip._util.variables import unquoted
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -15,6 +15,7 @@ from trio_gossip._bootstrap.options.settings import parse_settings
 from trio_gossip._bootstrap.options.text import split_lines, split_words
 from trio_gossip._model.config.settings import PROFILES
 from trio_gossip._model.config.validation import DETECTORS, WIRES
+from trio_gossip._util.variables import WHOLE_PLACEHOLDER
 
 LOG_LEVELS: Final = ("debug", "info", "warning", "error")
 
@@ -131,6 +132,8 @@ OPTIONS: Final[tuple[Option, ...]] = (
         "TEXT",
         "Metadata for all members to see, up to 512 bytes.",
         values.encoded,
+        placeholder=WHOLE_PLACEHOLDER,
+        has_hashes=True,
         guesses="metadata",
     ),
     Option(
@@ -141,6 +144,7 @@ OPTIONS: Final[tuple[Option, ...]] = (
         key="tags",
         is_repeatable=True,
         split=split_words,
+        placeholder=WHOLE_PLACEHOLDER,
         has_literal_table=True,
         guesses="labels role",
     ),
@@ -171,6 +175,8 @@ OPTIONS: Final[tuple[Option, ...]] = (
         "Encrypt all traffic with these base64 keys. The first encrypts, and all decrypt.",
         values.keys,
         key="keyring",
+        placeholder=None,  # a key file's comments may contain anything
+        has_hashes=True,
         is_secret=True,
         guesses="keys secret secret_key password encrypt encryption_key symmetric_encryption_keys",
     ),
@@ -219,6 +225,8 @@ OPTIONS: Final[tuple[Option, ...]] = (
         "Run this command for each event, with the event as JSON on standard input.",
         values.command,
         split=lambda text: [text],  # quotes belong to the command
+        placeholder=None,
+        has_hashes=True,
         is_for_programs=False,
     ),
     Option(
@@ -229,6 +237,8 @@ OPTIONS: Final[tuple[Option, ...]] = (
         key="answers",
         is_repeatable=True,
         split=split_lines,
+        placeholder=None,
+        has_hashes=True,
         is_for_programs=False,
     ),
     Option(

@@ -1,4 +1,4 @@
-"""Removal of quotes and blanks around a value, and splitting of lists.
+"""Splitting of lists.
 
 Commas, semicolons and white space separate the items of every list.
 """
@@ -8,22 +8,13 @@ from __future__ import annotations
 import re
 from typing import Final
 
-QUOTED: Final = r"""(?:"[^"]*"|'[^']*')"""
+from trio_gossip._util.variables import QUOTED, unquoted
+
 _NEXT_PAIR: Final = r"""[\s,;]+(?=["']?[\w./-]+\s*=)"""
 _PAIR: Final = re.compile(
     rf"({QUOTED}|[^=]*=(?:{QUOTED}|[^=]*?=*|.*)|.+)(?:{_NEXT_PAIR}|\Z)", re.DOTALL
 )
 _WORD: Final = re.compile(rf"(?:(?<![^\s=,;]){QUOTED}|\S)+")
-
-
-def stripped(text: str) -> str:
-    """Remove a byte-order mark, and white space at both ends."""
-    return text.removeprefix("\ufeff").strip()
-
-
-def unquoted(text: str) -> str:
-    """Remove one pair of quotes around the whole text, which ``docker --env-file`` leaves in."""
-    return text[1:-1] if re.fullmatch(QUOTED, text) else text
 
 
 def split_items(text: str) -> list[str]:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from trio_gossip._bootstrap.options.text import QUOTED, split_items, split_pairs, unquoted
+from trio_gossip._bootstrap.options.text import split_items, split_pairs
 from trio_gossip._model.addresses import parse_address, split_seeds
 from trio_gossip._model.booleans import meaning_of
 from trio_gossip._model.config.validation import PACKET_BYTES_MIN
@@ -19,6 +19,7 @@ from trio_gossip._model.members import Versions
 from trio_gossip._model.seeds import parse_seed
 from trio_gossip._util.fork import loading
 from trio_gossip._util.text import describe_os_error
+from trio_gossip._util.variables import QUOTED, unquoted
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._native import fields
 
@@ -27,6 +28,11 @@ if TYPE_CHECKING:
 
 _BROADCAST_ADDRESS: Final = ipaddress.IPv4Address("255.255.255.255")
 _PACKET_SIZES: Final = range(PACKET_BYTES_MIN, 65508)
+_SWITCHES: Final = {
+    **dict.fromkeys(("enable", "enabled"), True),
+    **dict.fromkeys(("disable", "disabled", "none", "null", "nil", "undefined"), False),
+}
+"""Words that are no booleans, but are meant as one where they stand for a path."""
 
 
 @attrs.frozen
@@ -42,8 +48,9 @@ class Choice:
         return text.lower()
 
 
-# A value is a word, possibly with base64's padding, or it is in quotes, alone or with its name.
-_PLAIN_PAIR: Final = rf"(?:[\w.-]+=(?:{QUOTED}|[\w.:/-]*=*)|{QUOTED})"
+# A value has no blank and no equals sign but base64's padding, or it is in quotes, alone or with
+# its name.
+_PLAIN_PAIR: Final = rf"""(?:[\w./-]+=(?:{QUOTED}|[^\s="']*=*)|{QUOTED})"""
 _PLAIN_PAIRS: Final = re.compile(rf"{_PLAIN_PAIR}(?:\s*[,;]\s*{_PLAIN_PAIR})*")
 
 
@@ -57,13 +64,13 @@ def boolean(text: str) -> bool:
 def boolean_or_path(text: str) -> bool | str:
     """Parse a boolean, or return a path unchanged. A single letter is a path."""
     meaning = meaning_of(text) if len(text) > 1 or text.isdecimal() else None
-    return text if meaning is None else meaning
+    return _SWITCHES.get(text.lower(), text) if meaning is None else meaning
 
 
 def output_path(text: str) -> str:
     """Return the path of a file to create, unless the text was meant to turn that on or off."""
     if boolean_or_path(text) != text:
-        raise ValueError(f"{text!r} is a boolean, but the path of a file is needed")
+        raise ValueError(f"{text!r} is a boolean, but the path of a file is needed, or no value")
     return text
 
 
@@ -126,7 +133,7 @@ def seeds(text: str) -> list[str]:
 
 
 def split_tags(text: str) -> list[str]:
-    """Split ``a=1,b=2`` if all its values are plain words or in quotes. Other text is one tag."""
+    """Split ``a=1,b=2`` unless a value outside of quotes has a blank or ``=``: that is one tag."""
     return split_pairs(text) if _PLAIN_PAIRS.fullmatch(text) else [text]
 
 
@@ -153,9 +160,9 @@ def user_versions(text: str) -> Versions:
 def keys(text: str) -> Keyring:
     """Parse a list of base64 keys, or the contents of a key file. Errors never quote the text."""
     with loading:
-        from trio_gossip._bootstrap.keys import Keyring  # needed for encryption only
+        from trio_gossip._bootstrap.keys import Keyring, lines_of  # needed for encryption only
 
-    lines = map(str.strip, text.splitlines())
+    lines = map(str.strip, lines_of(text))
     installed = [line for line in lines if not line.startswith(("#", "retired ", "former "))]
     try:
         return Keyring(split_items(" ".join(installed)))
