@@ -20,6 +20,7 @@ from tests.transports.encrypted_helpers import (
     sealer,
     sealing,
     session,
+    switched,
 )
 from tests.transports.tls_helpers import TlsGroup, connection, hello, received
 from trio_gossip import Address, Config, MessageReceived, serve_cluster
@@ -125,7 +126,7 @@ async def dialled(ours, theirs, **options):
 
 async def test_a_key_holder_can_push_its_own_keys_to_a_connecting_member(autojump_clock):
     member = Keyring([K1])
-    async with dialled(member, Keyring([K3, K1])):
+    async with dialled(member, switched(K1, K3)):
         assert member.list() == (Key(K3), Key(K1))
 
 

@@ -96,8 +96,8 @@ def key_records(rows: Iterable[Row]) -> list[Tree]:
     for row in rows:
         match row:
             case [str(name), bool(ok), str(text), *ids] if all(isinstance(i, str) for i in ids):
-                said = {"error": "" if ok else text, "warning": text if ok else ""}
-                records.append({"name": name, "ok": ok, "keys": ids, **said})
+                said = {"error": "", "warning": text} if ok and text else {"error": text}
+                records.append({"name": name, "ok": ok, **said, "keys": ids})
             case _:
                 raise ControlWireError("invalid key row")
     return records
@@ -111,7 +111,7 @@ def key_lines(result: Tree) -> Iterator[str]:
             "yes" if each["ok"] else "no",
             " ".join(each["keys"]) or "?",
             each["error"],
-            each["warning"],
+            each.get("warning", ""),
         ]
         for each in result["members"]
     ]
