@@ -330,4 +330,7 @@ def test_a_status_keeps_the_empty_scopes_in_the_bits_that_older_builds_read():
     status = Status(frozenset({service.Scope.SHARED}), catch_up.Phase.BEHIND, True, False, 2.5, 7)
     assert encode_status(status).hex() == "0000000700001a32"
     assert parse_status_untrusted(encode_status(status)) == status
+    unread = Status(phase=catch_up.Phase.FETCHING, is_unread=True)
+    assert encode_status(unread).hex() == "000000000000008c"
+    assert parse_status_untrusted(encode_status(unread)) == unread
     assert parse_status_untrusted(bytes.fromhex("ffffffffffffff1e")) == Status(status.empty)

@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.codec._services import STATE_SERVICE
+from trio_gossip.services._state.catch_up import Lack
 from trio_gossip.services._state.commands import StateDoubt
 
 if TYPE_CHECKING:
     from trio_gossip._runtime.host import Host
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip.services._state.service import State
+
+_HOLDS: Final = {
+    Lack.STATE: (Hold.STATE, "this member is fetching the cluster's state"),
+    Lack.OWN_STORE: (Hold.STORE, "this member has not read its store yet"),
+    Lack.PEER_STORE: (Hold.STATE, "this member waits for another one to read its store"),
+}
 
 
 class StateHold(Feature):
@@ -24,15 +31,18 @@ class StateHold(Feature):
         self._host = host
         self._state = state
         self._readiness = readiness
-        self._is_held = False
+        self._lack = Lack.NOTHING
         readiness.listeners.append(self._readiness_changed)
 
     def update(self) -> None:
         """Set or clear the hold. The driver calls this after each turn."""
-        if self._is_held is not self._state.catch_up.is_behind:
-            self._is_held = not self._is_held
-            cause = "this member is fetching the cluster's state" if self._is_held else None
-            self._readiness.set(Hold.STATE, cause)
+        if self._lack is not (lack := self._state.catch_up.lack):
+            self._lack = lack
+            if lack is not Lack.NOTHING:  # first, or the member would be ready between two holds
+                self._readiness.set(*_HOLDS[lack])
+            for hold in (Hold.STORE, Hold.STATE):
+                if hold not in _HOLDS.get(self._lack, ()):  # a listener may have run a turn
+                    self._readiness.set(hold, None)
 
     def _readiness_changed(self) -> None:
         self._state.catch_up.is_joining = Hold.JOINING in self._readiness

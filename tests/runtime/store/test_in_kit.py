@@ -223,25 +223,6 @@ async def test_a_drain_waits_for_a_locked_store(gossip_network, monkeypatch):
         assert shown(a) == {"key": b"1"}
 
 
-@pytest.mark.parametrize("seconds", [1, keeper.UNREAD_SECONDS + 1])
-async def test_a_store_that_is_locked_at_the_start_holds_readiness_back_for_a_while(
-    gossip_network, monkeypatch, seconds
-):
-    file = share_file(gossip_network, "a")
-    async with gossip_network.clusters("a", store=STORE) as (a,):
-        a.shared.set("early", b"1")
-        await stop(gossip_network, a)
-        lock(file, monkeypatch)
-        a = await gossip_network.restart("a")
-        a.shared.set("late", b"1")
-        await trio.sleep(seconds)
-        assert a.is_ready == (seconds > keeper.UNREAD_SECONDS)
-        monkeypatch.undo()
-        await trio.sleep(1)
-        assert a.is_ready
-        assert list(shown(a)) == list(shown(await gossip_network.restart("a"))) == ["early", "late"]
-
-
 async def test_a_disk_that_hangs_is_reported_and_does_not_keep_the_member(
     gossip_network, monkeypatch, caplog
 ):

@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 import threading
 from functools import partial
 from pathlib import Path
@@ -185,6 +186,37 @@ def test_a_damaged_store_stops_the_start_of_a_program_and_of_an_agent(path):
     path.unlink()
     assert run(*options, "--check-config").exit_code == 0
     assert not path.exists()
+
+
+AS_NOBODY = """
+import os, sys
+from trio_gossip import ConfigError, start_member
+from tests.cli.processes import refusal, run
+options = ("agent", "--bind", "127.0.0.1:0", "--check-config", "--store")
+os.chdir(sys.argv[1])
+with start_member("a", "127.0.0.1:0", store="data/gossip.db", leave_linger=0):
+    run(*options, "data/gossip.db")  # the other user may be unable to import the modules
+os.chmod(sys.argv[2], 0o700 if os.geteuid() == 0 else 0)
+if os.geteuid() == 0:
+    os.setuid(65534)
+print(refusal(*options, "data/gossip.db"))
+try:
+    start_member("a", "127.0.0.1:0", store="data/gossip.db")
+except ConfigError as error:
+    print(error)
+"""
+
+
+@pytest.mark.parametrize("closed", ["data/gossip.db", "data"])
+def test_a_store_that_may_not_be_opened_stops_the_start_with_its_owner_and_mode(closed):
+    with tempfile.TemporaryDirectory() as folder:  # only its owner can reach tmp_path
+        Path(folder, "data").mkdir()
+        Path(folder).chmod(0o755)
+        done = run_python(AS_NOBODY, folder, closed)
+    what = "it" if closed.endswith(".db") else "/data"
+    mode = "0700" if os.geteuid() == 0 else "0000"
+    text = f"{what} has the owner {os.geteuid()} and the mode {mode}"
+    assert done.stdout.count(text) == done.stdout.count("permission denied") == 2, done
 
 
 @pytest.mark.parametrize(

@@ -60,6 +60,7 @@ class Runners(JobCalls, Feature):
         self.is_due = False
         self.ranked = None if config.wire == "native" else RankedCalls(host, wall, ownership)
         self.services = () if self.ranked else (self.service,)
+        state.has_job_history = self.board.records.has_history
         self._flusher = HandoverWrites(host, state)
         self._releasing: set[Job] = set()
         self._synced = (-1, False)

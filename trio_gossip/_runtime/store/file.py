@@ -123,7 +123,8 @@ class StoreFile:
     """One process's use of a store. It writes nothing until it has read and checked the whole file.
 
     Its methods raise UnusableError if the file is damaged or is no store for this member,
-    LockedError, and OSError or ``sqlite3.Error`` for other failures. The file is then unchanged.
+    DeniedError, LockedError, and OSError or ``sqlite3.Error`` for other failures. The file is then
+    unchanged.
 
     Attributes:
         is_checked: Whether the current file has been read to its end.

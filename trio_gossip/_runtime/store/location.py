@@ -10,6 +10,7 @@ import errno
 import os
 import sqlite3
 import stat
+import sys
 import threading
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -65,6 +66,26 @@ class UnusableError(Exception):
     """The path or its file is no store for this member, so it must not be written."""
 
 
+class DeniedError(Exception):
+    """The system does not let this process read the file."""
+
+
+def _raise_if_denied(path: Path, error: OSError) -> None:
+    """Raise DeniedError with the owner and the mode, if that is why a file was not opened."""
+    # Windows reports a file that a virus scanner holds open for a moment with the same error.
+    if sys.platform == "win32" or not isinstance(error, PermissionError):
+        return
+    path = Path(os.path.realpath(path))
+    for each in (path, *path.parents):  # what is hidden is in a directory that denies access
+        with suppress(OSError):
+            status = each.stat()
+            raise DeniedError(
+                f"permission denied to the user {os.geteuid()}: {'it' if each == path else each}"
+                f" has the owner {status.st_uid} and the mode {stat.S_IMODE(status.st_mode):04o};"
+                " change them, or run the member as the owner"
+            )
+
+
 def _file_path(path: str | os.PathLike[str]) -> Path:
     """Return the absolute path of a store, unless the argument was meant as something else."""
     text = os.fspath(path) if hasattr(path, "__fspath__") else path
@@ -102,6 +123,7 @@ class Location:
 
         Raises:
             UnusableError: It cannot be a database.
+            DeniedError: This process may not enter its directory.
         """
         try:
             status = self._path.stat()
@@ -110,6 +132,7 @@ class Location:
                 return False
             raise UnusableError(f"{folder} is not a directory; create it") from None
         except OSError as error:
+            _raise_if_denied(self._path, error)
             if error.errno not in (errno.ELOOP, errno.ENAMETOOLONG):
                 raise
             raise UnusableError(f"the path is invalid ({describe_os_error(error)})") from None
@@ -141,8 +164,15 @@ class Location:
     def connect(self) -> Generator[sqlite3.Connection]:
         """Open the existing file, for reading only if it cannot be written."""
         with _transactions.lock:
-            database = sqlite3.connect(
-                self._uri, timeout=BUSY_SECONDS, isolation_level=None, uri=True
-            )
+            try:
+                database = sqlite3.connect(
+                    self._uri, timeout=BUSY_SECONDS, isolation_level=None, uri=True
+                )
+            except sqlite3.OperationalError:  # it does not tell the system's reason
+                try:
+                    os.close(os.open(self._path, os.O_RDONLY))
+                except OSError as error:
+                    _raise_if_denied(self._path, error)
+                raise
             with closing(database):
                 yield database

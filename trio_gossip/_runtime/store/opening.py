@@ -9,10 +9,10 @@ from trio_gossip._model.errors import ConfigError, LocalProtocolError
 from trio_gossip._runtime.store.file import StoreFile
 from trio_gossip._runtime.store.job_records import add_job_records
 from trio_gossip._runtime.store.keeper import Keeper
-from trio_gossip._runtime.store.location import Location, UnusableError
+from trio_gossip._runtime.store.location import DeniedError, Location, UnusableError
 from trio_gossip._runtime.store.table import Table
 from trio_gossip.codec._services import STATE_SERVICE
-from trio_gossip.services._state.commands import StateRestore
+from trio_gossip.services._state.commands import StateRestore, StateStoreRead
 from trio_gossip.services._state.stored import decode_rows, encode_row
 
 if TYPE_CHECKING:
@@ -51,7 +51,8 @@ async def open_store(
     add_job_records(host, jobs, keeper)
     draining.add_output("unsaved changes", keeper.count, keeper.flush)
     try:
-        await keeper.load()
+        if not await keeper.load():
+            state.catch_up.unread = host.config.name
         yield keeper
     finally:
         await keeper.close()
@@ -64,7 +65,7 @@ def check_store(path: str, config: Config) -> None:
     try:
         while not file.is_checked:
             file.read()
-    except UnusableError as error:
+    except (UnusableError, DeniedError) as error:
         raise ConfigError(f"store {path}: {error}") from None
     except Exception:  # noqa: S110 - a member would start, and report this
         pass
@@ -91,11 +92,16 @@ def _add_shared_keys(host: Host, state: State, keeper: Keeper) -> None:
     def dump() -> list[Row]:
         return [(key, encode_row(held.record)) for (_, key), held in keys.slots.held.items()]
 
+    def on_read() -> None:
+        with suppress(LocalProtocolError):  # the keeper calls again
+            host.submit(host.engine.call_service, STATE_SERVICE, StateStoreRead())
+
     def trouble_changed() -> None:
         state.catch_up.is_stored = keeper.trouble is None
 
     keys.kept = lambda record: backlog.put(SHARED, record.key, encode_row(record))
     keys.dropped = lambda record: backlog.remove(SHARED, record.key, encode_row(record))
     keeper.add(Table(SHARED, max, load, dump))
+    keeper.on_read = on_read
     keeper.listeners.append(trouble_changed)
     trouble_changed()

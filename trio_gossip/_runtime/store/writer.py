@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from trio_gossip._runtime.store.file import LockedError
-from trio_gossip._runtime.store.location import UnusableError
+from trio_gossip._runtime.store.location import DeniedError, UnusableError
 from trio_gossip._util.text import describe_os_error
 
 if TYPE_CHECKING:
@@ -117,7 +117,7 @@ class Writer:
 
 def describe_failure(error: Exception) -> str:
     """Return the cause of a failed step, for a message."""
-    if isinstance(error, UnusableError | LockedError | sqlite3.Error):
+    if isinstance(error, UnusableError | DeniedError | LockedError | sqlite3.Error):
         return str(error)
     return describe_os_error(error)
 

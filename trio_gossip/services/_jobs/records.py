@@ -44,6 +44,10 @@ class Records:
     def __getitem__(self, name: bytes) -> Record:
         return self.held.get(name, NO_RECORD)
 
+    def has_history(self) -> bool:
+        """Return whether any once-only job has finished, or any schedule has begun."""
+        return any(each.is_done or each.mark.serial for each in self.held.values())
+
     def merge(self, name: bytes, record: Record) -> Record:
         """Merge a copy into a job's record, and return the result."""
         before = self[name]

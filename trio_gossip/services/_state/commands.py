@@ -48,3 +48,8 @@ class StateRestore:
     """A command to merge shared records from a store. It completes immediately."""
 
     records: list[Record]
+
+
+@attrs.frozen
+class StateStoreRead:
+    """A command to stop waiting for the local store. It completes immediately."""

@@ -30,7 +30,7 @@ class Phase(IntEnum):
     JOINING = 2
     """It is a newcomer whose first join has reached nobody yet."""
     FETCHING = 3
-    """It is transferring state."""
+    """It is transferring state, or waits for a store to be read."""
     BEHIND = 4
     """It has heard of older state, and is looking for a member that holds it."""
 
@@ -47,6 +47,7 @@ class Status:
         age: The seconds for which the shared state that it holds, or is fetching, has been in some
             running member. None if it has none. The age stops growing after 19 days.
         digest: The low 32 bits of the sum of both scopes' digests.
+        is_unread: Whether it has a store that it has not read, and no peer has supplied the state.
     """
 
     empty: frozenset[Scope] = frozenset()
@@ -55,13 +56,15 @@ class Status:
     is_stored: bool = False
     age: float | None = None
     digest: int = 0
+    is_unread: bool = False
 
 
 def encode_status(status: Status) -> bytes:
     """Encode a status."""
     ticks = 0 if status.age is None else min(int(status.age * _TICK_HERTZ) + 1, _TICKS_MASK)
     bits = sum(1 << scope for scope in status.empty) | status.phase << 2
-    bits |= status.is_leaving << 5 | status.is_stored << 6 | ticks << 8 | status.digest << 32
+    bits |= status.is_leaving << 5 | status.is_stored << 6 | status.is_unread << 7
+    bits |= ticks << 8 | status.digest << 32
     return bits.to_bytes(STATUS_BYTES, "big")
 
 
@@ -73,4 +76,5 @@ def parse_status_untrusted(data: bytes) -> Status:
     if not 0 < phase < len(Phase):
         return Status(empty)
     age = (ticks - 1) / _TICK_HERTZ if ticks else None
-    return Status(empty, Phase(phase), bool(bits >> 5 & 1), bool(bits >> 6 & 1), age, bits >> 32)
+    is_leaving, is_stored, is_unread = (bool(bits >> bit & 1) for bit in (5, 6, 7))
+    return Status(empty, Phase(phase), is_leaving, is_stored, age, bits >> 32, is_unread)
