@@ -2,12 +2,15 @@
 
 import random
 
+import pytest
+
 from tests.engine.bench import CODEC, Bench, address_of, alive
 from tests.engine.exchanging import join, record, refusal_of, table
 from trio_gossip._model.failures import RefusalReason
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec._native.fields import cluster_mark
-from trio_gossip.codec.messages import Refusal, StreamPing
+from trio_gossip.codec._services import STREAM_GOSSIP_SERVICE
+from trio_gossip.codec.messages import Ping, Refusal, ServiceRequest, StreamPing
 from trio_gossip.engine import Engine, Remark
 
 
@@ -22,10 +25,54 @@ def ping_by_stream(bench, cluster):
     return exchange
 
 
+def packet_of(cluster, *messages):
+    codec = NativeCodec(cluster)
+    return codec.pack([codec.encode(each) for each in messages])
+
+
+def carry(bench, packet, cluster):
+    """Receive a packet in a request from the member "a", and return the exchange."""
+    exchange = bench.accept("a")
+    bench.frames(exchange, ServiceRequest("a", "me", STREAM_GOSSIP_SERVICE, packet, cluster))
+    return exchange
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "is_adopted"),
+    [("a", "other", True), ("stranger", "me", True), ("stranger", "other", False)],
+)
+def test_a_packet_with_a_name_is_handled_only_after_adopting_it(source, target, is_adopted):
+    bench = Bench()
+    bench.know("a")
+    packet = packet_of("blue", Ping(1, target, source, None), alive("new"))
+    bench.do("receive_packet", packet, address_of(source))
+    assert bench.engine.cluster_id == cluster_mark("blue" if is_adopted else "")
+    assert (bench.engine.member("new") is not None) == is_adopted
+
+
+@pytest.mark.parametrize(("in_packet", "in_request"), [("blue", b""), ("", cluster_mark("blue"))])
+def test_a_name_is_adopted_from_a_stream_too(in_packet, in_request):
+    bench = Bench()
+    bench.know("a")
+    carry(bench, packet_of(in_packet, alive("new")), in_request)
+    assert bench.engine.cluster_id == cluster_mark("blue")
+    assert bench.engine.member("new") is not None
+
+
+@pytest.mark.parametrize(
+    ("cluster", "reason"), [("green", RefusalReason.NOT_ADMITTED), ("", RefusalReason.BUSY)]
+)
+def test_a_member_that_has_another_name_or_none_yet_gets_no_response(cluster, reason):
+    bench = Bench(cluster="blue")
+    bench.know("a")
+    exchange = carry(bench, packet_of("", alive("new")), cluster_mark(cluster))
+    assert refusal_of(bench, exchange).reason == reason
+    assert bench.engine.member("new") is None
+
+
 def test_a_packet_from_another_cluster_is_dropped_and_logged():
     bench = Bench(cluster="blue")
-    codec = NativeCodec("green")
-    bench.do("receive_packet", codec.pack([codec.encode(alive("a"))]), address_of("a"))
+    bench.do("receive_packet", packet_of("green", alive("a")), address_of("a"))
     assert bench.engine.member("a") is None
     [text] = remarks(bench)
     assert text.startswith(f"dropping traffic from {address_of('a')}")

@@ -46,6 +46,8 @@ HINTS_CAPABILITY: Final = 0x100
 """Hints. The Socket.IO managers also take it to mean that a build reads the topics of rooms."""
 KEY_WARNINGS_CAPABILITY: Final = 0x200
 """Reading a warning in the response to a key request."""
+CLUSTER_ID_CAPABILITY: Final = 0x400
+"""The cluster id in service requests."""
 
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""

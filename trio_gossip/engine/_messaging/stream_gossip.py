@@ -79,7 +79,7 @@ class StreamGossip(Service):
             raise RequestRefusedError(f"this packet is {error.reason}") from None
         assert context.source is not None, "a request has a source"
         context.counters.increment("packet_carried_in")
-        for message in messages:
+        for message in messages if context.accepts_packet(messages, context.source) else ():
             if isinstance(message, Alive | Suspect | Dead | Broadcast | Announce | ServiceNews):
                 self.handlers[type(message)](message, context.source)
         return b""
