@@ -98,8 +98,9 @@ async def assemble(plan: Plan, stop: StopRequest | None = None) -> AsyncGenerato
 
             locations = stack.enter_context(open_locations(plan.control, config.name))
             serve = partial(Control, locations)
+        advertise, limit = plan.advertise or config.advertise, config.packet_bytes_max
         async with (
-            await listen(plan.bind.host, ports, plan.seeds, config.packet_bytes_max) as sockets,
+            await listen(plan.bind.host, ports, plan.seeds, limit, advertise) as sockets,
             security.wrap(sockets) as transport,
         ):
             bound = sockets.local_address

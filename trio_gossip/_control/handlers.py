@@ -237,10 +237,12 @@ class Control:
         cluster = self._cluster
         trouble = cluster.trouble()
         failed = sum(each.member.state is MemberState.FAILED for each in cluster.gone())
+        transport = cluster._driver.transport  # pyright: ignore[reportPrivateUsage] - private to the package
         return {
             **({"trouble": {"kind": trouble[0], "text": trouble[1]}} if trouble else {}),
             "member": member_record(cluster.local),
             **self._about,
+            "bound": str(transport.local_address),  # it can have opened IPv6 since the start
             "version": self._version,
             "pid": os.getpid(),
             "uptime": round(trio.current_time() - self._started, 3),

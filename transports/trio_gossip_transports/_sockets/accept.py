@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -58,6 +59,10 @@ class Accepter:
         self._consecutive = 0
         self._busy = ConflictDetector("another task is already accepting streams")
 
+    def move_to(self, tcp: socket.socket) -> None:
+        """Accept on another socket from now on, also in a call that waits for the previous one."""
+        self._tcp = tcp
+
     async def accept(self) -> tuple[trio.SocketStream, Address]:
         """Wait for a connection.
 
@@ -77,7 +82,8 @@ class Accepter:
                 if self._consecutive % ACCEPT_BATCH:
                     await trio.lowlevel.checkpoint_if_cancelled()
                 else:
-                    await trio.lowlevel.wait_readable(self._tcp)
+                    with suppress(trio.ClosedResourceError):  # it may only have been replaced
+                        await trio.lowlevel.wait_readable(self._tcp)
                 self._check_open()
                 try:
                     connection, raw = self._tcp.accept()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import socket
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.addresses import Address
@@ -13,6 +13,8 @@ from trio_gossip._util.binding import allow_rebinding, is_in_use
 from trio_gossip_transports._sockets.addresses import look_up
 
 if TYPE_CHECKING:
+    from collections.abc import Generator
+
     from trio_gossip_transports._sockets.addresses import SocketAddress
 
 _BACKLOG: Final = 1024
@@ -45,6 +47,38 @@ async def bind_both(wanted: Address) -> tuple[socket.socket, socket.socket]:
             if not lacking or index == len(found) - 1:
                 raise
     raise OSError(errno.EADDRNOTAVAIL, "the host name resolves to no address")
+
+
+def bind_dual_beside(udp: socket.socket, tcp: socket.socket) -> tuple[socket.socket, socket.socket]:
+    """Bind dual-stack sockets to the port of two IPv4 sockets, which the caller then closes.
+
+    The port is never free in between, so a starting neighbour cannot take it.
+
+    Raises:
+        OSError: The system has no dual-stack sockets, or the IPv6 port is in use. Nothing changed.
+    """
+    raw = ("::", udp.getsockname()[1], 0, 0)
+    with ExitStack() as undo:
+        new_udp, new_tcp = (_unbound(undo, socket.AF_INET6, each.type, raw) for each in (udp, tcp))
+        if not is_dual(new_udp):
+            raise OSError(errno.EAFNOSUPPORT, "this system has no dual-stack sockets")
+        with _sharing_port(udp, tcp, new_udp, new_tcp):
+            new_udp.bind(raw)
+            new_tcp.bind(raw)
+            new_tcp.listen(_BACKLOG)
+        undo.pop_all()
+        return new_udp, new_tcp
+
+
+@contextmanager
+def _sharing_port(*sockets: socket.socket) -> Generator[None]:
+    """Let sockets bind the same port during the block."""
+    option: int = getattr(socket, "SO_REUSEPORT", socket.SO_REUSEADDR)  # Windows has only one
+    with ExitStack() as undo:
+        for each in sockets:
+            each.setsockopt(socket.SOL_SOCKET, option, 1)
+            undo.callback(each.setsockopt, socket.SOL_SOCKET, option, 0)
+        yield
 
 
 def is_taken(address: Address, kind: int = socket.SOCK_STREAM) -> bool:

@@ -64,12 +64,16 @@ class ErrorQueue:
     """
 
     def __init__(self, udp: socket.socket) -> None:
-        self.is_enabled = _enable_error_queue(udp)
+        self.move_to(udp)
         self.refused = 0
         self.dropped = 0
         self.others: Counter[str] = Counter()
-        self._udp = udp
         self._pending: dict[Address, None] = {}
+
+    def move_to(self, udp: socket.socket) -> None:
+        """Read the errors of this socket from now on."""
+        self.is_enabled = _enable_error_queue(udp)
+        self._udp = udp
 
     def __len__(self) -> int:
         return len(self._pending)

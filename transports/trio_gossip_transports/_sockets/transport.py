@@ -23,7 +23,12 @@ from trio_gossip.transport import Packet, Refused, Transport
 from trio_gossip_transports._sockets.accept import Accepter
 from trio_gossip_transports._sockets.addresses import AddressBook, address_of, parse_literal
 from trio_gossip_transports._sockets.advertise import find_advertised, refresh_advertised
-from trio_gossip_transports._sockets.bind import bind_both, is_dual, raise_receive_buffer
+from trio_gossip_transports._sockets.bind import (
+    bind_both,
+    bind_dual_beside,
+    is_dual,
+    raise_receive_buffer,
+)
 from trio_gossip_transports._sockets.dial import dial
 from trio_gossip_transports._sockets.errors import DEFERRED_ICMP, TRANSIENT, name_of
 from trio_gossip_transports._sockets.icmp import ErrorQueue
@@ -31,7 +36,7 @@ from trio_gossip_transports._sockets.locator import SocketLocator
 from trio_gossip_transports._util import ConflictDetector
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
 BATCH_PACKETS_MAX: Final = 32
 """Maximum number of datagrams read per wake-up. In measurements, batches of 8 doubled the cost per
@@ -167,16 +172,13 @@ class SocketTransport(Transport[SocketStatistics]):
         self, udp: socket.socket, tcp: socket.socket, *, packet_limit: int, advertised: Address
     ) -> None:
         """Take ownership of two bound, non-blocking sockets. ``tcp`` must be listening."""
-        close_in_children(udp, tcp)
-        self._udp = udp
-        self._tcp = tcp
+        self._packets_dropped: Counter[str] = Counter()
+        self._use(udp, tcp)
         self._packet_limit = packet_limit
         self._advertised = advertised
-        self._local = address_of(udp.getsockname())
         # Dial from the bound address, which datagrams also use: peers attribute a stream to this
         # member by its source address.
         self._source = None if self._local.is_wildcard else udp.getsockname()
-        self._receive_buffer = udp.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
         self._closed = trio.Event()
         self._errors = ErrorQueue(udp)
         self._receiving = ConflictDetector("another task is already receiving packets")
@@ -186,14 +188,34 @@ class SocketTransport(Transport[SocketStatistics]):
         self._packets_sent = self._bytes_sent = 0
         self._packets_received = self._bytes_received = 0
         self._streams_opened = 0
-        self._packets_dropped: Counter[str] = Counter()
         self._receive_errors: Counter[str] = Counter()
+        self._on_resolved: Callable[[str, list[Address]], None] = lambda _, __: None
+
+    def _use(self, udp: socket.socket, tcp: socket.socket) -> None:
+        close_in_children(udp, tcp)
+        self._udp, self._tcp = udp, tcp
+        self._local = address_of(udp.getsockname())
+        self._receive_buffer = udp.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
         self._families = {udp.family, socket.AF_INET} if is_dual(udp) else {udp.family}
         self._addresses = AddressBook(
             supports_ipv4=socket.AF_INET in self._families,
             supports_ipv6=socket.AF_INET6 in self._families,
             drops=self._packets_dropped,
         )
+
+    def _add_ipv6(self) -> None:
+        """Move from ``0.0.0.0`` to ``::`` on the same port. Open streams stay open.
+
+        Raises:
+            OSError: That address cannot be bound. Nothing has changed.
+        """
+        self._check_open()
+        udp, tcp = bind_dual_beside(self._udp, self._tcp)
+        raise_receive_buffer(udp, self._receive_buffer)
+        self._close_sockets()
+        self._use(udp, tcp)
+        self._errors.move_to(udp)
+        self._accepter.move_to(tcp)
 
     @property
     def local_address(self) -> Address:
@@ -230,6 +252,12 @@ class SocketTransport(Transport[SocketStatistics]):
         """Return the means to search a host for members."""
         return self._locator
 
+    async def resolve(self, address: Address) -> list[Address]:
+        """Look up a host with the system's resolver. See :meth:`Transport.resolve`."""
+        found = await super().resolve(address)
+        self._on_resolved(address.host, found)
+        return found
+
     def send_packet(self, data: bytes, address: Address, peer_name: str | None = None) -> None:
         """Send one datagram, or drop and count it. See :meth:`Transport.send_packet`."""
         self._check_open()
@@ -262,7 +290,10 @@ class SocketTransport(Transport[SocketStatistics]):
             while True:
                 # This is the only await, and always a checkpoint. Datagrams read after it are
                 # returned without another await, so cancellation cannot lose them.
-                await trio.lowlevel.wait_readable(self._udp)
+                try:  # noqa: SIM105 - suppress() is slower
+                    await trio.lowlevel.wait_readable(self._udp)
+                except trio.ClosedResourceError:
+                    pass  # the socket may only have been replaced
                 packets = self.receive_packets_nowait()  # raises if closed during the wait
                 if not packets:
                     # A queued error also makes the socket readable, until the error is read.
@@ -359,12 +390,15 @@ class SocketTransport(Transport[SocketStatistics]):
         """Close both sockets and wake all waiting tasks, even if cancelled. Idempotent."""
         if not self._closed.is_set():
             self._closed.set()
-            for waiting in (self._udp, self._tcp):
-                trio.lowlevel.notify_closing(waiting)
-                waiting.close()
+            self._close_sockets()
             for scope in self._dials:
                 scope.cancel()
         await trio.lowlevel.checkpoint()
+
+    def _close_sockets(self) -> None:
+        for waiting in (self._udp, self._tcp):
+            trio.lowlevel.notify_closing(waiting)
+            waiting.close()
 
     def _check_open(self) -> None:
         if self._closed.is_set():
