@@ -83,6 +83,12 @@ async def the_last_member_stops(network):
             await b.leave()
 
 
+async def a_store_is_locked(network):
+    with network.lock_store("a"):
+        async with network.cluster("a", store="/srv/gossip.db"), network.cluster("b", join="a"):
+            await network.run_for(10)
+
+
 async def a_loop_hangs(network):
     async with network.clusters("a") as (a,):
         offer = asyncio.create_task(a.run_while_owner("job", asyncio.Event().wait))
@@ -132,7 +138,8 @@ def without_numbers(text):
 
 
 def test_the_page_quotes_real_log_lines(caplog):
-    for scene in (jobs_go_wrong, members_go_away, the_last_member_stops, hosts_stay_apart):
+    scenes = jobs_go_wrong, members_go_away, the_last_member_stops, hosts_stay_apart
+    for scene in (*scenes, a_store_is_locked):
         (network := GossipNetwork()).run(scene, network)
     for scene in (a_loop_hangs, a_seed_is_silent):
         (network := AsyncioNetwork()).run(scene, network)
