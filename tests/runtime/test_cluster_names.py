@@ -90,8 +90,7 @@ async def test_a_name_is_introduced_by_a_reload_on_one_host(gossip_network):
         old = await site.start(HOSTS[0], 2, cluster=None, **options)
         old[0].member.shared.set("flag", b"1")
         far = await site.start(HOSTS[1], 2, cluster=None, **options)
-        new = await site.start(HOSTS[0], cluster="shop", **options)
-        new += await site.start(HOSTS[0], cluster="shop", **options)
+        new = await site.start(HOSTS[0], 2, cluster="shop", **options)
         await site.stop(old)
         await trio.sleep(10)
         for worker in (*new, *far):

@@ -163,7 +163,7 @@ class Search:
         elif sum(not each.joined for each in self._results) >= DIALS_MAX:
             place.unanswered.add(port)
         else:  # a member without a name adopts the first, which rules out all others
-            return beacon.kinship is Kinship.SAME or not self._has_joined
+            return beacon.kinship is Kinship.SAME or self._peers.is_named or not self._has_joined
         return False
 
     def _wants_silent(self, port: int) -> bool:
