@@ -22,9 +22,10 @@ def find_test_run() -> bytes:
             suppress(OSError, ValueError),
             socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe,
         ):
-            pid = os.getpid()
+            # Containers on the host's network share these names, but not their process ids.
+            pid, namespace = os.getpid(), Path("/proc/self/ns/pid").stat().st_ino
             while pid:
-                if probe.connect_ex(f"\0trio-gossip test run {pid}") == 0:
+                if probe.connect_ex(f"\0trio-gossip test run {pid} {namespace}") == 0:
                     return b"%d" % pid
                 pid = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])
     return os.fsencode(os.environ.get("PYTEST_VERSION", ""))  # without the plugin, all runs are one

@@ -51,7 +51,7 @@ async def test_the_first_host_is_ready_at_once_and_a_prompt_second_one_causes_no
 
 @pytest.mark.parametrize(("end", "trouble"), [("stop", None), ("crash", None), ("cut", "alone")])
 async def test_a_seed_that_has_responded_is_reported_only_if_it_falls_silent(site, end, trouble):
-    one, two = await site.start(ONE, 2, join=HOSTS), await site.start(TWO, join=HOSTS)
+    one, two = await site.start(ONE, 2, join=[ONE, TWO]), await site.start(TWO, join=[ONE, TWO])
     await trio.sleep(2)
     site.network.isolate(TWO) if end == "cut" else await site.stop(two, is_crash=end == "crash")
     await trio.sleep(30)
@@ -186,3 +186,27 @@ async def test_the_domain_stands_in_only_if_there_are_no_records(gossip_network)
         with pytest.raises(OSError) as caught:
             await look_up(gossip_network, records)
         assert is_temporary(caught.value) is temporary
+
+
+async def test_a_service_that_later_leads_to_the_only_pod_is_not_silent(site):
+    site.network.add_host("10.96.0.1")
+    (worker,) = await site.start(ONE, join=["10.96.0.1"])
+    site.network.virtual_address("10.96.0.1", ONE)
+    await trio.sleep(30)
+    assert worker.member.trouble() is None
+
+
+async def test_a_seed_with_the_first_port_of_this_host_is_not_silent_after_a_reload(site):
+    old = await site.start(ONE, join=[f"{ONE}:7946"])
+    (new,) = await site.start(ONE, join=[f"{ONE}:7946"])
+    await site.stop(old)
+    await trio.sleep(10)
+    assert new.member.trouble() is None
+
+
+async def test_a_host_that_leaves_does_not_excuse_a_seed_that_has_never_responded(site):
+    (one,), two = await site.start(ONE, join=HOSTS), await site.start(TWO, join=HOSTS)
+    await site.stop(two)
+    await trio.sleep(10)
+    kind, text = one.member.trouble()
+    assert (kind, THREE in text, TWO in text) == ("alone", True, False)

@@ -98,3 +98,23 @@ async def test_a_paused_process_delays_only_its_own_application(site, host):
     assert await until(lambda: blog.ready_after, 2)
     assert await until(lambda: second.ready_after, 10)
     assert second.keys_when_ready == {"flag"}
+
+
+async def test_a_worker_without_seeds_waits_for_its_paused_neighbour(site):
+    (first,) = await site.start(ONE, join=[])
+    first.member.shared.set("flag", b"1")
+    site.network.pause(first.name).end_after(6)
+    (second,) = await site.start(ONE, join=[])
+    assert await until(lambda: second.ready_after)
+    assert second.keys_when_ready == {"flag"}
+
+
+@pytest.mark.parametrize("count", [8, pytest.param(32, marks=pytest.mark.long)])
+async def test_the_survivor_of_many_crashes_is_found_a_second_later(site, count):
+    workers = await site.start(ONE, count, join=[])
+    await trio.sleep(10)
+    *others, last = sorted(workers, key=lambda each: each.member.local.address.port)
+    await site.stop(others, is_crash=True)
+    await trio.sleep(1.1)
+    (new,) = await site.start(TWO, join=[ONE])
+    assert last.name in new.view

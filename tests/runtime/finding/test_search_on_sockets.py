@@ -17,6 +17,7 @@ import trio
 from tests.cli.certificate_files import write_member
 from trio_gossip import JoinError, open_member
 from trio_gossip._model import seeds
+from trio_gossip._runtime.finding.signposts import Signpost
 from trio_gossip.services._finding import finding
 from trio_gossip_transports import Key, Keyring
 
@@ -203,3 +204,13 @@ async def test_an_srv_record_without_a_target_leads_nowhere(start, monkeypatch, 
     async with name_server(monkeypatch, "0 0 0 ."):
         await start("b", "127.0.0.1:0", join=["dnssrv+_gossip._tcp.localhost."])
     assert "the service is not available" in caplog.text
+
+
+async def test_a_signpost_may_be_released_before_it_has_served(hosts):
+    async with open_member(bind=hosts[0], cluster="shop") as member:
+        transport = member._driver.transport
+        signpost = Signpost(transport, transport.locator)
+        async with trio.open_nursery() as nursery:
+            signpost.hold(range(18300, 18310), nursery)
+            assert nursery.child_tasks
+            signpost.release()

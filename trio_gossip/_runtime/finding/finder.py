@@ -12,6 +12,7 @@ from trio_gossip._model.addresses import Address
 from trio_gossip._model.errors import GossipError, LocalProtocolError, QuestionRefusedError
 from trio_gossip._model.events import MemberFailed
 from trio_gossip._model.failures import Evidence
+from trio_gossip._model.members import MemberState
 from trio_gossip._runtime.finding.beacons import Beacons
 from trio_gossip._runtime.finding.signposts import Signpost
 from trio_gossip._runtime.host import Feature
@@ -145,10 +146,11 @@ class Finder(Feature):
         peers, member = self.peers, event.member
         was_remote = member.name in peers.remote
         peers.update(member)
+        self.finding.silence.record_member(member.address.host)
         if was_remote and not peers.remote:
             is_unheard = isinstance(event, MemberFailed) and event.evidence is not Evidence.REFUSED
             self.finding.silence.lose_last_host(trio.current_time(), has_ended=not is_unheard)
-        if not member.is_active and peers.is_own(member.address.host):
+        if member.state is not MemberState.ALIVE and peers.is_own(member.address.host):
             self._hold_signpost()
 
     # -- joins --------------------------------------------------------------------------
@@ -268,6 +270,8 @@ class Finder(Feature):
             place.is_busy = False
         if errors:
             raise errors[0]
+        if place.is_seed and search.has_led_home:
+            self.finding.silence.account_for(Address(place.host, place.port or 0))
         return search
 
     async def _run_round(self, due: list[Place]) -> None:

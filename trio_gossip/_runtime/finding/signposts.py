@@ -51,7 +51,7 @@ class Signpost:
         self, accept: Callable[[], Awaitable[trio.abc.Stream]], scope: trio.CancelScope, port: bytes
     ) -> None:
         with scope, suppress(OSError, trio.ClosedResourceError):
-            while True:
+            while not scope.cancel_called:  # the socket may be closed before this task starts
                 with suppress(trio.BrokenResourceError):
                     async with await accept() as stream:
                         await stream.send_all(port)  # an empty buffer takes this without waiting

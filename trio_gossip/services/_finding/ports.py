@@ -127,7 +127,7 @@ class Prober:
             ports=self.ports,
             is_thorough=bool(timeout),
             listening=taken,
-            closed={*ports} - {*taken},
+            closed={*ports} - {*taken, *signposts},
         )
 
     def _sweep(self) -> list[int]:

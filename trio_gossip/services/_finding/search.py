@@ -216,7 +216,7 @@ class Search:
         if self._results:
             return self._best()
         host, survey, reason = self._place.host, self.survey, "timed out"
-        if strangers := len(survey.beacons) + len(survey.silent):
+        if strangers := len({*survey.beacons, *survey.silent} - {self._own_port}):
             reason = f"no member of this cluster responds there (other processes: {strangers})"
         elif error := survey.closed.get(self._place.ports[0]):
             reason = describe(error)

@@ -1,12 +1,14 @@
 """Which seeds a member reports as silent, because it knows no other host.
 
 It cannot tell whether it is the first of its cluster, or a firewall hides the others. A seed is not
-reported if it is this host, or if it was known while other hosts were, and these have since ended.
+reported if it is this host, or if it has had a member, and all other hosts have since ended.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
+
+from trio_gossip._model.seeds import member_ports
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -48,12 +50,20 @@ class Silence:
         """For each seed and target, since when it has been silent, or None if it is accounted for.
         The target of a name that has not resolved is None.
         """
+        self._has_had_member: dict[str, bool] = {}
 
     def set_seeds(self, seeds: Mapping[str, Sequence[Address]], now: float) -> None:
         """Replace the seeds, each with its targets."""
         keys: list[tuple[str, Address | None]]
         keys = [(text, each) for text, found in seeds.items() for each in found or (None,)]
         self._since = {key: self._since.get(key, now) for key in keys}
+        hosts = (each.host for _, each in keys if each)
+        self._has_had_member = {host: self._has_had_member.get(host, False) for host in hosts}
+
+    def record_member(self, host: str) -> None:
+        """Record that a member was seen, or was joined, at a host."""
+        if host in self._has_had_member:
+            self._has_had_member[host] = True
 
     def account_for(self, target: Address) -> None:
         """Record that a target has led to this member's own host, so that it is not silent."""
@@ -61,7 +71,9 @@ class Silence:
 
     def lose_last_host(self, now: float, *, has_ended: bool) -> None:
         """Handle the loss of the last member on another host, which may be known to have ended."""
-        self._since = dict.fromkeys(self._since, None if has_ended else now)
+        for text, target in self._since:
+            is_excused = has_ended and target is not None and self._has_had_member[target.host]
+            self._since[text, target] = None if is_excused else now
 
     def silent(self, now: float) -> list[str]:
         """Return the seeds to report, each with its silent hosts if it is a name."""
@@ -73,7 +85,9 @@ class Silence:
         return [_phrase(text, targets) for text, targets in found.items()]
 
     def _is_here(self, target: Address) -> bool:
-        """Return whether a target is this member, or on its host while it has a neighbour."""
+        """Return whether a target is on this host, and is no separate process that is missing."""
         table = self._peers.table
-        is_met = table.active > 1 or target.port in (0, table.local.address.port)
+        port = table.local.address.port
+        ports = member_ports() if port in member_ports() else [port]
+        is_met = table.active > 1 or target.port in (0, *ports)
         return is_met and self._peers.is_own(target.host)
