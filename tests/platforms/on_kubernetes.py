@@ -94,16 +94,16 @@ def rolling_update(journal):
 
 @contextmanager
 def late_network(known):
-    """Drop the traffic of new pods in the block and three seconds longer, as a late policy does."""
+    """Drop the first five seconds of traffic of a pod that the block starts, like a late policy."""
     sh("iptables -N LATE")
     for address in known:
         sh(f"iptables -A LATE -s {address} -d {','.join(known)} -j RETURN")
     sh(f"iptables -A LATE -s {PODS} -d {PODS} -j DROP; iptables -I FORWARD -j LATE")
     yield
-    time.sleep(3)
-    dropped = int(sh("iptables -L LATE -vxn").splitlines()[-1].split()[0])
+    counters = "iptables -L LATE -vxn"
+    expect("a new pod has no network", lambda: sh(counters).splitlines()[-1].split()[0] != "0")
+    time.sleep(5)
     sh("iptables -D FORWARD -j LATE; iptables -F LATE; iptables -X LATE")
-    check("its network has opened late", dropped > 0, f"{dropped} packets were dropped")
 
 
 def wrong_key(journal, key, running, *, is_late):
@@ -111,10 +111,10 @@ def wrong_key(journal, key, running, *, is_late):
     set_secret("web", keygen())
     with late_network(before.values()) if is_late else nullcontext():
         sh("kubectl rollout restart deployment/web")
-        expect(
-            "both workers of a pod with a wrong key serve",
-            lambda: len(journal.of("subscribed")) == subscribed + 2,
-        )
+    expect(
+        "both workers of a pod with a wrong key serve",
+        lambda: len(journal.of("subscribed")) == subscribed + 2,
+    )
     (new,) = pods().keys() - before.keys()
     refusal = '"GET /readyz HTTP/1.1" 503'
     expect("it fails six probes", lambda: sh(f"kubectl logs {new}").count(refusal) >= 6)
