@@ -37,7 +37,7 @@ def serve_rooms(cluster):
     @cluster.answers_json("move")
     async def move(request):
         key = f"room/{request['room']}"
-        moves = [*(cluster.shared.get_json(key) or []), request["move"]]
+        moves = [*cluster.shared.get_json(key, default=[]), request["move"]]
         cluster.shared.set_json(key, moves)  # no await since the read, so no move came between
         return moves
 

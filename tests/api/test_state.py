@@ -1,5 +1,6 @@
 """Reading and writing replicated state through ``cluster.state`` and ``cluster.shared``."""
 
+import json
 from enum import StrEnum
 from functools import partial
 
@@ -276,6 +277,42 @@ async def test_text_and_json_values_round_trip(gossip_network):
         a.shared.set("deep", b"[" * 60_000)
         with pytest.raises(ValueError, match="too deep"):
             a.shared.get_json("deep")
+
+
+async def test_a_default_is_returned_for_a_missing_key_and_is_not_written(gossip_network):
+    async with gossip_network.clusters("a") as (a,):
+        a.shared.set("empty", b"")
+        a.shared.set_json("null", None)
+        for get in (a.shared.get, a.shared.get_text, a.shared.get_json):
+            assert get("missing", default=7) == 7
+        assert (a.shared.get("empty", 7), a.shared.get_json("null", 7)) == (b"", None)
+        assert [each.key for each in a.shared.items()] == ["empty", "null"]
+
+
+@pytest.mark.parametrize(
+    ("value", "error"),
+    [(b"False", json.JSONDecodeError), (b"\xff{", UnicodeDecodeError), (b"[" * 9999, ValueError)],
+    ids=["syntax", "encoding", "depth"],
+)
+async def test_an_error_from_decoding_names_the_key(gossip_network, value, error):
+    async with gossip_network.clusters("a") as (a,):
+        for view in (a.state, a.shared):
+            view.set("flag/beta", value)
+            with view.changes() as changes:
+                readers = view.items()[0].json, (await anext(changes)).json
+            for read in (*readers, partial(view.get_json, "flag/beta")):
+                with pytest.raises(error, match="key 'flag/beta'"):
+                    read()
+
+
+async def test_items_and_changes_decode_their_json(gossip_network):
+    async with gossip_network.clusters("a") as (a,):
+        a.shared.set_json("limit", [7])
+        with a.shared.changes() as changes:
+            assert a.shared.items()[0].json() == (await anext(changes)).json() == [7]
+            a.shared.delete("limit")
+            removal = await anext(changes)
+        assert (removal.json(), removal.json(default=3)) == (None, 3)
 
 
 async def test_writes_after_a_brief_clock_jump_are_accepted(gossip_network):

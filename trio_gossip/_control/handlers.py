@@ -166,6 +166,10 @@ class Control:
                     return await self._reload()
                 case "keys", [str(operation), *rest]:
                     return await self._keys(operation, rest)
+                case "shared", ["aside"]:
+                    return _item_rows(self._cluster.shared.items_set_aside())
+                case "shared", ["restore", *keys] if all(isinstance(key, str) for key in keys):
+                    return [(key,) for key in self._cluster.shared.restore(*keys)]
                 case "state" | "shared", [str(operation), str(key), *rest]:
                     return self._state(command, operation, key, rest)
                 case "ask", [bool(), str(), str(), bytes(), int()]:

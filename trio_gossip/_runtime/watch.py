@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import reprlib
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
 import attrs
@@ -13,6 +13,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.iterator import BufferedIterator
 from trio_gossip._util.exports import exported_from
+from trio_gossip._util.json_values import decode_value, load_json
 from trio_gossip.services._state.records import Scope
 
 if TYPE_CHECKING:
@@ -41,6 +42,14 @@ class StateChange:
     owner: str
     key: str
     value: bytes | None = attrs.field(repr=reprlib.repr)
+
+    def json(self, *, default: Any = None) -> Any:
+        """Decode the value as JSON, or return ``default`` if the key was removed.
+
+        Raises:
+            ValueError: The value is not valid JSON.
+        """
+        return decode_value(self.key, self.value, load_json, default)
 
 
 @exported_from("trio_gossip")

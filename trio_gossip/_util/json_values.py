@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import json
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 
 def dump_json(value: object) -> bytes:
@@ -28,3 +31,17 @@ def load_json(data: bytes) -> Any:
         return json.loads(data)
     except RecursionError:
         raise ValueError("this JSON is nested too deeply") from None
+
+
+def decode_value(key: str, data: bytes | None, decode: Callable[[bytes], Any], default: Any) -> Any:
+    """Decode a key's value, or return ``default`` if there is none. An error names the key."""
+    try:
+        return default if data is None else decode(data)
+    except json.JSONDecodeError as error:
+        error.args = (f"key {key!r} does not hold JSON: {error}",)
+        raise
+    except UnicodeDecodeError as error:  # its message is made from its attributes
+        error.reason += f", in the value of key {key!r}"
+        raise
+    except ValueError as error:
+        raise ValueError(f"key {key!r}: {error}") from None

@@ -48,6 +48,8 @@ KEY_WARNINGS_CAPABILITY: Final = 0x200
 """Reading a warning in the response to a key request."""
 CLUSTER_ID_CAPABILITY: Final = 0x400
 """The cluster id in service requests."""
+LINEAGE_CAPABILITY: Final = 0x800
+"""The lineage in comparisons of shared keys."""
 
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""

@@ -65,7 +65,7 @@ def use_threads_wrongly(cluster: BlockingCluster) -> None:
     cluster.ask("b", "load", "text")  # type: ignore[arg-type]
     cluster.members(tags="role")  # type: ignore[call-arg]
     cluster.state.set("load", 3)  # type: ignore[arg-type]
-    cluster.shared.get_text(3)  # type: ignore[arg-type]
+    cluster.shared.get_text(3)  # type: ignore[call-overload]
     cluster.events(limit="1")  # type: ignore[arg-type]
     cluster.run_while_owner("job", double, "3")  # type: ignore[arg-type]
     cluster.answers("load")(answer_later)  # type: ignore[type-var]

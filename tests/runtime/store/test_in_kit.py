@@ -137,7 +137,9 @@ async def test_collected_tombstones_leave_the_file(gossip_network):
             await trio.sleep(0.15)
             a.shared.delete(str(number))
         await a.leave()
-    assert file.database.execute("SELECT count(*) FROM records").fetchall() == [(4,)]
+    assert file.database.execute(
+        "SELECT count(*) FROM records WHERE tab = 'shared'"
+    ).fetchall() == [(4,)]
 
 
 async def test_keys_beyond_the_limits_stay_in_the_file(gossip_network, caplog):

@@ -115,7 +115,7 @@ def test_an_owner_that_stores_a_forged_record_of_its_key_is_detected() -> None:
     simulation.run(5.0)
     replica = simulation.processes["a"].state.replica(Scope.STATE)
     record = replica.get(("a", "k"))
-    replica.slots.put(attrs.evolve(record, value=b"theirs", version=9), 1)
+    replica.slots.put(attrs.evolve(record, value=b"theirs", version=9))
     simulation.run(5.0)
     assert findings.counts["state-own"] > 0
 
@@ -130,7 +130,7 @@ def test_an_older_record_in_place_of_a_newer_one_is_noticed(scope: Scope) -> Non
             replica = simulation.processes["b"].state.replica(scope)
             [old] = [held.record for held in replica.slots.held.values()]
     simulation.run(3.0)
-    replica.slots.put(old, 1)
+    replica.slots.put(old)
     simulation.run(2.0)
     assert findings.counts["state-goes-forward"] > 0
 
@@ -149,7 +149,7 @@ def test_a_deleted_key_that_comes_back_is_noticed(collected: bool) -> None:
     if collected:
         replica.slots.remove(("", "k"))
         simulation.run(2.0)
-    replica.slots.put(old, 1)
+    replica.slots.put(old)
     simulation.run(2.0)
     assert findings.counts["deleted-stays-deleted"] > 0
 
@@ -222,7 +222,7 @@ def late_tombstone(scope: Scope, value: bytes | None) -> Findings:
     replica = simulation.processes["b"].state.replica(scope)
     slot = ("" if shared else "a", "k")
     older = attrs.evolve(replica.slots.held[slot].record, version=1, stamp=5, value=value)
-    replica.slots.put(older, 10**15)
+    replica.slots.put(older)
     simulation.run(1.5)
     attached.finish()
     return findings

@@ -79,10 +79,21 @@ class Backlog:
         self._lock = threading.Lock()
         self._writes: dict[tuple[str, str], bytes] = {}
         self._removals: dict[tuple[str, str], bytes] = {}
+        self._notes: set[tuple[str, str]] = set()
         self.added = self.skipped = 0
 
     def __len__(self) -> int:
-        return len(self._writes) + len(self._removals)
+        notes = sum(slot in self._writes for slot in self._notes)
+        return max(0, len(self._writes) - notes) + len(self._removals)
+
+    def __bool__(self) -> bool:
+        return bool(self._writes or self._removals)
+
+    def note(self, table: str, key: str, record: bytes) -> None:
+        """Queue a record that is saved like a change, but that nobody waits for or counts."""
+        with self._lock:
+            self._notes.add((table, key))
+            self._writes[table, key] = record
 
     def put(self, table: str, key: str, record: bytes) -> None:
         """Queue a record to be merged into the file. It replaces a queued one of the same key."""
@@ -105,14 +116,18 @@ class Backlog:
 
     def take(self) -> Batch:
         """Remove and return the changes for one transaction."""
-        room, taken = BATCH_BYTES_MAX, (list[Change](), list[Change]())
+        room, removals, writes = BATCH_BYTES_MAX, list[Change](), list[Change]()
         with self._lock:
-            for queued, changes in zip((self._removals, self._writes), taken, strict=True):
+            # A record that moves to another table must not be removed before it is written there.
+            for queued, changes in ((self._writes, writes), (self._removals, removals)):
                 while queued and room > 0:
                     changes.append(change := queued.popitem())
                     room -= len(change[1]) + _ROW_BYTES
                 changes.reverse()  # tombstones load faster in the order of their timestamps
-            return Batch(*taken, 0 if self else self.added)
+            if self._removals:  # an earlier removal of the same key must not come later
+                earlier = (slot for slot, _ in writes if slot in self._removals)
+                removals += [(slot, self._removals.pop(slot)) for slot in earlier]
+            return Batch(removals, writes, 0 if self else self.added)
 
     def put_back(self, batch: Batch) -> None:
         """Queue the changes of a failed transaction again, unless newer ones have replaced them."""

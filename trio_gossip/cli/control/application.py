@@ -12,6 +12,7 @@ import click
 from trio_gossip._bootstrap.options import values
 from trio_gossip._control.wire import ROWS_MAX, ControlWireError, Tree
 from trio_gossip._model.as_json import text_fields
+from trio_gossip._util.json_values import load_json
 from trio_gossip._util.text import BadInputError, in_one_line, visible
 from trio_gossip.cli.control.choice import cluster_options
 from trio_gossip.cli.control.client import (
@@ -48,6 +49,14 @@ def _read_value(text: str) -> bytes:
     if len(data) > VALUE_BYTES_MAX:
         raise BadInputError(f"the value exceeds {VALUE_BYTES_MAX} bytes")
     return data
+
+
+def _is_json(value: object) -> bool:
+    try:
+        load_json(value if isinstance(value, bytes) else b"")
+    except ValueError:
+        return False
+    return True
 
 
 def _items(answer: Response) -> list[Tree]:
@@ -133,7 +142,14 @@ def _group(plane: str, about: str) -> click.Group:
     @owner_options
     def set_value(*, key: str, value: str, control: str, as_json: bool) -> None:
         """Set a key. If VALUE is "-", it is read from standard input."""
-        run(control, as_json, [plane, "set", key, _read_value(value)], _done, lambda _: ())
+        data, before = _read_value(value), ask(control, plane, "get", key, "").rows
+        run(control, as_json, [plane, "set", key, data], _done, lambda _: ())
+        if any(_is_json(row[-1]) for row in before) and not _is_json(data):
+            click.echo(
+                f"warning: {visible(key)} held JSON, and the new value is not JSON, so get_json now"
+                ' raises; JSON has true, false and null in lower case, and text in "quotes"',
+                err=True,
+            )
 
     @group.command()
     @click.argument("key")
@@ -148,6 +164,28 @@ def _group(plane: str, about: str) -> click.Group:
 
 state = _group("state", "Read and write per-member state (only the owner writes).")
 shared = _group("shared", "Read and write shared state (last writer wins).")
+
+
+@shared.command()
+@click.argument("keys", nargs=-1, metavar="[KEY]...")
+@click.option("--list", "is_listing", is_flag=True, help="Only show the keys that are set aside.")
+@cluster_options
+def restore(*, keys: tuple[str, ...], is_listing: bool, control: str, as_json: bool) -> None:
+    """Bring back keys that were set aside because their store was old, by default all.
+
+    Run it on the host that has logged the warning.
+    """
+
+    def read(answer: Response) -> Tree:
+        return {"restored": [str(key) for row in answer.rows for key in row]}
+
+    def lines(result: Tree) -> list[str]:
+        return [visible(f"restored {key}") for key in result["restored"]] or ["no key is set aside"]
+
+    if is_listing:
+        run(control, as_json, ["shared", "aside"], lambda it: {"items": _items(it)}, _item_lines)
+    else:
+        run(control, as_json, ["shared", "restore", *keys], read, lines)
 
 
 @click.command()

@@ -20,6 +20,13 @@ class StateWrite:
 
 
 @attrs.frozen
+class StateBringBack:
+    """A command to write shared keys again that were set aside. It completes immediately."""
+
+    keys: list[str]
+
+
+@attrs.frozen
 class StateCatchUp:
     """A command that completes when the member is not behind, and no comparison is running."""
 

@@ -169,7 +169,7 @@ class OwnStore(Store):
             return Outcome.REJECTED
         if self._waiting:
             self._waiting.pop(self.term(record), None)
-        self._store(record, now_ms)
+        self._store(record)
         return Outcome.STORED
 
     def _is_late(self, record: Record) -> bool:
@@ -200,7 +200,7 @@ class OwnStore(Store):
         if record.is_live or shown is not None or is_unannounced:
             self.increment("state_refuted")
             value = None if shown is None else shown.value
-            self._write(self._next(record.key, value, now_ms), now_ms)
+            self._write(self._next(record.key, value, now_ms))
         return Outcome.KNOWN
 
     def _end_generation(self, owner: str) -> None:
@@ -222,7 +222,7 @@ class OwnStore(Store):
         del self._latest_versions[self.name]
         for record in ours:
             if record.is_live:
-                self._write(self._next(record.key, record.value, now_ms), now_ms)
+                self._write(self._next(record.key, record.value, now_ms))
 
     # -- garbage collection ---------------------------------------------------------------
 
@@ -312,4 +312,4 @@ class OwnStore(Store):
         if self.gen >> RANDOM_BITS > now_ms + self.limits.clock_skew_ms:
             self.start_new_generation(first_generation(now_ms, self.rng), now_ms)
         for record in ours:
-            self._write(self._next(record.key, record.value, now_ms), now_ms)
+            self._write(self._next(record.key, record.value, now_ms))

@@ -3,21 +3,24 @@
 Invariant: a value is removed only by a newer record of the same key. A deletion is never inferred
 from absence, so no clock error, partition or restart can lose a key that nobody deleted. The price,
 as in Cassandra after ``gc_grace_seconds``, is that a deleted key can come back once its tombstone
-has been dropped.
+has been dropped. ``lineage.py`` keeps old files from doing that.
 
-Some released versions keep a horizon for shared keys: the newest tombstone that they dropped. They
-answer any older value with a copy of that tombstone under the value's key. ``is_doubtful`` and
-``_is_invented`` recognise those copies.
+Some released versions do infer deletions. They answer any value that is older than their newest
+dropped tombstone with a copy of it under the value's key. ``is_doubtful`` and ``_is_invented``
+recognise those copies.
 """
 
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from typing import TYPE_CHECKING, Final
 
 import attrs
 
+from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._util.lru import LRUDict
+from trio_gossip.services._state.aside import Aside
 from trio_gossip.services._state.records import (
     COUNTER_BITS,
     RANDOM_BITS,
@@ -29,7 +32,9 @@ from trio_gossip.services._state.records import (
 from trio_gossip.services._state.store import COLLECTED_MAX, Store, ignore
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
+
+    from trio_gossip.services._state.slots import Held
 
 CENTURY_MS: Final = 100 * 365 * 86_400_000
 """Maximum milliseconds by which a shared key's timestamp may be ahead of the local clock. The limit
@@ -43,7 +48,17 @@ evicted.
 
 
 class SharedStore(Store):
-    """One member's replica of the shared keys."""
+    """One member's replica of the shared keys.
+
+    Attributes:
+        horizon: The timestamp of the newest tombstone that was dropped, here or at a peer that this
+            replica has all records of.
+        withheld_below: The timestamp below which old values are not sent, or 0.
+        has_old_records: Whether a record has ever come from a file, or was old on arrival.
+        has_gaps: Whether a record was rejected since the last complete comparison.
+        aside: The keys that were set aside.
+        lost: Called with a received value that is older than the value in its slot.
+    """
 
     scope = Scope.SHARED
 
@@ -53,6 +68,10 @@ class SharedStore(Store):
         """The largest timestamp of a dropped tombstone, which other members may still hold."""
         self._deleted_keys: LRUDict[tuple[str, int, int], str] = LRUDict()
         """The key of each recent tombstone, by its dot."""
+        self.horizon = self.withheld_below = 0
+        self.has_old_records = self.has_gaps = False
+        self.aside = Aside(self.limits)
+        self.lost: Callable[[Record, Held], None] = ignore
 
     def _next(self, key: str, value: bytes | None, now_ms: int) -> Record:
         # A write must beat the record that it replaces, regardless of the wall clock.
@@ -68,7 +87,18 @@ class SharedStore(Store):
     def _make_room(self, record: Record) -> str:
         return self.slots.lacks_room(record, is_bare=True)
 
+    def _write(self, record: Record) -> Record:
+        slot, replaced = ("", record.key), 0
+        if (old := self.slots.held.get(slot)) is not None:
+            replaced = min(old.replaced, old.record.stamp)
+        super()._write(record)
+        if record.value is not None:
+            self.slots.held[slot].replaced = replaced
+        return record
+
     def _stored(self, record: Record) -> None:
+        if self.aside.records:
+            self.aside.discard(record.key)
         if record.writer == self.name:
             self._version = max(self._version, record.version)
         if not record.is_live:
@@ -91,23 +121,35 @@ class SharedStore(Store):
             return Outcome.REJECTED
         if held is not None and self.order(record) <= self.order(held):
             self.increment("state_old")
+            if held.stamp != record.stamp and held.is_live:
+                self._outlasts(self.slots.held[slot], record)
             return Outcome.KNOWN
         # Only the writer enforces its quota. If receivers did, they would keep different keys.
         if record.is_live and self.slots.lacks_room(record, shares=0, is_bare=True):
             self.increment("state_full")
+            self.has_gaps = True
             return Outcome.REJECTED
         if self._is_invented(record):
             self.increment("state_doubted")
             # Restore the value on members that accepted the tombstone.
             if held is not None and held.is_live:
-                self._write(attrs.evolve(held, stamp=record.stamp + 1), now_ms)
+                self._write(attrs.evolve(held, stamp=record.stamp + 1))
             return Outcome.KNOWN
-        self._store(record, now_ms)
+        self._store(record)
         if record.is_live:
+            if now_ms - (record.stamp >> COUNTER_BITS) >= self.limits.tombstone_ms:
+                self.slots.held[slot].is_old = self.has_old_records = True
             return Outcome.STORED
         self.collect(now_ms=now_ms)
         # A tombstone that expired on arrival is not gossiped, or it could chase its value forever.
         return Outcome.STORED if self.slots.get(slot) is record else Outcome.KNOWN
+
+    def _outlasts(self, held: Held, record: Record) -> None:
+        """Handle a received record that is older than the value in its slot."""
+        if self.withheld_below:
+            held.is_old = False  # the sender has not forgotten this key
+        if record.is_live:
+            self.lost(record, held)
 
     def restore(self, records: Sequence[Record], *, now_ms: int) -> int:
         """Merge records from a store, as from a member that was away; return how many lack room.
@@ -115,9 +157,10 @@ class SharedStore(Store):
         ``kept`` is not called for them. A timestamp that all members would reject is replaced, as
         its writer would have done. It would otherwise beat every later write in the file.
         """
+        self.has_old_records |= bool(records)
         if self._are_all_new(records, now_ms):  # the usual case at a start, and three times faster
             self.clock.observe(max(record.stamp for record in records))
-            self._store_new(records, now_ms)
+            self._store_new(records)
             self.collect(now_ms=now_ms)
             return 0
         kept, self.kept = self.kept, ignore
@@ -126,10 +169,12 @@ class SharedStore(Store):
             if self.slots.get(("", record.key)) == record:
                 continue
             if (record.stamp >> COUNTER_BITS) - now_ms > CENTURY_MS:
-                self._store(record, now_ms)
+                self._store(record)
                 has_future = True
             else:
                 lacking += self.receive(record, now_ms=now_ms, is_exact=True) is Outcome.REJECTED
+                if (held := self.slots.held.get(("", record.key))) and held.record is record:
+                    held.is_old = True
         self.kept = kept
         for record in self._updates[updates:]:
             kept(record)
@@ -180,6 +225,43 @@ class SharedStore(Store):
         """Return whether a record is a tombstone that is already known under another key."""
         return not record.is_live and self._deleted_keys.get(record.dot, record.key) != record.key
 
+    # -- keys that may have been deleted --------------------------------------------------
+
+    def has_missed(self, horizon: int) -> bool:
+        """Return whether this replica has never seen the tombstone at another one's horizon."""
+        deleted = self.slots.deleted
+        at = bisect_left(deleted, horizon, key=lambda each: each[0][0])
+        return horizon > self.horizon and not (at < len(deleted) and deleted[at][0][0] == horizon)
+
+    def is_withheld(self, record: Record) -> bool:
+        """Return whether a record is an old value whose deletion this replica may have missed."""
+        if record.stamp >= self.withheld_below or not record.is_live:
+            return False
+        held = self.slots.held.get(("", record.key))
+        return held is not None and held.record is record and held.is_old
+
+    def set_aside(self, record: Record) -> bool:
+        """Set a record aside if it is still withheld and there is room, and return whether so."""
+        if not (self.is_withheld(record) and self.aside.add(record)):
+            return False
+        self.drop(("", record.key))
+        self.increment("state_set_aside")
+        return True
+
+    def bring_back(self, keys: Sequence[str], *, now_ms: int) -> None:
+        """Write keys again that were set aside. The quota of one writer does not apply.
+
+        Raises:
+            LocalProtocolError: The scope is full. The keys before the one that it names are back.
+        """
+        for key in keys:
+            record = self._next(key, self.aside.records[key].value, now_ms)
+            if limit := self.slots.lacks_room(record, shares=0, is_bare=True):
+                raise LocalProtocolError(f"no room for key {key!r}: the limit is {limit}")
+            self._write(record)
+
+    # -- tombstones -----------------------------------------------------------------------
+
     def _deletion(self, index: int) -> Record:
         """Return a tombstone by its position in timestamp order."""
         return self.slots.held[self.slots.deleted[index][1]].record
@@ -201,6 +283,7 @@ class SharedStore(Store):
 
     def _forget_oldest(self) -> None:
         deletion = self._deletion(0)
+        self.horizon = max(self.horizon, deletion.stamp)
         self.drop(("", deletion.key))
         self.increment("state_collected")
         self._forgotten_stamp = max(self._forgotten_stamp, deletion.stamp)
@@ -217,8 +300,10 @@ class SharedStore(Store):
         highest = (now_ms + CENTURY_MS) << COUNTER_BITS
         if self._forgotten_stamp > highest:
             self._forgotten_stamp = 0
+        if self.horizon > highest:
+            self.horizon = 0
         refused = [held.record for held in self.slots.held.values() if held.record.stamp > highest]
         for record in refused:
             self.drop(("", record.key))
         for record in refused:
-            self._write(self._next(record.key, record.value, now_ms), now_ms)
+            self._write(self._next(record.key, record.value, now_ms))

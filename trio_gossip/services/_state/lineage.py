@@ -1,0 +1,276 @@
+"""Where a member's shared keys come from, and whether it has missed deletions that are forgotten.
+
+Each message of a comparison starts with its sender's *lineage*, which has two parts:
+
+* The *origin* identifies an installation. Each new store draws one, and the lowest prevails. It
+  is tentative, and so higher than any other, until its members hold something of their own.
+* The *horizon* is the timestamp of the newest tombstone that was dropped.
+
+A member that has neither reached a peer's horizon nor holds that tombstone has missed a deletion
+that the peer cannot repeat. No clock is read to find that out. If both have the same origin, the
+member withholds its old keys, and then sets aside those that the peer turns out to lack. It deletes
+nothing, so a key comes back if any member that is in step has it.
+
+A member adopts an origin or a horizon only together with all records of the peer that has it.
+Otherwise, others would take a key that it has never had for a deleted one.
+"""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip.codec import DecodeError
+from trio_gossip.codec._services import LINEAGE_CAPABILITY, supports
+from trio_gossip.services._state.records import first_generation
+from trio_gossip.services._state.store import ignore
+from trio_gossip.services._state.wire import Lineage, encode_lineage, split_lineage_untrusted
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from trio_gossip.services._state.reconcile import Comparison
+    from trio_gossip.services._state.records import Record
+    from trio_gossip.services._state.shared import SharedStore
+    from trio_gossip.services.base import Host
+
+RETRY_SECONDS: Final = 1.0
+"""Seconds between two comparisons of a member that has missed deletions, until one is complete."""
+
+ORIGIN_PEERS: Final = 3
+"""Number of peers with which a member compares after its origin has changed, to pass that on."""
+
+LEAD_SECONDS: Final = 60.0
+"""Seconds for which a cluster that is empty, or has no store, must have run before a store that it
+does not know is reported. After a full stop, such members may simply have started first.
+"""
+
+TENTATIVE: Final = 1 << 62
+"""The bit that marks a tentative origin."""
+
+NAMED_MAX: Final = 20
+"""Maximum number of shared keys that a warning names. It counts the others."""
+
+
+def _listed(keys: Sequence[str]) -> str:
+    more = f" and {len(keys) - NAMED_MAX} more" if len(keys) > NAMED_MAX else ""
+    return ", ".join(map(repr, sorted(keys)[:NAMED_MAX])) + more
+
+
+class LineageTracker:
+    """The lineage of one member's shared keys.
+
+    Args:
+        host: The engine's interface.
+        keys: The local replica.
+        is_blank: Returns whether the member holds nothing that a store would keep.
+        wake: Called when ``deadline`` has come closer.
+
+    Attributes:
+        origin: The origin, or 0 if no member that this one has met has a store.
+        deadline: The engine time at which :meth:`take_due` has work.
+        changed: Called when the origin or the horizon was adopted.
+    """
+
+    def __init__(
+        self, host: Host, keys: SharedStore, is_blank: Callable[[], bool], wake: Callable[[], None]
+    ) -> None:
+        self._host, self._keys, self._is_blank, self._wake = host, keys, is_blank, wake
+        self.origin = 0
+        self.deadline = math.inf
+        self.changed: Callable[[], None] = ignore
+        self._since = math.inf
+        """When the origin began to run, here or at a peer."""
+        self._file_origin = 0
+        """The origin of the file that this member started with, unless that was empty."""
+        self._source_origin = 0
+        """The origin of the peer that this member's old keys came from, if they came from one."""
+        self._passed_origin: int | None = None
+        """An origin of this member that a peer may have adopted."""
+        self._reported_origin = 0
+        self._missed: Lineage | None = None
+        """The lineage of the member that has a horizon which this one has missed."""
+        self._horizon_before = 0
+        """This member's horizon when it found that out."""
+        self._due: dict[str, None] = {}
+        self._has_new_peer = self._has_heard_firm = False
+
+    # -- the store ------------------------------------------------------------------------
+
+    def load_origin(self, origin: int) -> None:
+        """Take the origin from the store, whose records this member has too."""
+        self.origin = min(self.origin or origin, origin)
+
+    def store_loaded(self, now_ms: int) -> None:
+        """Draw an origin if the file that was read before the start has none."""
+        has_origin = bool(self.origin)
+        if not has_origin:
+            self.origin = TENTATIVE | first_generation(now_ms, self._host.rng) % TENTATIVE
+            self.changed()
+        self._confirm()
+        self._file_origin = self.origin if has_origin and not self._is_blank() else 0
+
+    def _confirm(self) -> None:
+        """Make a tentative origin firm if this member has data, unless that may be another's."""
+        if self.origin > TENTATIVE and not self._has_heard_firm and not self._is_blank():
+            self.origin -= TENTATIVE
+            self.changed()
+
+    # -- messages -------------------------------------------------------------------------
+
+    def is_understood_by(self, peer: str) -> bool:
+        """Return whether a member reads lineages."""
+        member = self._host.find(peer)
+        return member is not None and supports(member, LINEAGE_CAPABILITY)
+
+    def describe(self) -> Lineage:
+        """Return the lineage to send. While catching up, that is the lineage that was missed."""
+        return self._missed or self._own()
+
+    def _own(self) -> Lineage:
+        self._confirm()
+        keys, seconds = self._keys, max(0.0, self._host.now - self._since)
+        is_from_file = 0 < self._file_origin == self.origin
+        horizon = 0 if keys.has_gaps else keys.horizon
+        is_blank = self.origin > TENTATIVE or self._is_blank()
+        return Lineage(self.origin, horizon, seconds, is_from_file, is_blank)
+
+    def hear(self, peer: str, lineage: Lineage) -> None:
+        """Handle a peer's lineage, before any record of the same message is read or sent."""
+        keys, missed = self._keys, self._missed
+        self._confirm()
+        self._has_heard_firm |= 0 < lineage.origin < TENTATIVE
+        if not keys.has_old_records:
+            self._source_origin = lineage.origin or self._source_origin
+        if not lineage.source:
+            self._compare_origins(peer, lineage)
+        source = lineage.source or peer
+        if keys.has_missed(lineage.horizon) and lineage.horizon > (missed.horizon if missed else 0):
+            self._horizon_before = self._horizon_before if missed else keys.horizon
+            self._missed = Lineage(lineage.origin, lineage.horizon, source=source)
+            self._compare_with([])
+        elif missed is not None and source == missed.source and lineage.horizon < missed.horizon:
+            self._missed = None  # it has restarted, or has run out of room
+        self._withhold()
+
+    def _withhold(self) -> None:
+        missed = self._missed
+        # Another installation has never had this member's keys, so it cannot have deleted them.
+        is_kin = missed and missed.origin and missed.origin in (self.origin, self._source_origin)
+        self._keys.withheld_below = missed.horizon if missed and is_kin else 0
+
+    def _compare_origins(self, peer: str, theirs: Lineage) -> None:
+        if theirs.origin == self.origin and self.origin:
+            self._since = min(self._since, self._host.now - theirs.seconds)
+        elif theirs.origin != self.origin:
+            self._report_stranger(peer, self._own(), theirs)
+        if self._prevails(theirs.origin):
+            self._compare_with([peer])
+        else:
+            self._passed_origin = self.origin
+
+    def _prevails(self, origin: int) -> bool:
+        return 0 < origin < (self.origin or math.inf)
+
+    def _report_stranger(self, peer: str, mine: Lineage, theirs: Lineage) -> None:
+        """Warn if one of two origins came in a file, while the other was already running."""
+        file, cluster = sorted((mine, theirs), key=lambda each: each.seconds)
+        signs = cluster.origin > 0, not cluster.is_blank, cluster.seconds > LEAD_SECONDS
+        if not file.is_from_file or sum(signs) < 2 or file.origin == self._reported_origin:
+            return
+        self._reported_origin = file.origin
+        whose, other, keys = f"the store of {peer}", "this member", ""
+        if file is mine:
+            names = [each.key for each in self._keys.items()]
+            whose, other, keys = "this member's store", peer, f" ({_listed(names) or 'none'})"
+        self._host.bump("store_foreign")
+        self._host.remark(
+            "foreign store",
+            f"{whose} was not written in the cluster that {other} is running: its shared keys"
+            f"{keys} and its finished jobs now count there too; if the file was copied from"
+            " another installation, check these keys, and the jobs that run only once",
+        )
+
+    # -- comparisons ----------------------------------------------------------------------
+
+    def compared(self, peer: str, lineage: Lineage, comparison: Comparison) -> None:
+        """Handle a comparison that has fetched all records of a peer, which is not catching up."""
+        keys, missed = self._keys, self._missed
+        keys.has_gaps &= not comparison.is_whole
+        if missed is not None and lineage.horizon < missed.horizon:
+            return
+        if names := [each.key for each in comparison.withheld if keys.set_aside(each)]:
+            self._host.remark(
+                f"set aside {names[0]}",
+                f"the store that these shared keys come from is older than the deletions that"
+                f" {peer} remembers, so they may have been deleted, and are set aside:"
+                f" {_listed(names)}; to bring them back, run `trio-gossip shared restore` on this"
+                " host",
+            )
+        self._missed = None
+        self._withhold()
+        before = self.origin, keys.horizon
+        keys.horizon = max(keys.horizon, lineage.horizon)
+        if self._prevails(lineage.origin):
+            if self._passed_origin == self.origin:
+                others = [m.name for m in self._host.members() if self._is_other(m.name, peer)]
+                self._compare_with(self._host.rng.sample(others, min(ORIGIN_PEERS, len(others))))
+            self.origin, self._since = lineage.origin, self._host.now - lineage.seconds
+        if (self.origin, keys.horizon) != before:
+            self.changed()
+
+    def _is_other(self, name: str, peer: str) -> bool:
+        return name not in (self._host.name, peer) and self.is_understood_by(name)
+
+    def learned(self, records: Sequence[Record], now_ms: int) -> None:
+        """Warn of values that arrive although their deletion would be forgotten by now."""
+        keys = self._keys
+        horizon = self._horizon_before if self._missed else keys.horizon
+        if keys.has_gaps or keys.clock.is_ahead(horizon, now_ms):
+            return
+        if names := [each.key for each in records if each.is_live and each.stamp < horizon]:
+            for _ in names:
+                self._host.bump("state_returned")
+            self._host.remark(
+                f"returned {names[0]}",
+                "a member or a store that was away has brought shared keys that are older than the"
+                f" deletions that this member remembers, and may have been deleted:"
+                f" {_listed(names)}",
+            )
+
+    def counted(self, name: str, is_active: bool) -> None:
+        """Handle a member that has become active or inactive."""
+        self._since = min(self._since, self._host.now)
+        self._has_new_peer |= is_active and name != self._host.name
+
+    def introduce(self, peer: str) -> None:
+        """Exchange lineages after a join with a peer that has the same records."""
+
+        def read(response: bytes | Exception) -> None:
+            with suppress(DecodeError):
+                if isinstance(response, bytes) and (it := split_lineage_untrusted(response)[0]):
+                    self.hear(peer, it)
+
+        if self._has_new_peer and self.is_understood_by(peer):
+            self._has_new_peer = False
+            with suppress(LocalProtocolError):  # the peer is gone, or too many requests are out
+                self._host.request(peer, encode_lineage(self.describe()), read)
+
+    def _compare_with(self, peers: Iterable[str]) -> None:
+        self._due.update(dict.fromkeys(peers))
+        self.deadline = min(self.deadline, self._host.now)
+        self._wake()
+
+    def take_due(self) -> list[str]:
+        """Return the members to compare with now."""
+        due, self._due, self.deadline = self._due, {}, math.inf
+        if self._missed is not None:
+            member = self._host.find(self._missed.source)
+            if member is not None and member.is_active:
+                due[member.name], self.deadline = None, self._host.now + RETRY_SECONDS
+            else:  # new members would lack the withheld keys for as long as it stays away
+                self._missed = None
+                self._withhold()
+        return list(due)
