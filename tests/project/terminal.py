@@ -96,18 +96,24 @@ class Terminal(ExitStack):
         (self.folder / name).write_text(self._relocate(text))
 
     def start(self, command):
-        name, *arguments = shlex.split(self._relocate(command), comments=True)
+        words, variables = shlex.split(self._relocate(command), comments=True), {**self._variables}
+        while "=" in words[0]:
+            name, _, variables[name] = words.pop(0).replace("=~", f"={self.folder}").partition("=")
+        name, *arguments = words
         if name == "uvicorn":
             arguments += ["--host", self.host]
         module = [] if name == "python" else ["-m", name.replace("-", "_")]
-        program = Program([sys.executable, *module, *arguments], self.folder, self._variables)
+        program = Program([sys.executable, *module, *arguments], self.folder, variables)
         self.callback(program.kill)
         return program
 
     def run(self, script):
-        """Apply a script's ``export`` lines, and start the command on its last line."""
+        """Apply a script's ``mkdir`` and ``export`` lines, and start its last line."""
         *exports, command = self._relocate(script).strip().splitlines()
         for line in exports:
+            if folder := re.match(r"mkdir -p ~/(\S+)", line):
+                (self.folder / folder[1]).mkdir(parents=True, exist_ok=True)
+                continue
             name, _, value = re.sub(r"^export | +#.*", "", line).partition("=")
             file = re.fullmatch(r"\$\(cat (.+)\)", value)
             self._variables[name] = (self.folder / file[1]).read_text().strip() if file else value

@@ -6,7 +6,7 @@ from textwrap import dedent
 
 import pytest
 
-from tests.project.files import ROOT
+from tests.project.files import ROOT, project_files
 from tests.project.terminal import PATIENCE, Terminal, split_session
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -61,6 +61,15 @@ def test_the_tutorial_and_the_readme_are_short():
     assert len((PAGE + (ROOT / "README.md").read_text()).split()) <= 3000
 
 
+def test_no_recipe_names_its_store_in_the_code_or_puts_it_in_the_working_directory():
+    docs = ROOT / "docs"
+    pages = [ROOT / "README.md", docs / "index.rst", docs / "tutorial.rst"]
+    files = [*pages, *project_files(docs, ".py"), *project_files(docs / "deploy", ".yaml")]
+    text = "".join(each.read_text() for each in files)
+    assert not re.findall(r"""_member\(.*store=["'].*""", text)
+    assert set(re.findall(r"TRIO_GOSSIP_STORE(?:=|: |, value: )(.)", text)) == {"/", "~"}
+
+
 def test_step_1_shares_a_flag_that_outlasts_a_restart(terminal):
     server = serve(terminal, 1)
     wait_for_output(terminal, "trio-gossip members", "3 of 3")
@@ -105,7 +114,8 @@ def test_steps_5_to_7_join_two_hosts_and_stop_a_deploy_with_a_wrong_key(terminal
     script = re.sub(r"10\.0\.0\.\d", lambda found: hosts[found[0]], blocks(6, "sh")[0])
     script = script.replace("unset TRIO_GOSSIP_BIND", "export TRIO_GOSSIP_BIND=127.0.0.1")
     script = script.replace("--workers 3", "--workers 2")
-    assert script.startswith("export TRIO_GOSSIP_BIND="), "the test must stay on loopback"
+    script = script.replace('sudo install -d -o "$USER" /', "mkdir -p ~/").replace("=/var", "=var")
+    assert "\nexport TRIO_GOSSIP_BIND=" in script, "the test must stay on loopback"
     ((ready, _),) = split_session(blocks(7, "console")[0].replace("10.0.0.1", "127.0.0.1"))
     for each in (terminal, other):
         each.save("app.py", app_after(6))
@@ -125,3 +135,4 @@ def test_steps_5_to_7_join_two_hosts_and_stop_a_deploy_with_a_wrong_key(terminal
         server = other.run(script)
         other.curl_until(ready, status, [])
     assert other.curl(GET) == (200, FLAG)
+    assert (folder / "var/lib/shop/gossip.db").exists()

@@ -14,7 +14,7 @@ async def start_worker(cluster):
 
 async def main():
     async with (
-        open_member("a", "127.0.0.1:0", store="gossip.db") as a,
+        open_member("a", "127.0.0.1:0", env=True) as a,  # reads TRIO_GOSSIP_STORE
         open_member("b", "127.0.0.1:0", join=[a.local.address]) as b,
     ):
         await asyncio.gather(start_worker(a), start_worker(b))
