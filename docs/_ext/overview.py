@@ -27,7 +27,10 @@ PARTS = {
         (open_member, start_member, api.open_cluster),
         "config is_ready wait_ready join leave",
     ),
-    "Shared state": ((api.ClusterShared, api.ClusterState, api.StateChanges), "shared state"),
+    "Shared state": (
+        (api.ClusterShared, api.ClusterState, api.StateChanges),
+        "shared state backup",
+    ),
     "Pub/sub": (
         (api.Messages, api.TopicMessage, api.Gap),
         "publish publish_json subscribe flush_topics",

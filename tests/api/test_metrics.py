@@ -1,16 +1,19 @@
 """The Prometheus metrics of a member."""
 
 import json
+import re
 from contextlib import AsyncExitStack
 from urllib.request import urlopen
 
 import pytest
 import trio
+import yaml
 from prometheus_client import CollectorRegistry, generate_latest, start_http_server
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.project.files import ROOT
 from tests.transports.tls_helpers import over
-from trio_gossip import Config, open_cluster
+from trio_gossip import Cluster, Config, open_cluster
 from trio_gossip.metrics import PREFIX, ClusterCollector
 from trio_gossip_transports import (
     EncryptedTransport,
@@ -39,6 +42,43 @@ def samples(text):
         for family in text_string_to_metric_families(text)
         for sample in family.samples
     }
+
+
+def troubles(cluster):
+    found = samples(generate_latest(registered(cluster)).decode())
+    return {key[1]: value for key, value in found.items() if key[0] == "trouble"}
+
+
+async def test_each_kind_of_trouble_has_a_gauge_an_alert_and_an_entry(gossip_network):
+    async with gossip_network.cluster("a") as a:
+        gauges = troubles(a)
+    kinds = re.findall(r'``"(.+?)"``', Cluster.trouble.__doc__)
+    assert list(gauges.items()) == [(kind, 0) for kind in kinds]
+    (group,) = yaml.safe_load((ROOT / "docs" / "deploy" / "alerts.yaml").read_text())["groups"]
+    alerts = [
+        (found[1], rule["alert"])
+        for rule in group["rules"]
+        if (found := re.match(r'trio_gossip_trouble{kind="(.+?)"} == 1', rule["expr"]))
+    ]
+    page = (ROOT / "docs" / "troubleshooting.rst").read_text()
+    entries = re.findall(r"\* - ``(.+)``\n +- ``(Gossip\w+)``\n +- \w", page)
+    assert [kind for kind, _ in entries] == kinds
+    assert sorted(alerts) == sorted(entries)
+
+
+async def test_a_serious_trouble_does_not_hide_another_from_the_gauges(gossip_network):
+    async with gossip_network.clusters("a", "b", "c", store="gossip.db") as (a, _, _):
+        gossip_network.isolate("a")
+        with gossip_network.lock_store("a"):
+            await gossip_network.run_for(30)
+            assert a.trouble()[0] == "cut off"
+            assert [kind for kind, value in troubles(a).items() if value] == [
+                "cut off",
+                "not saving",
+            ]
+        gossip_network.heal()
+        await gossip_network.run_for(120)
+        assert not any(troubles(a).values())
 
 
 async def test_metrics_follow_the_cluster(gossip_network):

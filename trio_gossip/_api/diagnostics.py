@@ -1,4 +1,4 @@
-"""Diagnostics for operators: ``cluster.gone``, ``explain``, ``forget`` and ``trouble``."""
+"""Methods for operators: ``cluster.gone``, ``explain``, ``forget``, ``backup`` and ``trouble``."""
 
 from __future__ import annotations
 
@@ -7,12 +7,19 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from trio_gossip._model.errors import GossipError, LocalProtocolError, QuestionRefusedError
+from trio_gossip._model.errors import (
+    ConfigError,
+    GossipError,
+    LocalProtocolError,
+    QuestionRefusedError,
+)
 from trio_gossip._model.members import MemberState, name_error
 from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip.services._finding.silence import describe_silence
 
 if TYPE_CHECKING:
+    from os import PathLike
+
     from trio_gossip._model.members import Member
     from trio_gossip._runtime.driver import Driver
     from trio_gossip._runtime.history import GoneMember
@@ -40,7 +47,7 @@ SLOW_SCORE: Final = 3
 
 
 class DiagnosticsMixin:
-    """The part of :class:`.Cluster` that reports membership history and local problems."""
+    """The part of :class:`.Cluster` for operators: membership history, backups and problems."""
 
     def __init__(self, driver: Driver, joiner: Joiner) -> None:
         self._driver = driver
@@ -123,44 +130,63 @@ class DiagnosticsMixin:
         was_listed = self._driver.history.forget(question.payload.decode(errors="replace"))
         return b"forgotten" if was_listed else b""
 
+    async def backup(self, path: str | PathLike[str]) -> None:
+        """Save this member's changes, and copy its store to ``path``; see :ref:`backups`.
+
+        After a failure, ``path`` is unchanged. After a cancellation, the backup may still complete.
+
+        Raises:
+            ConfigError: The member has no store, the store is damaged, or ``path`` is no place for
+                a backup.
+            OSError: The changes cannot be saved, the store stays locked, or the copy cannot be
+                written.
+        """
+        await self._driver.check_running()
+        if self._driver.store is None:
+            raise ConfigError("this member was started without a store: nothing to back up")
+        await self._driver.store.back_up(path)
+
     def trouble(self) -> tuple[str, str] | None:
         """Return this member's most serious problem, or None if it has none.
 
         Returns:
             A pair of ``"refused"``, ``"cut off"``, ``"hard to reach"``, ``"not saving"``,
-            ``"refusing"``, ``"alone"`` or ``"slow"``, and a sentence of advice.
+            ``"refusing"``, ``"alone"`` or ``"slow"``, and a sentence of advice. See
+            :ref:`kinds-of-trouble`.
         """
-        driver = self._driver
+        return next((each for each in self._troubles().items() if each[1]), None)
+
+    def _troubles(self) -> dict[str, str]:
+        """Return the advice for every kind of trouble, most serious first; empty if it is absent.
+
+        A new kind gets its gauge from here. It also needs an alert and a troubleshooting entry.
+        """
+        driver, finding = self._driver, self._joiner.finder.finding
         driver.own_thread.check()
-        if (advice := self._joiner.finder.finding.advice) is not None:
-            return "refused", advice
         engine, lag = driver.engine, driver.lag.snapshot().smoothed
-        alive = sum(each.state is MemberState.ALIVE for each in engine.members())
-        has_company = alive > 1
+        has_company = sum(each.state is MemberState.ALIVE for each in engine.members()) > 1
+        seeds, cut_off, slow = self._joiner.silent_seeds(), "", ""
         if self._is_cut_off(has_company=has_company):
-            return "cut off", (
+            cut_off = (
                 "no member responds to this one, so its member list may be stale;"
                 " check its network, and whether all other members are down"
             )
-        if reach_trouble := engine.statistics().reach_trouble:
-            return "hard to reach", reach_trouble
-        if driver.store is not None and driver.store.trouble is not None:
-            return "not saving", driver.store.trouble
-        if advice := self._joiner.finder.finding.describe_refusing(trio.current_time()):
-            return "refusing", advice
-        if seeds := self._joiner.silent_seeds():
-            return "alone", describe_silence(seeds)
         if lag > SLOW_SECONDS:
-            return (
-                "slow",
-                f"this process is {lag:.1f} s late; give it more CPU, or find what blocks it",
-            )
-        if has_company and engine.health_score >= SLOW_SCORE:
-            return "slow", (
+            slow = f"this process is {lag:.1f} s late; give it more CPU, or find what blocks it"
+        elif has_company and not cut_off and engine.health_score >= SLOW_SCORE:
+            slow = (
                 f"others answer this member, but late (health score {engine.health_score});"
                 " check its CPU load and packet loss"
             )
-        return None
+        return {
+            "refused": finding.advice or "",
+            "cut off": cut_off,
+            "hard to reach": engine.statistics().reach_trouble,
+            "not saving": (driver.store and driver.store.trouble) or "",
+            "refusing": finding.describe_refusing(trio.current_time()) or "",
+            "alone": describe_silence(seeds) if seeds else "",
+            "slow": slow,
+        }
 
     def _is_cut_off(self, *, has_company: bool) -> bool:
         """Return whether this member has lost contact with members that did not leave.

@@ -10,8 +10,8 @@ import pytest
 
 from trio_gossip._runtime.store import file as file_module
 from trio_gossip._runtime.store import location, table
-from trio_gossip._runtime.store.file import LockedError, StoreFile
-from trio_gossip._runtime.store.location import Location, UnusableError
+from trio_gossip._runtime.store.file import StoreFile
+from trio_gossip._runtime.store.location import Location, LockedError, UnusableError
 from trio_gossip._runtime.store.table import Backlog, Batch, Table
 
 
@@ -110,8 +110,33 @@ def test_only_the_owner_can_read_the_file(path, exists):
         write(opened(path), "max", k=b"1")
     finally:
         os.umask(umask)
-    assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    assert list(path.parent.iterdir()) == [path]
+    modes = {each.name: stat.S_IMODE(each.stat().st_mode) for each in path.parent.iterdir()}
+    assert modes == {path.name: 0o600, f"{path.name}-lock": 0o600}
+
+
+def test_a_commit_syncs_the_removal_of_the_journal_and_the_cache_of_the_disk(path):
+    write(file := opened(path), "max", k=b"1")
+    with file._transaction(is_writing=True) as database:
+        found = database.execute("SELECT * FROM pragma_synchronous, pragma_fullfsync").fetchall()
+    assert found == [(3, 1)]
+
+
+@pytest.mark.parametrize(
+    ("text", "uri"),
+    [
+        ("file://server/share/a.db", "file:////server/share/a.db"),
+        ("file:///C:/a.db", "file:///C:/a.db"),
+    ],
+)
+def test_the_uri_of_a_windows_path_has_no_authority(text, uri):
+    assert location._uri(text) == f"{uri}?mode=rw"
+
+
+def test_a_failure_to_connect_is_not_called_damage(path, monkeypatch):
+    write(opened(path), "max", k=b"1")
+    monkeypatch.setattr(location, "_uri", lambda _: "file://server/share/a.db")
+    with pytest.raises(sqlite3.OperationalError, match="authority"):
+        opened(path)
 
 
 def replace_bytes(path, old, new):

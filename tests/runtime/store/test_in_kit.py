@@ -1,6 +1,7 @@
 """Members with a store, in virtual time: restarts, shared files and failures."""
 
 import asyncio
+import gc
 from pathlib import Path
 
 import pytest
@@ -9,8 +10,8 @@ import trio
 from tests.runtime.test_state_handover import stop
 from tests.runtime.test_state_readiness import counter, fill, watch_holds
 from trio_gossip import ConfigError, open_member
-from trio_gossip._runtime.store import keeper
-from trio_gossip._runtime.store.file import LockedError
+from trio_gossip._runtime.store import keeper, opening
+from trio_gossip._runtime.store.location import LockedError
 from trio_gossip._runtime.store.writer import WriterTask
 from trio_gossip.testing import AsyncioNetwork
 
@@ -29,7 +30,7 @@ def share_file(network, *hosts):
 
 
 def lock(file, monkeypatch):
-    def connect():
+    def connect(**_):
         raise LockedError("another process has locked it")
 
     monkeypatch.setattr(file, "connect", connect)
@@ -51,6 +52,19 @@ async def test_keys_and_deletions_survive_a_crash_of_all_members(gossip_network)
             assert shown(member) == {"kept": b"1", "empty": b""}
             assert member.shared.items()[0].owner == "a"
             assert not member.state.items()
+
+
+async def test_loading_leaves_the_garbage_collector_on(gossip_network, monkeypatch):
+    """Another thread may fork at that moment, and its child would have no collector for life."""
+    seen, decode = [], opening.decode_rows
+    monkeypatch.setattr(
+        opening, "decode_rows", lambda rows: seen.append(gc.isenabled()) or decode(rows)
+    )
+    async with gossip_network.clusters("a", store=STORE) as (a,):
+        a.shared.set("key", b"1")
+        await a.leave()
+        assert shown(await gossip_network.restart("a")) == {"key": b"1"}
+    assert set(seen) == {True}
 
 
 async def test_a_graceful_stop_loses_nothing_and_needs_no_warning(gossip_network, caplog):

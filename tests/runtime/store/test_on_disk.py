@@ -85,10 +85,12 @@ async def test_a_write_is_saved_while_the_program_blocks_its_event_loop(path, mo
             saved.set()
         return is_written
 
+    def connect_and_tell(self, **options):
+        threads.add(threading.current_thread())
+        return connect(self, **options)
+
     monkeypatch.setattr(StoreFile, "write", write_and_tell)
-    monkeypatch.setattr(
-        Location, "connect", lambda self: threads.add(threading.current_thread()) or connect(self)
-    )
+    monkeypatch.setattr(Location, "connect", connect_and_tell)
     async with member(path) as cluster:
         cluster.shared.set("key", b"value")
         assert saved.wait(PATIENCE)
@@ -185,7 +187,42 @@ def test_a_damaged_store_stops_the_start_of_a_program_and_of_an_agent(path):
     assert path.read_text() == "not a database"
     path.unlink()
     assert run(*options, "--check-config").exit_code == 0
-    assert not path.exists()
+    assert not list(path.parent.iterdir())
+
+
+WITHOUT_SQLITE = """
+import sqlite3, sys
+from functools import partial
+from tests.cli.processes import refusal
+from trio_gossip import ConfigError, start_member
+from trio_gossip.testing import GossipNetwork
+class Old(sqlite3.Connection):
+    def execute(self, *_):
+        raise sqlite3.OperationalError("no such column: column1")
+store, version = sys.argv[1:]
+if version == "none":
+    sys.modules["sqlite3"] = None
+else:
+    sqlite3.connect, sqlite3.sqlite_version = partial(sqlite3.connect, factory=Old), version
+print(refusal("agent", "--bind", "127.0.0.1:0", "--check-config", "--store", store), end="")
+print(refusal("backup", store, store + "2"), end="")
+async def in_kit():
+    async with network.cluster("a", store=store):
+        pass
+network = GossipNetwork()
+for use in (lambda: start_member("a", "127.0.0.1:0", store=store), lambda: network.run(in_kit)):
+    try:
+        use()
+    except ConfigError as error:
+        print(error)
+"""
+
+
+@pytest.mark.parametrize("version", ["3.7.17", "none"])
+def test_an_sqlite_that_is_too_old_or_missing_is_named_in_one_line(path, version):
+    done = run_python(WITHOUT_SQLITE, str(path), version)
+    text = f"needs SQLite 3.22 or later, but this Python has {version}"
+    assert [text in line for line in done.stdout.splitlines()] == [True] * 4, done
 
 
 AS_NOBODY = """

@@ -1,1 +1,26 @@
-"""The store: a SQLite file that keeps replicated records while no member runs."""
+"""The store: a SQLite file that keeps replicated records while no member runs.
+
+Importing any part of it raises ConfigError if Python has no SQLite that can run its statements.
+"""
+
+from contextlib import closing
+
+from trio_gossip._model.errors import ConfigError
+
+
+def _check_sqlite() -> None:
+    """Try the newest features that the store uses, so that no version that has them is refused."""
+    needs = "a store needs SQLite 3.22 or later, but this Python has"
+    try:
+        import sqlite3
+    except ImportError as error:
+        raise ConfigError(f"{needs} none ({error}); install a Python with sqlite3") from None
+    with closing(sqlite3.connect(":memory:")) as database:
+        try:
+            database.execute("SELECT column1 FROM (VALUES (1), (2)), pragma_user_version").close()
+        except sqlite3.OperationalError:
+            version = sqlite3.sqlite_version
+            raise ConfigError(f"{needs} {version}; upgrade SQLite or Python") from None
+
+
+_check_sqlite()

@@ -4,8 +4,8 @@ All tables share one SQL table of keys and encoded records. Each record ends wit
 SQLite does not notice damage inside a value. A changed row gets a new, larger id, so a process
 finds the writes of others by reading on from the last id that it has seen.
 
-The file uses SQLite's rollback journal. Unlike a write-ahead log, that leaves a single file, which
-can be read on a full or read-only file system.
+The file uses SQLite's rollback journal. Unlike a write-ahead log, that leaves all data in one file,
+which can be read on a full or read-only file system.
 
 Python's ``sqlite3`` gives up the GIL for every row and column, and a busy thread then keeps it for
 5 ms. So each statement carries many rows.
@@ -20,9 +20,9 @@ from collections import defaultdict
 from contextlib import closing, contextmanager
 from functools import partial
 from itertools import accumulate
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-from trio_gossip._runtime.store.location import UnusableError
+from trio_gossip._runtime.store.location import LockedError, UnusableError
 from trio_gossip._util.text import in_one_line
 
 if TYPE_CHECKING:
@@ -53,6 +53,11 @@ _INTACT: Final = 0x2144DF1C
 _WRONG_CHECKSUM: Final = "a record has a wrong checksum"
 _DAMAGE: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR)
 _MOVE_IT: Final = "restore a backup, or move it away to start with what other members hold"
+
+_SETTINGS: Final = "PRAGMA temp_store = MEMORY; PRAGMA synchronous = EXTRA; PRAGMA fullfsync = ON"
+"""The directory for temporary files may be read-only. A commit is the removal of the journal, which
+only EXTRA syncs. On macOS, a plain sync leaves the data in the disk's cache.
+"""
 
 _SCHEMA: Final = (
     f"PRAGMA application_id = {APPLICATION_ID}",
@@ -98,10 +103,6 @@ _NEEDS_HEX: Final = not _concatenates_bytes()
 """Whether pages are read in hexadecimal, which takes three times as long."""
 
 
-class LockedError(Exception):
-    """Another process has locked the file."""
-
-
 @contextmanager
 def _sorted_errors() -> Generator[None]:
     """Raise UnusableError or LockedError in place of the errors of SQLite that mean so."""
@@ -115,7 +116,7 @@ def _sorted_errors() -> Generator[None]:
             text = f"it is damaged, or is not a store ({in_one_line(str(error))[:100]}); {_MOVE_IT}"
             raise UnusableError(text) from error
         if code == sqlite3.SQLITE_BUSY:
-            raise LockedError("another process has locked it") from error
+            raise LockedError from error
         raise
 
 
@@ -124,14 +125,16 @@ class StoreFile:
 
     Its methods raise UnusableError if the file is damaged or is no store for this member,
     DeniedError, LockedError, and OSError or ``sqlite3.Error`` for other failures. The file is then
-    unchanged.
+    unchanged. If ``cluster`` is None, the store of any cluster can be read.
 
     Attributes:
         is_checked: Whether the current file has been read to its end.
         replacements: How often another file, or none, has taken the place of one that was in use.
     """
 
-    def __init__(self, location: Location, cluster: str, tables: Mapping[str, Table]) -> None:
+    def __init__(
+        self, location: Location, cluster: str | None, tables: Mapping[str, Table]
+    ) -> None:
         self._location = location
         self._cluster = cluster
         self._tables = tables
@@ -151,23 +154,23 @@ class StoreFile:
             self._follow(None, 0)
             self.is_checked = True
             return {}, True
-        with self._transaction("BEGIN") as database:
+        cursor, columns = None, list[Any]()
+        with self._transaction(is_writing=False) as database:
             last_id = self._identify(database)
             if not (self.is_checked or self._cursor):
                 ((verdict,),) = database.execute("PRAGMA integrity_check(1)").fetchall()
                 if verdict != "ok":
                     raise UnusableError(f"it is damaged ({verdict.splitlines()[-1]}); {_MOVE_IT}")
-            cursor, rows = None, dict[str, "list[Row]"]()
             if self._cursor < last_id:
                 query = _PAGE.format("hex" if _NEEDS_HEX else "")
                 start = self._cursor, PAGE_ROWS_MAX
                 page = database.execute(query, (*start, PAGE_BYTES_MAX, *start))
                 ((cursor, *columns),) = page.fetchall()
-                database.rollback()  # other processes need not wait for the rest
-                try:
-                    rows = _parse_page(*columns) if cursor else rows
-                except (ValueError, TypeError, AttributeError):
-                    raise UnusableError(f"it is damaged ({_WRONG_CHECKSUM}); {_MOVE_IT}") from None
+        try:  # after the transaction, so that other processes need not wait for it
+            rows = _parse_page(*columns) if cursor else {}
+        except (ValueError, TypeError, AttributeError):
+            self._distrust()
+            raise UnusableError(f"it is damaged ({_WRONG_CHECKSUM}); {_MOVE_IT}") from None
         self._cursor = cursor or last_id
         self.is_checked |= self._cursor >= last_id
         return rows, self._cursor >= last_id
@@ -180,7 +183,7 @@ class StoreFile:
             *self._statements(_REMOVE, batch.removals),
             *self._statements(_WRITE, batch.writes),
         ]
-        with self._transaction("BEGIN IMMEDIATE") as database:
+        with self._transaction(is_writing=True) as database:
             last_id = self._identify(database)
             identity = self._identity or self._create(database)
             if self.exists and not self.is_checked:
@@ -196,20 +199,33 @@ class StoreFile:
             self._cursor = new_last_id
         return True
 
+    def copy_to(self, copy: Location) -> None:
+        """Copy the whole store into an empty file, in one transaction."""
+        with self._transaction(is_writing=False) as database:
+            self._identify(database)
+            if not self.exists:
+                raise UnusableError("it is empty: no member has saved to it")
+            copy.fill(database)
+
     @contextmanager
-    def _transaction(self, begin: str) -> Generator[sqlite3.Connection]:
+    def _transaction(self, *, is_writing: bool) -> Generator[sqlite3.Connection]:
+        begin = "BEGIN IMMEDIATE" if is_writing else "BEGIN"
         try:
-            with _sorted_errors(), self._location.connect() as database:
+            # An error in connecting says nothing about the contents, so it never means damage.
+            with self._location.connect(is_writing=is_writing) as database, _sorted_errors():
                 try:
-                    # The directory for temporary files may be read-only.
-                    database.executescript(f"PRAGMA temp_store = MEMORY; {begin}")
+                    database.executescript(f"{_SETTINGS}; {begin}")
                     yield database
                 finally:
                     database.rollback()
         except UnusableError:
-            self._follow(None, 0)
-            self.is_checked = False
+            self._distrust()
             raise
+
+    def _distrust(self) -> None:
+        """Have the whole file checked again before anything is written."""
+        self._follow(None, 0)
+        self.is_checked = False
 
     def _identify(self, database: sqlite3.Connection) -> int:
         """Check that the database is empty or is this cluster's store, and return its last id."""
@@ -226,7 +242,7 @@ class StoreFile:
             )
         match database.execute(_ABOUT).fetchall():
             case [(bytes(identity), str(cluster), int(last_id))] if version == FORMAT:
-                if cluster != self._cluster:
+                if self._cluster is not None and cluster != self._cluster:
                     raise UnusableError(
                         f"it belongs to {_phrase(cluster)}, and this member to"
                         f" {_phrase(self._cluster)}; choose another path"

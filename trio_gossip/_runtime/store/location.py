@@ -2,6 +2,12 @@
 
 A connection lasts for one transaction. So a file that was removed or replaced is noticed, and
 ``fork()`` can wait until none is open, as SQLite requires.
+
+SQLite's POSIX locks end when the process closes any descriptor of the file, as code that archives
+the directory does. Another process would then undo the running transaction, and damage the file.
+So a transaction also holds ``flock`` on an empty lock file, which no other descriptor affects. The
+database itself cannot take that lock: on macOS and NFS it would conflict with SQLite's own. Where
+the lock file cannot be used, and for programs that do not know it, SQLite's locks still apply.
 """
 
 from __future__ import annotations
@@ -12,13 +18,18 @@ import sqlite3
 import stat
 import sys
 import threading
+import time
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.errors import ConfigError
+from trio_gossip._util.atomic_file import create_private, replacing
 from trio_gossip._util.fork import call_in_children
 from trio_gossip._util.text import describe_os_error
+
+if sys.platform != "win32":
+    import fcntl
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -31,16 +42,23 @@ FORK_SECONDS: Final = 5.0
 child may find the file locked for as long as it runs.
 """
 
+_POLL_SECONDS: Final = 0.005
+"""Seconds between two tries to take the lock file, since ``flock`` has no timeout."""
+
 
 class _Transactions:
     """A lock that is held while this process has a store open, and that ``fork()`` waits for.
 
     Closing any descriptor of a file drops the process's locks on it, so creating a file needs the
     lock too.
+
+    Attributes:
+        descriptor: The open lock file. A child's copy would stay locked if this process died.
     """
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
+        self.descriptor: int | None = None
         self._forking: int | None = None
 
     def before_fork(self) -> None:
@@ -53,7 +71,9 @@ class _Transactions:
             self.lock.release()
 
     def in_child(self) -> None:
-        self.lock, self._forking = threading.Lock(), None
+        if self.descriptor is not None:
+            os.close(self.descriptor)
+        self.lock, self.descriptor, self._forking = threading.Lock(), None, None
 
 
 _transactions: Final = _Transactions()
@@ -68,6 +88,56 @@ class UnusableError(Exception):
 
 class DeniedError(Exception):
     """The system does not let this process read the file."""
+
+
+class LockedError(Exception):
+    """Another process has locked the file."""
+
+    def __init__(self, text: str = "another process has locked it") -> None:
+        super().__init__(text)
+
+
+@contextmanager
+def _locked(path: str, *, is_writing: bool) -> Generator[None]:
+    """Hold a lock file if it can be used, or raise LockedError. Readers share it."""
+    if sys.platform == "win32":  # where a lock belongs to its handle, so SQLite's is enough
+        yield
+        return
+    # NFS gives an exclusive lock only to a descriptor for writing.
+    access, kind = (os.O_RDWR, fcntl.LOCK_EX) if is_writing else (os.O_RDONLY, fcntl.LOCK_SH)
+    deadline = time.monotonic() + BUSY_SECONDS
+    try:
+        with suppress(OSError):  # no writer has created it yet, or the file system has no flock
+            _transactions.descriptor = os.open(path, access | os.O_NOFOLLOW | os.O_NONBLOCK)
+            while True:
+                with suppress(BlockingIOError):
+                    fcntl.flock(_transactions.descriptor, kind | fcntl.LOCK_NB)
+                    break
+                if time.monotonic() >= deadline:
+                    raise LockedError
+                time.sleep(_POLL_SECONDS)
+        yield
+    finally:
+        descriptor, _transactions.descriptor = _transactions.descriptor, None
+        if descriptor is not None:
+            with suppress(OSError):  # a child that C code has forked may have a copy
+                fcntl.flock(descriptor, fcntl.LOCK_UN)
+            os.close(descriptor)
+
+
+def _prepare_lock_file(path: Path) -> None:
+    """Create a lock file, or replace one that a run as another user has left."""
+    if sys.platform != "win32":
+        with suppress(OSError):  # usually it exists already
+            if path.exists() and not os.access(path, os.R_OK | os.W_OK):
+                path.unlink()
+            os.close(create_private(path))
+
+
+def _uri(file_uri: str) -> str:
+    """Return SQLite's URI for a file. The server of a UNC path must not become its authority."""
+    rest = file_uri.removeprefix("file://")
+    return f"file://{'' if rest.startswith('/') else '//'}{rest}?mode=rw"
 
 
 def _raise_if_denied(path: Path, error: OSError) -> None:
@@ -86,19 +156,20 @@ def _raise_if_denied(path: Path, error: OSError) -> None:
             )
 
 
-def _file_path(path: str | os.PathLike[str]) -> Path:
-    """Return the absolute path of a store, unless the argument was meant as something else."""
+def file_path(path: str | os.PathLike[str], what: str = "store") -> Path:
+    """Return the absolute path of a store or backup, unless something else was meant."""
     text = os.fspath(path) if hasattr(path, "__fspath__") else path
+    wanted = "a path or None" if what == "store" else "a path"
     if not isinstance(text, str):
-        raise TypeError(f"store must be a path or None, not {type(path).__name__}")
+        raise TypeError(f"{what} must be {wanted}, not {type(path).__name__}")
     if not text:  # often an environment variable that is not set
-        raise ConfigError("store is an empty string: pass a path or None")
+        raise ConfigError(f"{what} is an empty string: pass {wanted}")
     if text == ":memory:":
-        raise ConfigError("store :memory: would keep nothing; omit it, or give the path of a file")
+        raise ConfigError(f"{what} :memory: would keep nothing; give the path of a file")
     if "://" in text or text.startswith("file:"):  # not quoted, because it may hold a password
-        raise ConfigError("store is a URL; give the path of a SQLite file, such as gossip.db")
+        raise ConfigError(f"{what} is a URL; give the path of a SQLite file, such as gossip.db")
     if text.endswith(("/", os.sep)):
-        raise ConfigError(f"store {text}: it names a directory; give the path of a file")
+        raise ConfigError(f"{what} {text}: it names a directory; give the path of a file")
     return Path(os.path.expanduser(text)).absolute()  # noqa: PTH111 - pathlib raises for an unknown user
 
 
@@ -112,8 +183,8 @@ class Location:
     is_real = True
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
-        self._path = _file_path(path)
-        self._uri = f"{self._path.as_uri()}?mode=rw"
+        self._path = file_path(path)
+        self._uri = _uri(self._path.as_uri())
 
     def __fspath__(self) -> str:
         return str(self._path)
@@ -145,7 +216,7 @@ class Location:
         return True
 
     def prepare(self) -> None:
-        """Create the file if it is missing, and let only its owner use it.
+        """Create the file and its lock file if they are missing, for their owner only.
 
         Raises:
             OSError: The file or its journal cannot be created.
@@ -159,11 +230,13 @@ class Location:
         if (mode := stat.S_IMODE(path.stat().st_mode)) & 0o077:
             with suppress(OSError):  # it belongs to another user, or the file system has no modes
                 path.chmod(mode & 0o700)
+        _prepare_lock_file(Path(f"{path}-lock"))
 
     @contextmanager
-    def connect(self) -> Generator[sqlite3.Connection]:
-        """Open the existing file, for reading only if it cannot be written."""
-        with _transactions.lock:
+    def connect(self, *, is_writing: bool) -> Generator[sqlite3.Connection]:
+        """Lock and open the existing file, for reading only if it cannot be written."""
+        lock_file = f"{os.path.realpath(self._path)}-lock"
+        with _transactions.lock, _locked(lock_file, is_writing=is_writing):
             try:
                 database = sqlite3.connect(
                     self._uri, timeout=BUSY_SECONDS, isolation_level=None, uri=True
@@ -176,3 +249,34 @@ class Location:
                 raise
             with closing(database):
                 yield database
+
+    @contextmanager
+    def open_backup(self, target: Path) -> Generator[Location]:
+        """Provide an empty file, which is synced and replaces ``target`` if the block succeeds.
+
+        Raises:
+            UnusableError: This file is missing, or the target must not be replaced.
+        """
+        if not self.exists():
+            raise UnusableError("the store does not exist; check its path")
+        own, target = os.path.realpath(self._path), Path(os.path.realpath(target))
+        if not target.parent.is_dir():
+            raise UnusableError(f"{target.parent} is not a directory; create it")
+        if target.exists() and not target.is_file():
+            raise UnusableError("the target is not a regular file; give the path of a file")
+        is_same = target.exists() and target.samefile(own)
+        if is_same or str(target) in (f"{own}-journal", f"{own}-lock"):
+            raise UnusableError("the target is a file of the store itself; choose another path")
+        if Path(journal := f"{target}-journal").exists():
+            raise UnusableError(f"SQLite would apply {journal} to the backup; choose another path")
+        with replacing(target) as (name, descriptor):
+            os.close(descriptor)  # Windows would not let SQLite open the file
+            yield Location(name)
+            with name.open("r+b") as file:
+                os.fsync(file.fileno())
+
+    def fill(self, source: sqlite3.Connection) -> None:
+        """Copy a database into this empty file, without making its writers wait for a sync."""
+        with closing(sqlite3.connect(self._uri, uri=True)) as database:
+            database.executescript("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")
+            source.backup(database)

@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from trio_gossip._runtime.store.file import LockedError
-from trio_gossip._runtime.store.location import DeniedError, UnusableError
+from trio_gossip._runtime.store.location import DeniedError, LockedError, UnusableError
 from trio_gossip._util.text import describe_os_error
 
 if TYPE_CHECKING:

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from os import PathLike
 
+    from trio_gossip.testing.kit.disk import MemoryFile
+
 LOOPBACK_SECONDS: Final = 0.00005
 """Latency between the processes of one host. No link fault affects their traffic."""
 
@@ -30,7 +32,7 @@ class HostNetwork(FaultyNetwork):
         plain = attrs.asdict(self._memory._fabric, recurse=False)
         self._routes = self._memory._fabric = Routes(**plain)
         self._names = Names()
-        self._files: dict[tuple[str, Path], PathLike[str]] = {}
+        self._files: dict[tuple[str, Path], MemoryFile] = {}
         self._locks: list[str] = []
 
     def add_host(self, host: str) -> None:
@@ -135,9 +137,11 @@ class HostNetwork(FaultyNetwork):
             return None
         from trio_gossip.testing.kit.disk import MemoryFile  # loads SQLite
 
-        if (place := (host, Path(path).absolute())) not in self._files:
-            self._files[place] = MemoryFile(path, lambda: host in self._locks)
-        return self._files[place]
+        def find(path: str | PathLike[str]) -> MemoryFile:
+            file = MemoryFile(path, lambda: host in self._locks, find)
+            return self._files.setdefault((host, Path(file)), file)
+
+        return find(path)
 
 
 def check_name(name: object, kind: str = "member") -> None:
