@@ -345,10 +345,15 @@ def use_under_asyncio(name):
 @pytest.mark.parametrize("use", [use_with_threads, use_under_asyncio])
 def test_closed_members_leak_no_memory_descriptors_or_threads(use):
     def count():
+        for thread in threads() - others:
+            thread.join(10)  # asyncio learns of the end a moment before the thread exits
         gc.collect()
-        threads = [each for each in threading.enumerate() if each.name == "trio-gossip"]
-        return len(list(Path("/dev/fd").iterdir())), len(threads)
+        return len(list(Path("/dev/fd").iterdir())), len(threads())
 
+    def threads():
+        return {each for each in threading.enumerate() if each.name == "trio-gossip"}
+
+    others = threads()
     use("first")
     before = count()
     references = [each for number in range(3) for each in use(f"member-{number}")]
