@@ -29,7 +29,8 @@ def path(tmp_path):
 
 @pytest.fixture
 def target(tmp_path):
-    (target := tmp_path / "backup.db").write_text("the previous backup")
+    write(opened(target := tmp_path / "backup.db"), "max", flag=b"previous")
+    Path(f"{target}-lock").unlink()
     return target
 
 
@@ -81,6 +82,8 @@ def test_what_is_no_intact_store_does_not_replace_a_backup(path, target, spoil, 
         ("pipe", "not a regular file"),
         ("missing/backup.db", "missing is not a directory"),
         ("other.db", "would apply"),
+        ("app.py", "is no earlier backup"),
+        ("live.db", "the store comes first"),
         ("", "backup is an empty string"),
     ],
 )
@@ -89,6 +92,8 @@ def test_a_wrong_target_is_refused_in_one_line(path, monkeypatch, name, message)
     Path("soft").symlink_to(path)
     Path("hard").hardlink_to(path)
     Path("other.db-journal").touch()
+    Path("app.py").write_text("import this")
+    write(opened(Path("live.db")), "max", flag=b"newer")
     os.mkfifo("pipe")
     before = files(path.parent)
     assert message in refusal("backup", path, name)

@@ -10,7 +10,7 @@ import trio
 from tests.runtime.test_state_handover import stop
 from tests.runtime.test_state_readiness import counter, fill, watch_holds
 from trio_gossip import ConfigError, open_member
-from trio_gossip._runtime.store import keeper, opening
+from trio_gossip._runtime.store import keeper, shared_keys
 from trio_gossip._runtime.store.location import LockedError
 from trio_gossip._runtime.store.writer import WriterTask
 from trio_gossip.testing import AsyncioNetwork
@@ -56,9 +56,9 @@ async def test_keys_and_deletions_survive_a_crash_of_all_members(gossip_network)
 
 async def test_loading_leaves_the_garbage_collector_on(gossip_network, monkeypatch):
     """Another thread may fork at that moment, and its child would have no collector for life."""
-    seen, decode = [], opening.decode_rows
+    seen, decode = [], shared_keys.decode_rows
     monkeypatch.setattr(
-        opening, "decode_rows", lambda rows: seen.append(gc.isenabled()) or decode(rows)
+        shared_keys, "decode_rows", lambda rows: seen.append(gc.isenabled()) or decode(rows)
     )
     async with gossip_network.clusters("a", store=STORE) as (a,):
         a.shared.set("key", b"1")

@@ -8,7 +8,9 @@ import trio
 from tests.runtime.finding.site import HOSTS, open_site, until
 from tests.runtime.store.absences import REMEMBERED, play, remembering, shown
 from trio_gossip import LocalProtocolError
+from trio_gossip._runtime.store.file import _seal
 from trio_gossip._runtime.store.table import BATCH_BYTES_MAX, Backlog
+from trio_gossip.services._state.stored import encode_row
 
 ONE, TWO, THREE = HOSTS
 
@@ -165,6 +167,46 @@ async def test_a_file_without_a_lineage_opens_whole_and_its_old_keys_are_named(s
     assert (counted(one, "state_returned"), logged(site, "installation")) == (1, set())
 
 
+async def test_an_old_file_that_is_read_late_is_judged_too(site):
+    one = await leave_old_file(site)
+    with site.network.lock_store(TWO):
+        two = await start(site, TWO)
+        await trio.sleep(5)
+    assert await until(lambda: two.member.shared.items_set_aside())
+    await trio.sleep(5)
+    assert (shown(one), shown(two), logged(site, "aside: 'token'")) == (
+        {"flag"},
+        {"flag"},
+        {two.name},
+    )
+    await site.stop([two, one])
+    assert shown(await start(site, TWO)) == {"flag"}
+
+
+async def test_a_key_that_a_neighbour_sets_aside_between_two_pages_is_not_loaded(site):
+    one, two = await leave_old_file(site), await start(site, TWO)
+    await site.stop([one, two])
+    row = encode_row(two.member._driver.state.shared.aside.records["token"])
+    site.network._file(TWO, "gossip.db").database.execute(
+        "INSERT INTO records VALUES (1, 'shared', ?, ?)", (b"token", _seal(b"sharedtoken", row))
+    )
+    assert shown(await start(site, TWO)) == {"flag"}
+
+
+async def test_upgraded_hosts_agree_on_an_origin_although_their_seed_is_older(site, monkeypatch):
+    workers = [await start(site, host) for host in (TWO, THREE)]
+    await set_flag(workers[0])
+    await trio.sleep(1)
+    with monkeypatch.context() as patch:
+        patch.setattr("trio_gossip.services._state.service.LINEAGE_CAPABILITY", 0)
+        await start(site, ONE, store=None)
+    await site.stop(workers)
+    for host in (TWO, THREE):
+        forget_lineage(site, host)
+    workers = [await start(site, host, join=[ONE]) for host in (TWO, THREE)]
+    assert len({each.member._driver.state.lineage.origin for each in workers}) == 1
+
+
 async def run_once(worker):
     async def migrate():
         pass
@@ -178,17 +220,21 @@ async def set_flag(worker):
 
 @pytest.mark.parametrize("use", [set_flag, run_once])
 @pytest.mark.parametrize("hosts", [(ONE, TWO), (TWO, ONE)], ids=["newer", "older"])
-async def test_a_file_from_another_installation_is_reported_once(site, use, hosts):
+async def test_a_file_from_another_installation_is_reported_at_each_arrival(site, use, hosts):
     for host in hosts:
         worker = await start(site, host, join=[])
         await use(worker)
         await site.stop([worker])
+    files = [site.network._file(host, "gossip.db").database for host in (TWO, THREE)]
+    files[0].backup(files[1])
     production, laptop = await start(site, ONE), await start(site, TWO)
     assert logged(site, "another installation") == {production.name, laptop.name}
     await site.stop([laptop])
     site.warnings.clear()
     await start(site, TWO)
     assert not logged(site, "another installation")
+    shipped_again = await start(site, THREE)
+    assert shipped_again.name in logged(site, "another installation")
 
 
 @pytest.mark.parametrize("ahead", [0, -(10**8)])
@@ -200,12 +246,13 @@ async def test_a_new_disk_that_starts_first_does_not_make_the_others_foreign(sit
     assert not logged(site, "another installation")
 
 
+@pytest.mark.history(6, quick=1)
 @pytest.mark.parametrize("neighbours", [0, 3])
 @pytest.mark.parametrize("is_deleted", [False, True])
 async def test_a_write_from_before_the_cluster_was_met_is_logged_if_it_replaces_a_value(
     site, gossip_seed, neighbours, is_deleted
 ):
-    old = await start(site, ONE, join=[])
+    *_, old = await site.start(ONE, 1 + neighbours, join=[TWO])
     for key in ("maintenance", "same", "later"):
         old.member.shared.set_json(key, True)
     if is_deleted:

@@ -8,6 +8,7 @@ import pytest
 
 from trio_gossip.codec._services import FEATURES_SHIFT, LINEAGE_CAPABILITY
 from trio_gossip.services._state.commands import StateWrite
+from trio_gossip.services._state.lineage import Saved
 from trio_gossip.services._state.plane import ignore_result
 from trio_gossip.services._state.records import Record, Scope, StateLimits
 from trio_gossip.services._state.service import State
@@ -43,9 +44,8 @@ class Member:
         self.state.attach(self)
         members[name] = self
         if file is not None:
-            self.state.lineage.load_origin(ORIGIN)
             self.state.restore(file)
-            self.state.store_loaded()
+            self.state.store_loaded(Saved(origin=ORIGIN))
 
     @property
     def keys(self):

@@ -22,7 +22,7 @@ from functools import partial
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-from trio_gossip._runtime.store.location import LockedError, UnusableError
+from trio_gossip._runtime.store.location import APPLICATION_BYTES, LockedError, UnusableError
 from trio_gossip._util.text import in_one_line
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 _Statement: TypeAlias = tuple[str, list[bytes]]
 
-APPLICATION_ID: Final = int.from_bytes(b"TGsp", "big")
+APPLICATION_ID: Final = int.from_bytes(APPLICATION_BYTES, "big")
 FORMAT: Final = 1
 """The format version, in SQLite's ``user_version``. A new table does not change it."""
 

@@ -34,6 +34,8 @@ if sys.platform != "win32":
 if TYPE_CHECKING:
     from collections.abc import Generator
 
+APPLICATION_BYTES: Final = b"TGsp"
+
 BUSY_SECONDS: Final = 0.25
 """Seconds for which one attempt waits for another process to unlock the store."""
 
@@ -173,6 +175,12 @@ def file_path(path: str | os.PathLike[str], what: str = "store") -> Path:
     return Path(os.path.expanduser(text)).absolute()  # noqa: PTH111 - pathlib raises for an unknown user
 
 
+def _is_store(path: Path) -> bool:
+    """Return whether a file has the application id of a store in SQLite's header."""
+    with _transactions.lock, path.open("rb") as file:
+        return file.read(72)[68:] == APPLICATION_BYTES
+
+
 class Location:
     """A database file. Its methods block.
 
@@ -269,6 +277,10 @@ class Location:
             raise UnusableError("the target is a file of the store itself; choose another path")
         if Path(journal := f"{target}-journal").exists():
             raise UnusableError(f"SQLite would apply {journal} to the backup; choose another path")
+        if Path(f"{target}-lock").exists():
+            raise UnusableError("the target is a member's store; the store comes first")
+        if target.exists() and target.stat().st_size and not _is_store(target):
+            raise UnusableError("the target exists, and is no earlier backup; choose another path")
         with replacing(target) as (name, descriptor):
             os.close(descriptor)  # Windows would not let SQLite open the file
             yield Location(name)

@@ -10,7 +10,7 @@ from trio_gossip._runtime.store.file import StoreFile
 from trio_gossip._runtime.store.job_records import add_job_records
 from trio_gossip._runtime.store.keeper import Keeper
 from trio_gossip._runtime.store.location import DeniedError, Location, UnusableError
-from trio_gossip._runtime.store.shared_keys import add_shared_keys
+from trio_gossip._runtime.store.shared_keys import SharedKeys
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
@@ -41,12 +41,12 @@ async def open_store(
     """
     _check_wire(host.config)
     keeper = Keeper(host, readiness, path if isinstance(path, Location) else Location(path))
-    add_shared_keys(host, state, keeper)
+    shared = SharedKeys(host, state, keeper)
     add_job_records(host, jobs, keeper)
     draining.add_output("unsaved changes", keeper.count, keeper.flush)
     try:
         if await keeper.load():
-            state.store_loaded()
+            shared.loaded()
         else:
             state.catch_up.unread = host.config.name
         yield keeper

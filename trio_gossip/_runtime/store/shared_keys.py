@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.store.table import Table
 from trio_gossip.codec._services import STATE_SERVICE
 from trio_gossip.services._state.commands import StateRestore, StateStoreRead
+from trio_gossip.services._state.lineage import Saved
 from trio_gossip.services._state.records import STAMP_MAX
 from trio_gossip.services._state.stored import decode_rows, encode_row
 
@@ -24,79 +24,99 @@ ASIDE: Final = "aside"
 LINEAGE: Final = "lineage"
 
 
-def add_shared_keys(host: Host, state: State, keeper: Keeper) -> None:
-    """Keep a member's shared keys in its store."""
-    keys, backlog = state.shared, keeper.backlog
+class SharedKeys:
+    """The link between a member's shared keys and its store."""
 
-    def load(rows: list[Row], is_running: bool) -> None:
+    def __init__(self, host: Host, state: State, keeper: Keeper) -> None:
+        self._host, self._state, self._keeper = host, state, keeper
+        self._keys = keys = state.shared
+        self._saved = Saved()
+        self._late: list[Record] | None = []
+        """The records of a file that is being read after the start, or None once it is read."""
+        backlog = keeper.backlog
+        keys.kept = lambda record: backlog.put(SHARED, record.key, encode_row(record))
+        keys.dropped = self._dropped
+        keys.aside.kept = lambda record: backlog.put(ASIDE, record.key, encode_row(record))
+        keys.aside.dropped = lambda record: backlog.remove(ASIDE, record.key, encode_row(record))
+        state.lineage.changed = self._lineage_changed
+        keeper.add(Table(SHARED, max, self._load, self._dump))
+        keeper.add(Table(ASIDE, max, self._load_aside, self._dump_aside))
+        keeper.add(Table(LINEAGE, max, self._load_lineage, self._dump_lineage))
+        keeper.on_read = self._read_late
+        keeper.listeners.append(self._trouble_changed)
+        self._trouble_changed()
+
+    def loaded(self) -> None:
+        """Handle the end of a file that was read before the start."""
+        self._late = None
+        self._state.store_loaded(self._saved)
+
+    def _read_late(self) -> bool:
+        if not self._submit(StateStoreRead(self._late or [], self._saved)):
+            return False
+        self._late = None
+        self._lineage_changed()
+        return True
+
+    def _submit(self, command: object) -> bool:
+        try:
+            self._host.submit(self._host.engine.call_service, STATE_SERVICE, command)
+        except LocalProtocolError:  # too many commands are in progress
+            return False
+        return True
+
+    def _trouble_changed(self) -> None:
+        self._state.catch_up.is_stored = self._keeper.trouble is None
+
+    # -- shared keys ----------------------------------------------------------------------
+
+    def _load(self, rows: list[Row], is_running: bool) -> None:
         records = decode_rows(rows)
         if len(records) < len(rows):
-            host.bump("state_malformed", len(rows) - len(records))
-        if is_running:
-            with suppress(LocalProtocolError):  # too many commands are in progress
-                host.submit(host.engine.call_service, STATE_SERVICE, StateRestore(records))
-                return
-        state.restore(records)
+            self._host.bump("state_malformed", len(rows) - len(records))
+        if is_running and self._late is not None:  # only the whole file tells how old it is
+            self._late += records
+        elif not (is_running and self._submit(StateRestore(records))):
+            self._state.restore(records)
 
-    def dump() -> list[Row]:
-        return [(key, encode_row(held.record)) for (_, key), held in keys.slots.held.items()]
+    def _dump(self) -> list[Row]:
+        return [(key, encode_row(held.record)) for (_, key), held in self._keys.slots.held.items()]
 
-    def dropped(record: Record) -> None:
-        backlog.remove(SHARED, record.key, encode_row(record))
-        state.lineage.changed()
+    def _dropped(self, record: Record) -> None:
+        self._keeper.backlog.remove(SHARED, record.key, encode_row(record))
+        self._lineage_changed()
 
-    def on_read() -> None:
-        with suppress(LocalProtocolError):  # the keeper calls again
-            host.submit(host.engine.call_service, STATE_SERVICE, StateStoreRead())
+    # -- keys that are set aside ----------------------------------------------------------
 
-    def trouble_changed() -> None:
-        state.catch_up.is_stored = keeper.trouble is None
-
-    keys.kept = lambda record: backlog.put(SHARED, record.key, encode_row(record))
-    keys.dropped = dropped
-    keeper.add(Table(SHARED, max, load, dump))
-    keeper.on_read = on_read
-    keeper.listeners.append(trouble_changed)
-    trouble_changed()
-    _add_aside(state, keeper)
-    _add_lineage(state, keeper)
-
-
-def _add_aside(state: State, keeper: Keeper) -> None:
-    keys, aside, backlog = state.shared, state.shared.aside, keeper.backlog
-
-    def load(rows: list[Row], _: bool) -> None:
+    def _load_aside(self, rows: list[Row], is_running: bool) -> None:
+        keys = self._keys
         for record in decode_rows(rows):
-            if record.is_live and keys.slots.get(("", record.key)) is None:
-                aside.add(record)
+            held = keys.slots.get(slot := ("", record.key))
+            # Another process may have set a key aside between two pages, and saved its horizon.
+            is_read = held == record and not is_running
+            if record.is_live and (held is None or is_read) and keys.aside.add(record):
+                keys.drop(slot)
 
-    def dump() -> list[Row]:
-        return [(key, encode_row(record)) for key, record in aside.records.items()]
+    def _dump_aside(self) -> list[Row]:
+        return [(key, encode_row(record)) for key, record in self._keys.aside.records.items()]
 
-    aside.kept = lambda record: backlog.put(ASIDE, record.key, encode_row(record))
-    aside.dropped = lambda record: backlog.remove(ASIDE, record.key, encode_row(record))
-    keeper.add(Table(ASIDE, max, load, dump))
+    # -- the lineage, whose origin is inverted because the file keeps the larger row --------
 
+    def _load_lineage(self, rows: list[Row], _: bool) -> None:
+        for key, row in rows:
+            number = int.from_bytes(row[-8:])
+            if key == "origin" and number < STAMP_MAX:
+                rank = min(int.from_bytes(row[:-8]), STAMP_MAX)
+                self._saved = self._saved._replace(rank=rank, origin=STAMP_MAX - number)
+            elif key == "horizon" and number <= STAMP_MAX:
+                self._saved = self._saved._replace(horizon=number)
 
-def _add_lineage(state: State, keeper: Keeper) -> None:
-    """Add the horizon, and the origin. That is inverted, because the file keeps the larger row."""
-    keys, lineage = state.shared, state.lineage
+    def _dump_lineage(self) -> list[Row]:
+        rank, origin, horizon = self._state.lineage.saved
+        rows = [("origin", rank.to_bytes(8) + (STAMP_MAX - origin).to_bytes(8))] if origin else []
+        return [*rows, ("horizon", horizon.to_bytes(8))]
 
-    def load(rows: list[Row], is_running: bool) -> None:
-        numbers = {key: int.from_bytes(row) for key, row in rows}
-        if (origin := STAMP_MAX - numbers.get("origin", STAMP_MAX)) > 0:
-            lineage.load_origin(origin)
-        # The process that saved a later horizon has checked its own keys, but not this member's.
-        if not is_running and (horizon := numbers.get("horizon", 0)) <= STAMP_MAX:
-            keys.horizon = max(keys.horizon, horizon)
-
-    def dump() -> list[Row]:
-        rows = [("origin", (STAMP_MAX - lineage.origin).to_bytes(8))] if lineage.origin else []
-        return [*rows, ("horizon", keys.horizon.to_bytes(8))]
-
-    def changed() -> None:
-        for key, row in dump():
-            keeper.backlog.note(LINEAGE, key, row)
-
-    lineage.changed = changed
-    keeper.add(Table(LINEAGE, max, load, dump))
+    def _lineage_changed(self) -> None:
+        # A file that is not read yet must not pass for one that is in step.
+        for key, row in self._dump_lineage() if self._late is None else ():
+            self._keeper.backlog.note(LINEAGE, key, row)

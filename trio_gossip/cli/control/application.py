@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 import click
@@ -182,8 +182,11 @@ def restore(*, keys: tuple[str, ...], is_listing: bool, control: str, as_json: b
     def lines(result: Tree) -> list[str]:
         return [visible(f"restored {key}") for key in result["restored"]] or ["no key is set aside"]
 
+    def listed(result: Tree) -> Iterable[str]:
+        return _item_lines(result) if result["items"] else ["no key is set aside"]
+
     if is_listing:
-        run(control, as_json, ["shared", "aside"], lambda it: {"items": _items(it)}, _item_lines)
+        run(control, as_json, ["shared", "aside"], lambda it: {"items": _items(it)}, listed)
     else:
         run(control, as_json, ["shared", "restore", *keys], read, lines)
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import attrs
 
 if TYPE_CHECKING:
+    from trio_gossip.services._state.lineage import Saved
     from trio_gossip.services._state.records import Record, Scope
 
 
@@ -59,4 +60,7 @@ class StateRestore:
 
 @attrs.frozen
 class StateStoreRead:
-    """A command to stop waiting for the local store. It completes immediately."""
+    """A command to merge a file that was read after the start. It completes immediately."""
+
+    records: list[Record]
+    saved: Saved

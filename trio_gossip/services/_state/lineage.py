@@ -3,7 +3,8 @@
 Each message of a comparison starts with its sender's *lineage*, which has two parts:
 
 * The *origin* identifies an installation. Each new store draws one, and the lowest prevails. It
-  is tentative, and so higher than any other, until its members hold something of their own.
+  is tentative, and so higher than any other, until its members hold something of their own, and
+  again if it turns up in a file while another is running.
 * The *horizon* is the timestamp of the newest tombstone that was dropped.
 
 A member that has neither reached a peer's horizon nor holds that tombstone has missed a deletion
@@ -19,12 +20,13 @@ from __future__ import annotations
 
 import math
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._services import LINEAGE_CAPABILITY, supports
-from trio_gossip.services._state.records import first_generation
+from trio_gossip.services._state.records import RANDOM_BITS, first_generation
 from trio_gossip.services._state.store import ignore
 from trio_gossip.services._state.wire import Lineage, encode_lineage, split_lineage_untrusted
 
@@ -50,8 +52,26 @@ does not know is reported. After a full stop, such members may simply have start
 TENTATIVE: Final = 1 << 62
 """The bit that marks a tentative origin."""
 
+UPGRADE_MS: Final = 3_600_000
+"""Milliseconds for which an origin is not reported that was drawn for the file of an older build.
+The hosts of one cluster each draw one, and take a moment to agree.
+"""
+
+GAPS_MAX: Final = 3
+"""Maximum number of comparisons that are repeated before keys are set aside, because a value
+changed while it was fetched.
+"""
+
 NAMED_MAX: Final = 20
 """Maximum number of shared keys that a warning names. It counts the others."""
+
+
+class Saved(NamedTuple):
+    """The lineage in a file. ``rank`` counts the origins that the file has given up."""
+
+    rank: int = 0
+    origin: int = 0
+    horizon: int = 0
 
 
 def _listed(keys: Sequence[str]) -> str:
@@ -71,6 +91,7 @@ class LineageTracker:
     Attributes:
         origin: The origin, or 0 if no member that this one has met has a store.
         deadline: The engine time at which :meth:`take_due` has work.
+        since: When the origin began to run, here or at a peer. The driver sets this at the start.
         changed: Called when the origin or the horizon was adopted.
     """
 
@@ -78,11 +99,10 @@ class LineageTracker:
         self, host: Host, keys: SharedStore, is_blank: Callable[[], bool], wake: Callable[[], None]
     ) -> None:
         self._host, self._keys, self._is_blank, self._wake = host, keys, is_blank, wake
-        self.origin = 0
+        self.origin = self._rank = self._gaps = 0
         self.deadline = math.inf
         self.changed: Callable[[], None] = ignore
-        self._since = math.inf
-        """When the origin began to run, here or at a peer."""
+        self.since = math.inf
         self._file_origin = 0
         """The origin of the file that this member started with, unless that was empty."""
         self._source_origin = 0
@@ -99,18 +119,45 @@ class LineageTracker:
 
     # -- the store ------------------------------------------------------------------------
 
-    def load_origin(self, origin: int) -> None:
-        """Take the origin from the store, whose records this member has too."""
-        self.origin = min(self.origin or origin, origin)
+    @property
+    def saved(self) -> Saved:
+        """Return what the file should keep."""
+        return Saved(self._rank, self.origin, self._keys.horizon)
 
-    def store_loaded(self, now_ms: int) -> None:
-        """Draw an origin if the file that was read before the start has none."""
-        has_origin = bool(self.origin)
-        if not has_origin:
-            self.origin = TENTATIVE | first_generation(now_ms, self._host.rng) % TENTATIVE
+    def store_loaded(self, saved: Saved, now_ms: int) -> None:
+        """Take the lineage of the file that was read before the start, or draw an origin."""
+        self._rank, self.origin = saved.rank, saved.origin
+        self._keys.horizon = max(self._keys.horizon, saved.horizon)
+        if not saved.origin:  # the lowest bit marks a file that has data already
+            drawn = first_generation(now_ms, self._host.rng) % TENTATIVE
+            self.origin = TENTATIVE | (drawn & ~1) | (not self._is_blank())
             self.changed()
         self._confirm()
-        self._file_origin = self.origin if has_origin and not self._is_blank() else 0
+        age_ms = now_ms - (self.origin % TENTATIVE >> RANDOM_BITS)
+        if saved.origin and not (self._is_blank() or (self.origin & 1 and age_ms < UPGRADE_MS)):
+            self._file_origin = self.origin
+
+    def sift(self, records: list[Record], saved: Saved) -> list[Record]:
+        """Return the records to merge from a file that was read late, and set the others aside."""
+        keys, self._rank = self._keys, saved.rank
+        is_kin = saved.origin % TENTATIVE == self.origin % TENTATIVE
+        if not self.origin:
+            self.origin = saved.origin
+        elif is_kin and saved.horizon < keys.horizon and not keys.has_gaps:
+            old = (each for each in records if each.is_live and each.stamp < keys.horizon)
+            absent = [each for each in old if keys.slots.get(("", each.key)) is None]
+            aside = {each.key for each in absent if keys.aside.add(each)}
+            for record in absent:
+                if record.key in aside:
+                    keys.dropped(record)
+            self._report_aside([*aside], "this member")
+            return [each for each in records if each.key not in aside]
+        elif saved.origin and not is_kin and (records or saved.origin < TENTATIVE):
+            names = [each.key for each in records if each.is_live]
+            self._report_foreign("this member's store", "this member", names)
+            self._rank += 1
+            self.changed()
+        return records
 
     def _confirm(self) -> None:
         """Make a tentative origin firm if this member has data, unless that may be another's."""
@@ -131,8 +178,8 @@ class LineageTracker:
 
     def _own(self) -> Lineage:
         self._confirm()
-        keys, seconds = self._keys, max(0.0, self._host.now - self._since)
-        is_from_file = 0 < self._file_origin == self.origin
+        keys, seconds = self._keys, max(0.0, self._host.now - self.since)
+        is_from_file = 0 < self._file_origin == self.origin % TENTATIVE
         horizon = 0 if keys.has_gaps else keys.horizon
         is_blank = self.origin > TENTATIVE or self._is_blank()
         return Lineage(self.origin, horizon, seconds, is_from_file, is_blank)
@@ -163,7 +210,7 @@ class LineageTracker:
 
     def _compare_origins(self, peer: str, theirs: Lineage) -> None:
         if theirs.origin == self.origin and self.origin:
-            self._since = min(self._since, self._host.now - theirs.seconds)
+            self.since = min(self.since, self._host.now - theirs.seconds)
         elif theirs.origin != self.origin:
             self._report_stranger(peer, self._own(), theirs)
         if self._prevails(theirs.origin):
@@ -172,19 +219,32 @@ class LineageTracker:
             self._passed_origin = self.origin
 
     def _prevails(self, origin: int) -> bool:
-        return 0 < origin < (self.origin or math.inf)
+        is_refused = origin == self._reported_origin and self.origin
+        return 0 < origin < (self.origin or math.inf) and not is_refused
 
     def _report_stranger(self, peer: str, mine: Lineage, theirs: Lineage) -> None:
         """Warn if one of two origins came in a file, while the other was already running."""
         file, cluster = sorted((mine, theirs), key=lambda each: each.seconds)
         signs = cluster.origin > 0, not cluster.is_blank, cluster.seconds > LEAD_SECONDS
-        if not file.is_from_file or sum(signs) < 2 or file.origin == self._reported_origin:
+        origin = file.origin % TENTATIVE
+        if (
+            not file.is_from_file
+            or sum(signs) < 2
+            or origin in (self._reported_origin, cluster.origin)
+        ):
             return
-        self._reported_origin = file.origin
-        whose, other, keys = f"the store of {peer}", "this member", ""
-        if file is mine:
-            names = [each.key for each in self._keys.items()]
-            whose, other, keys = "this member's store", peer, f" ({_listed(names) or 'none'})"
+        self._reported_origin = origin
+        if file is not mine:
+            self._report_foreign(f"the store of {peer}", "this member", [])
+            return
+        self._report_foreign("this member's store", peer, [each.key for each in self._keys.items()])
+        if cluster.origin:  # or the same file would pass for the cluster's own at the next deploy
+            self.origin, self._rank = self.origin | TENTATIVE, self._rank + 1
+            self._has_heard_firm = True
+            self.changed()
+
+    def _report_foreign(self, whose: str, other: str, names: Sequence[str]) -> None:
+        keys = f" ({_listed(names)})" if names else ""
         self._host.bump("store_foreign")
         self._host.remark(
             "foreign store",
@@ -201,14 +261,11 @@ class LineageTracker:
         keys.has_gaps &= not comparison.is_whole
         if missed is not None and lineage.horizon < missed.horizon:
             return
-        if names := [each.key for each in comparison.withheld if keys.set_aside(each)]:
-            self._host.remark(
-                f"set aside {names[0]}",
-                f"the store that these shared keys come from is older than the deletions that"
-                f" {peer} remembers, so they may have been deleted, and are set aside:"
-                f" {_listed(names)}; to bring them back, run `trio-gossip shared restore` on this"
-                " host",
-            )
+        if comparison.withheld and not comparison.is_whole and self._gaps < GAPS_MAX:
+            self._gaps += 1
+            return
+        self._report_aside([each.key for each in comparison.withheld if keys.set_aside(each)], peer)
+        self._gaps = 0
         self._missed = None
         self._withhold()
         before = self.origin, keys.horizon
@@ -217,9 +274,21 @@ class LineageTracker:
             if self._passed_origin == self.origin:
                 others = [m.name for m in self._host.members() if self._is_other(m.name, peer)]
                 self._compare_with(self._host.rng.sample(others, min(ORIGIN_PEERS, len(others))))
-            self.origin, self._since = lineage.origin, self._host.now - lineage.seconds
+            self.origin, self.since = lineage.origin, self._host.now - lineage.seconds
         if (self.origin, keys.horizon) != before:
             self.changed()
+
+    def _report_aside(self, names: Sequence[str], peer: str) -> None:
+        for _ in names:
+            self._host.bump("state_set_aside")
+        if names:
+            self._host.remark(
+                f"set aside {min(names)}",
+                f"the store that these shared keys come from is older than the deletions that"
+                f" {peer} remembers, so they may have been deleted, and are set aside:"
+                f" {_listed(names)}; to bring them back, run `trio-gossip shared restore` on this"
+                " host",
+            )
 
     def _is_other(self, name: str, peer: str) -> bool:
         return name not in (self._host.name, peer) and self.is_understood_by(name)
@@ -242,21 +311,27 @@ class LineageTracker:
 
     def counted(self, name: str, is_active: bool) -> None:
         """Handle a member that has become active or inactive."""
-        self._since = min(self._since, self._host.now)
         self._has_new_peer |= is_active and name != self._host.name
 
-    def introduce(self, peer: str) -> None:
-        """Exchange lineages after a join with a peer that has the same records."""
+    def introduce(self, peer: str, is_comparing: Callable[[str], bool]) -> None:
+        """Exchange lineages after a join, even if the records are equal.
 
-        def read(response: bytes | Exception) -> None:
-            with suppress(DecodeError):
-                if isinstance(response, bytes) and (it := split_lineage_untrusted(response)[0]):
-                    self.hear(peer, it)
+        The oldest member is asked too, since the peer may be a neighbour or an older build.
+        """
+        if not self._has_new_peer:
+            return
+        self._has_new_peer, host = False, self._host
+        others = (each for each in host.members() if self._is_other(each.name, ""))
+        oldest = min(others, key=lambda each: each.life, default=None)
+        for name in dict.fromkeys([peer, oldest.name if oldest else peer]):
+            if self.is_understood_by(name) and not is_comparing(name):
+                with suppress(LocalProtocolError):  # it is gone, or too many requests are out
+                    host.request(name, encode_lineage(self.describe()), partial(self._read, name))
 
-        if self._has_new_peer and self.is_understood_by(peer):
-            self._has_new_peer = False
-            with suppress(LocalProtocolError):  # the peer is gone, or too many requests are out
-                self._host.request(peer, encode_lineage(self.describe()), read)
+    def _read(self, peer: str, response: bytes | Exception) -> None:
+        with suppress(DecodeError):
+            if isinstance(response, bytes) and (lineage := split_lineage_untrusted(response)[0]):
+                self.hear(peer, lineage)
 
     def _compare_with(self, peers: Iterable[str]) -> None:
         self._due.update(dict.fromkeys(peers))

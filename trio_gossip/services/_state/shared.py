@@ -235,17 +235,13 @@ class SharedStore(Store):
 
     def is_withheld(self, record: Record) -> bool:
         """Return whether a record is an old value whose deletion this replica may have missed."""
-        if record.stamp >= self.withheld_below or not record.is_live:
-            return False
-        held = self.slots.held.get(("", record.key))
-        return held is not None and held.record is record and held.is_old
+        return record.stamp < self.withheld_below and self.is_old(record)
 
     def set_aside(self, record: Record) -> bool:
         """Set a record aside if it is still withheld and there is room, and return whether so."""
         if not (self.is_withheld(record) and self.aside.add(record)):
             return False
         self.drop(("", record.key))
-        self.increment("state_set_aside")
         return True
 
     def bring_back(self, keys: Sequence[str], *, now_ms: int) -> None:
