@@ -9,8 +9,6 @@ from typing import ParamSpec, TypeVar
 P = ParamSpec("P")
 Result = TypeVar("Result")
 
-_NOT_ASYNC = "must be an async function: it returned"
-
 
 class ThreadGuard:
     """A guard that rejects calls from any thread except the thread that created it.
@@ -47,10 +45,5 @@ async def call_async(
     result = function(*args, **kwargs)
     if not hasattr(result, "__await__"):
         name = getattr(function, "__qualname__", repr(function))
-        raise TypeError(f"{name} {_NOT_ASYNC} {type(result).__name__}")
+        raise TypeError(f"{name} must be an async function: it returned {type(result).__name__}")
     return await result
-
-
-def was_not_async(error: BaseException) -> bool:
-    """Return whether :func:`call_async` has raised this error because of a plain function."""
-    return type(error) is TypeError and _NOT_ASYNC in str(error)

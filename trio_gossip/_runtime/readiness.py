@@ -23,6 +23,8 @@ SLOW_LOOP_SECONDS: Final = 2.0
 notices within two more seconds. It keeps its running jobs until ``job_patience`` has passed.
 """
 
+_BUT_RUNS: Final = ", except scheduled and once-only runs that are in progress"
+
 
 class Hold(Enum):
     """A reason why a member is not ready. If several apply, the first is reported."""
@@ -119,7 +121,9 @@ class Readiness(Feature):
                 max(0.0, patience - SLOW_LOOP_SECONDS - WATCHDOG_SECONDS)
             ):
                 text = f"the event loop has hung for {patience:g} s"
-                self._host.remark(Remark("job_hangs", f"{text}: releasing this member's jobs"))
+                self._host.remark(
+                    Remark("job_hangs", f"{text}: releasing this member's jobs{_BUT_RUNS}")
+                )
                 self.set(Hold.HUNG, text)
                 await watchdog.responds_within(math.inf)
                 self.set(Hold.HUNG, None)

@@ -78,8 +78,6 @@ def test_misuse_of_the_asyncio_api_raises_a_clear_error():
                 raise AssertionError("the block must not be entered")
             with pytest.raises(TypeError, match="expected an async function, not NoneType"):
                 b.answers("x")(None)
-            with pytest.raises(TypeError, match=r"at_once must be an async function: .* bytes"):
-                await b.run_while_owner("x", at_once, None)
             b.answers("x")(at_once)
             with pytest.raises(AnswerError, match="at_once must be an async function"):
                 await b.ask("b", "x")

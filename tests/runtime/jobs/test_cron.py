@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from trio_gossip import LocalProtocolError, current_job
-from trio_gossip._runtime.jobs.cron import Cron
+from trio_gossip._runtime.jobs.cron import Cron, describe_schedule
 
 BERLIN = ZoneInfo("Europe/Berlin")
 DAY = 86_400
@@ -71,7 +71,7 @@ def test_the_latest_period_of_an_irregular_schedule_is_found_over_years():
     ("expression", "options", "error", "text"),
     [
         ("61 * * * *", {}, LocalProtocolError, "bad minute"),
-        ("@daily", {}, LocalProtocolError, "number of fields"),
+        ("0 3 * * * * * *", {}, LocalProtocolError, "it has 8 fields"),
         ("* * */20 * 1L", {}, LocalProtocolError, "no date matches"),
         (60, {}, TypeError, "is text"),
         *[
@@ -143,3 +143,56 @@ async def test_a_deploy_changes_the_schedule_without_an_extra_run(gossip_network
 async def test_the_date_must_be_a_datetime(gossip_network):
     with pytest.raises(TypeError, match="must be a datetime, not str"):
         gossip_network.set_date("2030-01-01")
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        *[("@daily", "0 0 * * *"), (" @Weekly\r\n", "0 0 * * 0"), ("@annually", "0 0 1 1 *")],
+        *[("0 3 ? * MON", "0 3 * * 1"), ("0 3 15 * ?", "0 3 15 * *")],
+        *[("0 3 * * sat-sun", "0 3 * * 0,6"), ("0 3 * * WED,FRI-MON", "0 3 * * 0,1,3,5,6")],
+        *[("0 15 10 ? * MON-FRI", "15 10 * * 1-5"), ("0 0/5 14 * * ?", "*/5 14 * * *")],  # Quartz
+        *[("0 15 10 ? * 6L *", "15 10 * * 5L"), ("0 15 10 ? * FRIL", "15 10 * * 5L")],
+        *[("0 18 ? * 2-6 *", "0 18 * * 1-5"), ("cron(0 8 1 * ? *)", "0 8 1 * *")],  # EventBridge
+        *[("0 9 ? * 2#1 *", "0 9 * * 1#1"), ("0 3 * * ? *", "0 3 * * *")],
+    ],
+)
+def test_an_expression_from_elsewhere_means_what_it_does_there(typed, meant):
+    start = microseconds(2030, 1, 1)
+    assert times(Cron(typed, "UTC"), start, 30) == times(Cron(meant, "UTC"), start, 30)
+
+
+@pytest.mark.parametrize("prefix", ["CRON_TZ=Europe/Berlin", 'TZ="Europe/Berlin"'])
+@pytest.mark.parametrize("zone", ["UTC", BERLIN])
+def test_an_expression_may_name_its_zone(prefix, zone):
+    assert Cron(f"{prefix} @daily", zone).id == Cron("0 0 * * *", BERLIN).id
+
+
+@pytest.mark.parametrize(
+    ("expression", "cause"),
+    [
+        *[("0 3 * *", "it has 4 fields"), ("@reboot", "run_once"), ("@dayly", "@daily")],
+        *[("@every 5m", "add_every"), ("rate(5 minutes)", "add_every")],
+        *[("0 3 * * ? 2031", "year"), ("0 0 3 ? * 2", "write MON to SUN")],
+        *[("0 3 ? * 0 *", "1 for Sunday"), ("0 0 3 15W * ?", "only L and LW")],
+        *[("CRON_TZ=Asia/Tokyo 0 3 * * *", "another time zone")],
+    ],
+)
+def test_a_refusal_names_the_cause(expression, cause):
+    with pytest.raises(LocalProtocolError, match=cause):
+        Cron(expression, BERLIN)
+
+
+@pytest.mark.parametrize("expression", ["*/90 * * * *", "0 */48 * * *", "*/61 * * * * *"])
+async def test_a_step_beyond_its_field_is_refused_or_warned_of(three, caplog, expression):
+    with pytest.raises(LocalProtocolError, match=r"the step \d+ exceeds"):
+        three[0].add_cron("job", expression, trio.sleep, 0)
+    with trio.move_on_after(1):
+        await three[0].run_cron("job", expression, trio.sleep, 0)
+    assert "the job 'job' may run too often" in caplog.text
+
+
+def test_a_schedule_is_described_from_its_text():
+    assert describe_schedule(Cron("@daily", BERLIN).text) == ("At 00:00 every day", "Europe/Berlin")
+    found = [describe_schedule(text)[0] for text in ("250000", "60000000", "7200000000", "x y")]
+    assert found == ["Every 0.25 seconds", "Every minute", "Every 2 hours", None]

@@ -1,11 +1,12 @@
 """``run_once`` in virtual time."""
 
 from contextlib import suppress
+from functools import partial
 
 import pytest
 import trio
 
-from trio_gossip import LocalProtocolError, current_job
+from trio_gossip import JobFailedError, LocalProtocolError, current_job
 from trio_gossip.services._jobs import records
 
 
@@ -193,9 +194,72 @@ async def test_a_done_job_is_not_failing_because_of_an_attempt_across_a_partitio
         assert (job.is_done, job.last_outcome, job.failures) == (True, "succeeded", 0)
 
 
-async def test_a_plain_function_raises_instead_of_being_retried(three):
-    calls = []
-    with pytest.raises(TypeError, match="must be an async function"):
-        await three[0].run_once("job", calls.append, None)
-    await trio.sleep(10)
-    assert len(calls) == 1
+async def give_up(members, function, **limits):
+    """Make the call on each member, and return the errors' messages."""
+    errors = []
+
+    async def call(member):
+        with pytest.raises(JobFailedError) as caught:
+            await member.run_once("job", function, **limits)
+        errors.append(str(caught.value))
+
+    async with trio.open_nursery() as nursery:
+        for member in members:
+            nursery.start_soon(call, member)
+    return errors
+
+
+@pytest.mark.parametrize("attempts", [1, 2, 5])
+async def test_all_calls_raise_after_the_attempts_and_a_later_call_tries_again(three, attempts):
+    runs = []
+
+    async def broken():
+        runs.append(1)
+        raise KeyError("column")
+
+    for number in (1, 2):
+        errors = await give_up(three, broken, attempts=attempts)
+        assert set(errors) == {
+            "the once-only job 'job' was given up: its last run raised KeyError: 'column'"
+        }
+        assert len(runs) == number * attempts
+    await three[2].run_once("job", trio.lowlevel.checkpoint, attempts=1)
+
+
+async def test_a_call_that_comes_after_a_failure_raises_with_the_others(three, nursery):
+    migration = Migration(nursery, broken=three)
+    nursery.start_soon(partial(give_up, three[:1], partial(migration.run, three[0]), attempts=3))
+    await trio.sleep(5)
+    await give_up(three[1:], partial(migration.run, three[0]), attempts=3)
+    assert len(migration.begun) == 3
+
+
+async def test_a_call_without_limits_goes_on_when_others_give_up(three, nursery):
+    migration = Migration(nursery, broken=three[:1])
+    nursery.start_soon(partial(give_up, three[:1], partial(migration.run, three[0]), attempts=1))
+    await trio.sleep(0.5)
+    await three[1].run_once("job", migration.run, three[1])
+    assert migration.begun == three[:2]
+
+
+@pytest.mark.parametrize(("attempts", "count"), [(None, 1), (2, 2)])
+async def test_a_timeout_stops_each_run(three, attempts, count):
+    runs = []
+
+    async def hang():
+        runs.append(1)
+        await trio.sleep_forever()
+
+    errors = await give_up(three, hang, timeout=3, attempts=attempts)
+    assert (len(runs), {each.endswith("its last run timed out") for each in errors}) == (
+        count,
+        {True},
+    )
+
+
+async def test_a_timeout_also_ends_quick_failures_and_the_wait_for_a_majority(three, nursery):
+    migration = Migration(nursery, broken=three)
+    await give_up(three, partial(migration.run, three[0]), timeout=10)
+    assert len(migration.begun) == 3
+    for error in await give_up(three, trio.sleep_forever, timeout=10, majority_of=7):
+        assert error.endswith("waiting for a majority: 4 members must be alive, and 3 are")

@@ -26,6 +26,9 @@ class Observer:
     def overran(self, key, seconds):
         self.overruns += 1
 
+    def rescheduled(self, key, old_due, new_due, skipped):
+        pass
+
     def set_back(self, key, position, now):
         self.set_backs += 1
 

@@ -282,7 +282,7 @@ def test_a_runner_learns_of_a_higher_token_from_a_member_without_the_job(has_rea
     world = Boards("a", "agent")
     job = world.boards["a"].offer(JobSpec("job", is_sticky=True), world.now - 10)
     world.exchange()
-    job.is_token_read, higher = has_read, job.token + 10**9
+    job.read_token, higher = job.token * has_read, job.token + 10**9
     world.boards["agent"].tables.publish(job.name, Record(higher))
     world.exchange()
     assert (job.is_revoked, job.token > higher) == (has_read, not has_read)

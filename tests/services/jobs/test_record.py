@@ -12,7 +12,9 @@ from trio_gossip.services._jobs import records as records_module
 from trio_gossip.services._jobs.job import JobSpec
 from trio_gossip.services._jobs.record import (
     ERROR_BYTES_MAX,
+    TEXT_BYTES_MAX,
     TIME_MAX,
+    Failure,
     Mark,
     Outcome,
     Record,
@@ -21,24 +23,26 @@ from trio_gossip.services._jobs.record import (
     Start,
     decode_record_untrusted,
     encode_record,
-    error_name,
     merge,
+    without_details,
 )
 from trio_gossip.services._jobs.records import Records
 from trio_gossip.services._jobs.wire import JOB_BYTES_MAX, parse_untrusted
 
 FEW = st.integers(1, 3)
 STAGES = st.sampled_from(list(Stage)[1:])
+TEXTS = st.sampled_from(["", "Érror"])
 RECORDS = st.builds(
     Record,
     FEW,
     st.booleans(),
     st.builds(Start, FEW, FEW),
-    st.builds(Result, FEW, FEW, st.sampled_from(Outcome), FEW, st.sampled_from(["", "Érror"])),
+    st.builds(Result, FEW, FEW, st.sampled_from(Outcome), FEW, TEXTS, FEW, TEXTS),
     st.integers(0, 1),
     FEW,
     FEW,
-    st.builds(Mark, st.integers(1, 2), FEW, STAGES, FEW, st.booleans(), FEW, FEW, FEW, FEW),
+    st.builds(Mark, st.integers(1, 2), FEW, STAGES, FEW, st.booleans(), FEW, FEW, FEW, FEW, TEXTS),
+    given_up=st.integers(0, 2),
 )
 
 
@@ -52,11 +56,32 @@ def test_copies_merge_to_the_same_record_in_any_order_and_survive_encoding(copie
 
 
 def test_the_largest_record_fits_where_a_release_without_records_expects_a_name():
-    error = error_name(type("É\x1b" * 100, (Exception,), {})())
-    assert error.isprintable()
-    assert len(error.encode()) <= ERROR_BYTES_MAX
-    record = Record(result=Result(1, error="x" * ERROR_BYTES_MAX), mark=Mark(1, 1))
-    assert len(encode_record(record)) <= JOB_BYTES_MAX
+    failure = Failure.of(type("É\x1b" * 100, (Exception,), {})("two\n lines\0" + "é" * 999))
+    assert (failure.error + failure.message).isprintable()
+    assert failure.message.startswith("two lines?é")
+    assert [len(each.encode()) for each in failure] == [ERROR_BYTES_MAX, TEXT_BYTES_MAX]
+    result = Result(1, error=failure.error, since=1, message=failure.message)
+    record = Record(result=result, mark=Mark(1, 1, text="x" * TEXT_BYTES_MAX), given_up=1)
+    assert len(encode_record(without_details(record))) <= JOB_BYTES_MAX
+    world = Boards("a", "b")
+    world.boards["a"].tables.publish(b"job", record)
+    world.exchange()
+    assert world.boards["b"].records[b"job"] == record
+
+
+def test_the_last_success_outlasts_later_failures():
+    success = Record(start=Start(1, 100), result=Result(1, 5, Outcome.SUCCEEDED))
+    failure = Record(start=Start(2, 200), result=Result(2, 5, Outcome.RAISED))
+    for merged in (merge(success, failure), merge(failure, success), success):
+        assert decode_record_untrusted(encode_record(merged)).last_success == (1, 105)
+
+
+def test_nothing_from_before_a_job_was_forgotten_comes_back_but_its_token():
+    old = Record(3, True, Start(4, 1), Result(4, 1, Outcome.SUCCEEDED), counted=9, mark=Mark(9, 2))
+    assert merge(old, Record(forgotten=5)) == Record(3, forgotten=5)
+    again = old._replace(start=Start(6, 1), result=Result(6, 1, Outcome.SUCCEEDED), mark=Mark(9, 6))
+    assert merge(Record(forgotten=5), again) == again._replace(forgotten=5)
+    assert not merge(Record(forgotten=5), old._replace(result=Result(6, 1, Outcome.RAISED))).is_done
 
 
 def test_the_encoding_of_a_record():

@@ -234,7 +234,7 @@ def test_a_once_only_job_that_moves_before_its_attempt_has_not_failed():
     board.release(duty.job)
     boards.offer(spec, "b", kind=OnceDuty)
     assert boards.work(boards.now, None) == [("b", None)]
-    assert board.records[duty.job.name].result[2:] == (Outcome.NONE, 0, "")
+    assert board.records[duty.job.name].result[2:5] == (Outcome.NONE, 0, "")
 
 
 def test_a_clock_beyond_the_last_period_causes_no_busy_loop():

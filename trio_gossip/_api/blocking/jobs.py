@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple, cast
+
+from trio_gossip._model.errors import ClusterStoppedError
+from trio_gossip._runtime.jobs.added import JobHandle
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -28,7 +32,75 @@ class JobsProxy:
         self, method: str, first: tuple[object, ...], function: Any, args: Any, **options: object
     ) -> Any:
         start = partial(self._thread.start, getattr(self._inside, method), *first, **options)
-        return self._backend.run_job(f"Cluster.{method}", start, function, *args)
+        threads = self._inside._driver.jobs.threads
+        return self._backend.run_job(f"Cluster.{method}", start, function, args, threads)
+
+    def _add(self, method: str, key: str, *rest: Any, **options: Any) -> JobHandle:
+        """Call a method whose last positional arguments are the function and a tuple for it."""
+        *first, function, args = rest
+        bound = self._backend.job_function(function, args, self._inside._driver.jobs.threads)
+        handle = self._thread.call(
+            partial(getattr(self._inside, method), key, *first, bound, **options)
+        )
+
+        def remove() -> None:
+            with suppress(ClusterStoppedError):
+                self._thread.call(handle.remove)
+
+        return JobHandle(key, remove)
+
+    def add_cron(
+        self,
+        key: str,
+        expression: str,
+        function: Callable[[*Args], object],
+        *args: *Args,
+        tz: str | ZoneInfo = "UTC",
+        timeout: float | None = None,
+        again: bool = False,
+        catch_up: float | None = None,
+        tag: Tag = None,
+        majority_of: int | None = None,
+        voters: Tag = None,
+        sticky: bool = False,
+    ) -> JobHandle:
+        """Add a cron job, whose function runs in a thread; see :meth:`Cluster.add_cron`."""
+        options = {"tag": tag, "majority_of": majority_of, "voters": voters, "sticky": sticky}
+        add = partial(self._add, "add_cron", key, expression, function, args, **options)
+        return add(tz=tz, timeout=timeout, again=again, catch_up=catch_up)
+
+    def add_every(
+        self,
+        key: str,
+        seconds: float,
+        function: Callable[[*Args], object],
+        *args: *Args,
+        timeout: float | None = None,
+        again: bool = False,
+        catch_up: float | None = None,
+        tag: Tag = None,
+        majority_of: int | None = None,
+        voters: Tag = None,
+        sticky: bool = False,
+    ) -> JobHandle:
+        """Add a periodic job, whose function runs in a thread; see :meth:`Cluster.add_every`."""
+        options = {"tag": tag, "majority_of": majority_of, "voters": voters, "sticky": sticky}
+        add = partial(self._add, "add_every", key, seconds, function, args, **options)
+        return add(timeout=timeout, again=again, catch_up=catch_up)
+
+    def add_singleton(
+        self,
+        key: str,
+        function: Callable[[*Args], object],
+        *args: *Args,
+        tag: Tag = None,
+        majority_of: int | None = None,
+        voters: Tag = None,
+        sticky: bool = False,
+    ) -> JobHandle:
+        """Add a singleton job, which runs in a thread; see :meth:`Cluster.add_singleton`."""
+        options = {"tag": tag, "majority_of": majority_of, "voters": voters, "sticky": sticky}
+        return self._add("add_singleton", key, function, args, **options)
 
     def run_while_owner(
         self,
@@ -100,6 +172,8 @@ class JobsProxy:
         key: str,
         function: Callable[[*Args], object],
         *args: *Args,
+        attempts: int | None = None,
+        timeout: float | None = None,
         tag: Tag = None,
         majority_of: int | None = None,
         voters: Tag = None,
@@ -109,4 +183,5 @@ class JobsProxy:
         If this member is the one to try, the function runs in the calling thread.
         """
         options = {"tag": tag, "majority_of": majority_of, "voters": voters}
-        return cast("None", self._offer("run_once", (key,), function, args, **options))
+        offer = partial(self._offer, "run_once", (key,), function, args, **options)
+        return cast("None", offer(attempts=attempts, timeout=timeout))

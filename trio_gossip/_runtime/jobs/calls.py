@@ -7,23 +7,25 @@ from __future__ import annotations
 import math
 from abc import ABC, abstractmethod
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import trio
 
-from trio_gossip._runtime.callbacks import was_not_async
-from trio_gossip._runtime.jobs.reports import Reports
+from trio_gossip._model.errors import JobFailedError
+from trio_gossip._runtime.jobs.function import Threads, in_this_run
+from trio_gossip._runtime.jobs.reports import Reports, describe_result, logging_mistakes
 from trio_gossip._runtime.jobs.run import JobRun, as_current
 from trio_gossip._util.logs import get_logger
 from trio_gossip.services._jobs.board import Board
 from trio_gossip.services._jobs.duty import Duty, OnceDuty, SingletonDuty
 from trio_gossip.services._jobs.job import tag_text
 from trio_gossip.services._jobs.periodic import PeriodicDuty
-from trio_gossip.services._jobs.record import TIME_MAX, Outcome, error_name
+from trio_gossip.services._jobs.record import NO_FAILURE, TIME_MAX, Failure, Outcome
 from trio_gossip.services._jobs.wire import job_name
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+    from concurrent.futures import Future
 
     from trio_gossip._runtime.host import Host
     from trio_gossip.services._jobs.job import Job, JobSpec
@@ -35,12 +37,17 @@ REPLACE_SECONDS: Final = 0.25
 then raises an error.
 """
 
+THREAD_SECONDS: Final = 0.5
+"""Seconds that a run's thread has to end after its timeout. It is then logged as still running."""
+
 
 class JobCalls(ABC):
     """The calls of ``run_while_owner``, ``run_every``, ``run_cron`` and ``run_once``.
 
     Attributes:
         runs: The current run of each job.
+        schedules: The duty of each periodic job.
+        threads: Runs plain functions.
         save: Writes the records to the store, if there is one.
     """
 
@@ -51,6 +58,8 @@ class JobCalls(ABC):
         self.board = Board(host.config.name, host.config.floor_silent, self._wall_us, self._notify)
         self.reports = Reports(host, self.wake)
         self.runs: dict[Job, JobRun] = {}
+        self.schedules: dict[Job, Duty] = {}
+        self.threads = Threads()
         self.save: Callable[[], Awaitable[object]] | None = None
         self._changed: dict[Job, trio.Event] = {}
 
@@ -73,8 +82,11 @@ class JobCalls(ABC):
         if spec.schedule:
             await self._wait_for_cancelled_call(spec)
         kind = PeriodicDuty if spec.schedule else OnceDuty if spec.is_once else SingletonDuty
-        duty, result = kind(self.board, spec, self.reports, trio.current_time()), None
+        with logging_mistakes(spec.key):
+            duty, result = kind(self.board, spec, self.reports, trio.current_time()), None
         job = duty.job
+        if spec.schedule:
+            self.schedules[job] = duty
         try:
             while not duty.is_over:
                 await trio.lowlevel.checkpoint_if_cancelled()
@@ -89,11 +101,23 @@ class JobCalls(ABC):
                         await changed.wait()
             if spec.is_once and self.save is not None:
                 await self.save()
+            if isinstance(duty, OnceDuty) and duty.has_failed:
+                self._give_up(duty, result)
             return result if spec.is_singleton else None
         finally:
+            self.schedules.pop(job, None)
             duty.close()
             self._release_if_idle(job)
-            self._signal(job)
+            self.signal(job)
+
+    def _give_up(self, duty: OnceDuty, own_error: object) -> NoReturn:
+        """Log and raise the failure of a once-only job."""
+        cause = f"it is waiting for {duty.obstacle}"
+        if duty.obstacle is None:
+            cause = f"its last run {describe_result(self.board.records[duty.job.name].result)}"
+        error = JobFailedError(f"the once-only job {duty.spec.key!r} was given up: {cause}")
+        logger.error("%s", error)
+        raise error from own_error if isinstance(own_error, Exception) else None
 
     async def _wait_for_cancelled_call(self, spec: JobSpec) -> None:
         """Wait until a cancelled call of the job has ended, so that a program can replace it."""
@@ -116,14 +140,15 @@ class JobCalls(ABC):
             self._changed[job] = trio.Event()
         return self._changed[job]
 
-    def _signal(self, job: Job) -> None:
+    def signal(self, job: Job) -> None:
+        """Make a job's calls look at it again."""
         if (changed := self._changed.pop(job, None)) is not None:
             changed.set()
 
     # -- runs -----------------------------------------------------------------------------
 
     async def _run(self, duty: Duty, function: Callable[[], Awaitable[Any]]) -> Any:
-        """Call the function once. Log its error, which only a singleton job's call raises."""
+        """Call the function once. Log its error, and return that unless the job is a singleton."""
         host, job, spec = self._host, duty.job, duty.spec
         if self.save is not None and spec.schedule:  # or a restart could repeat the period
             await self.save()
@@ -131,21 +156,21 @@ class JobCalls(ABC):
                 return duty.abandon()
         period = None if duty.period is None else duty.period / 1e6
         run = self.runs[job] = JobRun(spec, job if self._has_tokens else None, period)
-        outcome, error_type, result = Outcome.INTERRUPTED, "", None
+        outcome, failure, result = Outcome.INTERRUPTED, NO_FAILURE, None
         duty.begin(trio.current_time())
         if spec.schedule:
             host.bump("job_period")
         watch = partial(self._watch, duty, run)
         try:
             with run._scope, as_current(run):
-                result = await run._call(function, partial(self._insist, run), watch)
+                value = await run._call(function, partial(self._insist, job, run), watch)
+                result = value if spec.is_singleton else None
         except Exception as error:
-            error_type = error_name(error)
+            failure, result = Failure.of(error), error
             self._log_error(spec)
             if spec.is_singleton or not run._scope.cancel_called:
                 outcome = Outcome.RAISED
-            # A plain function has done its work, so a retry would repeat that for ever.
-            if spec.is_singleton or (spec.is_once and was_not_async(error)):
+            if spec.is_singleton:
                 raise
         finally:
             run._end()
@@ -154,20 +179,35 @@ class JobCalls(ABC):
                 outcome = Outcome.SUCCEEDED
             elif run._has_timed_out:
                 outcome = Outcome.TIMED_OUT
-            duty.end(trio.current_time(), outcome, error_type)
-            self._signal(job)
+            duty.end(trio.current_time(), outcome, failure)
+            if run._thread is not None and not (run._thread.done() or host.stopped):
+                self._leave_thread(job.name, run._thread)
+            self.signal(job)
         if isinstance(duty, SingletonDuty):
             duty.may_be_final = not (run._checks_owners or run._scope.cancel_called)
             if run._defers_to_owner:
                 self.board.pass_on(job, to_owner=True)
         return result
 
+    def _leave_thread(self, name: bytes, thread: Future[Any]) -> None:
+        """Offer a job again only when the thread of its run has ended, so that none pile up."""
+
+        def set_blocked(*, is_blocked: bool) -> None:
+            self.board.set_blocked(name, is_blocked=is_blocked)
+            self.wake()
+
+        set_blocked(is_blocked=True)
+        thread.add_done_callback(in_this_run(partial(set_blocked, is_blocked=False)))
+
     def _log_error(self, spec: JobSpec) -> None:
         self._host.bump("job_raised")
         if spec.schedule:
             text = "the periodic job %r raised an error; it runs again next period"
         elif spec.is_once:
-            text = "the once-only job %r raised an error; it will be tried again"
+            text = "the once-only job %r raised an error"
+            text += "" if spec.attempts or spec.timeout else "; it will be tried again"
+        elif spec.is_added:
+            text = "the job %r raised an error; this member offers it again after a pause"
         else:
             text = "the job %r raised an error and no longer runs on this member"
         logger.error(text, spec.key, exc_info=True)  # noqa: LOG014 - called by the handler
@@ -179,21 +219,46 @@ class JobCalls(ABC):
         while True:
             now = trio.current_time()
             if now >= deadline and not run._stopping.is_set():
-                run._has_timed_out = True
-                run._stop()
-                self.reports.timed_out(run.key, timeout)
-                duty.time_out(now)
+                self._time_out(duty, run, timeout)
+                await trio.sleep(THREAD_SECONDS)
+                self._check_thread(duty, run)
             deadline = deadline if now < deadline else math.inf
+            now = trio.current_time()
             if (until := min(now + max(duty.watch(now), 1e-6), deadline)) == math.inf:
                 return
             await trio.sleep_until(until)
 
-    async def _insist(self, run: JobRun) -> None:
+    def _time_out(self, duty: Duty, run: JobRun, timeout: float) -> None:
+        run._has_timed_out = True
+        run._stop()
+        self.reports.timed_out(run.key, timeout)
+        self.board.insist(duty.job, is_working=False)
+        duty.time_out(trio.current_time())
+        if isinstance(duty, OnceDuty):
+            duty.check_limits(trio.current_time())
+
+    def _check_thread(self, duty: Duty, run: JobRun) -> None:
+        """Report a thread that has outlasted its timeout. A call that has failed does not wait."""
+        if run._thread is not None:
+            self.reports.thread_left(run.key)
+            if isinstance(duty, OnceDuty) and duty.has_failed:
+                run._thread_scope.cancel()
+
+    async def _insist(self, job: Job, run: JobRun) -> None:
         """Warn of a run that does not stop when told to, and cancel it again."""
         while True:
             await trio.sleep(max(self._host.config.job_patience, 1.0))
             self.reports.stuck(run.key)
             run._cancel_again()
+            has_successor = job.spec.is_once or self.board.rivals.successors(job)
+            if run._has_timed_out and run._thread is not None and has_successor:
+                run._thread_scope.cancel()
+
+    def insist_on_runs(self) -> None:
+        """Keep the scheduled and once-only runs that are at work, while the event loop hangs."""
+        for job, run in self.runs.items():
+            is_working = run._has_started and not (run._is_singleton or run._has_timed_out)
+            self.board.insist(job, is_working=is_working)
 
     def stop(self, job: Job) -> None:
         """Tell a job's current run to stop."""
@@ -206,12 +271,12 @@ class JobCalls(ABC):
         is_over = job.spec.is_once and self.board.records[job.name].is_done
         if job.is_revoked or is_over or (job.is_stopping and job.spec.is_singleton):
             self.stop(job)
-        self._signal(job)
+        self.signal(job)
 
     def wake_calls(self) -> None:
         """Make all calls look at their jobs and at the wall clock again."""
         for job in list(self._changed):
-            self._signal(job)
+            self.signal(job)
 
     def end(self) -> None:
         """Stop all runs and wake all calls, because the cluster has stopped."""

@@ -7,23 +7,31 @@ runs only the first time. Other expressions follow the clock as it runs.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
+from functools import lru_cache
 from typing import Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
+import cronsim.explain  # noqa: F401  # pyright: ignore[reportUnusedImport] - a running member imports nothing
 from cronsim import CronSim, CronSimError
 
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._runtime.jobs.expressions import oversized_step, translate
 from trio_gossip.services._jobs.record import TIME_MAX
 from trio_gossip.services._jobs.schedule import Schedule
 
 _SECOND: Final = 1_000_000
 _MINUTE: Final = 60 * _SECOND
 _SOME_TIME: Final = 1_700_000_000 * _SECOND
+_UNITS: Final = (("day", 86_400), ("hour", 3600), ("minute", 60))
 
 
 class Cron(Schedule):
     """The times that match a cron expression.
+
+    Attributes:
+        doubt: A sentence on a step that cannot mean what it says, or None.
 
     Raises:
         TypeError: An argument has the wrong type.
@@ -33,18 +41,25 @@ class Cron(Schedule):
     def __init__(self, expression: object, zone: object) -> None:
         if not isinstance(expression, str):
             raise TypeError(f"a cron expression is text, not {type(expression).__name__}")
-        fields, self._zone = expression.upper().split(), _find_zone(zone)
+        try:
+            fields, own_zone = translate(expression)
+            CronSim(" ".join(fields), datetime.fromtimestamp(0, UTC))
+        except (CronSimError, ValueError) as error:
+            cause = str(error).lower() if isinstance(error, CronSimError) else error
+            raise LocalProtocolError(
+                f"{expression!r} is not a cron expression ({cause}); give the minute,"
+                ' hour, day of the month, month and day of the week, as in "0 3 * * MON"'
+            ) from None
+        self._zone = _find_zone(zone)
+        if own_zone is not None:
+            if str(self._zone) not in ("UTC", own_zone):
+                raise LocalProtocolError(f"{expression!r} names another time zone than tz={zone!s}")
+            self._zone = _find_zone(own_zone)
         super().__init__(ascii(f"{' '.join(fields)} {self._zone}"))
+        self.doubt = (step := oversized_step(fields)) and f"in {expression!r}, {step}"
         self._last = (TIME_MAX, TIME_MAX)
         # cronsim applies Debian's rules only to five fields, so the seconds are evaluated apart.
         self._minutes, self._seconds = " ".join(fields[-5:]), [0]
-        try:
-            CronSim(expression, datetime.fromtimestamp(0, UTC))
-        except (CronSimError, ValueError) as error:
-            raise LocalProtocolError(
-                f"{expression!r} is not a cron expression ({str(error).lower()}); give the minute,"
-                ' hour, day of the month, month and day of the week, as in "0 3 * * MON"'
-            ) from None
         if len(fields) == 6:
             seconds = CronSim(f"{fields[0]} * * * * *", datetime.fromtimestamp(59, UTC))
             self._seconds = sorted({next(seconds).second for _ in range(60)})
@@ -80,6 +95,18 @@ def _find_zone(zone: object) -> tzinfo:
         return ZoneInfo(zone)
     except (ZoneInfoNotFoundError, ValueError, OSError, ImportError):
         raise LocalProtocolError(
-            f'unknown time zone {zone!r}; give a name such as "Europe/Berlin", and install the'
-            " package tzdata if this host has no time zone database"
+            f'unknown time zone {zone!r}; give a name such as "Europe/Berlin", in that letter case'
         ) from None
+
+
+@lru_cache(maxsize=1024)
+def describe_schedule(text: str) -> tuple[str | None, str | None]:
+    """Return a schedule in words and its time zone, given its text. A peer may have sent that."""
+    if text.isascii() and text.isdigit() and (seconds := int(text) / 1e6):
+        unit, size = next((each for each in _UNITS if not seconds % each[1]), ("second", 1))
+        count = seconds / size
+        return f"Every {unit}" if count == 1 else f"Every {count:.12g} {unit}s", "UTC"
+    expression, _, zone = text[1:-1].rpartition(" ")
+    with suppress(Exception):  # cronsim has no words for some expressions that it can evaluate
+        return CronSim(expression, datetime.fromtimestamp(0, UTC)).explain(), zone
+    return expression or None, zone or None

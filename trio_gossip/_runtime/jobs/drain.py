@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.host import Host
     from trio_gossip._runtime.jobs.runners import Runners
     from trio_gossip._runtime.readiness import Readiness
+    from trio_gossip.services._jobs.job import Job
 
 RECORDS_SECONDS: Final = 1.0
 """Seconds for which a leaving member waits for all alive members to acknowledge job records. After
@@ -20,8 +21,8 @@ that, one member is enough.
 """
 
 RUN_SHARE: Final = 0.875
-"""Share of ``drain_timeout`` after which a run is cancelled if another member will repeat it. It
-has the rest of the time to stop before that member starts.
+"""Share of ``drain_timeout`` after which a run is cancelled. It has the rest of the time to stop,
+and its member to tell the others how it has ended.
 """
 
 
@@ -33,6 +34,8 @@ class JobsDrain:
         self._readiness = readiness
         self._timer: trio.CancelScope | None = None
         self._is_one_enough = False
+        self._stopped: list[Job] = []
+        """The jobs whose runs were cancelled. The end of each is still to be recorded."""
         readiness.listeners.append(self._readiness_changed)
         draining.add_output("job records", self._count, self._flush)
 
@@ -40,7 +43,10 @@ class JobsDrain:
         if not self._jobs.service.is_used:
             return 0
         self._jobs.sync_members()
-        return (min if self._is_one_enough else max)(self._jobs.board.tables.unsent(), default=0)
+        unsent = self._jobs.board.tables.unsent()
+        if self._is_one_enough:
+            return min(unsent, default=0)
+        return max(unsent, default=0) + sum(job in self._jobs.runs for job in self._stopped)
 
     async def _flush(self) -> None:
         with trio.move_on_after(RECORDS_SECONDS):
@@ -53,7 +59,7 @@ class JobsDrain:
         is_leaving = Hold.LEAVING in self._readiness
         if self._timer is not None and not is_leaving:
             self._timer.cancel()
-            self._timer, self._is_one_enough = None, False
+            self._timer, self._is_one_enough, self._stopped = None, False, []
         elif self._timer is None and is_leaving and self._jobs.board.running:
             self._timer = trio.CancelScope()
             if not self._host.stopped:
@@ -62,6 +68,6 @@ class JobsDrain:
     async def _stop_runs(self, scope: trio.CancelScope) -> None:
         with scope:
             await trio.sleep(RUN_SHARE * self._host.config.drain_timeout)
-            for job in list(self._jobs.runs):
-                if job.spec.again or job.spec.is_once:
-                    self._jobs.stop(job)
+            self._stopped = [job for job in self._jobs.runs if not job.spec.is_singleton]
+            for job in self._stopped:
+                self._jobs.stop(job)

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
+from trio_gossip._model.errors import ClusterStoppedError
 from trio_gossip._util.logs import get_logger
 from trio_gossip.engine.outputs import Remark
+from trio_gossip.services._jobs.record import TIME_MAX, Outcome
 from trio_gossip.services._jobs.wire import split_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Generator, Sequence
 
     from trio_gossip._runtime.host import Host
     from trio_gossip.services._jobs.job import Job
-    from trio_gossip.services._jobs.record import Record
+    from trio_gossip.services._jobs.record import Record, Result
 
 logger = get_logger("trio_gossip.jobs")
 
@@ -24,6 +27,9 @@ MISSED_LOG_SECONDS: Final = 60.0
 """Minimum seconds between two log lines about one job's missed periods. The periods in between are
 added up in the next line.
 """
+
+NAMED_MAX: Final = 8
+"""Maximum number of waiting jobs that a warning names. It counts the others."""
 
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
@@ -83,6 +89,29 @@ class Reports:
         text = f"stopping a run of the job {key!r} after its timeout of {seconds:g} s"
         self._warn("job_timed_out", key, text)
 
+    def thread_left(self, key: str) -> None:
+        """Warn of a thread that has outlasted its run's timeout."""
+        text = (
+            f"a thread of the job {key!r} is still working after its timeout, and cannot be"
+            " cancelled; this member does not run the job again until that thread has ended"
+        )
+        self._warn("job_thread_left", key, text)
+
+    def waiting(self, keys: Sequence[str], obstacle: str) -> None:
+        """Warn of jobs that have no runner for the same reason."""
+        more = f" and {len(keys) - NAMED_MAX} more" if len(keys) > NAMED_MAX else ""
+        names = ", ".join(map(repr, keys[:NAMED_MAX])) + more
+        self._warn("job_waiting", obstacle, f"no member runs {names}: waiting for {obstacle}")
+
+    def rescheduled(self, key: str, old_due: int, new_due: int, skipped: int | None) -> None:
+        """Log a change of a schedule, as a warning if it passes over a time of the new one."""
+        text = f"the job {key!r} has a new schedule: it is due at {_date(new_due)}, and not at"
+        if skipped is None:
+            logger.info("%s %s", text, _date(old_due))
+        else:
+            text += f" {_date(old_due)}; the period of {_date(skipped)} was before the change"
+            self._warn("job_rescheduled", key, f"{text}, and does not run")
+
     def stuck(self, key: str) -> None:
         """Warn of a run that does not stop."""
         text = f"the job {key!r} was told to stop {self._host.config.job_patience:g} s ago"
@@ -108,13 +137,17 @@ class Reports:
         else:  # tokens keep rising without it
             self._host.bump("job_forgotten")
 
-    def last_copy(self, count: int) -> None:
-        """Warn that the successes of once-only jobs end with this member."""
+    def last_copy(self, done: int, periodic: Sequence[str]) -> None:
+        """Warn that the records of once-only jobs, and of some periodic ones, end here."""
+        losses = [f"finished once-only jobs would run again (jobs: {done})"] * bool(done)
+        if periodic:
+            more = f" and {len(periodic) - 1} more" if periodic[1:] else ""
+            losses.append(f"{periodic[0]!r}{more} would miss periods without a report")
         self._host.bump("job_last_copy")
         logger.warning(
-            "no member keeps running, so finished once-only jobs would run again (jobs: %d)."
-            " To remember them, pass a file as store= (--store for an agent)",
-            count,
+            "no member keeps running, so %s. To remember them, pass a file as store= (--store for"
+            " an agent)",
+            ", and ".join(losses),
         )
 
     def _forgot(self, key: str, consequence: str) -> None:
@@ -127,6 +160,24 @@ class Reports:
         self._host.remark(Remark(f"{counter} {key}", text))
 
 
+@contextmanager
+def logging_mistakes(key: object) -> Generator[None]:
+    """Log the error that refuses a call, since nobody may await the task that the call is in."""
+    try:
+        yield
+    except Exception as error:
+        if not isinstance(error, ClusterStoppedError):
+            logger.error("the job %r is not offered: %s", key, error)  # noqa: TRY400 - it is raised too
+        raise
+
+
+def describe_result(result: Result) -> str:
+    """Return a phrase for a run that has not succeeded, such as ``"raised KeyError: 'id'"``."""
+    if result.outcome is Outcome.RAISED:
+        return ": ".join(filter(None, [f"raised {result.error}", result.message]))
+    return "timed out" if result.outcome is Outcome.TIMED_OUT else "was interrupted"
+
+
 def _log_missed(key: str, missed: _Missed) -> None:
     count, first, last, cause = missed
     if count == 1:
@@ -137,4 +188,6 @@ def _log_missed(key: str, missed: _Missed) -> None:
 
 
 def _date(time: int) -> str:
+    if time >= TIME_MAX:
+        return "no time"
     return f"{_EPOCH + timedelta(microseconds=time):%Y-%m-%d %H:%M:%S} UTC"

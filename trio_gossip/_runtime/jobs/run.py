@@ -18,6 +18,7 @@ from trio_gossip._util.exports import exported_from
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Generator, Sequence
+    from concurrent.futures import Future
 
     from trio_gossip._model.members import Member
     from trio_gossip.services._jobs.job import Job, JobSpec
@@ -49,7 +50,10 @@ class JobRun:
         self._token = 0
         self._stopping = threading.Event()
         self._is_singleton = spec.is_singleton
-        self._saw_stop = self._is_finished = self._has_timed_out = False
+        self._saw_stop = self._is_finished = self._has_timed_out = self._has_started = False
+        self._outlives_exit = spec.is_added or not spec.is_singleton
+        self._thread: Future[Any] | None = None
+        """The end of the thread that the run waits for after its cancellation."""
         self._cause: str | None = None
         """The text of the run's cancellation: empty if there is none, and None if unknown."""
         self._received: set[str] = set()
@@ -62,7 +66,7 @@ class JobRun:
         """Repeats the cancellation on asyncio. Trio does that by itself."""
         self._scope = trio.CancelScope()
         self._thread_scope = trio.CancelScope(shield=True)
-        """Shields the wait for a thread; cancelled only when the cluster stops."""
+        """Shields the wait for a thread; cancelled when the cluster stops, or after a timeout."""
 
     @property
     def token(self) -> int:
@@ -72,8 +76,7 @@ class JobRun:
         with the memberlist and Serf wire protocols.
         """
         if (job := self._job) is not None:
-            job.is_token_read = True
-            self._token, self._job = job.token, None
+            self._token, self._job = job.use_token(), None
         return self._token
 
     @property

@@ -6,7 +6,7 @@ The leader election and the schedule are sans-IO; see ``services/_jobs/``.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
@@ -20,8 +20,10 @@ from trio_gossip._runtime.jobs.writes import SUCCESSORS, HandoverWrites
 from trio_gossip._runtime.readiness import Hold, Readiness
 from trio_gossip.codec._services import JOBS_SERVICE
 from trio_gossip.engine.outputs import Remark
+from trio_gossip.services._jobs.job import tag_text
 from trio_gossip.services._jobs.service import Jobs
-from trio_gossip.services._jobs.wire import PRESENT
+from trio_gossip.services._jobs.tables import ROWS_MAX
+from trio_gossip.services._jobs.wire import PRESENT, job_name
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -31,6 +33,11 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.jobs.ownership import Ownership
     from trio_gossip.services._jobs.job import Job, JobSpec
     from trio_gossip.services._state.service import State
+
+RARE_SECONDS: Final = 3600.0
+"""Length of a period from which the last member without a store warns that it could be missed."""
+
+_CHECKS_PER_PATIENCE: Final = 8
 
 
 class Runners(JobCalls, Feature):
@@ -64,6 +71,10 @@ class Runners(JobCalls, Feature):
         self._flusher = HandoverWrites(host, state)
         self._releasing: set[Job] = set()
         self._synced = (-1, False)
+        self._isolation: trio.CancelScope | None = None
+        self._is_alone = self._is_watching = False
+        self._precious: dict[bytes, str] = {}
+        """The keys of the periodic jobs whose records matter across a full stop, by name."""
 
     async def serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> Any:
         """Offer a job, and run it whenever it is due on this member, until the call is over."""
@@ -71,10 +82,31 @@ class Runners(JobCalls, Feature):
             return await self.ranked.serve(spec, function)
         await self._host.check_running()
         self._ownership.check_size(spec)
+        if (spec.tag or spec.majority_of) and not self._is_watching:
+            self._is_watching = True
+            self._host.nursery.start_soon(self._report_obstacles)
+        if spec.schedule and self.save is None and len(self._precious) < ROWS_MAX:
+            first = spec.schedule.after(self.board.wall_us())
+            if spec.catch_up or spec.schedule.after(first) - first >= 1e6 * RARE_SECONDS:
+                self._precious[job_name(spec.key, tag_text(spec.tag))] = spec.key
         result = await self._serve(spec, function)
         if spec.is_once and Hold.LEAVING not in self._readiness:
             await self._readiness.wait()  # a new member may still lack what the function wrote
         return result
+
+    async def _report_obstacles(self) -> None:
+        """Warn of the jobs that their options have kept from running for ``job_patience``."""
+        patience, since = max(self._host.config.job_patience, 1.0), dict["Job", float]()
+        while True:
+            await trio.sleep(patience / _CHECKS_PER_PATIENCE)
+            now, board, keys = trio.current_time(), self.board, dict[str, list[str]]()
+            found = {j: it for j in board.jobs.values() if j.calls and (it := board.obstacle(j))}
+            since = {job: since.get(job, now) for job in found}
+            for job, obstacle in found.items():
+                if now >= since[job] + patience * (1 - 1.5 / _CHECKS_PER_PATIENCE):
+                    keys.setdefault(obstacle, []).append(job.spec.key)
+            for obstacle, names in keys.items():
+                self.reports.waiting(names, obstacle)
 
     # -- handover -------------------------------------------------------------------------
 
@@ -84,7 +116,7 @@ class Runners(JobCalls, Feature):
             return
         is_planned = not (job.is_revoked or self._host.stopped)
         if is_planned and self._flusher.is_needed() and self._readers(job):
-            job.is_stopping = True
+            job.stop()
             self._releasing.add(job)
             self._host.nursery.start_soon(self._flush_and_release, job)
         else:
@@ -136,6 +168,22 @@ class Runners(JobCalls, Feature):
             engine = self._host.engine
             self.is_due |= self._synced != (engine.version, engine.is_isolated)
 
+    def _follow_isolation(self) -> None:
+        is_isolated, scope = self._host.engine.is_isolated, self._isolation
+        if is_isolated and scope is None and not self._host.stopped:
+            self._isolation = trio.CancelScope()
+            self._host.nursery.start_soon(self._go_alone, self._isolation)
+        elif scope is not None and not is_isolated:
+            scope.cancel()
+            self._isolation, self._is_alone = None, False
+
+    async def _go_alone(self, scope: trio.CancelScope) -> None:
+        """Stop waiting for the other members. An isolated member declares none of them failed."""
+        with scope:
+            await trio.sleep(self._host.config.job_patience)
+            self._is_alone, self._synced = True, (-1, False)
+            self.wake()
+
     def sync_members(self, port_closed: str | None = None) -> None:
         """Pass the membership to the board, if it has changed."""
         engine = self._host.engine
@@ -148,13 +196,17 @@ class Runners(JobCalls, Feature):
             return name == port_closed or (member is not None and member.state is MemberState.LEFT)
 
         now = trio.current_time()
-        self.board.set_members(engine.members(), has_ended, now, is_isolated=engine.is_isolated)
+        self._follow_isolation()
+        members = [m for m in engine.members() if not self._is_alone or m.name == engine.local.name]
+        self.board.set_members(members, has_ended, now, is_isolated=engine.is_isolated)
         for job in self.board.leased:
             self._ownership.check_size(job.spec)
 
     def _readiness_changed(self) -> None:
         """Start jobs only while ready, and give them up when leaving, refused or hung."""
         readiness = self._readiness
+        if Hold.HUNG in readiness:
+            self.insist_on_runs()
         self.board.set_readiness(
             is_ready=readiness.is_ready,
             is_open=Hold.LEAVING not in readiness and Hold.REFUSED not in readiness,
@@ -170,6 +222,9 @@ class Runners(JobCalls, Feature):
             self.ranked.end()
         elif self.service.is_used and Hold.LEAVING in self._readiness and self.save is None:
             self.sync_members()
-            done = sum(record.is_done for record in self.board.records.held.values())
-            if done and not any(peer.keeps_records for peer in self.board.tables.peers.values()):
-                self.reports.last_copy(done)
+            records = self.board.records
+            done = sum(record.is_done for record in records.held.values())
+            periodic = [key for name, key in self._precious.items() if records[name].mark.serial]
+            has_heir = any(peer.keeps_records for peer in self.board.tables.peers.values())
+            if (done or periodic) and not has_heir:
+                self.reports.last_copy(done, periodic)

@@ -11,15 +11,16 @@ import math
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Final, Protocol
 
-from trio_gossip.services._jobs.record import Outcome, Record, Result, Start
+from trio_gossip.services._jobs.record import NO_FAILURE, Outcome, Record, Result, Start
 
 if TYPE_CHECKING:
     from trio_gossip.services._jobs.board import Board
     from trio_gossip.services._jobs.job import JobSpec
+    from trio_gossip.services._jobs.record import Failure
 
 RETRY_PAUSES: Final = (1.0, 60.0)
-"""Minimum and maximum seconds between two attempts at a once-only job. The pause doubles with each
-failure.
+"""Minimum and maximum seconds between two attempts at a once-only job, or at a singleton job
+that the member owns. The pause doubles with each failure.
 """
 
 RELEASE_SECONDS: Final = 3.0
@@ -52,6 +53,10 @@ class Observer(Protocol):
 
     def overran(self, key: str, seconds: float) -> None:
         """Report a run that has lasted longer than its period, which has this length."""
+        ...
+
+    def rescheduled(self, key: str, old_due: int, new_due: int, skipped: int | None) -> None:
+        """Report a change of a schedule, and a time of the new one that had already passed."""
         ...
 
     def set_back(self, key: str, position: int, now: int) -> None:
@@ -97,7 +102,7 @@ class Duty(ABC):
         self._write(Record(result=self._result(Outcome.TIMED_OUT, now)))
 
     @abstractmethod
-    def end(self, now: float, outcome: Outcome, error: str = "") -> None:
+    def end(self, now: float, outcome: Outcome, failure: Failure = NO_FAILURE) -> None:
         """Record how the function has ended."""
 
     def abandon(self) -> None:
@@ -125,26 +130,39 @@ class Duty(ABC):
 
     def _set_turn(self, *, has_turn: bool) -> None:
         if self._has_turn != has_turn:
-            self._has_turn = self.job.is_busy = has_turn
-            self.job.is_token_read = False
+            self._has_turn = has_turn
+            (self.job.take_turn if has_turn else self.job.end_run)()
 
     def _write(self, record: Record, *, is_awaited: bool = False) -> None:
         self._board.write(self.job, record, is_awaited=is_awaited)
         self._observer.wake()
 
-    def _result(self, outcome: Outcome, now: float, error: str = "") -> Result:
+    def _result(self, outcome: Outcome, now: float, failure: Failure = NO_FAILURE) -> Result:
         duration = max(1, round(1e6 * (now - self._began)))
-        return following(self._record.result, Result(self._serial, duration, outcome, 0, error))
+        began = max(1, self._board.wall_us() - duration)
+        result = Result(self._serial, duration, outcome, 0, failure.error, began, failure.message)
+        return following(self._record.result, result)
+
+
+def retry_pause(failures: int) -> float:
+    """Return the seconds to wait after this many consecutive failures."""
+    least, most = RETRY_PAUSES
+    return min(least * 2.0 ** min(failures - 1, 32), most)
 
 
 def following(before: Result, result: Result, *, is_failure: bool = False) -> Result:
     """Return a result with the failures of the runs before it."""
     if result.outcome is Outcome.SUCCEEDED:
-        return result
+        return result._replace(since=0)
     is_failure |= result.outcome in (Outcome.RAISED, Outcome.TIMED_OUT)
     failures = before.failures + (is_failure and before.serial != result.serial)
-    error = result.error or before.error
-    return result._replace(failures=min(failures, _FAILURES_MAX), error=error)
+    cause = result if result.error else before
+    return result._replace(
+        failures=min(failures, _FAILURES_MAX),
+        error=cause.error,
+        since=before.since or result.since,
+        message=cause.message,
+    )
 
 
 class SingletonDuty(Duty):
@@ -184,17 +202,19 @@ class SingletonDuty(Duty):
             return math.inf
         if (left := self._began + RECOVERED_SECONDS - now) > 0:
             return left
-        result = self._record.result._replace(serial=self._recovery, failures=0, error="")
+        result = self._record.result._replace(
+            serial=self._recovery, failures=0, error="", since=0, message=""
+        )
         self._write(Record(result=result))
         self._recovery = 0
         return math.inf
 
-    def end(self, now: float, outcome: Outcome, error: str = "") -> None:
+    def end(self, now: float, outcome: Outcome, failure: Failure = NO_FAILURE) -> None:
         """See :class:`Duty`. A handover is not recorded, so that it takes no more messages."""
         self._set_turn(has_turn=False)
         if outcome is not Outcome.INTERRUPTED:
             self.is_over, self._has_returned = True, outcome is Outcome.SUCCEEDED
-            self._write(Record(result=self._result(outcome, now, error)))
+            self._write(Record(result=self._result(outcome, now, failure)))
 
     def _withdraw(self) -> None:
         self._board.withdraw(self.job, is_done=self._has_returned, may_be_final=self.may_be_final)
@@ -206,9 +226,44 @@ class OnceDuty(Duty):
     Each attempt is recorded first. The acknowledgements bring any success that this member has not
     heard of. After a failure the runner keeps the job for a pause, which limits the rate of
     attempts in the whole cluster, and then passes it on.
+
+    A call with limits counts the failures since the first runner that it has seen. The first call
+    that runs out records that, which ends the others too, but no later one.
+
+    Attributes:
+        has_failed: Whether the call has given up.
+        obstacle: What the job was waiting for then, if it has never had a runner.
     """
 
-    _retry_at = _return_at = math.inf
+    has_failed = False
+    obstacle: str | None = None
+    _retry_at = _return_at = _last_attempt_at = math.inf
+    _earlier_failures: int | None = None
+
+    def check_limits(self, now: float) -> bool:
+        """Give up if this call's limits or those of another are reached, and return whether so."""
+        spec, record, first = self.spec, self._record, self.job.first_token
+        result, is_limited = record.result, spec.attempts or spec.timeout
+        if self.has_failed or record.is_done or not is_limited:
+            return self.has_failed
+        if first and spec.attempts is None:
+            self._last_attempt_at = min(self._last_attempt_at, now + (spec.timeout or math.inf))
+        if not first and now >= self.job.since + (spec.timeout or math.inf):
+            self.obstacle = self._board.obstacle(self.job)
+        if not first or result.serial < first:
+            self._earlier_failures = result.failures if result.serial else None
+            is_spent = False
+        else:
+            if self._earlier_failures is None:
+                self._earlier_failures = max(0, result.failures - 1)
+            failures = result.failures - self._earlier_failures
+            is_late = now >= self._last_attempt_at and record.start.serial <= result.serial
+            is_spent = failures >= (spec.attempts or math.inf) or (failures > 0 and is_late)
+        is_told = 0 < first < record.given_up
+        if is_spent and not is_told:
+            self._write(Record(given_up=self._board.next_serial()))
+        self.has_failed = is_spent or is_told or self.obstacle is not None
+        return self.has_failed
 
     def advance(self, now: float) -> float:
         """See :class:`Duty`."""
@@ -220,9 +275,15 @@ class OnceDuty(Duty):
             self._return_at = min(self._return_at, now + RELEASE_SECONDS)
             self.is_over = not self._board.rivals.has_runner(job) or now >= self._return_at
             return self._return_at - now
+        if self.check_limits(now):
+            self.is_over = True
+            return 0.0
+        limit = self._last_attempt_at - now if now < self._last_attempt_at else math.inf
+        if self.spec.timeout and not job.first_token:
+            limit = max(job.since + self.spec.timeout - now, 1.0)
         if self._retry_at < math.inf:
             if now < self._retry_at and not job.is_stopping:
-                return self._retry_at - now
+                return min(self._retry_at - now, limit)
             self._retry_at = math.inf
             self.abandon()
             self._board.pass_on(job)
@@ -234,25 +295,25 @@ class OnceDuty(Duty):
             self.is_due = True
         elif self._may_take_turn:
             self._announce()
-        return math.inf
+        return limit
 
     def _announce(self) -> None:
         """Record an attempt, and count the previous one as failed if its member was lost."""
         before, result = self._record.start.serial, self._record.result
         if before > result.serial:
-            result = following(result, Result(before, 0, Outcome.INTERRUPTED), is_failure=True)
+            lost = Result(before, 0, Outcome.INTERRUPTED, since=self._record.start.at)
+            result = following(result, lost, is_failure=True)
         self._set_turn(has_turn=True)
         self._serial = self._board.next_serial()
         start = Start(self._serial, self._board.wall_us())
         self._write(Record(start=start, result=result), is_awaited=True)
 
-    def end(self, now: float, outcome: Outcome, error: str = "") -> None:
+    def end(self, now: float, outcome: Outcome, failure: Failure = NO_FAILURE) -> None:
         """See :class:`Duty`."""
-        result, is_done = self._result(outcome, now, error), outcome is Outcome.SUCCEEDED
-        self.job.is_token_read = False
+        result, is_done = self._result(outcome, now, failure), outcome is Outcome.SUCCEEDED
+        self.job.end_run(keeps_turn=True)
         self._write(Record(is_done=is_done, result=result), is_awaited=is_done)
-        if outcome is Outcome.RAISED:
-            least, most = RETRY_PAUSES
-            self._retry_at = now + min(least * 2.0 ** min(result.failures - 1, 32), most)
+        if outcome in (Outcome.RAISED, Outcome.TIMED_OUT):
+            self._retry_at = now + retry_pause(result.failures)
         elif not is_done:
             self.abandon()

@@ -11,7 +11,9 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip.services._jobs.duty import Duty, following
+from trio_gossip.services._jobs.job import Phase
 from trio_gossip.services._jobs.record import (
+    NO_FAILURE,
     NO_RECORD,
     TIME_MAX,
     Mark,
@@ -30,9 +32,12 @@ from trio_gossip.services._jobs.steps import (
 )
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from trio_gossip.services._jobs.board import Board
     from trio_gossip.services._jobs.duty import Observer
     from trio_gossip.services._jobs.job import JobSpec
+    from trio_gossip.services._jobs.record import Failure
 
 CLOCK_CHECK_SECONDS: Final = 10.0
 """Maximum seconds that a periodic job's runner sleeps, so that it notices when the wall clock is
@@ -41,6 +46,7 @@ set.
 
 _WATCH_SECONDS: Final = 1.0
 _LATE: Final = "no member could start in time"
+_CHANGED: Final = "its schedule changed"
 _LOST: Final = "its run was interrupted"
 
 
@@ -54,6 +60,21 @@ class PeriodicDuty(Duty):
         self._action, self._was_late = Action.START, False
         self._before = self._announced = NO_RECORD
         self._start, self._overrun_at = Start(), math.inf
+        self._requests: list[Callable[[Outcome], None]] = []
+        self._served: list[Callable[[Outcome], None]] = []
+
+    def trigger(self, ended: Callable[[Outcome], None]) -> None:
+        """Run the function once more, as soon as no period is due or running.
+
+        ``ended`` gets the outcome, which is ``NONE`` if this member has stopped being the runner
+        first. Requests that wait together share one run.
+        """
+        self._requests.append(ended)
+
+    def cancel_trigger(self, ended: Callable[[Outcome], None]) -> None:
+        """Withdraw a request, unless its run has begun."""
+        if ended in self._requests:
+            self._requests.remove(ended)
 
     def advance(self, now: float) -> float:
         """See :class:`Duty`."""
@@ -62,10 +83,14 @@ class PeriodicDuty(Duty):
             self.abandon()
         elif self._has_turn and not job.recorded:
             self._confirm(wall)
+        if job.phase is not Phase.RUNNER and not self._has_turn:
+            _report(self._requests, Outcome.NONE)
         if not self._may_take_turn or self._board.rivals.has_runner(job):
             return math.inf
         offered_at = None if job.is_followed else max(0, wall - round(1e6 * (now - job.since)))
         step = next_step(self._record, self.spec, wall, offered_at)
+        if step is None and self._requests:
+            step = Step(Action.TRIGGER, self._record.mark.period)
         if step is not None:
             self._announce(step, wall)
             return math.inf
@@ -83,7 +108,8 @@ class PeriodicDuty(Duty):
         (action, period), before, serial = step, self._record, self._board.next_serial()
         stage = Stage.BEGUN if action in (Action.RUN, Action.REPEAT) else Stage.ENDED
         due, old = self._schedule.after(period), before.mark
-        mark = Mark(period, serial, stage, serial, at=wall, due=due, schedule=self._schedule.id)
+        mark = Mark(period, serial, stage, serial, at=wall, due=due)
+        mark = mark._replace(schedule=self._schedule.id, text=self._schedule.text)
         record = before._replace(mark=mark)
         if action is Action.SET_BACK:
             record = record._replace(epoch=serial, resume=before.position, counted=period)
@@ -117,15 +143,21 @@ class PeriodicDuty(Duty):
             self._observer.set_back(self.spec.key, self._before.position, wall)
         elif action is Action.START:
             old = self._before.mark
-            if old.schedule not in (0, mark.schedule) and old.due <= wall < mark.due:
-                self._observer.missed(self.spec.key, 1, old.due, old.due, "its schedule changed")
+            if old.schedule not in (0, mark.schedule):
+                skipped = self._schedule.latest(self._before.position, mark.period)
+                self._observer.rescheduled(self.spec.key, old.due, mark.due, skipped)
+                if old.due <= wall < mark.due:
+                    self._observer.missed(self.spec.key, 1, old.due, old.due, _CHANGED)
+        elif action is Action.TRIGGER and self._requests:
+            self.is_due, self.period = True, mark.period
+            return
         if mark.stage is Stage.BEGUN:
             self._count_missed(record.counted, mark.period - 1)
             self.is_due, self.period = True, mark.period
             return
         if self._count_missed(record.counted, mark.period):
             if not self._before.mark.is_unfinished:
-                self._write_result(Result(self._serial, 0, Outcome.MISSED))
+                self._write_result(Result(self._serial, 0, Outcome.MISSED, since=mark.period))
         elif record.counted < mark.period:
             self._write(self._announced._replace(counted=mark.period))
         self._set_turn(has_turn=False)
@@ -144,7 +176,8 @@ class PeriodicDuty(Duty):
         if not old.is_unfinished or record.result[:3:2] > (old.serial, Outcome.INTERRUPTED):
             return
         if old.stage is Stage.BEGUN:
-            self._write_result(Result(old.serial, 0, Outcome.INTERRUPTED), is_failure=True)
+            lost = Result(old.serial, 0, Outcome.INTERRUPTED, since=old.at)
+            self._write_result(lost, is_failure=True)
         if self._action is not Action.REPEAT:
             self._observer.missed(self.spec.key, 1, old.period, old.period, _LOST)
             if self._action is not Action.SET_BACK:
@@ -175,6 +208,11 @@ class PeriodicDuty(Duty):
             self._write_stage(Stage.INTERRUPTED if is_repeat else Stage.UNSTARTED)
         super().abandon()
 
+    def close(self) -> None:
+        """See :class:`Duty`."""
+        super().close()
+        _report(self._requests, Outcome.NONE)
+
     # -- runs -----------------------------------------------------------------------------
 
     def begin(self, now: float) -> None:
@@ -182,6 +220,14 @@ class PeriodicDuty(Duty):
         super().begin(now)
         self._start = Start(self._serial, self._board.wall_us())
         self._overrun_at = now + self._length if self.spec.timeout is None else math.inf
+        if self._action is Action.TRIGGER:
+            self._served, self._requests = self._requests, []
+            self._write(Record(start=self._start))
+
+    def time_out(self, now: float) -> None:
+        """See :class:`Duty`."""
+        super().time_out(now)
+        _report(self._served, Outcome.TIMED_OUT)
 
     @property
     def _length(self) -> float:
@@ -202,14 +248,21 @@ class PeriodicDuty(Duty):
         seconds = max(self._seconds_until_due(wall, wall), _WATCH_SECONDS)
         return min(seconds, self._overrun_at - now)
 
-    def end(self, now: float, outcome: Outcome, error: str = "") -> None:
+    def end(self, now: float, outcome: Outcome, failure: Failure = NO_FAILURE) -> None:
         """See :class:`Duty`."""
         period = self._announced.mark.period
-        self._write(Record(start=self._start, result=self._result(outcome, now, error)))
-        if outcome is Outcome.INTERRUPTED and self.spec.again:
+        self._write(Record(start=self._start, result=self._result(outcome, now, failure)))
+        if self._action is Action.TRIGGER:
+            _report(self._served, outcome)
+        elif outcome is Outcome.INTERRUPTED and self.spec.again:
             self._write_stage(Stage.INTERRUPTED)
         else:
             self._write_stage(Stage.ENDED, counted=period)
             if outcome is Outcome.INTERRUPTED:
                 self._observer.missed(self.spec.key, 1, period, period, _LOST)
         self._set_turn(has_turn=False)
+
+
+def _report(requests: list[Callable[[Outcome], None]], outcome: Outcome) -> None:
+    while requests:
+        requests.pop()(outcome)

@@ -20,8 +20,8 @@ without it, if enough members have the record.
 """
 
 MUTE_SECONDS: Final = 2.5
-"""Seconds without a response from any alive member after which a member withdraws its offers, until
-it gets one. Others may still reach it, and would wait for a claim that it cannot send.
+"""Seconds without a response from most alive members after which a member withdraws its offers,
+until they respond. Others may still reach it, and would wait for a claim that it cannot send.
 """
 
 
@@ -105,14 +105,14 @@ class Quorum:
         return [job for job in jobs if job.recorded <= of_recent and is_enough(job)]
 
     def is_mute(self, now: float) -> bool:
-        """Return whether there are alive peers, and none of them responds to our requests."""
-        is_mute = False
-        for peer in self._tables.peers.values():
-            if _is_alive(peer) and not peer.is_legacy:
-                if now < peer.asked_at + MUTE_SECONDS:
-                    return False
-                is_mute = True
-        return is_mute
+        """Return whether most alive peers do not respond to our requests."""
+        peers = [p for p in self._tables.peers.values() if _is_alive(p) and not p.is_legacy]
+        return 2 * sum(now >= peer.asked_at + MUTE_SECONDS for peer in peers) > len(peers)
+
+    def is_remote(self) -> bool:
+        """Return whether most alive peers respond only through other members."""
+        peers = [p for p in self._tables.peers.values() if _is_alive(p) and not p.is_legacy]
+        return 2 * sum(peer.is_relayed for peer in peers) > len(peers)
 
 
 def _is_alive(peer: Peer) -> bool:

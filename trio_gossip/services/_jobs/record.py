@@ -27,13 +27,19 @@ message with a later time is dropped.
 ERROR_BYTES_MAX: Final = 48
 """Maximum size in bytes of the name of an error's type in a job's record. The rest is cut off."""
 
+TEXT_BYTES_MAX: Final = 160
+"""Maximum size in bytes of an error's message in a job's record, where the rest is cut off, and of
+a schedule's text, which is left out if it is longer.
+"""
+
 RECORD_PREFIX: Final = b"\xff"
 """The first byte of an encoded record. No job's name starts with it, since it is not UTF-8."""
 
 _HEAD: Final = struct.Struct("!cBQQQ")
 _SCHEDULE: Final = struct.Struct("!QQQQQBQ?BQQI")
 _RESULT: Final = struct.Struct("!QQBIB")
-_IS_DONE, _HAS_SCHEDULE, _HAS_RESULT = 1, 2, 4
+_DETAILS: Final = struct.Struct("!QQQQQBB")
+_IS_DONE, _HAS_SCHEDULE, _HAS_RESULT, _HAS_DETAILS = 1, 2, 4, 8
 
 
 class Stage(IntEnum):
@@ -72,6 +78,7 @@ class Mark(NamedTuple):
         at: The time of the attempt.
         due: The start of the next period.
         schedule: A hash of the schedule, or 0 if it is unknown.
+        text: The text that has this hash, or an empty string if it is unknown.
     """
 
     period: int = 0
@@ -83,6 +90,7 @@ class Mark(NamedTuple):
     at: int = 0
     due: int = 0
     schedule: int = 0
+    text: str = ""
 
     @property
     def is_unstarted(self) -> bool:
@@ -112,6 +120,8 @@ class Result(NamedTuple):
         duration: The run's length in microseconds, or 0 if it is unknown.
         failures: The number of runs that have failed since the last success.
         error: The type of the last exception since the last success.
+        since: The time of the first run or period since then that has not succeeded, or 0.
+        message: The message of that exception.
     """
 
     serial: int = 0
@@ -119,6 +129,8 @@ class Result(NamedTuple):
     outcome: Outcome = Outcome.NONE
     failures: int = 0
     error: str = ""
+    since: int = 0
+    message: str = ""
 
 
 class Record(NamedTuple):
@@ -131,6 +143,9 @@ class Record(NamedTuple):
             three fields count only within the latest epoch.
         resume: The schedule's position before it was set back.
         counted: The time up to which each period has ended or was reported as missed.
+        success: The serial and the end of the last success, unless ``result`` is that success.
+        given_up: The serial at which the calls of a once-only job last ran out of attempts.
+        forgotten: The serial at which the history was discarded. Nothing before it counts.
     """
 
     token: int = 0
@@ -141,6 +156,14 @@ class Record(NamedTuple):
     resume: int = 0
     counted: int = 0
     mark: Mark = Mark()
+    success: Start = Start()
+    given_up: int = 0
+    forgotten: int = 0
+
+    @property
+    def last_success(self) -> Start:
+        """Return the serial and the end of the last run that has succeeded."""
+        return max(self.success, _success_in(self.start, self.result))
 
     @property
     def position(self) -> int:
@@ -152,28 +175,63 @@ class Record(NamedTuple):
         """Return the highest token or serial in the record."""
         mark = self.mark
         serials = self.start.serial, self.result.serial, mark.serial, mark.origin, self.epoch
-        return max(self.token, *serials)
+        return max(self.token, *serials, self.success.serial, self.given_up, self.forgotten)
 
 
 NO_RECORD: Final = Record()
+
+
+def _success_in(start: Start, result: Result) -> Start:
+    if result.outcome is not Outcome.SUCCEEDED or result.serial != start.serial:
+        return NO_RECORD.success
+    return Start(start.serial, min(start.at + result.duration, TIME_MAX))
+
+
+def without_details(record: Record) -> Record:
+    """Return the part of a record that all releases with records keep."""
+    result, mark = record.result._replace(since=0, message=""), record.mark._replace(text="")
+    return record._replace(result=result, mark=mark, success=Start(), given_up=0, forgotten=0)
+
+
+def _after(record: Record, forgotten: int) -> Record:
+    """Return what a copy has from after the job was forgotten. Tokens must keep rising."""
+    if record.forgotten == forgotten:
+        return record
+    kept = Record(record.token, forgotten=forgotten)
+    if record.start.serial > forgotten:
+        kept = kept._replace(start=record.start)
+    if record.result.serial > forgotten:
+        is_done = record.is_done and record.result.outcome is Outcome.SUCCEEDED
+        kept = kept._replace(result=record.result, is_done=is_done)
+    if record.mark.serial > forgotten:
+        progress = {name: getattr(record, name) for name in ("epoch", "resume", "counted", "mark")}
+        kept = kept._replace(**progress)
+    return kept
 
 
 def merge(one: Record, other: Record) -> Record:
     """Return a record with everything that either of two copies knows."""
     if one == other:
         return one
+    forgotten = max(one.forgotten, other.forgotten)
+    one, other = _after(one, forgotten), _after(other, forgotten)
     if one.epoch == other.epoch:
         resume, counted = max(one.resume, other.resume), max(one.counted, other.counted)
         progress = one.epoch, resume, counted, _merge_marks(one.mark, other.mark)
     else:
         newer = one if one.epoch > other.epoch else other
         progress = newer.epoch, newer.resume, newer.counted, newer.mark
+    start, result = max(one.start, other.start), max(one.result, other.result)
+    success = max(one.last_success, other.last_success)
     return Record(
         max(one.token, other.token),
         one.is_done or other.is_done,
-        max(one.start, other.start),
-        max(one.result, other.result),
+        start,
+        result,
         *progress,
+        success if success > _success_in(start, result) else NO_RECORD.success,
+        max(one.given_up, other.given_up),
+        forgotten,
     )
 
 
@@ -190,14 +248,29 @@ def _merge_marks(one: Mark, other: Mark) -> Mark:
     return winner._replace(origin=min(one.origin, other.origin), is_contested=is_contested)
 
 
-def _rank(mark: Mark) -> tuple[int, ...]:
+def _rank(mark: Mark) -> tuple[int | str, ...]:
     order = mark.period, mark.stage is Stage.ENDED, mark.serial, mark.stage
-    return *order, mark.crashes, mark.at, mark.due, mark.schedule
+    return *order, mark.crashes, mark.at, mark.due, mark.schedule, mark.text
 
 
-def error_name(error: BaseException) -> str:
-    """Return the name of an error's type, as a record holds it."""
-    return _printable(type(error).__name__.encode(errors="replace")[:ERROR_BYTES_MAX])
+class Failure(NamedTuple):
+    """An exception, as a record holds it."""
+
+    error: str = ""
+    message: str = ""
+
+    @classmethod
+    def of(cls, error: BaseException) -> Failure:
+        """Return the name of an exception's type, and the start of its message in one line."""
+        try:
+            message = " ".join(str(error)[: 4 * TEXT_BYTES_MAX].split())
+        except Exception:  # a broken __str__ must not end the schedule
+            message = ""
+        texts = (type(error).__name__, ERROR_BYTES_MAX), (message, TEXT_BYTES_MAX)
+        return cls(*(_printable(text.encode(errors="replace")[:size]) for text, size in texts))
+
+
+NO_FAILURE: Final = Failure()
 
 
 def _printable(data: bytes) -> str:
@@ -210,11 +283,16 @@ def encode_record(record: Record) -> bytes:
     flags, parts = _IS_DONE * record.is_done, list[bytes]()
     if record.mark.serial:
         flags |= _HAS_SCHEDULE
-        parts.append(_SCHEDULE.pack(record.epoch, record.resume, record.counted, *record.mark))
+        parts.append(_SCHEDULE.pack(record.epoch, record.resume, record.counted, *record.mark[:-1]))
     if record.result.serial:
         flags |= _HAS_RESULT
         error = record.result.error.encode()
-        parts += _RESULT.pack(*record.result[:-1], len(error)), error
+        parts += _RESULT.pack(*record.result[:4], len(error)), error
+    numbers = *record.success, record.result.since, record.given_up, record.forgotten
+    texts = record.result.message.encode(), record.mark.text.encode()
+    if any(numbers) or any(texts):
+        flags |= _HAS_DETAILS
+        parts += _DETAILS.pack(*numbers, *map(len, texts)), *texts
     return b"".join((_HEAD.pack(RECORD_PREFIX, flags, record.token, *record.start), *parts))
 
 
@@ -239,9 +317,29 @@ def decode_record_untrusted(data: bytes) -> Record:
             if serial:
                 result = Result(serial, duration, Outcome(outcome), failures, error)
                 record = record._replace(result=result)
+            at += _RESULT.size + size
+        if flags & _HAS_DETAILS:
+            record = _with_details(record, data[at:])
     except (struct.error, ValueError):
         raise DecodeError("field") from None
     times = record.position, record.resume, record.start.at, record.mark.at, record.mark.due
-    if prefix != RECORD_PREFIX or record.newest > TOKEN_MAX or max(times) > TIME_MAX:
+    latest = max(*times, record.success.at, record.result.since)
+    if prefix != RECORD_PREFIX or record.newest > TOKEN_MAX or latest > TIME_MAX:
         raise DecodeError("field")
     return record
+
+
+def _with_details(record: Record, data: bytes) -> Record:
+    serial, at, since, given_up, forgotten, size, text_size = _DETAILS.unpack_from(data)
+    end = _DETAILS.size + size
+    if max(size, text_size) > TEXT_BYTES_MAX or len(data) < end + text_size:
+        raise ValueError
+    result, mark, success = record.result, record.mark, Start(serial, at)
+    if result.serial:
+        result = result._replace(since=since, message=_printable(data[_DETAILS.size : end]))
+    if mark.serial:
+        mark = mark._replace(text=_printable(data[end : end + text_size]))
+    success = success if success > record.last_success else record.success
+    return record._replace(
+        result=result, mark=mark, success=success, given_up=given_up, forgotten=forgotten
+    )

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 SPARE_RECORDS_MAX: Final = 4096
 """Maximum number of records of jobs that no member offers. The limit applies separately to finished
-once-only jobs, to periodic jobs and to all others. Beyond it the oldest record is dropped
+or forgotten jobs, to periodic jobs and to all others. Beyond it the oldest record is dropped
 (``job_forgotten``), and its job counts as new if it is offered again.
 """
 
@@ -71,7 +71,9 @@ class Records:
             del pool[bisect_left(pool, entry)]
         if name in self.held and not self._is_offered(name):
             record = self.held[name]
-            pool = self._pools[2 if record.is_done else 1 if record.mark.serial else 0]
+            pool = self._pools[
+                2 if record.is_done or record.forgotten else 1 if record.mark.serial else 0
+            ]
             insort(pool, entry := (record.newest, name))
             self._spare[name] = pool, entry
             if len(pool) > SPARE_RECORDS_MAX:

@@ -41,6 +41,8 @@ class Action(Enum):
     """Report the periods up to and including this one as missed, unless they have run."""
     START = auto()
     """Start or continue the schedule from this time. No earlier period is owed."""
+    TRIGGER = auto()
+    """Run the function out of turn. The schedule stays where it is."""
     SET_BACK = auto()
     """Continue from this time, although a later period has begun."""
 
@@ -70,7 +72,8 @@ def next_step(record: Record, spec: JobSpec, now: int, offered_at: int | None) -
     if position > horizon:  # another clock was ahead, or ours is behind; waiting could take years
         return Step(Action.SET_BACK, now)
     if spec.again and mark.is_unfinished:
-        if mark.stage is Stage.INTERRUPTED or mark.crashes < CRASHES_MAX:
+        is_late = spec.catch_up is not None and now - mark.period > 1e6 * spec.catch_up
+        if not is_late and (mark.stage is Stage.INTERRUPTED or mark.crashes < CRASHES_MAX):
             return Step(Action.REPEAT, mark.period)
         return Step(Action.SKIP, mark.period)
     if mark.schedule not in (0, schedule.id):  # nothing was owed before the old schedule was due

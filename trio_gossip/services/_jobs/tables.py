@@ -20,7 +20,8 @@ import attrs
 
 from trio_gossip._model.members import MemberState
 from trio_gossip._util.lru import LRUDict
-from trio_gossip.services._jobs.record import TIME_MAX, TOKEN_MAX, Mark, Record
+from trio_gossip.services._jobs.record import TIME_MAX, TOKEN_MAX, Mark, Record, without_details
+from trio_gossip.services._jobs.record import merge as merge_records
 from trio_gossip.services._jobs.scores import numbers
 from trio_gossip.services._jobs.wire import (
     CLAIMS,
@@ -71,6 +72,7 @@ class Peer:
         its_session: The peer's session number for us, or 0 until it has sent a message.
         is_legacy: Whether the peer runs a release without this service.
         keeps_records: Whether its release has records. This is assumed until it sends a message.
+        keeps_details: Whether its records have all fields.
         had_rows: Whether the peer had jobs when it was last removed. It may not know that we
             dropped them.
         claims: The names of the jobs that the peer claims.
@@ -87,6 +89,7 @@ class Peer:
         owed: The version at which each record was queued for the peer, oldest first.
         wanted: The version of the last record that was queued for it.
         asked_at: The time of the first request that it has not responded to.
+        is_relayed: Whether its last response came through another member.
         leased_until: Set once the peer is removed. Its leased claims are honoured until this time.
     """
 
@@ -99,6 +102,7 @@ class Peer:
     rows: dict[bytes, Row] = attrs.Factory(dict[bytes, Row])
     claims: dict[bytes, None] = attrs.Factory(dict[bytes, None])
     keeps_records: bool = True
+    keeps_details: bool = True
     its_session: int = 0
     received: int = 0
     head: int = 0
@@ -113,6 +117,7 @@ class Peer:
     owed: dict[bytes, int] = attrs.Factory(dict[bytes, int])
     wanted: int = 0
     asked_at: float = math.inf
+    is_relayed: bool = False
     leased_until: float | None = None
 
 
@@ -164,10 +169,14 @@ class Tables:
             if row == DELETED:
                 self._deleted[name] = self.head
 
-    def publish(self, name: bytes, record: Record) -> None:
-        """Merge a copy into a job's record, and send the result to all peers."""
+    def learn(self, name: bytes, record: Record) -> None:
+        """Merge a copy that has not come in a message into a job's record."""
         self.fence = max(self.fence, record.newest)
         self._records.merge(name, record)
+
+    def publish(self, name: bytes, record: Record) -> None:
+        """Merge a copy into a job's record, and send the result to all peers."""
+        self.learn(name, record)
         self.head += 1
         for peer in self.peers.values():
             _queue(peer, name, self.head)
@@ -337,6 +346,8 @@ class Tables:
         owed = ((version, name, peer.keeps_records) for name, version in peer.owed.items())
         for version, name, is_record in merge(self._after(peer.acked), owed):
             row, record = self._outgoing(name), self._records.held.get(name) if is_record else None
+            if record is not None and not peer.keeps_details:
+                record = without_details(record)
             room -= 0 if name in rows else row_size(name, row)
             room -= 0 if record is None else record_size(record)
             if room < 0:
@@ -365,6 +376,7 @@ class Tables:
         """Apply a message. Messages may be delayed, duplicated or reordered."""
         if message.session > peer.its_session:  # the peer has dropped its state for us
             peer.its_session, peer.keeps_records = message.session, message.keeps_records
+            peer.keeps_details = message.keeps_details
             self._restart(peer)
         if peer.session < message.your_session < TOKEN_MAX:  # our predecessor's clock was ahead
             peer.session = self._last_session = max(self._last_session, message.your_session) + 1
@@ -387,7 +399,10 @@ class Tables:
                     return
                 self._set(peer, name, row)
             for name, record in message.records.items():
-                if self._records.merge(name, record) == record:
+                known = self._records.merge(name, record)
+                if not peer.keeps_details:  # it cannot forget, and would send its copy back forever
+                    known = without_details(merge_records(record, without_details(known)))
+                if known == record:
                     peer.owed.pop(name, None)
                 else:
                     self._owe(peer, [name])

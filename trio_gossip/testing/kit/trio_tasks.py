@@ -6,6 +6,8 @@ process, and the wrapper puts off the task's next step while the process is paus
 
 from __future__ import annotations
 
+import time
+from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from functools import wraps
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -14,11 +16,12 @@ import trio
 
 from trio_gossip._model.errors import ClusterStoppedError
 from trio_gossip._util.coroutine_proxy import CoroutineProxy
+from trio_gossip.testing.kit.loop import POLL_INTERVAL, THREAD_WAIT
 from trio_gossip.testing.kit.tasks import CURRENT_PROCESS, Tasks
 from trio_gossip.testing.kit.wire import Gate
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import AsyncGenerator, Awaitable, Callable
 
 _GATE: Final[ContextVar[Gate | None]] = ContextVar("gate", default=None)
 
@@ -159,6 +162,26 @@ def ending_at_kill(
             raise
 
     return offer
+
+
+@asynccontextmanager
+async def holding_clock() -> AsyncGenerator[None]:
+    """Slow the virtual clock down while trio waits for a thread, as the kit for asyncio does."""
+
+    async def run() -> None:
+        frozen_until = time.monotonic() + THREAD_WAIT
+        with scope:
+            while True:
+                is_frozen = time.monotonic() < frozen_until
+                time.sleep(POLL_INTERVAL / 10 if is_frozen else POLL_INTERVAL)  # noqa: ASYNC251 - real time
+                await trio.sleep(0 if is_frozen else POLL_INTERVAL)
+
+    scope = trio.CancelScope()
+    trio.lowlevel.spawn_system_task(run)
+    try:
+        yield
+    finally:
+        scope.cancel()
 
 
 def _encloses(task: trio.lowlevel.Task, nursery: trio.Nursery | None) -> bool:

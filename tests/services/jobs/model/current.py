@@ -51,6 +51,9 @@ class CurrentProgram(Program):
     def overran(self, key, seconds):
         pass
 
+    def rescheduled(self, key, old_due, new_due, skipped):
+        pass
+
     def set_back(self, key, position, now):
         pass
 
@@ -82,6 +85,9 @@ class CurrentProgram(Program):
         self.release_if_idle(duty.job)
         self.unpark(work.key)
         self.ledger.returned(work, self.process)
+
+    def read_token(self, job):
+        job.use_token()
 
     def is_busy(self, job):
         return job.is_busy

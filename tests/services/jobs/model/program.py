@@ -75,6 +75,9 @@ class Program:
                 run.is_stopping = True
         self.unpark(job.spec.key)
 
+    def read_token(self, job):
+        job.is_token_read = True
+
     def is_busy(self, job):
         return job in self.runs
 
@@ -88,7 +91,7 @@ class Program:
     def function(self, work, job, period=None, watch=lambda: math.inf):
         """Play a call of the job's function, which reads its token, and return the outcome."""
         world, rng = self.world, self.world.rng
-        job.is_token_read = True
+        self.read_token(job)
         run = Run(work, self.process, job.token, period, world.now)
         self.runs.setdefault(job, []).append(run)
         self.ledger.begin(run)

@@ -1,0 +1,179 @@
+"""Jobs that the member owns, their mistakes, and what is logged of jobs that cannot run."""
+
+from itertools import pairwise
+
+import pytest
+import trio
+
+from trio_gossip import ClusterStoppedError, LocalProtocolError
+
+
+async def test_an_added_job_runs_without_a_task_and_moves_when_it_is_removed(three):
+    runs = []
+
+    async def tick(member):
+        runs.append(member)
+
+    handles = [each.add_every("job", 1, tick, each) for each in three]
+    await trio.sleep(5)
+    handles[0].remove()
+    handles[0].remove()
+    await trio.sleep(5)
+    assert runs == [three[0]] * 5 + [three[1]] * 5
+
+
+async def test_a_removed_job_can_be_added_again_at_once(three):
+    runs = []
+
+    async def work(version):
+        runs.append(version)
+        await trio.sleep_forever()
+
+    for add in (three[0].add_singleton, lambda *a: three[0].add_every(a[0], 1, *a[1:])):
+        for version in (1, 2):
+            handle = add("job", work, version)
+            await trio.sleep(3)
+            handle.remove()
+    assert runs == [1, 2, 1, 2]
+
+
+async def needs_two(one, two):
+    pass
+
+
+def generator():
+    yield
+
+
+@pytest.mark.parametrize(
+    ("arguments", "options", "error", "message"),
+    [
+        (("0 3 * *", trio.sleep, 0), {}, LocalProtocolError, "it has 4 fields"),
+        (("@daily", trio.sleep, 0), {"tz": "Berlin"}, LocalProtocolError, "unknown time zone"),
+        (("@daily", trio.sleep, 0), {"timeout": 0}, LocalProtocolError, "more than 0"),
+        (("@daily", None), {}, TypeError, "without calling it"),
+        (("@daily", needs_two, 1), {}, TypeError, "needs_two cannot be called .* 'two'"),
+        (("@daily", generator), {}, TypeError, "is a generator"),
+    ],
+)
+async def test_a_mistake_raises_at_the_call(three, arguments, options, error, message):
+    with pytest.raises(error, match=message):
+        three[0].add_cron("job", *arguments, **options)
+    await trio.sleep(1)
+    assert three[0].jobs() == []
+
+
+async def test_a_member_has_each_job_once_and_adds_none_after_its_end(gossip_network, nursery):
+    async with gossip_network.clusters("a") as (a,):
+        handle = a.add_every("added", 1, trio.sleep, 0)
+        with trio.move_on_after(1):
+            async with trio.open_nursery() as calls:
+                calls.start_soon(a.run_every, "called", 1, trio.sleep, 0)
+                await trio.sleep(0.5)
+                for key in ("added", "called"):
+                    with pytest.raises(LocalProtocolError, match="already has the job"):
+                        a.add_singleton(key, trio.sleep_forever)
+    handle.remove()
+    with pytest.raises(ClusterStoppedError):
+        a.add_every("late", 1, trio.sleep, 0)
+
+
+async def test_a_singleton_that_raises_is_offered_again_after_a_growing_pause(three, caplog):
+    starts = []
+
+    async def consume():
+        starts.append(trio.current_time())
+        await trio.sleep(100 if len(starts) == 9 else 0)
+        raise SystemExit(3) if len(starts) % 2 else ConnectionError
+
+    three[0].add_singleton("job", consume)
+    await trio.sleep(290)
+    pauses = [round(later - earlier) for earlier, later in pairwise(starts)]
+    assert pauses[:10] == [1, 2, 4, 8, 16, 32, 60, 60, 101, 2]
+    assert "offers it again after a pause" in caplog.text
+
+
+async def test_an_error_that_ends_a_call_is_logged(three, caplog):
+    with pytest.raises(LocalProtocolError):
+        await three[0].run_cron("typo", "0 24 * * *", trio.sleep, 0)
+    three[0].add_every("twice", 1, trio.sleep, 0)
+    await trio.sleep(1)
+    with pytest.raises(LocalProtocolError):
+        await three[0].run_every("twice", 1, trio.sleep, 0)
+    assert [text.partition(" is not offered")[0] for text in caplog.messages] == [
+        "the job 'typo'",
+        "the job 'twice'",
+    ]
+
+
+async def test_a_job_that_its_options_keep_from_running_says_what_it_waits_for(three, caplog):
+    three[1].update_tags({"role": "web"})
+    for each in three:
+        each.add_every("served", 1, trio.sleep, 0, tag="role=web", majority_of=3)
+    three[0].add_every("tagged", 1, trio.sleep, 0, tag="role=worker")
+    three[0].add_singleton("voted", trio.sleep_forever, majority_of=3, voters="role=web")
+    await trio.sleep(25)
+    assert caplog.messages == []
+    await trio.sleep(6)
+    assert sorted(caplog.messages) == [
+        "no member runs 'tagged': waiting for a member with the tag role=worker to offer it",
+        (
+            "no member runs 'voted': waiting for a majority: 2 members with the tag role=web"
+            " must be alive, and 1 are"
+        ),
+    ]
+
+
+@pytest.mark.parametrize(("majority_of", "runs_alone"), [(None, True), (3, False)])
+async def test_a_lone_survivor_takes_over_unless_the_job_needs_a_majority(
+    gossip_network, three, majority_of, runs_alone
+):
+    runners = set()
+
+    async def work(member):
+        runners.add(member)
+        try:
+            await trio.sleep_forever()
+        finally:
+            runners.remove(member)
+
+    for each in three:
+        each.add_singleton("job", work, each, majority_of=majority_of)
+    await trio.sleep(5)
+    with gossip_network.isolate(three[2]):
+        await trio.sleep(25)
+        assert runners == {three[0]}
+        await trio.sleep(20)
+        assert (three[2] in runners) is runs_alone
+    await trio.sleep(15)
+    assert runners == {three[0]}
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+async def test_a_runner_that_few_members_reach_hands_over_if_it_can(gossip_network, is_alone):
+    runs = []
+
+    async def tick(name):
+        runs.append(name)
+
+    async with gossip_network.clusters(*"abcdefgh") as members:
+        runner, bridge, *others = (each.name for each in members[0].owners("job", 8))
+        for name in [runner] if is_alone else [runner, bridge, *others]:
+            gossip_network.cluster_of(name).add_every("job", 2, tick, name)
+        await trio.sleep(5)
+        gossip_network.partition([runner], others)
+        await trio.sleep(10)
+        runs.clear()
+        await trio.sleep(30)
+    assert runs == [runner if is_alone else bridge] * 15
+
+
+async def test_the_last_member_without_a_store_names_the_schedules_that_matter(
+    gossip_network, caplog
+):
+    async with gossip_network.clusters("a") as (a,):
+        a.add_every("frequent", 60, trio.sleep, 0)
+        a.add_cron("nightly", "@daily", trio.sleep, 0)
+        await trio.sleep(1)
+        await a.leave()
+    assert "so 'nightly' would miss periods" in caplog.text

@@ -1,0 +1,247 @@
+"""Plain functions, lambdas, exits and functions that block, on trio, asyncio and threads."""
+
+import asyncio
+import queue
+import signal
+import sys
+import threading
+from contextlib import nullcontext
+from contextvars import ContextVar
+from functools import partial, wraps
+from unittest.mock import AsyncMock
+
+import pytest
+import trio
+
+from tests.runtime.jobs.test_hosted import HERE, PATIENCE, play
+from trio_gossip import JobFailedError, current_job, start_member
+from trio_gossip._runtime.jobs.function import _seems_async
+from trio_gossip.testing.kit.loop import VirtualLoop
+
+TENANT = ContextVar("tenant")
+
+
+async def nothing(*_):
+    pass
+
+
+class Callable:
+    async def __call__(self):
+        pass
+
+    async def method(self):
+        pass
+
+
+def test_what_counts_as_async():
+    thing = Callable()
+    assert all(map(_seems_async, [nothing, partial(nothing, 1), thing, thing.method, AsyncMock()]))
+    assert _seems_async(wraps(nothing)(lambda: None))
+    assert all(
+        map(_seems_async, [lambda: nothing(1), lambda: thing.method(), lambda: asyncio.gather()])
+    )
+    plain = [print, Callable, lambda: print(1), lambda: asyncio.run(nothing())]
+    assert not any(map(_seems_async, plain))
+
+
+async def test_a_plain_function_runs_once_in_a_thread_with_its_context_on_trio(three):
+    seen = []
+
+    def migrate():
+        name = trio.from_thread.run_sync(lambda: three[0].local.name)
+        seen.append((threading.current_thread(), TENANT.get(), current_job().key, name))
+
+    TENANT.set("shop")
+    async with trio.open_nursery() as nursery:
+        for each in three:
+            nursery.start_soon(each.run_once, "job", migrate)
+    ((thread, *rest),) = seen
+    assert (thread is threading.current_thread(), rest) == (
+        False,
+        ["shop", "job", three[0].local.name],
+    )
+
+
+def test_functions_of_every_form_run_on_asyncio():
+    seen = []
+
+    async def note(what):
+        seen.append((what, threading.current_thread() is threading.main_thread(), TENANT.get()))
+
+    def returns_a_coroutine():
+        return note("coroutine")
+
+    def returns_a_future():
+        future = asyncio.get_running_loop().create_task(note("future"))
+        return asyncio.gather(future)
+
+    async def main(network):
+        async with network.clusters("a") as (a,):
+
+            def plain():
+                a.shared.set("done", b"1")
+                seen.append(
+                    ("plain", threading.current_thread() is threading.main_thread(), TENANT.get())
+                )
+
+            TENANT.set("shop")
+            for function in (lambda: note("lambda"), returns_a_coroutine, returns_a_future, plain):
+                await a.run_once(function.__name__, function, attempts=1)
+            assert a.shared.get("done")
+
+    play(main)
+    assert seen == [
+        (what, what != "plain", "shop") for what in ("lambda", "coroutine", "future", "plain")
+    ]
+
+
+@pytest.mark.parametrize("is_plain", [False, True])
+@pytest.mark.parametrize(
+    ("code", "outcome"), [(0, "succeeded"), (None, "succeeded"), (2, "raised")]
+)
+def test_an_exit_ends_the_run_and_not_the_schedule(is_plain, code, outcome):
+    runs = []
+
+    def command():
+        runs.append(1)
+        sys.exit(code)
+
+    async def async_command():
+        command()
+
+    async def main(network):
+        async with network.clusters("a") as (a,):
+            a.add_every("job", 1, command if is_plain else async_command)
+            await asyncio.sleep(3.5)
+            return a.jobs()[0].last_outcome
+
+    assert (play(main), len(runs)) == (outcome, 3)
+
+
+def test_an_exit_in_the_calling_thread_ends_the_run_unless_a_signal_handler_raises_it():
+    runs = []
+
+    def command():
+        runs.append(1)
+        if len(runs) == 3:
+            signal.raise_signal(signal.SIGUSR1)
+        sys.exit(0)
+
+    before = signal.signal(signal.SIGUSR1, lambda *_: sys.exit(7))
+    try:
+        with start_member("a", HERE) as member, pytest.raises(SystemExit, match="7"):
+            member.run_every("job", 0.01, command)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+    assert len(runs) == 3
+
+
+def test_a_blocking_member_runs_added_jobs_in_threads_of_its_own():
+    seen = queue.SimpleQueue()
+
+    def poll():
+        seen.put(TENANT.get())
+        seen.put(current_job().wait(PATIENCE))
+
+    TENANT.set("shop")
+    with start_member("a", HERE) as member:
+        with pytest.raises(TypeError, match="must be a plain function"):
+            member.add_singleton("job", nothing)
+        handle = member.add_singleton("job", poll)
+        assert seen.get(timeout=PATIENCE) == "shop"
+        handle.remove()
+        assert seen.get(timeout=PATIENCE) is True
+        member.add_cron("report", "@yearly", seen.put, "triggered")
+        assert member.trigger_job("report").last_outcome == "succeeded"
+    handle.remove()
+    assert seen.get_nowait() == "triggered"
+
+
+@pytest.fixture
+def stuck(monkeypatch):
+    """Provide a function that blocks until the test ends, without holding the virtual clock."""
+    released, began = threading.Event(), []
+
+    def work(name):
+        began.append(name)
+        released.wait(PATIENCE)
+
+    monkeypatch.setattr("trio_gossip.testing.kit.loop.THREAD_WAIT", 0.0)
+    monkeypatch.setattr(VirtualLoop, "holding_clock", lambda _: nullcontext())
+    work.began, work.released = began, released
+    yield work
+    released.set()
+
+
+@pytest.mark.parametrize("is_plain", [False, True])
+def test_threads_that_outlast_their_timeout_are_logged_and_do_not_pile_up(stuck, is_plain, caplog):
+    async def main(network):
+        async with network.clusters("a", "b", job_patience=5) as members:
+            for each in members:
+                call = [stuck] if is_plain else [asyncio.to_thread, stuck]
+                each.add_every("job", 1, *call, each.local.name, timeout=0.5)
+            for count in (1, 2):
+                while len(stuck.began) < count:
+                    await asyncio.sleep(0.1)
+                await asyncio.sleep(3)
+                assert len(stuck.began) == count
+            await asyncio.sleep(25)
+            assert sorted(stuck.began) == ["a", "b"]
+            stuck.released.set()
+            while members[0].jobs()[0].last_outcome != "succeeded":
+                await asyncio.sleep(0.1)
+
+    play(main)
+    assert "a thread of the job 'job' is still working after its timeout" in caplog.text
+    assert "an earlier run has not ended" in caplog.text
+
+
+def test_a_once_only_call_raises_at_its_timeout_although_its_thread_goes_on(stuck):
+    async def main(network):
+        async with network.clusters("a", "b") as members:
+            calls = [each.run_once("job", stuck, each, timeout=2) for each in members]
+            return await asyncio.gather(*calls, return_exceptions=True)
+
+    assert [type(each) for each in play(main)] == [JobFailedError] * 2
+    assert len(stuck.began) == 1
+
+
+@pytest.mark.parametrize(
+    ("kind", "seconds", "moves"),
+    [
+        ("once", 60, False),
+        ("timed", 60, True),
+        ("every", 60, False),
+        ("every", 0, True),
+        ("endless", 60, True),
+    ],
+)
+def test_a_hung_loop_keeps_only_the_runs_that_are_at_work(kind, seconds, moves):
+    runners = []
+
+    async def work(member):
+        runners.append(member)
+        await asyncio.sleep(seconds)
+
+    async def main(network):
+        async with network.clusters("a", "b") as members:
+            limits = {"timeout": 40, "attempts": 2} if kind == "timed" else {}
+            calls = []
+            for each in members:
+                if kind == "every":
+                    each.add_every("job", 2, work, each)
+                elif kind == "endless":
+                    each.add_singleton("job", work, each)
+                else:
+                    calls.append(asyncio.ensure_future(each.run_once("job", work, each, **limits)))
+            await asyncio.sleep(3)
+            with network.hang(runners[0]):
+                await asyncio.sleep(25)
+                assert len(set(runners)) == 1
+                await asyncio.sleep(25)
+                found = len(set(runners))
+            for call in calls:
+                call.cancel()
+            return found
+
+    assert play(main) == 1 + moves

@@ -1,0 +1,344 @@
+"""The methods that offer jobs, and those that act on them."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple, cast
+
+from trio_gossip._api.job_specs import SpecMaker
+from trio_gossip._api.owners import OwnersMixin
+from trio_gossip._runtime.jobs.function import JobFunction
+from trio_gossip._runtime.jobs.reports import logging_mistakes
+from trio_gossip._runtime.jobs.status import JobStatus, status_of, statuses
+
+if TYPE_CHECKING:
+    from zoneinfo import ZoneInfo
+
+    from trio_gossip._runtime.jobs.added import JobHandle
+    from trio_gossip.services._jobs.job import JobSpec, Tag
+
+Args = TypeVarTuple("Args")
+Result = TypeVar("Result")
+
+
+class JobsMixin(OwnersMixin):
+    """The part of :class:`.Cluster` that runs jobs."""
+
+    # -- jobs that the member owns --------------------------------------------------------
+
+    def add_cron(
+        self,
+        key: str,
+        expression: str,
+        function: Callable[[*Args], object],
+        *args: *Args,
+        tz: str | ZoneInfo = "UTC",
+        timeout: float | None = None,
+        again: bool = False,
+        catch_up: float | None = None,
+        tag: Tag = None,
+        majority_of: int | None = None,
+        voters: Tag = None,
+        sticky: bool = False,
+    ) -> JobHandle:
+        """Add a job that runs on one member at the times of a cron expression.
+
+        The member offers the job until it stops, or until the returned handle removes the job. The
+        arguments are those of :meth:`run_cron`. See :ref:`cron-jobs`.
+
+        Raises:
+            LocalProtocolError: An argument is invalid, such as the step in ``"*/90 * * * *"``; this
+                member already has the job; or the cluster has stopped.
+        """
+        maker = self._maker(key, tag, majority_of, voters, sticky, is_added=True)
+        return self._add(maker.cron(expression, tz, timeout, again, catch_up), function, args)
+
+    def add_every(
+        self,
+        key: str,
+        seconds: float,
+        function: Callable[[*Args], object],
+        *args: *Args,
+        timeout: float | None = None,
+        again: bool = False,
+        catch_up: float | None = None,
+        tag: Tag = None,
+        majority_of: int | None = None,
+        voters: Tag = None,
+        sticky: bool = False,
+    ) -> JobHandle:
+        """Add a job that runs on one member once per period; see :meth:`add_cron`.
+
+        The arguments are those of :meth:`run_every`.
+        """
+        maker = self._maker(key, tag, majority_of, voters, sticky, is_added=True)
+        return self._add(maker.every(seconds, timeout, again, catch_up), function, args)
+
+    def add_singleton(
+        self,
+        key: str,
+        function: Callable[[*Args], object],
+        *args: *Args,
+        tag: Tag = None,
+        majority_of: int | None = None,
+        voters: Tag = None,
+        sticky: bool = False,
+    ) -> JobHandle:
+        """Add a job that keeps running on one member; see :meth:`add_cron`.
+
+        The arguments are those of :meth:`run_while_owner`. If the function raises, the next member
+        takes over, and this one offers the job again after a pause that grows from a second to a
+        minute.
+        """
+        maker = self._maker(key, tag, majority_of, voters, sticky, is_added=True)
+        return self._add(maker.singleton(), function, args)
+
+    # -- calls that offer a job while they last -------------------------------------------
+
+    async def run_while_owner(
+        self,
+        key: str,
+        function: Callable[[*Args], Awaitable[Result] | Result],
+        *args: *Args,
+        tag: Tag = None,
+        majority_of: int | None = None,
+        voters: Tag = None,
+        sticky: bool = False,
+    ) -> Result:
+        """Offer to run a singleton job, and run ``function`` whenever this member is elected.
+
+        Among the members that offer the job by calling this method, the first in :meth:`owners`
+        runs it. The function is cancelled when the job moves to another member, and called again if
+        the job moves back. The next runner starts once the function has ended, including its
+        shielded scopes, or this member has failed. :func:`~trio_gossip.current_job` gives the
+        function a fencing token.
+
+        When the function returns, this method returns its result, and the other members keep
+        waiting for as long as this member is alive. So give a permanent job its own loop, and use
+        :meth:`run_once` for a one-time job. An exception is logged and propagates, and the next
+        member takes over. Several calls for one job on one member take turns.
+
+        This is not a lock: :ref:`two-runners` lists the cases in which a job can have two runners.
+
+        Args:
+            key: As for :meth:`owners`.
+            function: An async function, or a plain one, which runs in a thread.
+            args: Positional arguments for the function.
+            tag: As for :meth:`owners`.
+            majority_of: The intended number of voters, which must never be exceeded. The job runs
+                only while more than half that number respond, so at most one side of a partition
+                runs it.
+            voters: The tag of the members that count for ``majority_of``. By default all do.
+            sticky: Leave a running job where it is when a higher-ranked member offers it.
+
+        Raises:
+            LocalProtocolError: The cluster has stopped, or ``sticky`` is set with memberlist's or
+                Serf's wire format.
+        """
+        with logging_mistakes(key):
+            spec = self._maker(key, tag, majority_of, voters, sticky).singleton()
+            bound = self._bind(function, args)
+        return cast("Result", await self._driver.jobs.serve(spec, bound))
+
+    async def run_every(
+        self,
+        key: str,
+        seconds: float,
+        function: Callable[[*Args], object],
+        *args: *Args,
+        timeout: float | None = None,  # noqa: ASYNC109 - of each run, not of the call
+        again: bool = False,
+        catch_up: float | None = None,
+        tag: Tag = None,
+        majority_of: int | None = None,
+        voters: Tag = None,
+        sticky: bool = False,
+    ) -> None:
+        """Offer to run a periodic job, whose function runs once per period in the whole cluster.
+
+        Periods start at the multiples of ``seconds`` since 1970 (UTC), so 3600 means on the hour.
+        The first run is at the next such time. Runs never overlap, and a period that does not run
+        is logged and counted as missed. An exception is logged, and the schedule continues. A
+        planned handover waits for a run in progress. See :ref:`periodic-jobs`.
+
+        This method never returns. Cancel it to withdraw the offer. :meth:`add_every` needs no task.
+
+        Args:
+            key: As for :meth:`owners`.
+            seconds: The length of a period, from one millisecond to ten years.
+            function: An async function, or a plain one, which runs in a thread.
+            args: Positional arguments for the function.
+            timeout: The seconds after which a run is cancelled. Without it, a run that outlasts
+                its period causes a warning.
+            again: Repeat a run that a deploy or a crash has interrupted. The function must be safe
+                to call twice for one period.
+            catch_up: The seconds by which a period may be late. All such periods run, the oldest
+                first. By default only the latest one runs late, and only if some member offered the
+                job when it was due.
+            tag: As for :meth:`owners`.
+            majority_of: As for :meth:`run_while_owner`.
+            voters: As for :meth:`run_while_owner`.
+            sticky: As for :meth:`run_while_owner`.
+
+        Raises:
+            LocalProtocolError: A number is out of range, this member already offers the job, the
+                cluster has stopped, or ``again``, ``catch_up`` or ``sticky`` is set with
+                memberlist's or Serf's wire format.
+        """
+        with logging_mistakes(key):
+            maker = self._maker(key, tag, majority_of, voters, sticky)
+            spec = maker.every(seconds, timeout, again, catch_up)
+            bound = self._bind(function, args)
+        await self._driver.jobs.serve(spec, bound)
+
+    async def run_cron(
+        self,
+        key: str,
+        expression: str,
+        function: Callable[[*Args], object],
+        *args: *Args,
+        tz: str | ZoneInfo = "UTC",
+        timeout: float | None = None,  # noqa: ASYNC109 - of each run, not of the call
+        again: bool = False,
+        catch_up: float | None = None,
+        tag: Tag = None,
+        majority_of: int | None = None,
+        voters: Tag = None,
+        sticky: bool = False,
+    ) -> None:
+        """Offer to run a periodic job at the times of a cron expression; see :ref:`cron-jobs`.
+
+        In every other respect, including the remaining arguments, this is :meth:`run_every`.
+
+        Args:
+            key: As for :meth:`owners`.
+            expression: The minute, hour, day of the month, month and day of the week, such as
+                ``"0 3 * * MON"``. A field for the second may come first. Nicknames such as
+                ``"@daily"`` work too.
+            function: An async function, or a plain one, which runs in a thread.
+            args: Positional arguments for the function.
+            tz: The expression's time zone, such as ``"Europe/Berlin"``. At a change of daylight
+                saving time, a job at a fixed time of day runs once.
+            timeout: As for :meth:`run_every`.
+            again: As for :meth:`run_every`.
+            catch_up: As for :meth:`run_every`.
+            tag: As for :meth:`owners`.
+            majority_of: As for :meth:`run_while_owner`.
+            voters: As for :meth:`run_while_owner`.
+            sticky: As for :meth:`run_while_owner`.
+
+        Raises:
+            LocalProtocolError: The expression is invalid or matches no date, the zone is unknown,
+                or as for :meth:`run_every`.
+        """
+        with logging_mistakes(key):
+            maker = self._maker(key, tag, majority_of, voters, sticky)
+            spec = maker.cron(expression, tz, timeout, again, catch_up)
+            bound = self._bind(function, args)
+        await self._driver.jobs.serve(spec, bound)
+
+    async def run_once(
+        self,
+        key: str,
+        function: Callable[[*Args], object],
+        *args: *Args,
+        attempts: int | None = None,
+        timeout: float | None = None,  # noqa: ASYNC109 - of each run, not of the call
+        tag: Tag = None,
+        majority_of: int | None = None,
+        voters: Tag = None,
+    ) -> None:
+        """Have a function run on one member, and return on every member once it has succeeded.
+
+        The cluster remembers the success, so a later call returns without running the function,
+        also after a deploy. If the function raises, the error is logged, and the members take turns
+        to try again after a pause. An interrupted run is repeated too. See :ref:`once-jobs`.
+
+        Args:
+            key: As for :meth:`owners`.
+            function: An async function, or a plain one, which runs in a thread.
+            args: Positional arguments for the function.
+            attempts: The number of failed runs, in the whole cluster, after which the waiting calls
+                raise. By default there is no limit.
+            timeout: The seconds after which a run is cancelled, and counts as failed. Without
+                ``attempts``, the calls also raise once runs have been failing for that long.
+            tag: As for :meth:`owners`. A member without the tag only waits.
+            majority_of: As for :meth:`run_while_owner`.
+            voters: As for :meth:`run_while_owner`.
+
+        Raises:
+            JobFailedError: A limit was reached. A later call tries again.
+            LocalProtocolError: The cluster has stopped or has memberlist's or Serf's wire format,
+                or this member offers the key as another kind of job.
+        """
+        with logging_mistakes(key):
+            maker = self._maker(key, tag, majority_of, voters, False)
+            spec = maker.once(attempts, timeout)
+            bound = self._bind(function, args)
+        await self._driver.jobs.serve(spec, bound)
+
+    def _maker(self, key: str, *options: Any, is_added: bool = False) -> SpecMaker:
+        tag, majority_of, voters, sticky = options
+        for each in (tag, voters):
+            self._owners(key, 1, each)  # raises for a bad key or tag
+        wire = self._driver.config.wire
+        return SpecMaker(wire, key, (tag, majority_of, voters, sticky), is_added=is_added)
+
+    def _bind(self, function: Callable[..., object], args: tuple[object, ...]) -> JobFunction:
+        if isinstance(function, JobFunction):  # from a proxy, with its own event loop
+            return function
+        return JobFunction(function, args, self._driver.jobs.threads)
+
+    def _add(self, spec: JobSpec, function: Callable[..., object], args: Any) -> JobHandle:
+        bound = self._bind(function, args)
+        bound.check_arguments()
+        return self._driver.added_jobs.add(spec, bound)
+
+    # -- for operators --------------------------------------------------------------------
+
+    def jobs(self) -> list[JobStatus]:
+        """Return the runners, offers and last run of every job, as far as this member knows.
+
+        The list includes jobs that this member does not offer. A job that no member offers is
+        listed if :meth:`run_once` has finished it, and for ``gone_time`` if it has failed or is
+        overdue.
+        """
+        return statuses(self._driver.jobs.board, self._driver.config)
+
+    async def trigger_job(self, key: str, *, tag: Tag = None) -> JobStatus:
+        """Run a periodic job now, on its runner, and return its status once the run has succeeded.
+
+        The run waits for one that is in progress, and does not change the schedule. Its
+        :attr:`~JobRun.period` is the latest period. Any member may call this. Cancelling the call
+        does not stop a run that has begun.
+
+        Args:
+            key: The job's key.
+            tag: The job's tag, if several jobs have this key.
+
+        Raises:
+            JobFailedError: The run has not succeeded, or the job has had no runner for
+                ``job_patience``.
+            LocalProtocolError: No member offers a periodic job with this key.
+        """
+        self._owners(key, 1, tag)
+        driver = self._driver
+        name = await driver.job_commands.find(key, tag)
+        await driver.job_commands.trigger(name)
+        return status_of(driver.jobs.board, driver.config, name)
+
+    async def forget_job(self, key: str, *, tag: Tag = None) -> None:
+        """Discard the history of a job that no member offers, on all members and in their stores.
+
+        A periodic job is then no longer listed, and :meth:`run_once` runs its function again.
+
+        Args:
+            key: The job's key.
+            tag: The job's tag, if several jobs have this key.
+
+        Raises:
+            LocalProtocolError: There is no such job, or a member still offers it.
+        """
+        self._owners(key, 1, tag)
+        commands = self._driver.job_commands
+        await commands.forget(await commands.find(key, tag))

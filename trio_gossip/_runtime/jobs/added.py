@@ -1,0 +1,106 @@
+"""The jobs that a member owns: it makes their calls in tasks of its own."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from trio_gossip._model.errors import ClusterStoppedError, LocalProtocolError
+from trio_gossip._util.exports import exported_from
+from trio_gossip._util.logs import get_logger
+from trio_gossip.services._jobs.duty import RECOVERED_SECONDS, retry_pause
+from trio_gossip.services._jobs.job import tag_text
+from trio_gossip.services._jobs.tables import ROWS_MAX
+from trio_gossip.services._jobs.wire import job_name
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.jobs.runners import Runners
+    from trio_gossip.services._jobs.job import JobSpec
+
+logger = get_logger("trio_gossip.jobs")
+
+
+@exported_from("trio_gossip")
+class JobHandle:
+    """A job that was added to a member. The job keeps running if the handle is discarded.
+
+    Attributes:
+        key: The job's key.
+    """
+
+    def __init__(self, key: str, remove: Callable[[], None]) -> None:
+        self.key, self._remove = key, remove
+
+    def __repr__(self) -> str:
+        return f"<JobHandle {self.key!r}>"
+
+    def remove(self) -> None:
+        """Stop offering the job, and cancel a run on this member. Other members keep their offers.
+
+        This does not wait, and does nothing if the job was removed or the member has stopped.
+        """
+        self._remove()
+
+
+class AddedJobs:
+    """The jobs of ``add_cron``, ``add_every`` and ``add_singleton``."""
+
+    def __init__(self, host: Host, jobs: Runners) -> None:
+        self._host, self._jobs = host, jobs
+        self._scopes: dict[bytes, trio.CancelScope] = {}
+
+    def add(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> JobHandle:
+        """Start a task that offers a job.
+
+        Raises:
+            LocalProtocolError: The member has stopped, has the job already, or has too many.
+        """
+        host, name = self._host, job_name(spec.key, tag_text(spec.tag))
+        host.own_thread.check()
+        if host.stopped:
+            raise ClusterStoppedError
+        job, earlier = self._jobs.board.jobs.get(name), self._scopes.get(name)
+        is_called = job is not None and job.calls and not job.spec.is_added
+        if is_called or (earlier is not None and not earlier.cancel_called):
+            raise LocalProtocolError(f"this member already has the job {spec.key!r}")
+        if len(self._scopes) >= ROWS_MAX and earlier is None:
+            raise LocalProtocolError(f"a member can have at most {ROWS_MAX} jobs")
+        scope = self._scopes[name] = trio.CancelScope()
+
+        async def serve() -> None:
+            with scope, suppress(ClusterStoppedError):
+                await self._serve(spec, function)
+            if self._scopes.get(name) is scope:
+                del self._scopes[name]
+
+        def remove() -> None:
+            if not host.stopped:
+                host.own_thread.check()
+                scope.cancel()
+
+        host.nursery.start_soon(serve)
+        return JobHandle(spec.key, remove)
+
+    async def _serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> None:
+        """Make the call, and make it again after a pause for as long as it raises."""
+        failures, began = 0, 0.0
+
+        async def call() -> Any:
+            nonlocal began
+            began = trio.current_time()
+            return await function()
+
+        while True:
+            try:
+                await self._jobs.serve(spec, call)
+            except Exception:  # it is logged
+                await self._host.check_running()
+                failures = 1 if trio.current_time() > began + RECOVERED_SECONDS else failures + 1
+                await trio.sleep(retry_pause(failures))
+            else:
+                return

@@ -1,0 +1,166 @@
+"""What an operator does to a job from any member: running it now, and forgetting it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from trio_gossip._model.errors import (
+    JobFailedError,
+    LocalProtocolError,
+    PeerUnreachableError,
+    QuestionRefusedError,
+)
+from trio_gossip._runtime.jobs.reports import describe_result
+from trio_gossip.codec import DecodeError
+from trio_gossip.services._jobs.job import tag_text
+from trio_gossip.services._jobs.periodic import PeriodicDuty
+from trio_gossip.services._jobs.record import Outcome, decode_record_untrusted, encode_record
+from trio_gossip.services._jobs.wire import RUNS, job_name, split_name
+
+if TYPE_CHECKING:
+    from trio_gossip._model.members import Member
+    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.jobs.runners import Runners
+    from trio_gossip._runtime.rpc.client import RpcClient
+    from trio_gossip._runtime.rpc.server import Question, RpcServer
+    from trio_gossip.services._jobs.job import Tag
+    from trio_gossip.services._jobs.record import Record
+
+TRIGGER: Final = "trio-gossip trigger job"
+"""Name of the built-in RPC handler that runs a periodic job now."""
+
+TRIGGERS_MAX: Final = 256
+"""Maximum number of triggers that wait for runs on one member. Further ones are retried."""
+
+SPREAD_SECONDS: Final = 5.0
+"""Maximum seconds for which ``forget_job`` waits for the other members. Those that have not
+responded learn of it later.
+"""
+
+_RETRY_SECONDS: Final = 0.05
+
+
+class JobCommands:
+    """Both ends of ``trigger_job``, and ``forget_job``."""
+
+    def __init__(self, host: Host, jobs: Runners, client: RpcClient, server: RpcServer) -> None:
+        self._host, self._jobs, self._board, self._client = host, jobs, jobs.board, client
+        if not jobs.ranked:
+            server.add(TRIGGER, self._respond, TRIGGERS_MAX)
+
+    async def find(self, key: str, tag: Tag) -> bytes:
+        """Return the name of a known job. The tag may be left out if the key has only one."""
+        await self._host.check_running()
+        if self._jobs.ranked:
+            raise LocalProtocolError(f"wire={self._host.config.wire!r} keeps no records of jobs")
+        board, exact = self._board, job_name(key, tag_text(tag))
+        self._jobs.sync_members()
+        names = {*board.jobs, *board.tables.by_job, *filter(self._has_history, board.records.held)}
+        if exact in names:
+            return exact
+        found = sorted(name for name in names if tag is None and split_name(name)[0] == key)
+        if len(found) > 1:
+            tags = ", ".join(split_name(name)[1] for name in found)
+            raise LocalProtocolError(f"several jobs have the key {key!r}; give a tag: {tags}")
+        if not found:
+            with_tag = f" with the tag {tag_text(tag)}" if tag else ""
+            raise LocalProtocolError(f"there is no job {key!r}{with_tag}")
+        return found[0]
+
+    def _has_history(self, name: bytes) -> bool:
+        record = self._board.records[name]
+        return not record.forgotten or record.newest > record.forgotten
+
+    # -- running a job now ----------------------------------------------------------------
+
+    async def trigger(self, name: bytes) -> None:
+        """Have the runner run a periodic job, and wait for the run; see ``Cluster.trigger_job``."""
+        board, key = self._board, split_name(name)[0]
+        with trio.move_on_after(max(self._host.config.job_patience, 1.0)) as searching:
+            while True:
+                if name not in board.jobs and name not in board.tables.by_job:
+                    raise LocalProtocolError(f"no member offers the job {key!r}")
+                if (runner := self._runner(name)) is not None:
+                    deadline, searching.deadline = searching.deadline, float("inf")
+                    if response := await self._ask(runner, name):
+                        return self._read(runner, name, response)
+                    searching.deadline = deadline
+                await trio.sleep(_RETRY_SECONDS)
+                await self._host.check_running()
+        raise JobFailedError(f"the job {key!r} was not run, because it has no runner")
+
+    def _runner(self, name: bytes) -> Member | None:
+        if (job := self._board.jobs.get(name)) is not None and job.is_running:
+            return self._host.engine.local
+        claims = self._board.tables.claimants.get(name, {}).items()
+        found = (p.member for p, row in claims if row.flags & RUNS and p.leased_until is None)
+        return next(found, None)
+
+    async def _ask(self, runner: Member, name: bytes) -> bytes:
+        """Return the runner's response, or nothing if the run has certainly not begun."""
+        try:
+            return await self._client.ask(runner, TRIGGER, name)
+        except QuestionRefusedError as error:
+            if error.reason in ("no handler", "unsupported"):
+                text = f"{runner.name} runs this job, and needs an upgrade to run it on request"
+                raise JobFailedError(text) from None
+        except PeerUnreachableError as error:
+            if error.may_have_begun:
+                text = f"the job may or may not have run, because its runner was lost: {error}"
+                raise JobFailedError(text) from None
+        return b""
+
+    def _read(self, runner: Member, name: bytes, response: bytes) -> None:
+        key = split_name(name)[0]
+        if response == b"\0":
+            raise LocalProtocolError(f"the job {key!r} has no schedule, so it cannot be triggered")
+        try:
+            record = decode_record_untrusted(response)
+        except DecodeError:
+            raise JobFailedError(f"{runner.name} has sent a malformed outcome") from None
+        self._board.tables.learn(name, record)
+        if record.result.outcome is not Outcome.SUCCEEDED:
+            text = f"the run of the job {key!r} on {runner.name} {describe_result(record.result)}"
+            raise JobFailedError(text)
+
+    async def _respond(self, question: Question) -> bytes:
+        """Respond with the record after the run, a zero for another kind of job, or nothing."""
+        job, ended, records = self._board.jobs.get(question.payload), trio.Event(), list["Record"]()
+        if job is not None and job.spec.schedule is None:
+            return b"\0"
+        if job is None or not isinstance(duty := self._jobs.schedules.get(job), PeriodicDuty):
+            return b""
+
+        def on_end(outcome: Outcome) -> None:
+            records.extend([self._board.records[job.name]] * (outcome is not Outcome.NONE))
+            ended.set()
+
+        duty.trigger(on_end)
+        self._jobs.signal(job)
+        try:
+            await ended.wait()
+        finally:
+            duty.cancel_trigger(on_end)
+        return b"".join(map(encode_record, records))
+
+    # -- forgetting a job -----------------------------------------------------------------
+
+    async def forget(self, name: bytes) -> None:
+        """Discard the history of a job that nobody offers; see ``Cluster.forget_job``."""
+        board, jobs = self._board, self._jobs
+        members = [peer.member.name for peer in board.tables.by_job.get(name, ())]
+        if members := sorted(members + [self._host.config.name] * (name in board.jobs)):
+            more = f" and {len(members) - 1} more" if members[1:] else ""
+            raise LocalProtocolError(
+                f"the job {split_name(name)[0]!r} is still offered by {members[0]}{more}"
+            )
+        board.forget(name)
+        jobs.wake()
+        with trio.move_on_after(SPREAD_SECONDS):
+            if jobs.save is not None:
+                await jobs.save()
+            while any(name in peer.owed for peer in board.tables.peers.values()):
+                await trio.sleep(_RETRY_SECONDS)
+                await self._host.check_running()
