@@ -4,11 +4,12 @@ The promises, which are judged by what the users did:
 
 - ``returned``: a deleted key never appears on a host that has seen its deletion.
 - ``silent``: where that cannot be promised, a warning names the key. That is the case after a
-  partition of running members, and after both sides of an absence have forgotten deletions.
+  partition of running members, after both sides of an absence have forgotten deletions, and after
+  a clock was far ahead, which reorders the tombstones.
 - ``aside``: no key is set aside that was written while the cluster was in step.
 - ``lost``: every other key is there at the end, or can be restored.
 - ``differ``: all members have the same keys at the end.
-- ``noisy``: no store is reported as foreign.
+- ``noisy``: no store is reported as foreign, unless a new one was written apart from the others.
 
 For counts: ``python -m tests.runtime.store.absences FIRST COUNT``.
 """
@@ -61,6 +62,7 @@ class History:
         self.current = set(HOSTS)
         self.kept, self.apart, self.deleted, self.excused = set(), set(), set(), set()
         self.broken, self.story = set(), []
+        self.has_new_disk = self.was_far_ahead = False
         for host in HOSTS:
             self.network.add_host(host)
 
@@ -121,11 +123,13 @@ class History:
 
     async def delete(self, workers):
         """Delete a few keys, and then enough others to forget that. Return the first."""
+        await until(lambda: all(shown(each) == shown(workers[0]) for each in workers))
         present = sorted(shown(workers[0]) & self.kept)
         keys = set(self.rng.sample(present, min(len(present), self.rng.randint(0, 2))))
         self.note(f"delete {sorted(keys)} on {workers}")
         self.kept -= keys
         self.apart -= keys
+        self.excused |= keys if self.was_far_ahead else set()
         for key in sorted(keys):
             self.rng.choice(workers).member.shared.delete(key)
         await until(lambda: not any(keys & shown(each) for each in workers))
@@ -173,6 +177,9 @@ class History:
 
     async def new_disk(self):
         for host in self.some([h for h in HOSTS[:-1] if h not in {*self.up, *self.current}])[:1]:
+            if self.apart - self.kept:  # it may have the only copy
+                return
+            self.has_new_disk = True
             self.note(f"new disk on {host}")
             self.stores[host] = f"{next(self._numbers)}.db"
 
@@ -180,6 +187,7 @@ class History:
         host, ahead = self.rng.choice(HOSTS), self.rng.choice(CLOCK_ERRORS)
         self.note(f"clock of {host}: {ahead}")
         self.network.set_clock(host, ahead)
+        self.was_far_ahead |= ahead > DAY
 
     async def partition(self):
         if len(self.up) < 2 or not set(self.up) <= self.current:
@@ -217,7 +225,7 @@ class History:
             "returned": keys & self.deleted - self.excused,
             "silent": [key for key in keys & self.excused if not any(repr(key) in t for t in log)],
             "aside": self.kept - keys,
-            "noisy": [text for text in log if "another installation" in text],
+            "noisy": not (self.has_new_disk and self.apart) and "another installation" in str(log),
         }
         for worker in workers if self.apart - keys else ():
             aside = {item.key for item in worker.member.shared.items_set_aside()}

@@ -148,3 +148,5 @@ def test_a_lone_member_leaves_its_writes_to_the_first_comparison(member, active,
     lone.active = active
     lone.state.call(StateWrite(Scope.SHARED, "key", b"v"), 1)
     assert lone.told == told
+    lone.state.call(StateWrite(Scope.SHARED, "key", None), 2)
+    assert lone.told == [*told, "key"]
