@@ -3,7 +3,7 @@
 import pytest
 
 from tests.services.jobs.model.builds import Build
-from tests.services.jobs.model.current import CurrentProgram
+from tests.services.jobs.model.current import PREVIOUS, CurrentProgram, PreviousProgram
 from tests.services.jobs.model.history import History
 from tests.services.jobs.model.released import RELEASED, ReleasedProgram
 
@@ -15,9 +15,14 @@ def released(tmp_path_factory):
     return Build.of_commit(ReleasedProgram, RELEASED, tmp_path_factory.mktemp("released"))
 
 
-@pytest.mark.history(12)
-def test_every_promise_and_its_opposite_holds(gossip_seed, released):
-    history = History(gossip_seed, Build(CurrentProgram), released)
+@pytest.fixture(scope="module")
+def previous(tmp_path_factory):
+    return Build.of_commit(PreviousProgram, PREVIOUS, tmp_path_factory.mktemp("previous"))
+
+
+@pytest.mark.history(16)
+def test_every_promise_and_its_opposite_holds(gossip_seed, released, previous):
+    history = History(gossip_seed, Build(CurrentProgram), released, previous)
     assert dict(history.play().faults) == {}, history.steps
 
 

@@ -10,6 +10,7 @@ MODULES = (
     *("_model.addresses", "_model.errors", "_model.members", "_model.tags"),
     *(f"services._jobs.{name}" for name in ("board", "job", "schedule", "service")),
 )
+WITH_RECORDS = tuple(f"services._jobs.{name}" for name in ("duty", "periodic", "record"))
 
 
 class Build:
@@ -20,7 +21,7 @@ class Build:
         ours = _unload() if folder else {}
         sys.path[:0] = [str(folder)] if folder else []
         try:
-            for name in MODULES:
+            for name in MODULES + WITH_RECORDS * program.keeps_records:
                 module = vars(importlib.import_module(f"trio_gossip.{name}"))
                 vars(self).update({k: v for k, v in module.items() if not k.startswith("__")})
         finally:

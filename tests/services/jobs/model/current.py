@@ -1,35 +1,30 @@
 """The loop of ``_runtime/jobs/calls.py``, around the real duties."""
 
 from tests.services.jobs.model.program import LEASE, Program
-from trio_gossip.services._jobs.board import Board
-from trio_gossip.services._jobs.duty import OnceDuty, SingletonDuty
-from trio_gossip.services._jobs.job import JobSpec
-from trio_gossip.services._jobs.periodic import PeriodicDuty
-from trio_gossip.services._jobs.record import (
-    Outcome,
-    decode_record_untrusted,
-    encode_record,
-    merge,
-)
-from trio_gossip.services._jobs.schedule import Every
+
+PREVIOUS = "7aa067c"
 
 
 class CurrentProgram(Program):
+    keeps_records = is_current = True
+
     def __init__(self, process, ledger):
         super().__init__(process, ledger)
-        self._works = {}
+        self._works, self.duties = {}, {}
         if self.world.disks is not None:
             self._disk = self.world.disks[process.name]
-            for name, record in self._disk.items():
-                self.board.tables.publish(name, decode_record_untrusted(encode_record(record)))
+            for name, row in self._disk.items():
+                self.board.tables.publish(name, self.build.decode_record_untrusted(row))
                 self.service.is_used = True
             self.board.records.on_change.append(self._save)
 
     def _save(self, name, record):
-        self._disk[name] = merge(self._disk.get(name, record), record)
+        build = self.build
+        saved = build.decode_record_untrusted(self._disk.get(name) or build.encode_record(record))
+        self._disk[name] = build.encode_record(build.merge(saved, record))
 
     def make_board(self):
-        return Board(self.process.name, LEASE, self.process.wall_us, self.notify)
+        return self.build.Board(self.process.name, LEASE, self.process.wall_us, self.notify)
 
     def is_cancelled_to_move(self, job):
         return job.spec.is_singleton
@@ -58,26 +53,29 @@ class CurrentProgram(Program):
         pass
 
     def call(self, work):
-        self._works[work.key] = work
-        spec = JobSpec(
+        self._works[work.key], build = work, self.build
+        spec = build.JobSpec(
             work.key,
             majority_of=work.majority_of,
             is_sticky=work.sticky,
             voters=work.voters,
-            schedule=Every(work.period_us) if work.period_us else None,
+            schedule=build.Every(work.period_us) if work.period_us else None,
             is_once=work.is_once,
             again=work.again,
             catch_up=work.catch_up,
         )
-        kind = PeriodicDuty if work.period_us else OnceDuty if work.is_once else SingletonDuty
+        kind = build.OnceDuty if work.is_once else build.SingletonDuty
+        kind = build.PeriodicDuty if work.period_us else kind
         world, duty = self.world, kind(self.board, spec, self, self.world.now)
+        self.duties[work] = duty
         while not duty.is_over:
             seconds = duty.advance(world.now)
             if duty.is_due:
                 duty.begin(world.now)
-                run = self.function(work, duty.job, duty.period, lambda: duty.watch(world.now))
+                period = None if self.is_current and getattr(duty, "_served", None) else duty.period
+                run = self.function(work, duty.job, period, lambda: duty.watch(world.now))
                 outcome = yield from run
-                duty.end(world.now, Outcome[outcome.upper()])
+                duty.end(world.now, build.Outcome[outcome.upper()])
                 self.unpark(work.key)
             elif not (duty.is_over or self.release_if_idle(duty.job)):
                 yield seconds + 1e-9
@@ -89,5 +87,18 @@ class CurrentProgram(Program):
     def read_token(self, job):
         job.use_token()
 
+    def trigger(self, work):
+        """Ask this member to run a periodic job now, whether or not it is the runner."""
+        if work in self.duties:
+            self.duties[work].trigger(self.ledger.trigger(work, self.process))
+            self.unpark(work.key)
+
     def is_busy(self, job):
         return job.is_busy
+
+
+class PreviousProgram(CurrentProgram):
+    """The same loop around the duties of ``PREVIOUS``, whose records have no details."""
+
+    is_current = False
+    read_token = Program.read_token

@@ -1,4 +1,5 @@
-"""Random histories of a cluster with jobs: deploys, crashes, pauses, cuts and wrong clocks.
+"""Random histories of a cluster with jobs: deploys, crashes, pauses, cuts, wrong clocks, functions
+that block, triggers and forgotten jobs.
 
 ``python -m tests.services.jobs.model.history [COUNT [FIRST]]`` prints the number of each kind of
 fault. With ``--released``, all members run the last release.
@@ -8,15 +9,18 @@ import math
 import sys
 import tempfile
 from collections import Counter, defaultdict
+from functools import partial
 from pathlib import Path
 
 import attrs
 
 from tests.services.jobs.model.builds import Build
-from tests.services.jobs.model.current import CurrentProgram
+from tests.services.jobs.model.current import PREVIOUS, CurrentProgram, PreviousProgram
 from tests.services.jobs.model.ledger import FAULTS, Ledger, Work
+from tests.services.jobs.model.program import PATIENCE
 from tests.services.jobs.model.released import RELEASED, ReleasedProgram
 from tests.services.jobs.model.world import Process, World
+from trio_gossip.services._jobs.wire import job_name
 
 PERIOD = 10
 RUNNER_SECONDS = 25.0
@@ -38,18 +42,22 @@ WORKS = (
 AGENTS, WORKERS = ("a1", "a2"), ("w1", "w2", "w3")
 VOTERS = (*AGENTS, "w1")
 STEPS = ("deploy", "scale", "outage", "crash", "pause", "cut", "split", "wall", "clock")
+NEWER_STEPS = ("hang", "forget")
+"""The steps that a member without records cannot take part in."""
 
 
 class History:
     """Two agents and three workers. In a mixed history, members run the release until a deploy.
 
-    Such members keep their own faults, but must cause none in the others.
+    Such members keep their own faults, but must cause none in the others. In three of eight
+    histories, half of all new processes run the ``previous`` build, which has records.
     """
 
-    def __init__(self, seed, build, released):
+    def __init__(self, seed, build, released, previous=None):
         self.world = world = World(seed)
         self.rng, self.ledger = world.rng, Ledger(world)
         self.build, self.released = build, released
+        self.previous = previous if seed % 4 == 1 or seed % 8 == 2 else None
         self.onces, self.steps = [], []
         self.upgraded_at = math.inf if seed % 4 == 3 else 0.0
         # Each seed ranks the members differently. The release has no voters.
@@ -71,8 +79,11 @@ class History:
         world, ledger = self.world, self.ledger
         world.run_for(RUNNER_SECONDS)
         for _ in range(steps):
-            self.steps.append((round(world.now), step := self.rng.choice(STEPS)))
+            has_records = all(e.program.keeps_records for e in world.processes.values())
+            steps_now = STEPS + NEWER_STEPS * (has_records and not self.is_mixed)
+            self.steps.append((round(world.now), step := self.rng.choice(steps_now)))
             self.add_once()
+            self.add_triggers()
             self.rest(0, PERIOD)
             getattr(self, step)()
             world.run_for(RUNNER_SECONDS)
@@ -94,6 +105,8 @@ class History:
         world, others = self.world, [e for e in self.world.processes.values() if not e.is_paused]
         is_old = self.is_mixed and may_be_old and self.rng.random() < 0.5
         build = self.released if is_old else self.build
+        if self.previous and self.rng.random() < 0.5:
+            build = self.previous
         process = Process(world, name, build, (("role", "voter"),) if name in VOTERS else ())
         process.is_old, process.is_mixed = is_old, self.is_mixed
         program = build.program(process, self.ledger)
@@ -110,10 +123,19 @@ class History:
                 self.offer_once(work, process)
 
     def add_once(self):
-        work = Work(f"migration-{len(self.onces)}", is_once=True, failure_rate=0.3)
+        work = Work(f"migration-{len(self.steps)}", is_once=True, failure_rate=0.3)
         self.onces.append(work)
         for name in WORKERS:
             self.offer_once(work, self.world.processes[name])
+
+    def add_triggers(self):
+        """Have each worker get some triggers in the next step, whatever happens then."""
+        for name in WORKERS:
+            process = self.world.processes[name]
+            for work in [each for each in self.works if each.period_us]:
+                if process.program.is_current and self.rng.random() < 0.3:
+                    trigger = partial(process.program.trigger, work)
+                    self.world.after(self.rng.uniform(0, 2 * PERIOD), process, trigger)
 
     def offer_once(self, work, process):
         if not process.is_old and not self.is_mixed:  # the release keeps no records
@@ -249,6 +271,52 @@ class History:
         for _ in range(self.rng.choice([0, 0, 3])):
             self.deploy()
 
+    def hang(self):
+        """Block a runner's event loop, usually during a run. Its other jobs must move."""
+        work = self.rng.choice([each for each in self.works if each.period_us] + self.onces[-1:])
+        for _ in range(self.rng.choice([0, 100, 100])):
+            if self.ledger.active(work):
+                break
+            self.world.run_for(0.1)
+        process = self.world.processes[self.runner(work)]
+        process.program.set_hung(True)
+        self.world.run_for(seconds := self.rng.choice([10, 33, PATIENCE + RUNNER_SECONDS]))
+        for each in self.works if seconds == PATIENCE + RUNNER_SECONDS else ():
+            last = self.ledger.runs[each][-1]
+            if last.process is process and not (each.period_us and last.outcome is None):
+                self.ledger.fault("no runner", f"{each.key} stays on the hung {process.name}")
+        process.program.set_hung(False)
+
+    def forget(self):
+        """Forget a finished job, bring back a store from before, and offer the job again."""
+        world, members = self.world, list(self.world.processes.values())
+        waiting = {work for work, process in self.ledger.waiting if process.is_alive}
+        done = [work for work in self.onces if work not in waiting]
+        current = [each for each in members if each.program.is_current]
+        if not (done and current):
+            return
+        self.rest(1, 2)
+        work, name = self.rng.choice(done), self.rng.choice(members).name
+        disk = dict(world.disks[name]) if world.disks else None
+        program = self.rng.choice(current).program
+        program.board.forget(job_name(work.key, ""))
+        program.wake()
+        self.onces.remove(work)
+        before = world.messages
+        world.run_for(2)
+        if world.messages - before > 500:
+            self.ledger.fault("endless messages", f"{world.messages - before} after {work.key}")
+        self.kill(name)
+        if disk is not None:
+            world.disks[name] = disk
+        self.start(name)
+        if not self.previous:  # such a member still takes the job for done
+            self.ledger.forget(work)
+            self.rest(1, 2)
+            self.onces.append(work)
+            for each in WORKERS:
+                self.offer_once(work, world.processes[each])
+
     def _set_links(self, cuts=(), walled=()):
         self.world.cuts, self.world.walled = set(cuts), set(walled)
         self.world.changed()
@@ -257,11 +325,12 @@ class History:
 def main(arguments):
     count, first = (*(int(each) for each in arguments if each.isdigit()), 0)[:2]
     with tempfile.TemporaryDirectory() as folder:
-        released = Build.of_commit(ReleasedProgram, RELEASED, Path(folder))
+        released = Build.of_commit(ReleasedProgram, RELEASED, Path(folder, "one"))
+        previous = Build.of_commit(PreviousProgram, PREVIOUS, Path(folder, "other"))
     build = released if "--released" in arguments else Build(CurrentProgram)
     faults, seeds, totals = Counter(), defaultdict(list), Counter()
     for seed in range(first, first + count):
-        ledger = History(seed, build, released).play()
+        ledger = History(seed, build, released, None if build is released else previous).play()
         totals += ledger.totals
         for kind, found in ledger.faults.items():
             faults[kind] += len(found)

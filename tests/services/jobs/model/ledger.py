@@ -17,6 +17,8 @@ FAULTS = (
     "token outdated",
     "once-only job ran again",
     "once-only call still waits",
+    "trigger without its outcome",
+    "endless messages",
 )
 
 RESOLVED_SECONDS = 5.0
@@ -51,6 +53,7 @@ class Run:
     ended: float = math.inf
     outcome: str | None = None
     is_stopping: bool = False
+    has_started: bool = False
 
 
 class Ledger:
@@ -67,7 +70,7 @@ class Ledger:
         self.runs, self.missed = defaultdict(list), defaultdict(list)
         self.faults, self.totals = defaultdict(list), Counter()
         self.splits, self.crashed_at, self.waiting = [], {}, set()
-        self._right_clock = set()
+        self._right_clock, self._triggers = set(), []
 
     def fault(self, kind, text):
         assert kind in FAULTS
@@ -90,6 +93,10 @@ class Ledger:
         for other in self.active(work):
             woke_at = max(other.process.woke_at, run.process.woke_at)
             is_paused = other.process.is_paused or run.began < woke_at + RESOLVED_SECONDS
+            # A hung member gives up its endless jobs. Older ones give up their runs too.
+            is_kept = other.process.program.is_current and (work.period_us or work.is_once)
+            was_hung = other.process.is_hung or run.began < other.process.unhung_at + 1
+            is_paused |= was_hung and not is_kept
             if other.process is run.process or not (is_paused or self.is_split(work, run.began)):
                 self.fault("two runners", f"{who} and on {other.process.name}")
         if run.token < (_tokens(earlier) or [0])[-1]:
@@ -116,6 +123,25 @@ class Ledger:
 
     def end(self, run, outcome):
         run.ended, run.outcome = self.world.now, outcome
+
+    def trigger(self, work, process):
+        """Return the function that takes a trigger's outcome, which must be that of a later run."""
+        self._triggers.append(entry := (work, process, self.world.now))
+        self.totals["triggers"] += 1
+
+        def ended(outcome):
+            self._triggers.remove(entry)
+            runs = [e for e in self.runs[work] if e.process is process and e.began >= entry[2]]
+            is_true = outcome.name.lower() in {each.outcome for each in runs if not each.period}
+            if not is_true and outcome.name not in ("NONE", "INTERRUPTED"):
+                self.fault("trigger without its outcome", f"{work.key}: {outcome.name}")
+            self.totals["triggered runs"] += is_true
+
+        return ended
+
+    def forget(self, work):
+        self.runs[work].clear()
+        self.totals["jobs forgotten"] += 1
 
     def returned(self, work, process):
         self.waiting.discard((work, process))
@@ -158,6 +184,9 @@ class Ledger:
                     self.fault("period lost silently", text)
 
     def check_returned(self):
+        for work, process, _ in self._triggers:
+            if process.is_alive:
+                self.fault("trigger without its outcome", f"{work.key} on {process.name}")
         for work, process in self.waiting:
             if process.is_alive:
                 self.fault("once-only call still waits", f"{work.key} on {process.name}")

@@ -6,10 +6,13 @@ from functools import partial
 from tests.services.jobs.model.ledger import Run
 
 LEASE, RETRY = 4.0, 0.2
+SLOW_SECONDS, PATIENCE = 3.0, 30.0
 
 
 class Program:
     """A member's jobs service and its calls. A subclass has the loops of one version."""
+
+    keeps_records = is_current = False
 
     def __init__(self, process, ledger):
         self.process, self.ledger = process, ledger
@@ -39,7 +42,7 @@ class Program:
         pass
 
     def killed(self):
-        for run in [run for runs in self.runs.values() for run in runs]:
+        for run in [run for runs in self.runs.values() for run in runs if run.has_started]:
             self.ledger.end(run, "interrupted")
 
     # -- tasks ----------------------------------------------------------------------------
@@ -75,6 +78,26 @@ class Program:
                 run.is_stopping = True
         self.unpark(job.spec.key)
 
+    def set_hung(self, is_hung):
+        """Block the program's event loop, or let it run again. The member's thread goes on."""
+        self.process.is_hung, self.process.unhung_at = is_hung, self.world.now
+        if is_hung:
+            hold = partial(self._hold, self.world.now)
+            self.world.after(SLOW_SECONDS, self.process, partial(hold, is_healthy=True))
+            self.world.after(PATIENCE, self.process, partial(hold, is_healthy=False))
+        else:
+            self._hold(self.world.now, is_healthy=True)
+            for key in self._parked:
+                self.unpark(key)
+
+    def _hold(self, since, *, is_healthy):
+        if since == self.process.unhung_at:
+            for job, runs in self.runs.items() if self.is_current and not is_healthy else ():
+                is_working = runs[-1].has_started and not job.spec.is_singleton
+                self.board.insist(job, is_working=is_working)
+            self.board.set_readiness(is_ready=not self.process.is_hung, is_healthy=is_healthy)
+            self.wake()
+
     def read_token(self, job):
         job.is_token_read = True
 
@@ -91,13 +114,19 @@ class Program:
     def function(self, work, job, period=None, watch=lambda: math.inf):
         """Play a call of the job's function, which reads its token, and return the outcome."""
         world, rng = self.world, self.world.rng
-        self.read_token(job)
-        run = Run(work, self.process, job.token, period, world.now)
+        run = Run(work, self.process, 0, period, 0.0)
         self.runs.setdefault(job, []).append(run)
+        yield from self._wait_for_loop(watch)
+        if run.is_stopping:
+            del self.runs[job]
+            return "interrupted"
+        self.read_token(job)
+        run.token, run.began, run.has_started = job.token, world.now, True
         self.ledger.begin(run)
         end, outcome = world.now + work.duration(rng), "raised"
         while world.now < end and not run.is_stopping and not (self.is_ending and end == math.inf):
             yield min(end - world.now + 1e-9, watch())
+        yield from self._wait_for_loop(watch)
         if run.is_stopping:
             end, outcome = world.now + rng.uniform(0, 0.3), "interrupted"
             while world.now < end:
@@ -109,3 +138,7 @@ class Program:
             del self.runs[job]
         self.ledger.end(run, outcome)
         return outcome
+
+    def _wait_for_loop(self, watch):
+        while self.process.is_hung:
+            yield watch()

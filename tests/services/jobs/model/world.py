@@ -35,7 +35,7 @@ class World:
         self.processes = {}
         self.cuts, self.walled, self.loss = set(), set(), 0.0
         self.ahead = defaultdict(float)
-        self.disks = None
+        self.disks, self.messages = None, 0
         self.lives = itertools.count(1)
         self._heap, self._order = [], itertools.count()
         self._groups = None
@@ -93,7 +93,8 @@ class Process:
         self.world, self.name, self.build, self.tags = world, name, build, tags
         self.life, self.rng = next(world.lives), world.rng
         self.is_alive, self.is_paused, self.backlog = True, False, []
-        self.woke_at = -math.inf
+        self.woke_at = self.unhung_at = -math.inf
+        self.is_hung = False
         self.view, self.suspects = {name: self}, set()
         self.is_isolated = False
         self.program = None
@@ -233,4 +234,4 @@ class Process:
         pass
 
     def bump(self, counter):
-        pass
+        self.world.messages += counter == "job_message"
