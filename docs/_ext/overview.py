@@ -37,8 +37,11 @@ PARTS = {
     ),
     "Presence": ((api.ClusterPresence, api.Present), "presence"),
     "Jobs": (
-        (api.current_job, api.JobRun, api.JobStatus),
-        "run_cron run_every run_once run_while_owner jobs",
+        (api.JobHandle, api.current_job, api.JobRun, api.JobStatus),
+        (
+            "add_cron add_every add_singleton run_once jobs trigger_job forget_job"
+            " run_cron run_every run_while_owner"
+        ),
     ),
     "Calls (RPC)": (
         (),

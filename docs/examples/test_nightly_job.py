@@ -1,12 +1,11 @@
 from datetime import datetime
-from functools import partial
 
 from trio_gossip import current_job
 
 DAY = 24 * 3600
 
 
-async def test_the_report_runs_once_each_night(gossip_network, nursery):
+async def test_the_report_runs_once_each_night(gossip_network):
     periods = []
 
     async def report():
@@ -15,8 +14,6 @@ async def test_the_report_runs_once_each_night(gossip_network, nursery):
     gossip_network.set_date(datetime.fromisoformat("2030-03-27 12:00Z"))
     async with gossip_network.clusters("a", "b", "c") as members:
         for each in members:
-            offer = partial(each.run_cron, "report", "30 2 * * *", report, tz="Europe/Berlin")
-            nursery.start_soon(offer)
+            each.add_cron("report", "30 2 * * *", report, tz="Europe/Berlin")
         await gossip_network.run_calendar(7 * DAY)  # The clocks change on March 31.
-        nursery.cancel_scope.cancel()
     assert len(periods) == len(set(periods)) == 7

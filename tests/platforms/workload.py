@@ -60,13 +60,10 @@ async def lifespan(app):
         cluster, stopping = app.state.cluster, asyncio.Event()
         cluster.answers("echo")(answer)
         cluster.update_tags({"role": "web"})
-        until_the_member_stops = (
-            listen(cluster.subscribe("news", gaps=True)),
-            cluster.run_cron("tick", "* * * * * *", run_period),
-            cluster.run_while_owner("singleton", asyncio.Event().wait),
-        )
+        cluster.add_cron("tick", "* * * * * *", run_period)
+        cluster.add_singleton("singleton", asyncio.Event().wait)
+        app.state.listening = asyncio.create_task(listen(cluster.subscribe("news", gaps=True)))
         report("subscribed")
-        app.state.tasks = [*map(asyncio.create_task, until_the_member_stops)]
         ready = asyncio.create_task(cluster.wait_ready())
         working = asyncio.create_task(work(cluster, ready, stopping))
         yield

@@ -328,7 +328,7 @@ async def metrics_with_jobs():
         nursery.start_soon(partial(a.run_while_owner, majority_of=3), "waits", trio.sleep_forever)
 
         nursery.start_soon(a.run_every, "periodic", 0.01, trio.lowlevel.checkpoint)
-        while all(each.last_duration is None for each in a.jobs()):
+        while all(each.last_success is None for each in a.jobs()):
             await trio.testing.wait_all_tasks_blocked(0.001)
 
         async def scrape():

@@ -2,7 +2,9 @@
 
 import asyncio
 import re
-from contextlib import suppress
+import threading
+from contextlib import nullcontext, suppress
+from datetime import datetime
 from functools import partial
 from unittest.mock import AsyncMock, patch
 
@@ -55,6 +57,29 @@ async def jobs_go_wrong(network):
             await network.run_for(5)
             network.set_clock("a", -30 * 86_400)
             await network.run_for(25)
+
+
+async def jobs_are_mistaken(network):
+    released = threading.Event()
+    async with network.clusters("a") as (a,):
+        await until_stopped(a.run_cron, "report", "0 24 * * *", fail)
+        await until_stopped(a.run_once, "migration", fail, attempts=1)
+        a.add_singleton("poller", fail)
+        a.add_every("report", 10, fail, tag="role=worker")
+        await network.run_for(35)
+        for time, expression in (("02:00", "0 4 * * *"), ("03:30", "0 3 * * *")):
+            network.set_date(datetime.fromisoformat(f"2030-01-01 {time}Z"))
+            handle = a.add_cron("report", expression, fail)
+            await network.run_for(1)
+            handle.remove()
+            await network.run_for(1)
+        with trio.move_on_after(1):
+            await a.run_cron("report", "*/90 * * * *", fail)
+        a._driver.jobs.threads.waiting = nullcontext  # time passes while the thread works
+        try:
+            await until_stopped(a.run_once, "report", released.wait, timeout=60)
+        finally:
+            released.set()
 
 
 async def members_go_away(network):
@@ -139,7 +164,7 @@ def without_numbers(text):
 
 def test_the_page_quotes_real_log_lines(caplog):
     scenes = jobs_go_wrong, members_go_away, the_last_member_stops, hosts_stay_apart
-    for scene in (*scenes, a_store_is_locked):
+    for scene in (*scenes, jobs_are_mistaken, a_store_is_locked):
         (network := GossipNetwork()).run(scene, network)
     for scene in (a_loop_hangs, a_seed_is_silent):
         (network := AsyncioNetwork()).run(scene, network)

@@ -2,7 +2,7 @@
 
 import re
 import signal
-from textwrap import dedent
+from textwrap import dedent, indent
 
 import pytest
 
@@ -24,7 +24,7 @@ def app_after(step):
     """Return ``app.py`` as it is at the end of a step."""
     text = "\n\n".join(blocks(each, "python")[0] for each in range(1, min(step, 3) + 1))
     if step >= 3:
-        text = text.replace("        yield\n", f"        {blocks(3, 'python')[1]}        yield\n")
+        text = text.replace("        yield\n", indent(blocks(3, "python")[1] + "yield\n", " " * 8))
     return text
 
 
@@ -85,7 +85,8 @@ def test_steps_2_and_3_add_a_chat_and_a_job(terminal):
     serve(terminal, 3)
     wait_for_output(terminal, "trio-gossip members", "3 of 3")
     check_chat(terminal.host)
-    wait_for_output(terminal, "trio-gossip jobs", "1 running")
+    wait_for_output(terminal, "trio-gossip jobs", "1 scheduled")
+    assert "succeeded" in terminal.start("trio-gossip jobs run report").read_all()
 
 
 def test_step_4_passes(terminal):

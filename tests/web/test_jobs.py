@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import threading
 import urllib.request
 from functools import partial
@@ -14,7 +15,7 @@ from prometheus_client import generate_latest
 from tests.api.test_metrics import registered, samples
 from tests.testing.page.browser import Browser
 from tests.web.test_page import PROGRAM, ask, shows
-from trio_gossip import open_member
+from trio_gossip import JobFailedError, open_member
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site
 
@@ -27,6 +28,49 @@ async def with_a_job_in_each_state(network, nursery, worker):
     nursery.start_soon(partial(worker.run_while_owner, majority_of=9), "stuck", trio.sleep_forever)
     nursery.start_soon(worker.run_while_owner, "migrate", trio.lowlevel.checkpoint)
     await network.run_for(8)
+
+
+def fails_the_second_time():
+    runs = []
+
+    async def run():
+        runs.append(1)
+        if len(runs) == 2:
+            raise ValueError(MARKUP)
+
+    return run
+
+
+async def test_an_idle_job_keeps_its_state_in_json_and_metrics_and_exports_its_successes(
+    gossip_network,
+):
+    async with gossip_network.clusters("a") as (a,):
+        a.add_cron("nightly", "@daily", fails_the_second_time())
+        await gossip_network.run_for(1)
+        success = (await a.trigger_job("nightly")).last_success
+        with pytest.raises(JobFailedError):
+            await a.trigger_job("nightly")
+        await gossip_network.run_for(7)
+        (job,) = json.loads((await ask(Site(a, "").app, "/jobs"))[2])["jobs"]
+        found = samples(generate_latest(registered(a)).decode())
+    assert (job["state"], job["is_idle"], found["jobs", "running"]) == ("running", True, 1)
+    exported = found["job_last_success_timestamp_seconds", "nightly", ""]
+    assert job["last_success"] == exported == success
+    exported = found["job_unsuccessful_seconds", "nightly", ""]
+    assert round(job["unsuccessful_seconds"]) == round(exported) == 7
+
+
+async def test_a_removed_job_exports_nothing_that_other_alerts_look_at(gossip_network):
+    async with gossip_network.clusters("a") as (a,):
+        handle = a.add_every("removed", 1, trio.sleep, -1)
+        await gossip_network.run_for(5)
+        handle.remove()
+        await gossip_network.run_for(15)
+        (job,) = json.loads((await ask(Site(a, "").app, "/jobs"))[2])["jobs"]
+        found = samples(generate_latest(registered(a)).decode())
+    assert (job["state"], job["problem"], job["failures"] > 3) == ("unoffered", "overdue", True)
+    names = "unoffered", "overdue_seconds", "failures", "unsuccessful_seconds"
+    assert [found[f"job_{name}", "removed", ""] for name in names] == [1, 0, 0, 0]
 
 
 async def test_a_member_without_jobs_reports_the_jobs_of_other_members(gossip_network):
@@ -51,20 +95,37 @@ async def test_a_member_without_jobs_reports_the_jobs_of_other_members(gossip_ne
 @pytest.mark.long
 @pytest.mark.sockets
 @pytest.mark.skipif(PROGRAM is None, reason="no browser: chromium or google-chrome must be in PATH")
-async def test_the_page_follows_jobs_and_shows_their_keys_as_text(gossip_network, tmp_path):
+async def test_the_page_follows_jobs_and_shows_their_keys_and_errors_as_text(
+    gossip_network, tmp_path, monkeypatch
+):
     async def shown(text, selector):
         await trio.to_thread.run_sync(shows, browser, text, selector)
 
+    monkeypatch.setenv("TZ", "Asia/Colombo")
     browser = Browser(PROGRAM, tmp_path)
     try:
         async with gossip_network.clusters("a") as (a,), serve_page(a, HERE) as page:
             async with trio.open_nursery() as nursery:
+                a.add_cron("nightly", "0 3 * * *", fails_the_second_time(), tz="Asia/Tokyo")
+                removed = a.add_every("removed", 1, trio.lowlevel.checkpoint)
                 await with_a_job_in_each_state(gossip_network, nursery, a)
+                removed.remove()
+                await a.trigger_job("nightly")
+                with pytest.raises(JobFailedError):
+                    await a.trigger_job("nightly")
+                await gossip_network.run_for(15)
                 clock = trio.lowlevel.current_clock()
                 clock.autojump_threshold, clock.rate = float("inf"), 1.0  # the browser is real
                 await trio.to_thread.run_sync(browser.visit, page)
-                await shown("1 waiting, 1 running, 1 done", "#job-counts")
-                await shown(MARKUP, "#job-rows")
+                counts = "1 waiting, 1 running, 1 scheduled, 1 done, 1 unoffered, 1 failing"
+                await shown(counts, "#job-counts")
+                await shown("At 03:00 every day (Asia/Tokyo)", "#job-rows")
+                await shown(f"last error: ValueError: {MARKUP}", "#job-rows")
+                await shown("last success: ", "#job-rows")
+                text = browser.value("document.getElementById('job-rows').innerText")
+                assert text.count(MARKUP) == 2
+                times = re.findall(r"\d:\d\d:\d\d(.*?)\(", text)
+                assert {"GMT+5:30" in each for each in times} == {True}
                 assert browser.value("document.images.length") == 0
                 nursery.cancel_scope.cancel()
             await a.run_while_owner("later", shown, "later", "#job-rows")

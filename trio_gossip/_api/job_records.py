@@ -31,11 +31,13 @@ def job_problem(status: JobStatus) -> str | None:
 
 
 def by_urgency(statuses: Iterable[JobStatus]) -> list[JobStatus]:
-    """Sort jobs: those with a problem first, and then by state."""
-    return sorted(
-        statuses,
-        key=lambda each: (not job_problem(each), JOB_STATES.index(job_state(each)), each.key),
-    )
+    """Sort jobs: those with a problem or an unsuccessful run first, and then by state."""
+
+    def rank(status: JobStatus) -> tuple[bool, int, str]:
+        is_well = not (job_problem(status) or status.unsuccessful_seconds)
+        return is_well, JOB_STATES.index(job_state(status)), status.key
+
+    return sorted(statuses, key=rank)
 
 
 def job_records(statuses: Iterable[JobStatus]) -> list[Record]:
@@ -55,6 +57,12 @@ def job_records(statuses: Iterable[JobStatus]) -> list[Record]:
             "failures": status.failures,
             "next_due": status.next_due,
             "overdue_seconds": status.overdue_seconds,
+            "last_message": status.last_message,
+            "last_success": status.last_success,
+            "unsuccessful_seconds": status.unsuccessful_seconds,
+            "schedule": status.schedule,
+            "zone": status.zone,
+            "is_idle": status.is_idle,
         }
         for status in by_urgency(statuses)
     ]

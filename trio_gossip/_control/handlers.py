@@ -13,6 +13,7 @@ import trio
 
 from trio_gossip._api.job_records import job_records
 from trio_gossip._api.statistics import tree_of
+from trio_gossip._control.jobs import JobRequests
 from trio_gossip._control.rpc import ask_members, send_chunked
 from trio_gossip._control.server import KEEPALIVE_SECONDS, ControlServer, RequestError
 from trio_gossip._control.topics import Subscribers
@@ -108,6 +109,7 @@ class Control:
         self._acked = 0
         self._monitors = 0
         self._subscribers = Subscribers(cluster)
+        self._jobs = JobRequests(cluster)
         self._server = ControlServer(locations, self._respond)
 
     async def run(self) -> None:
@@ -156,6 +158,8 @@ class Control:
                 case "jobs", [str(prefix)]:
                     found = (each for each in self._cluster.jobs() if each.key.startswith(prefix))
                     return partial(send_chunked, data=json.dumps(job_records(found)).encode())
+                case "jobs", ["run" | "forget" as action, str(key), str() | None as tag]:
+                    return partial(self._jobs.serve, action, key, tag)
                 case "ping", []:
                     return ()
                 case "info", []:

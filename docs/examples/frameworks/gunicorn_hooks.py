@@ -16,5 +16,5 @@ def post_worker_init(_worker):
     from django_app import get_cluster  # only workers load the application
 
     cluster = get_cluster()
+    cluster.add_cron("clean-up", "*/2 * * * * *", clean_up)
     Thread(target=follow_progress, args=[cluster.subscribe("progress")]).start()
-    Thread(target=cluster.run_cron, args=["clean-up", "*/2 * * * * *", clean_up]).start()

@@ -3,12 +3,12 @@ import asyncio
 from trio_gossip import open_member
 
 
-async def migrate():
+def migrate():  # A plain function runs in a thread, so it may block.
     print("migrating")
 
 
 async def start_worker(cluster):
-    await cluster.run_once("migration-7", migrate)
+    await cluster.run_once("migration-7", migrate, attempts=3)
     print("serving")
 
 

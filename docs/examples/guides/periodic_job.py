@@ -13,16 +13,10 @@ async def main():
         open_member("a", "127.0.0.1:0") as a,
         open_member("b", "127.0.0.1:0", join=[a.local.address]) as b,
     ):
-        offers = [
-            asyncio.create_task(cluster.run_every("report", 0.25, write_report, runs))
-            for cluster in (a, b)
-        ]
+        for cluster in (a, b):
+            cluster.add_every("report", 0.25, write_report, runs)
         periods = [await runs.get() for _ in range(3)]
         print(len(periods), "runs in", len(set(periods)), "different periods")
-
-        for offer in offers:
-            offer.cancel()
-        await asyncio.wait(offers)
 
 
 asyncio.run(main())

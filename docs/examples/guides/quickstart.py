@@ -31,11 +31,10 @@ async def main():
             await anext(changes)
             print("price:", worker.shared.get_json("price/tea"))
 
-        # A singleton job: of all the members that make this call, one runs the function.
-        async def write_report():
-            return "written"
-
-        print("report:", await worker.run_while_owner("report", write_report, tag="role=worker"))
+        # A singleton job: of all the members that add it, one runs the function.
+        reports = asyncio.Queue()
+        worker.add_singleton("report", reports.put, "written", tag="role=worker")
+        print("report:", await reports.get())
 
 
 asyncio.run(main())

@@ -12,27 +12,18 @@ async def send_mails(name, started):
         print(name, "stops the job")
 
 
-def offer_job(cluster, started):
-    job = cluster.run_while_owner("send-mails", send_mails, cluster.local.name, started)
-    return asyncio.create_task(job)
-
-
 async def main():
     a_started, b_started = asyncio.Event(), asyncio.Event()
     async with open_member("a", "127.0.0.1:0") as a:
-        offers = [offer_job(a, a_started)]
+        a.add_singleton("send-mails", send_mails, "a", a_started)
         await a_started.wait()
 
         async with open_member("b", "127.0.0.1:0", join=[a.local.address]) as b:
-            offers.append(offer_job(b, b_started))  # b is the standby.
+            b.add_singleton("send-mails", send_mails, "b", b_started)  # b is the standby.
 
             print("a leaves")
             await a.leave()
             await b_started.wait()
-
-            for offer in offers:
-                offer.cancel()
-            await asyncio.wait(offers)
 
 
 asyncio.run(main())

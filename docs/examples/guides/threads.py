@@ -1,5 +1,7 @@
 """Two members in a program without an event loop."""
 
+from queue import Queue
+
 from trio_gossip import MemberLeft, start_member
 
 with start_member("web", "127.0.0.1:0") as web, web.events() as events:
@@ -16,7 +18,9 @@ with start_member("web", "127.0.0.1:0") as web, web.events() as events:
             for name, response in replies:
                 print(name, response)
 
-        print(worker.run_while_owner("report", lambda: "report written", tag="role=worker"))
+        reports = Queue()
+        worker.add_singleton("report", reports.put, "report written")  # runs in a thread
+        print(reports.get())
 
     for event in events:
         if isinstance(event, MemberLeft):

@@ -11,6 +11,8 @@ from typing import assert_type
 from trio_gossip import (
     BlockingCluster,
     Event,
+    JobHandle,
+    JobStatus,
     Member,
     MemberJoined,
     Question,
@@ -41,6 +43,12 @@ def use_threads() -> None:
         assert_type(cluster.state.get("load", "b"), bytes | None)
         assert_type(cluster.shared.delete("load"), bool)
         assert_type(cluster.run_while_owner("job", double, 3, tag="role=web"), float)
+        assert_type(cluster.add_cron("job", "@daily", double, 3, tz="Asia/Tokyo"), JobHandle)
+        assert_type(cluster.add_every("job", 60, double, 3, timeout=10), JobHandle)
+        assert_type(cluster.add_singleton("job", double, 3, sticky=True).remove(), None)
+        assert_type(cluster.run_once("job", double, 3, attempts=3, timeout=60), None)
+        assert_type(cluster.trigger_job("job", tag="role=web"), JobStatus)
+        assert_type(cluster.within(5).forget_job("job"), None)
         for change in cluster.state.changes("load"):
             assert_type(change, StateChange)
         with cluster.events(limit=10) as events:
@@ -68,6 +76,11 @@ def use_threads_wrongly(cluster: BlockingCluster) -> None:
     cluster.shared.get_text(3)  # type: ignore[call-overload]
     cluster.events(limit="1")  # type: ignore[arg-type]
     cluster.run_while_owner("job", double, "3")  # type: ignore[arg-type]
+    cluster.add_cron("job", "@daily", double, "3")  # type: ignore[arg-type]
+    cluster.add_every("job", "60", double, 3)  # type: ignore[arg-type]
+    cluster.add_singleton("job", double, 3, timeout=10)  # type: ignore[call-arg]
+    cluster.run_once("job", double, 3, attempts="3")  # type: ignore[arg-type]
+    cluster.trigger_job()  # type: ignore[call-arg]
     cluster.answers("load")(answer_later)  # type: ignore[type-var]
     cluster.answers("load")(answer_text)  # type: ignore[type-var]
     _ = next(cluster.events()).name  # type: ignore[union-attr]
@@ -76,6 +89,15 @@ def use_threads_wrongly(cluster: BlockingCluster) -> None:
 async def use_asyncio() -> None:
     async with open_member("a", join=["10.0.0.2"]) as cluster:
         assert_type(await cluster.wait_member("b"), Member)
+        question = Question("b", b"")
+        assert_type(cluster.add_cron("job", "@daily", answer_later, question), JobHandle)
+        assert_type(cluster.add_every("job", 60, double, 3), JobHandle)
+        assert_type(cluster.add_singleton("job", answer_later, question), JobHandle)
+        assert_type(await cluster.run_once("job", double, 3, attempts=3), None)
+        assert_type(await cluster.trigger_job("job"), JobStatus)
+        assert_type(await cluster.forget_job("job", tag="role=web"), None)
+        cluster.add_cron("job", "@daily", answer_later)  # type: ignore[arg-type]
+        await cluster.add_every("job", 60, double, 3)  # type: ignore[misc]
         async for event in cluster.events():
             assert_type(event, Event)
         _ = cluster.wait_member("b").name  # type: ignore[attr-defined]
