@@ -162,15 +162,15 @@ async def main():
             terminate()
             await trio.sleep_forever()
         finally:
-            terminate()
-            print("still running after SIGTERM")
+            while True:
+                terminate()
 
 trio.run(main)
 """
 
 
 @pytest.mark.long
-async def test_a_second_sigterm_ends_the_process_without_a_leave():
+async def test_a_later_sigterm_ends_the_process_without_a_leave():
     assert await run(TWICE, "a") == (-signal.SIGTERM, [], "", {"a": MemberFailed})
 
 

@@ -179,6 +179,18 @@ async def test_a_second_signal_forces_a_stop_only_after_the_debounce_time(
         assert (stop.forced, nursery.cancel_scope.cancel_called) == (forced, forced)
 
 
+@pytest.mark.parametrize(("pause", "forced"), [(0.9, False), (1.1, True)])
+async def test_two_sigterms_within_a_second_count_as_one(mock_clock, pause, forced):
+    stop = Stop()
+    async with stop.on_signals():
+        signal.raise_signal(signal.SIGTERM)
+        await stop.asked.wait()
+        mock_clock.jump(pause)
+        signal.raise_signal(signal.SIGTERM)
+        await wait_all_tasks_blocked()
+    assert stop.forced == forced
+
+
 async def test_a_signal_long_after_a_stop_request_forces_the_stop(mock_clock):
     stop = Stop()
     async with stop.on_signals() as nursery:

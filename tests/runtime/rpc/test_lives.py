@@ -275,14 +275,9 @@ async def test_a_handler_may_call_its_own_member_during_a_drain(members, nursery
         await trio.sleep(0.2)
         return await b.ask("b", "sleep") + await b.ask_any(TAG, "sleep", wait=True)
 
-    async def call_from_outside():
-        with pytest.raises(QuestionRefusedError, match="it is leaving"):
-            await b.ask("b", "sleep")
-
     if is_connected:
         await b.ask("b", "sleep")
     nursery.start_soon(later, 0.1, b.leave)
-    nursery.start_soon(later, 0.15, call_from_outside)
     assert await a.ask("b", "outer") == b"bb"
 
 

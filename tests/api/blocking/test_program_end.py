@@ -1,0 +1,274 @@
+"""Programs that end without closing their member, and what a member leaves behind in a process."""
+
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from trio_gossip import start_member
+
+pytestmark = [pytest.mark.sockets, pytest.mark.long]
+
+HEAD = """
+import asyncio, atexit, logging, os, signal, sys, threading, time
+from functools import partial
+from threading import Event, Thread
+from trio_gossip import ClusterStoppedError, current_job, open_member, start_member
+
+signal.alarm(50)
+logging.basicConfig(level="ERROR")
+logging.getLogger("trio_gossip.drain").setLevel("WARNING")
+arguments = dict(name="b", bind="127.0.0.1:0", join=sys.argv[1:], leave_linger=0)
+arguments |= dict(tags={"is": "b"}, drain_timeout=300)
+begun = Event()
+
+def wait_for_drain():
+    while not cluster._inside._driver.rpc_server.is_closed:
+        time.sleep(0.01)
+
+def export():
+    begun.set()
+    wait_for_drain()
+    from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+    with ThreadPoolExecutor() as pool:
+        print(*pool.map(len, ["one"]))
+
+def endless(work=lambda: None):
+    begun.set()
+    while not current_job().wait(0.01):
+        work()
+    print("stopped")
+
+def in_thread(function, *args, **options):
+    Thread(target=function, args=args, kwargs=options).start()
+"""
+
+START = "cluster = start_member(**arguments)\n"
+
+SENTRY = """
+import sentry_sdk
+from sentry_sdk.integrations.asyncio import AsyncioIntegration
+
+class Printer(sentry_sdk.transport.Transport):
+    def capture_envelope(self, envelope):
+        if event := envelope.get_event():
+            print(event["exception"]["values"][-1]["type"])
+
+def start_sentry(*more):
+    options = dict(auto_enabling_integrations=False, integrations=more)
+    sentry_sdk.init("http://key@127.0.0.1:9/1", transport=Printer, **options)
+"""
+
+PROGRAMS = {
+    "an added job uses a pool": (
+        START + 'cluster.add_every("job", 0.1, export, tag="is=b"); begun.wait()',
+        "3",
+    ),
+    "a job in a thread uses a pool": (
+        START + 'in_thread(cluster.run_every, "job", 0.1, export, tag="is=b"); begun.wait()',
+        "3",
+    ),
+    "a job never pauses for long": (
+        START + 'in_thread(cluster.run_every, "job", 0.01, begun.set, tag="is=b"); begun.wait()',
+        "",
+    ),
+    "a singleton keeps a pool busy": (
+        START
+        + """
+from concurrent.futures import ThreadPoolExecutor
+def work():
+    with ThreadPoolExecutor() as pool:
+        pool.submit(wait_for_drain)
+        endless()
+in_thread(cluster.run_while_owner, "job", work, tag="is=b")
+begun.wait()
+""",
+        "stopped",
+    ),
+    "a subscriber never catches up": (
+        START
+        + """
+def follow(messages):
+    for _ in messages:
+        cluster.publish("news", b"")
+        time.sleep(0.01)
+in_thread(follow, cluster.subscribe("news"))
+for _ in range(9):
+    cluster.publish("news", b"")
+cluster.add_every("job", 0.1, export, tag="is=b")
+begun.wait()
+""",
+        "3",
+    ),
+    "another thread goes on": (
+        START
+        + """
+def go_on():
+    threading.main_thread().join()
+    print(cluster.is_ready)
+in_thread(cluster.run_while_owner, "job", endless, tag="is=b")
+in_thread(go_on)
+begun.wait()
+""",
+        "True stopped",
+    ),
+    "a pool goes on": (
+        START
+        + """
+from concurrent.futures import ThreadPoolExecutor
+def go_on():
+    while not threading._SHUTTING_DOWN:
+        time.sleep(0.01)
+    for _ in range(100):
+        cluster.ping("a")
+    print(cluster.is_ready)
+cluster.wait_ready()
+ThreadPoolExecutor().submit(go_on)
+""",
+        "True",
+    ),
+    "the member starts after the main thread": (
+        """
+def start():
+    threading.main_thread().join()
+    cluster = start_member(**arguments)
+    cluster.add_singleton("job", endless, tag="is=b")
+    begun.wait()
+    list(cluster.events())
+import concurrent.futures.thread, trio_gossip._api.blocking.start
+in_thread(start)
+""",
+        "stopped",
+    ),
+    "an exit handler uses the member": (
+        START
+        + """
+cluster.answers("echo")(lambda question: question.payload)
+atexit.register(lambda: print(cluster.ask("b", "echo", b"hello").decode()))
+in_thread(list, cluster.events())
+""",
+        "hello",
+    ),
+    "sentry on threads": (
+        SENTRY
+        + """
+start_sentry()
+with start_member(**arguments) as cluster:
+    in_thread(cluster.run_every, "job", 0.01, begun.set, tag="is=b")
+    begun.wait()
+sentry_sdk.capture_exception(ClusterStoppedError())
+""",
+        "ClusterStoppedError",
+    ),
+    "sentry on asyncio": (
+        SENTRY
+        + """
+async def main():
+    start_sentry(AsyncioIntegration())
+    async with open_member(**arguments) as cluster:
+        task = asyncio.create_task(cluster.run_every("job", 0.01, begun.set, tag="is=b"))
+        await asyncio.to_thread(begun.wait)
+    try:
+        await task
+    except ClusterStoppedError:
+        print("caught")
+asyncio.run(main())
+""",
+        "caught",
+    ),
+}
+"""The code and the output of each program."""
+
+
+def run(code):
+    with start_member("a", "127.0.0.1:0", leave_linger=0) as a:
+        ended = subprocess.run(
+            [sys.executable, "-c", HEAD + code, str(a.local.address)],
+            env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)},
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
+        assert (ended.stderr, a.member("b").state) == ("", "left")
+    return ended.returncode, " ".join(ended.stdout.split())
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_the_work_finishes_and_the_member_leaves_without_an_error(name):
+    code, output = PROGRAMS[name]
+    if "sentry" in name:
+        pytest.importorskip("sentry_sdk")
+    assert run(code) == (0, output)
+
+
+CALLS_ITSELF = """
+async def main():
+    global cluster
+    async with open_member(**arguments) as cluster:
+        @cluster.answers("echo")
+        async def echo(_):
+            await asyncio.sleep(0.01)
+        cluster.add_every("job", 0.1, export, tag="is=b")
+        await asyncio.to_thread(begun.wait)
+        for _ in range(2):  # as Hypercorn does
+            signal.raise_signal(signal.SIGTERM)
+        while True:
+            await cluster.ask_any("is=b", "echo")
+asyncio.run(main())
+"""
+
+
+def test_two_quick_sigterms_end_a_program_that_calls_itself_cleanly():
+    assert run(CALLS_ITSELF) == (-signal.SIGTERM, "3")
+
+
+COMPARE = """
+import builtins, gc, resource, socket, trio, warnings
+import trio_gossip._api.blocking.start
+
+def look():
+    modules = (sys, threading, builtins, os, signal, time, socket, asyncio, logging)
+    return {
+        **{(m.__name__, k): v for m in modules for k, v in vars(m).items() if callable(v)},
+        **{number: signal.getsignal(number) for number in signal.valid_signals()},
+        "wakeup": signal.set_wakeup_fd(-1),
+        "interval": sys.getswitchinterval(),
+        "files": resource.getrlimit(resource.RLIMIT_NOFILE),
+        "collector": (gc.isenabled(), gc.get_threshold(), gc.get_freeze_count()),
+        "environment": dict(os.environ),
+        "logging": (logging.root.level, list(logging.root.handlers)),
+        "warnings": list(warnings.filters),
+        "threads": [each for each in threading.enumerate() if not each.daemon],
+    }
+
+def with_threads():
+    with start_member(**arguments) as cluster:
+        thread = Thread(target=cluster.run_every, args=["job", 0.01, begun.set])
+        thread.start()
+        cluster.add_every("added", 0.01, begun.set, tag="is=b")
+        begun.wait()
+    thread.join()
+
+async def with_tasks():
+    async with open_member(**arguments) as cluster:
+        await cluster.run_once("job", begun.set, tag="is=b")
+
+async def on_asyncio():
+    loop = asyncio.get_running_loop()
+    before = set(vars(loop))
+    await with_tasks()
+    print(*set(vars(loop)) - before)
+
+before = look()
+for use in (with_threads, lambda: asyncio.run(on_asyncio()), partial(trio.run, with_tasks)):
+    use()
+    after = look()
+    print(*(key for key in before | after if before.get(key) != after.get(key)))
+"""
+
+
+def test_a_closed_member_leaves_the_process_as_it_was():
+    assert run(COMPARE) == (0, "")

@@ -1,0 +1,203 @@
+"""The end of a program that has not closed its members.
+
+Python ends a program in this order: hooks of :mod:`threading`, which shut down all thread pools;
+the wait for threads that are not daemons; exit handlers. A member's calls and jobs need pools and
+new threads, so they finish first, in the newest of those hooks. The member flushes and leaves last,
+in an exit handler, so that the program's threads and exit handlers can still use it.
+
+A program has ended when its main thread has, and each of its other threads *follows* a member: for
+a second or longer it has waited for that member, looped over its events or messages, or offered a
+job. Such a thread would keep the process alive for ever, so it gets :exc:`SystemExit`.
+"""
+
+from __future__ import annotations
+
+import math
+import sys
+import threading
+from contextlib import contextmanager, suppress
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+
+from trio_gossip._util.fork import call_in_children
+from trio_gossip._util.real_clock import monotonic
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Generator
+    from concurrent.futures import Future
+
+R = TypeVar("R")
+
+FOLLOW_SECONDS: Final = 1.0
+"""Seconds after which a thread that waits for a member no longer keeps the program running."""
+
+_POLL_SECONDS: Final = 0.02
+"""Interval at which threads are checked once the main thread has ended. Python has no event for
+the end of a thread.
+"""
+
+_CTRL_C_POLL_SECONDS: Final = 0.1
+"""Interval in seconds at which the main thread wakes on Windows, where Ctrl-C ends no wait."""
+
+_POOLS: Final = {
+    "concurrent.futures.thread": "_threads_queues",
+    "concurrent.futures.process": "_threads_wakeups",
+}
+"""The modules of Python's pools, each with the attribute that lists its threads."""
+
+
+class _Member(Protocol):
+    @property
+    def runs_singleton(self) -> bool: ...
+
+    def finish_work_at_exit(self) -> Future[None] | None: ...
+
+    def cut_drain(self, *, outputs: bool) -> None: ...
+
+
+class Program:
+    """The threads of this process, as far as they decide when its members drain.
+
+    Attributes:
+        is_ending: Whether the main thread has ended.
+    """
+
+    def __init__(self) -> None:
+        self.is_ending = False
+        self._members: Collection[_Member] = ()
+        self._has_hook = self._has_drained = False
+        self._waiting: dict[threading.Thread, float] = {}
+        """The threads that are blocked in a call, and since when."""
+        self._looping: dict[threading.Thread, float] = {}
+        """The threads that offer a job or loop over an iterator, and since when."""
+        call_in_children(self._forget_in_child)
+
+    def watch(self, members: Collection[_Member]) -> None:
+        """Drain ``members``, a live collection, when the program ends. Call it for each member."""
+        self._members, self._has_drained = members, False
+        if not self._has_hook:
+            self._has_hook = True
+            try:
+                for name in _POOLS:  # they register their hooks on import, and the newest is first
+                    import_module(name)
+                threading._register_atexit(self._at_end_of_main)  # type: ignore[attr-defined]  # pyright: ignore[reportUnknownMemberType, reportAttributeAccessIssue]
+            except RuntimeError:
+                self.is_ending = True
+        if self.is_ending:
+            self._drain_later()
+
+    def _forget_in_child(self) -> None:
+        self.is_ending = self._has_drained = False
+        self._waiting, self._looping = {}, {}
+
+    # -- the drain ----------------------------------------------------------------------
+
+    def _at_end_of_main(self) -> None:
+        self.is_ending = True
+        try:
+            # The wait must be short, because a thread may itself be waiting for this hook to end.
+            if not self._drain(monotonic() + 1.2 * FOLLOW_SECONDS):
+                self._drain_later()
+        except KeyboardInterrupt:
+            for each in tuple(self._members):
+                each.cut_drain(outputs=True)
+            raise
+
+    def _drain_later(self) -> None:
+        name = "trio-gossip-exit"
+        try:
+            threading.Thread(target=self._drain, args=[math.inf], name=name, daemon=True).start()
+        except RuntimeError:  # Python 3.12.0 to 3.12.2 start no threads now
+            self._has_drained = True
+
+    def _drain(self, deadline: float) -> bool:
+        """Finish all calls and jobs once the program has ended. Return False at the deadline."""
+        pause = threading.Event()  # a test may have patched time.sleep
+        while self._members and (busy := self._find_busy(FOLLOW_SECONDS)):
+            others = [each for each in busy if not _is_in_pool(each)]
+            # A singleton may keep a pool busy until it is told to stop.
+            if not others and (
+                all(map(_is_idle, busy)) or any(m.runs_singleton for m in tuple(self._members))
+            ):
+                break
+            if others and monotonic() >= deadline:
+                return False
+            pause.wait(_POLL_SECONDS)
+        for future in [each.finish_work_at_exit() for each in tuple(self._members)]:
+            if future is not None:
+                future.exception()
+        self._has_drained = True
+        return True
+
+    def _find_busy(self, seconds: float) -> list[threading.Thread]:
+        """Return the threads that Python waits for, except those that have followed that long."""
+        main, before = threading.main_thread(), monotonic() - seconds
+        return [
+            each
+            for each in threading.enumerate()
+            if not (each.daemon or each is main)
+            and min(self._waiting.get(each, math.inf), self._looping.get(each, math.inf)) > before
+        ]
+
+    # -- threads that follow a member ---------------------------------------------------
+
+    @contextmanager
+    def offering(self) -> Generator[None]:
+        """Mark the calling thread as one that offers a job."""
+        me = threading.current_thread()
+        self._looping[me] = monotonic()
+        try:
+            yield
+        finally:
+            self._looping.pop(me, None)
+
+    def continue_loop(self, since: float) -> None:
+        """Note that the calling thread takes another item in a loop that began at ``since``."""
+        me = threading.current_thread()
+        if monotonic() - since >= FOLLOW_SECONDS and not me.daemon:
+            self._looping.setdefault(me, since)
+            self._exit_if_over()
+
+    def wait_for_result(self, future: Future[R], timeout: float | None) -> R:
+        """Wait for a result, but raise SystemExit if the program has ended."""
+        me, began = threading.current_thread(), monotonic()
+        end = math.inf if timeout is None else began + timeout
+        if sys.platform == "win32" and me is threading.main_thread():
+            while not future.done() and (rest := end - monotonic()) > 0:
+                with suppress(TimeoutError):
+                    future.exception(min(_CTRL_C_POLL_SECONDS, rest))
+            return future.result(0)
+        if me.daemon or me is threading.main_thread():
+            return future.result(timeout)
+        self._waiting[me], seconds = began, FOLLOW_SECONDS
+        try:
+            while True:
+                try:
+                    return future.result(min(seconds, end - monotonic()))
+                except TimeoutError:
+                    if future.done() or monotonic() >= end:
+                        raise
+                self._exit_if_over()
+                seconds = _POLL_SECONDS if self.is_ending else FOLLOW_SECONDS
+        finally:
+            self._waiting.pop(me, None)
+
+    def _exit_if_over(self) -> None:
+        is_main = threading.current_thread() is threading.main_thread()  # in an exit handler
+        if self._has_drained and not is_main and not self._find_busy(0.0):
+            raise SystemExit
+
+
+def _is_in_pool(thread: threading.Thread) -> bool:
+    return any(thread in getattr(sys.modules.get(name), of, ()) for name, of in _POOLS.items())
+
+
+def _is_idle(thread: threading.Thread) -> bool:
+    """Return whether a pool's thread runs no function of the program."""
+    frames: dict[Any, Any] = sys._current_frames()  # pyright: ignore[reportPrivateUsage] - documented
+    frame = frames.get(thread.ident)
+    is_worker = thread in getattr(sys.modules["concurrent.futures.thread"], "_threads_queues", ())
+    return not is_worker or frame is None or frame.f_code.co_name == "_worker"
+
+
+PROGRAM: Final = Program()

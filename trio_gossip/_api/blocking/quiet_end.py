@@ -1,0 +1,57 @@
+"""The end of a job's offer because its member has stopped, which nobody should report."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+from typing import Any
+
+from trio_gossip._model.errors import ClusterStoppedError
+
+
+class _OfferEndedError(ClusterStoppedError):
+    """The end of an offer in a thread.
+
+    A subclass of :exc:`SystemExit` would end the thread quietly too, but would stop an event loop
+    that awaits the thread.
+    """
+
+
+class _TaskEndedError(_OfferEndedError, asyncio.CancelledError):
+    """The end of an offer in a task, which then counts as cancelled."""
+
+
+def end_of_task(error: ClusterStoppedError) -> ClusterStoppedError:
+    """Return the error that ends an offer in the current asyncio task."""
+    _hide_from_sentry()
+    return _TaskEndedError(str(error))
+
+
+def end_of_thread(error: ClusterStoppedError) -> ClusterStoppedError:
+    """Return the error that ends an offer in the current thread, which will not print it."""
+    _hide_from_sentry()
+    me: Any = threading.current_thread()
+    report = getattr(me, "_invoke_excepthook", None)
+
+    def report_others(thread: threading.Thread) -> None:
+        if report is not None and not isinstance(sys.exception(), _OfferEndedError):
+            report(thread)
+
+    me._invoke_excepthook = report_others  # unlike threading.excepthook, this is for one thread
+    return _OfferEndedError(str(error))
+
+
+def _hide_from_sentry() -> None:
+    """Filter the error in Sentry's scope of this task or thread.
+
+    Sentry reports any :exc:`Exception` that ends one. The error has to be an ``Exception``, so that
+    ``except ClusterStoppedError`` catches it.
+    """
+    get_scope = getattr(sys.modules.get("sentry_sdk"), "get_isolation_scope", None)
+    if get_scope is not None:
+        get_scope().add_error_processor(_drop, _OfferEndedError)
+
+
+def _drop(_event: object, _error: object) -> None:
+    return None
