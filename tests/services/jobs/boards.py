@@ -34,12 +34,18 @@ class Observer:
 
 
 class Boards:
-    """A set of boards. ``views`` holds the members that each board knows, including its own."""
+    """A set of boards.
+
+    Attributes:
+        views: The members that each board knows, including its own.
+        notified: The jobs of which the boards have notified their programs.
+    """
 
     def __init__(self, *names):
         self.now = 100.0
         self.members, self.boards, self.views = {}, {}, {}
         self.ahead, self.duties, self.observer = {}, {}, Observer()
+        self.notified = set()
         for name in names:
             self.add(name)
         for name in names:
@@ -50,7 +56,7 @@ class Boards:
             return round(1e6 * (self.now + self.ahead.get(name, 0)))
 
         self.members[name] = Member(name, Address(name, 1), MemberState.ALIVE, 1, b"", VERSIONS)
-        self.boards[name] = Board(name, 4.0, wall_us, lambda _: None)
+        self.boards[name] = Board(name, 4.0, wall_us, self.notified.add)
 
     def remove(self, name):
         """End a member's process, and return its board."""
@@ -69,10 +75,10 @@ class Boards:
         members = [self.members[each] for each in self.views[name]]
         self.boards[name].set_members(members, lambda _: True, self.now, is_isolated=False)
 
-    def message(self, source, target, room=1000):
+    def message(self, source, target, room=1000, *, is_settled=True):
         tables = self.boards[source].tables
         me, peer = self.members[source], tables.peers[target]
-        return tables.message_for(me, peer, room, self.now, is_request=True, is_settled=True)
+        return tables.message_for(me, peer, room, self.now, is_request=True, is_settled=is_settled)
 
     def deliver(self, data):
         message = parse_untrusted(data)
