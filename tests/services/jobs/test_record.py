@@ -42,7 +42,9 @@ RECORDS = st.builds(
     FEW,
     FEW,
     st.builds(Mark, st.integers(1, 2), FEW, STAGES, FEW, st.booleans(), FEW, FEW, FEW, FEW, TEXTS),
+    st.builds(Start, FEW, FEW),
     given_up=st.integers(0, 2),
+    forgotten=st.integers(0, 2),
 )
 
 
@@ -50,8 +52,12 @@ RECORDS = st.builds(
 @settings(max_examples=200)
 @given(st.lists(RECORDS, min_size=3, max_size=3), st.randoms())
 def test_copies_merge_to_the_same_record_in_any_order_and_survive_encoding(copies, rng):
-    merged = reduce(merge, copies)
-    assert reduce(merge, rng.sample(copies * 2, 6)) == merged
+    # What a copy has from before the job was forgotten can displace a later mark on the way. The
+    # member that has that mark sends it again, so the copies are compared once all know as much.
+    forgotten = Record(forgotten=max(each.forgotten for each in copies))
+    merged = reduce(merge, copies, forgotten)
+    assert reduce(merge, rng.sample(copies * 2, 6), forgotten) == merged
+    assert reduce(merge, copies + rng.sample(copies, 3)).mark[:3] == merged.mark[:3]
     assert decode_record_untrusted(encode_record(merged)) == merged
 
 
