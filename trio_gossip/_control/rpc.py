@@ -26,6 +26,8 @@ async def ask_members(cluster: Cluster, arguments: Sequence[Any], send_row: Send
             payload; and the timeout in seconds.
         send_row: Sends a row to the client.
     """
+    question: str
+    payload: bytes
     to_all, target, question, payload, seconds = arguments
     until = trio.current_time() + seconds
     missing: dict[str, GossipError | None] = {target: None}

@@ -36,9 +36,11 @@ class Gap:
         sender: The member whose messages may be missing.
         reason: ``"slow"`` if the subscription's buffer was full, ``"behind"`` if the messages have
             dropped out of the sender's log, ``"gone"`` if the sender stopped without confirming
-            that everything was sent, and ``"unreachable"`` if the sender is alive but cannot be
-            reached.
+            that everything was sent, ``"unreachable"`` if the sender is alive but cannot be
+            reached, and ``"invalid"`` if a message does not fit its :class:`Topic`.
+        detail: For an invalid message, a text that names the topic and the field.
     """
 
     sender: str
-    reason: Literal["slow", "behind", "gone", "unreachable"]
+    reason: Literal["slow", "behind", "gone", "unreachable", "invalid"]
+    detail: str = attrs.field(default="", eq=False, repr=False)

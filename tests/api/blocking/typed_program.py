@@ -70,7 +70,7 @@ def use_threads_wrongly(cluster: BlockingCluster) -> None:
     start_member(7946)  # type: ignore[arg-type]
     start_member("a", port=7946)  # type: ignore[call-arg]
     cluster.ping()  # type: ignore[call-arg]
-    cluster.ask("b", "load", "text")  # type: ignore[arg-type]
+    cluster.ask("b", "load", "text")  # type: ignore[call-overload]
     cluster.members(tags="role")  # type: ignore[call-arg]
     cluster.state.set("load", 3)  # type: ignore[arg-type]
     cluster.shared.get_text(3)  # type: ignore[call-overload]

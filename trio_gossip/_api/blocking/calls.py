@@ -1,0 +1,274 @@
+"""RPC for threads and asyncio. Typed values are converted in the program's thread or task."""
+
+# pyright: reportPrivateUsage=false
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, overload
+
+import trio
+
+from trio_gossip._api.blocking import bridge
+from trio_gossip._api.blocking.direct_calls import DirectAsk, DirectAskAny, DirectCall
+from trio_gossip._api.blocking.reading import BlockingReplies
+from trio_gossip._api.typed.calls import as_call, as_handler, ask_async, ask_blocking
+from trio_gossip._api.typed.declarations import Call, Request, Response
+from trio_gossip._api.typed.readers import TypedReplies
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._runtime.rpc.server import ANSWERS_DEFAULT, Question
+
+if TYPE_CHECKING:
+    from trio_gossip._api.blocking.backends import Backend
+    from trio_gossip._api.blocking.thread import ClusterThread
+    from trio_gossip._model.members import Member
+
+HandlerFunction = TypeVar("HandlerFunction", bound=Callable[[Question], bytes | None])
+Reader = TypeVar("Reader")
+
+
+class AskAllBlock(Generic[Reader]):
+    """The context manager of :meth:`Cluster.ask_all`, which a task of the member holds open."""
+
+    def __init__(
+        self,
+        thread: ClusterThread,
+        inside: Any,
+        backend: Backend,
+        read: Callable[[BlockingReplies], Reader],
+    ) -> None:
+        self._thread, self._inside, self._backend, self._read = thread, inside, backend, read
+
+    def _enter(self) -> bridge.Call[Any]:
+        entered: Future[Any] = Future()
+        self._leaving = trio.Event()
+
+        async def hold() -> None:
+            async with self._inside as replies:
+                entered.set_result(replies)
+                await self._leaving.wait()
+
+        def ended(held: Future[None]) -> None:
+            if not entered.done():
+                entered.set_exception(held.exception())
+
+        self._held = self._thread.start(hold)
+        self._held.future.add_done_callback(ended)
+        return bridge.Call(entered, self._held.cancel)
+
+    def _leave(self) -> bridge.Call[None]:
+        with suppress(LocalProtocolError):
+            self._thread.soon(self._leaving.set)
+        return self._held
+
+    def __enter__(self) -> Reader:
+        self._backend.check("with", is_async=False)
+        inside = self._backend.wait("Cluster.ask_all", self._enter)
+        return self._read(BlockingReplies(self._thread, inside, self._backend))
+
+    def __exit__(self, *_: object) -> None:
+        self._backend.wait("Cluster.ask_all", self._leave)
+
+    async def __aenter__(self) -> Reader:
+        self._backend.check("with", is_async=True)
+        inside = await self._backend.wait("Cluster.ask_all", self._enter)
+        return self._read(BlockingReplies(self._thread, inside, self._backend))
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._backend.wait("Cluster.ask_all", self._leave)
+
+
+class CallsProxy:
+    """The RPC methods of a member that runs in its own thread."""
+
+    _thread: ClusterThread
+    _inside: Any
+    _backend: Backend
+
+    @overload
+    def answers(
+        self, name: str, *, limit: int = ...
+    ) -> Callable[[HandlerFunction], HandlerFunction]: ...
+
+    @overload
+    def answers(
+        self, name: Call[Request, Response], *, limit: int = ...
+    ) -> Callable[[Callable[[Request], Response]], Callable[[Request], Response]]: ...
+
+    def answers(self, name: Any, *, limit: int = ANSWERS_DEFAULT) -> Any:
+        """Return a decorator that registers an RPC handler; see :meth:`Cluster.answers`.
+
+        Each call runs in its own thread. A thread cannot be cancelled, so the handler keeps running
+        after the caller is gone, and occupies its slot until it returns.
+        """
+        call, backend = as_call(name), self._backend
+        add_inside = self._thread.call(
+            self._inside.answers, call.name if call else name, limit=limit
+        )
+
+        def add(function: Any) -> Any:
+            handler = as_handler(call, function, is_async=backend.is_async) if call else function
+            self._thread.call(add_inside, backend.for_trio(handler, limit, self._thread.soon))
+            return function
+
+        return add
+
+    def _ask(self, method: str, target: object, name: Any, payload: Any, **options: Any) -> Any:
+        """Make a call in a task of the member, or on the fast path if that has the method."""
+        backend = self._backend
+        if (call := as_call(name)) is not None:
+            request = call._dump_request(payload)
+            ask = partial(self._ask, method, target, call.name, request, **options)
+            if not backend.is_async:
+                return ask_blocking(call, ask)
+            waiting: Any = ask_async(call, ask)
+            waiting.__qualname__ = f"Cluster.{method}"  # for the warning about a missing await
+            return waiting
+        direct = _DIRECT.get(method)
+        if direct is not None and options["timeout"] is None:
+            del options["timeout"]
+            attempt = direct(self._inside, target, name, payload, **options)
+            return backend.wait_direct(f"Cluster.{method}", attempt, self._thread)
+        inside = getattr(self._inside, method)
+        start = partial(self._thread.start, inside, target, name, payload, **options)
+        return backend.wait(f"Cluster.{method}", start)
+
+    @overload
+    def ask(
+        self,
+        member: Member | str,
+        name: Call[Request, Response],
+        payload: Request,
+        *,
+        timeout: float | None = ...,
+    ) -> Response: ...
+
+    @overload
+    def ask(
+        self, member: Member | str, name: str, payload: bytes = ..., *, timeout: float | None = ...
+    ) -> bytes: ...
+
+    def ask(
+        self, member: Member | str, name: Any, payload: Any = b"", *, timeout: float | None = None
+    ) -> Any:
+        """See :meth:`Cluster.ask`."""
+        return self._ask("ask", member, name, payload, timeout=timeout)
+
+    @overload
+    def ask_any(
+        self,
+        tag: Mapping[str, str] | str,
+        name: Call[Request, Response],
+        payload: Request,
+        *,
+        again: bool = ...,
+        wait: bool = ...,
+        timeout: float | None = ...,
+    ) -> Response: ...
+
+    @overload
+    def ask_any(
+        self,
+        tag: Mapping[str, str] | str,
+        name: str,
+        payload: bytes = ...,
+        *,
+        again: bool = ...,
+        wait: bool = ...,
+        timeout: float | None = ...,
+    ) -> bytes: ...
+
+    def ask_any(
+        self,
+        tag: Mapping[str, str] | str,
+        name: Any,
+        payload: Any = b"",
+        *,
+        again: bool = False,
+        wait: bool = False,
+        timeout: float | None = None,
+    ) -> Any:
+        """See :meth:`Cluster.ask_any`."""
+        return self._ask("ask_any", tag, name, payload, again=again, wait=wait, timeout=timeout)
+
+    @overload
+    def ask_owner(
+        self,
+        key: str,
+        name: Call[Request, Response],
+        payload: Request,
+        *,
+        tag: Mapping[str, str] | str | None = ...,
+        again: bool = ...,
+        timeout: float | None = ...,
+    ) -> Response: ...
+
+    @overload
+    def ask_owner(
+        self,
+        key: str,
+        name: str,
+        payload: bytes = ...,
+        *,
+        tag: Mapping[str, str] | str | None = ...,
+        again: bool = ...,
+        timeout: float | None = ...,
+    ) -> bytes: ...
+
+    def ask_owner(
+        self,
+        key: str,
+        name: Any,
+        payload: Any = b"",
+        *,
+        tag: Mapping[str, str] | str | None = None,
+        again: bool = False,
+        timeout: float | None = None,
+    ) -> Any:
+        """See :meth:`Cluster.ask_owner`."""
+        return self._ask("ask_owner", key, name, payload, tag=tag, again=again, timeout=timeout)
+
+    @overload
+    def ask_all(
+        self,
+        tag: Mapping[str, str] | str,
+        name: Call[Request, Response],
+        payload: Request,
+        *,
+        timeout: float | None = ...,
+    ) -> AskAllBlock[TypedReplies[Response]]: ...
+
+    @overload
+    def ask_all(
+        self,
+        tag: Mapping[str, str] | str,
+        name: str,
+        payload: bytes = ...,
+        *,
+        timeout: float | None = ...,
+    ) -> AskAllBlock[BlockingReplies]: ...
+
+    def ask_all(
+        self,
+        tag: Mapping[str, str] | str,
+        name: Any,
+        payload: Any = b"",
+        *,
+        timeout: float | None = None,
+    ) -> AskAllBlock[Any]:
+        """Call a handler on all members that match ``tag``; see :meth:`Cluster.ask_all`."""
+        if (call := as_call(name)) is not None:
+            name, payload = call.name, call._dump_request(payload)
+        inside = self._inside.ask_all(tag, name, payload, timeout=timeout)
+        return AskAllBlock(
+            self._thread,
+            inside,
+            self._backend,
+            lambda replies: TypedReplies(replies, call) if call else replies,
+        )
+
+
+_DIRECT: Final[dict[str, Callable[..., DirectCall]]] = {"ask": DirectAsk, "ask_any": DirectAskAny}

@@ -1,0 +1,165 @@
+"""Proxies of the iterators that live in the member's thread."""
+
+# pyright: reportPrivateUsage=false
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar, cast
+
+from trio_gossip._api.blocking.program_end import PROGRAM
+from trio_gossip._model.errors import GossipError, LocalProtocolError
+from trio_gossip._model.events import Event
+from trio_gossip._util.real_clock import monotonic
+
+if TYPE_CHECKING:
+    from types import TracebackType
+
+    from trio_gossip._api.blocking.backends import Backend
+    from trio_gossip._api.blocking.bridge import Call
+    from trio_gossip._api.blocking.thread import ClusterThread
+    from trio_gossip._model.members import Member
+
+Item = TypeVar("Item")
+
+BATCH: Final = 64
+"""Number of events fetched in one batch, because a thread switch costs more than an event."""
+
+
+class Proxy:
+    """The base class of proxies for objects that live in the member's thread."""
+
+    def __init__(self, thread: ClusterThread, inside: Any, backend: Backend) -> None:
+        self._thread = thread
+        self._inside = inside
+        self._backend = backend
+
+    def __repr__(self) -> str:
+        return repr(self._inside)
+
+
+class BlockingReading(Proxy, Generic[Item]):
+    """An iterator and context manager that several threads may share.
+
+    A wait that times out or is cancelled does not consume an item.
+    """
+
+    def __init__(self, thread: ClusterThread, inside: Any, backend: Backend) -> None:
+        super().__init__(thread, inside, backend)
+        self._fetched: deque[Item] = deque()
+        self._fetching = 0
+
+    def _pop(self) -> Item | None:
+        self._thread.check_process()
+        try:
+            return self._fetched.popleft()
+        except IndexError:
+            return None
+
+    async def _fetch(self) -> None:
+        """Fetch the next items, in the member's thread. They are kept if the reader gives up."""
+        if self._fetched:  # another thread has fetched in the meantime
+            return
+        self._fetching += 1
+        try:
+            self._fetched.append(await self._inside.__anext__())
+        finally:
+            self._fetching -= 1
+        if not self._fetching:  # otherwise leave the rest to the other fetches
+            self._pop_waiting()
+
+    def _start(self) -> Call[None]:
+        return self._thread.start(self._fetch)
+
+    def _pop_waiting(self) -> bool:
+        while self._inside._unread and len(self._fetched) < BATCH:
+            self._fetched.append(self._inside._pop_buffered())
+        return bool(self._fetched)
+
+    _loop_began = math.inf
+
+    def __iter__(self) -> Self:
+        self._loop_began = monotonic()
+        return self
+
+    def __next__(self) -> Item:
+        self._backend.check("for", is_async=False)
+        if PROGRAM.is_ending:
+            PROGRAM.continue_loop(self._loop_began)
+        while (item := self._pop()) is None:
+            try:
+                self._backend.wait("anext", self._start)
+            except (StopAsyncIteration, LocalProtocolError):
+                if not self._pop_waiting():  # the member has stopped, so reading here is safe
+                    raise StopIteration from None
+        return item
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Item:
+        self._backend.check("for", is_async=True)
+        while (item := self._pop()) is None:
+            try:
+                await self._backend.wait("anext", self._start)
+            except (StopAsyncIteration, LocalProtocolError):
+                if not self._pop_waiting():
+                    raise StopAsyncIteration from None
+        return item
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        exc_type: type[BaseException] | None,
+        exc: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Stop iterating, and drop the unread items."""
+        self._fetched.clear()
+        with suppress(LocalProtocolError, RuntimeError):  # already stopped, or in a forked child
+            self._thread.soon(self._inside.close)
+
+    __del__ = close  # an abandoned loop must not apply backpressure to senders
+
+
+class BlockingEvents(BlockingReading[Event]):
+    """The proxy of a :class:`Subscription`."""
+
+    def _pop(self) -> Event | None:
+        """Pop a fetched event, and report the progress to the member."""
+        event = super()._pop()
+        if event is not None and self._inside._record_read():
+            with suppress(LocalProtocolError):
+                self._thread.soon(self._pop_one)
+        return event
+
+    def _pop_one(self) -> None:
+        """Make room for a message whose sender would otherwise wait for a whole batch."""
+        if self._inside._unread and not self._fetching and len(self._fetched) < BATCH:
+            self._fetched.append(self._inside._pop_buffered())
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        """Return the alive and suspect members at the time of subscribing."""
+        return cast("tuple[Member, ...]", self._inside.members)
+
+    @property
+    def version(self) -> int:
+        """Return the version of the membership table at the time of subscribing."""
+        return cast("int", self._inside.version)
+
+
+class BlockingReplies(BlockingReading[tuple[str, bytes]]):
+    """The proxy of :class:`Replies`, which yields member names and responses."""
+
+    @property
+    def missing(self) -> dict[str, GossipError | None]:
+        """Return the members without a response, each with its error or None if it is pending."""
+        return self._thread.read(lambda: dict(self._inside.missing))

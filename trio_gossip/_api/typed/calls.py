@@ -1,0 +1,87 @@
+"""The two ends of a typed call, around the methods and handlers for bytes."""
+
+# pyright: reportPrivateUsage=false
+
+from __future__ import annotations
+
+import inspect
+from typing import TYPE_CHECKING, Any
+
+from trio_gossip._api.typed.declarations import Call
+from trio_gossip._model.errors import AnswerError
+from trio_gossip._runtime.callbacks import call_async
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from trio_gossip._runtime.rpc.server import Question
+
+
+def as_call(name: object) -> Call[Any, Any] | None:
+    """Return an argument if it is a declaration, and None if it may be a name."""
+    return name if isinstance(name, Call) else None  # pyright: ignore[reportUnknownVariableType]
+
+
+def ask_blocking(call: Call[Any, Any], ask: Callable[[], bytes]) -> Any:
+    """Make a call, and return its decoded response or raise its declared error."""
+    try:
+        payload = ask()
+    except AnswerError as error:
+        raise call._as_declared(error) from None
+    return call._load_response(payload)
+
+
+async def ask_async(call: Call[Any, Any], ask: Callable[[], Awaitable[bytes]]) -> Any:
+    """Await a call, as :func:`ask_blocking` makes it."""
+    try:
+        payload = await ask()
+    except AnswerError as error:
+        raise call._as_declared(error) from None
+    return call._load_response(payload)
+
+
+def as_handler(call: Call[Any, Any], function: Any, *, is_async: bool) -> Callable[[Question], Any]:
+    """Wrap a handler of typed values as one of bytes. Raise TypeError if it cannot be one."""
+    _check_handler(call, function, is_async=is_async)
+
+    def in_thread(question: Question) -> bytes:
+        request = call._request.load(question.payload)
+        try:
+            response = function(request)
+        except Exception as error:
+            call._raise_if_declared(error)
+            raise
+        return call._response.dump(response)
+
+    async def in_task(question: Question) -> bytes:
+        request = call._request.load(question.payload)
+        try:
+            response = await call_async(function, request)
+        except Exception as error:
+            call._raise_if_declared(error)
+            raise
+        return call._response.dump(response)
+
+    return in_task if is_async else in_thread
+
+
+def _check_handler(call: Call[Any, Any], function: Any, *, is_async: bool) -> None:
+    what = f"the handler of the call {call.name!r}"
+    if not callable(function):
+        raise TypeError(f"{what} must be a function, not {type(function).__name__}")
+    inner = inspect.unwrap(function)
+    if not is_async and inspect.iscoroutinefunction(function):
+        raise TypeError(f"{what} must be a plain function, because it runs in a thread")
+    is_plain = inspect.isroutine(inner) and not any(
+        map(inspect.iscoroutinefunction, (function, inner))
+    )
+    if is_async and is_plain and inner.__name__ != "<lambda>":
+        raise TypeError(f"{what} must be an async function")
+    try:
+        signature = inspect.signature(function, follow_wrapped=False)
+    except ValueError:  # a built-in function
+        return
+    try:
+        signature.bind(None)
+    except TypeError:
+        raise TypeError(f"{what} must take one argument, the request") from None

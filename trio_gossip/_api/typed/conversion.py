@@ -1,0 +1,218 @@
+"""Conversion between typed values and JSON, which pydantic does, or msgspec for attrs classes.
+
+The declared type alone decides which classes are created. A payload never names one.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, get_type_hints
+
+import attrs
+
+from trio_gossip._util.json_values import dump_json, load_json
+from trio_gossip._util.text import in_one_line
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+PROBLEMS_NAMED: Final = 5
+"""Maximum number of fields that an error names for one payload. The others are only counted."""
+
+_PROBLEM_CHARACTERS: Final = 300
+_HIDDEN_SECRET: Final = b'"**********"'
+
+
+class Codec:
+    """The JSON form of one type.
+
+    Args:
+        kind: The type.
+        what: The subject of error messages, such as ``"the request of the call 'move'"``.
+
+    Raises:
+        TypeError: JSON cannot represent the type.
+    """
+
+    def __init__(self, kind: Any, what: str) -> None:
+        self.what = what
+        self._class: Any = kind if _is_record(kind) else object
+        self._has_secrets = False
+        if isinstance(kind, str):
+            raise TypeError(f"{what} needs the type itself, not its name {kind!r}")
+        try:
+            self._dump, self._load = self._with_pydantic(kind) or _with_msgspec(kind)
+        except ModuleNotFoundError as error:
+            text = f"a declaration needs {error.name}: pip install 'trio-gossip[types]'"
+            raise ModuleNotFoundError(text, name=error.name) from None
+        except (TypeError, NameError) as error:
+            raise TypeError(f"{what} cannot have the type {kind!r}: {error}") from None
+
+    def _with_pydantic(self, kind: Any) -> _Functions | None:
+        import pydantic
+
+        try:
+            adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(kind)
+        except pydantic.PydanticSchemaGenerationError:
+            return None
+        except pydantic.PydanticUserError as error:
+            raise TypeError(error.message) from None
+        self._has_secrets = "_SecretField" in repr(adapter.core_schema)
+
+        # Names, not aliases, are written: only those are certain to be read back.
+        def dump(value: object) -> bytes:
+            return adapter.serializer.to_json(
+                value, by_alias=False, round_trip=True, warnings="error"
+            )
+
+        def load(data: bytes) -> Any:
+            return adapter.validator.validate_json(data, by_alias=True, by_name=True)
+
+        return dump, load
+
+    def dump(self, value: object) -> bytes:
+        """Encode a value. Raise TypeError if it is not of this type."""
+        if not isinstance(value, self._class):
+            expected, found = self._class.__name__, type(value).__name__
+            raise TypeError(f"{self.what} must be {expected}, not {found}")
+        try:
+            data = self._dump(value)
+        except (TypeError, ValueError) as error:
+            raise TypeError(f"{self.what} does not fit its type: {_describe(error)}") from None
+        if self._has_secrets and _HIDDEN_SECRET in data:
+            raise TypeError(f"{self.what} has a secret field, which would arrive as asterisks")
+        return data
+
+    def load(self, data: bytes, what: str = "") -> Any:
+        """Decode a payload; an empty one is ``null``. Raise ValueError if it does not fit."""
+        try:
+            return self._load(data or b"null")
+        except Exception as error:  # a validator may raise anything
+            raise ValueError(f"{what or self.what} does not fit: {_describe(error)}") from None
+
+
+if TYPE_CHECKING:
+    _Functions = tuple[Callable[[object], bytes], Callable[[bytes], Any]]
+
+
+def _is_record(kind: Any) -> bool:
+    """Return whether a type is a dataclass, an attrs class or a pydantic model."""
+    tests = dataclasses.is_dataclass, attrs.has, _is_model
+    return inspect.isclass(kind) and any(test(kind) for test in tests)
+
+
+def _is_model(kind: object) -> bool:
+    return hasattr(kind, "__pydantic_validator__")
+
+
+def _with_msgspec(kind: Any) -> _Functions:
+    """Return the functions for a type that pydantic does not know. It may contain models."""
+    import msgspec
+    import msgspec.inspect
+
+    models: dict[object, Codec] = {}
+    pending: list[Any] = [msgspec.inspect.type_info(kind)]
+    seen: set[int] = set()
+    while pending:  # msgspec itself rejects an unknown class only when a value arrives
+        part = pending.pop()
+        if isinstance(part, msgspec.inspect.CustomType):
+            if not _is_model(part.cls):
+                raise TypeError(f"{part.cls.__name__} is no model, dataclass or attrs class")
+            models[part.cls] = Codec(part.cls, part.cls.__name__)
+        elif type(part) is tuple:
+            pending += part
+        elif isinstance(part, msgspec.Struct) and id(part) not in seen:
+            seen.add(id(part))
+            pending += msgspec.structs.astuple(part)
+
+    def dump_model(value: object) -> object:
+        codec = next((models[each] for each in type(value).__mro__ if each in models), None)
+        if codec is None:
+            raise TypeError(f"{type(value).__name__} is not part of the type")
+        return msgspec.Raw(codec.dump(value))
+
+    def load_model(model: type, value: object) -> object:
+        return models[model].load(msgspec.json.encode(value))
+
+    encoder = msgspec.json.Encoder(enc_hook=dump_model)
+    return encoder.encode, msgspec.json.Decoder(kind, dec_hook=load_model).decode
+
+
+def _describe(error: Exception) -> str:
+    """Name the fields that do not fit, without their values, which may be private."""
+    list_errors: Any = getattr(error, "errors", None)
+    if not callable(list_errors):
+        return in_one_line(" ".join(str(error).split())[:_PROBLEM_CHARACTERS])
+    found: Any = list_errors()
+    problems = [
+        ": ".join(filter(None, [".".join(map(str, each["loc"])), each["msg"]]))
+        for each in found[:PROBLEMS_NAMED]
+    ]
+    more = [f"and {len(found) - len(problems)} more"] if len(found) > len(problems) else []
+    return in_one_line("; ".join(each[:_PROBLEM_CHARACTERS] for each in problems + more))
+
+
+class ErrorCodec:
+    """The JSON form of an exception class: its ``args``, and its fields or attributes."""
+
+    def __init__(self, kind: type[Exception], what: str) -> None:
+        self.kind = kind
+        self._what = what
+        self._any = Codec(Any, what)
+        self._record = Codec(kind, what) if _is_record(kind) else None
+        self._attributes: dict[str, Codec] = {}
+        self._defaults: dict[str, object] = {}
+        kind.__new__(kind)  # raises TypeError if the class cannot be made without its arguments
+        if self._record is None:
+            self._inspect(kind)
+
+    def _inspect(self, kind: type[Exception]) -> None:
+        """Find the types and defaults of a plain class's attributes in its annotations."""
+        for annotated in (kind.__init__, kind):
+            with suppress(NameError, TypeError):  # an attribute without a type arrives as JSON
+                for name, hint in get_type_hints(annotated).items():
+                    with suppress(TypeError):
+                        self._attributes[name] = Codec(hint, f"{name} in {self._what}")
+        for name, each in inspect.signature(kind.__init__).parameters.items():
+            if each.default is not each.empty:
+                self._defaults[name] = each.default
+
+    def dump(self, error: Exception) -> bytes:
+        """Encode an error. Raise TypeError if JSON cannot represent one of its fields."""
+        if self._record is not None:
+            fields = load_json(self._record.dump(error))
+        else:
+            found = ((name, value) for name, value in vars(error).items() if self._travels(name))
+            fields = {k: load_json(self._attributes.get(k, self._any).dump(v)) for k, v in found}
+        return dump_json({"args": [self._dump_arg(each) for each in error.args], "fields": fields})
+
+    def _dump_arg(self, value: object) -> object:
+        try:
+            return load_json(self._any.dump(value))
+        except TypeError:
+            return str(value)
+
+    def _travels(self, name: str) -> bool:
+        """Return whether an attribute is data. A peer must not replace a method."""
+        return not (name.startswith("__") or callable(getattr(self.kind, name, None)))
+
+    def load(self, data: bytes) -> Exception:
+        """Decode an error, without calling a plain class. Raise ValueError if it does not fit."""
+        match load_json(data):
+            case {"args": list(), "fields": dict()} as found:  # pyright: ignore[reportUnknownVariableType]
+                parts: dict[str, Any] = found  # pyright: ignore[reportUnknownVariableType]
+            case _:
+                raise ValueError(f"{self._what} is malformed")
+        error: Exception
+        if self._record is not None:
+            error = self._record.load(dump_json(parts["fields"]))
+        else:
+            error = self.kind.__new__(self.kind)
+            vars(error).update(self._defaults)
+            for name in filter(self._travels, parts["fields"]):
+                codec = self._attributes.get(name, self._any)
+                vars(error)[name] = codec.load(dump_json(parts["fields"][name]))
+        BaseException.__init__(error, *parts["args"])
+        return error

@@ -1,0 +1,207 @@
+"""The declarations of calls, topics and shared keys, which all members of an application import."""
+
+from __future__ import annotations
+
+import copy
+import re
+import string
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
+from uuid import UUID
+
+from trio_gossip._api.typed.conversion import Codec, ErrorCodec
+from trio_gossip._model.errors import AnswerError, DeclaredError, LocalProtocolError
+from trio_gossip._model.members import name_error
+from trio_gossip._util.exports import exported_from
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from typing_extensions import TypeForm
+
+Request = TypeVar("Request")
+Response = TypeVar("Response")
+Value = TypeVar("Value")
+Default = TypeVar("Default")
+
+
+def _check_name(what: str, name: object) -> None:
+    if not isinstance(name, str):
+        raise TypeError(f"the first argument is the name of the {what}, not {name!r}")
+    if fault := name_error(name):
+        raise LocalProtocolError(f"the name of the {what} {name[:40]!r} {fault}")
+
+
+@exported_from("trio_gossip")
+class Call(Generic[Request, Response]):
+    """The declaration of a call, which takes the place of a handler's name; see :doc:`calls`.
+
+    Args:
+        name: The handler's name.
+        request: The type of the request, or None.
+        response: The type of the response, or None.
+        errors: The exceptions that the caller gets as themselves. Their names must differ.
+
+    Raises:
+        TypeError: JSON cannot represent one of the types.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        request: TypeForm[Request],
+        response: TypeForm[Response],
+        *,
+        errors: Iterable[type[Exception]] = (),
+    ) -> None:
+        _check_name("call", name)
+        self.name = name
+        self._request = Codec(request, f"the request of the call {name!r}")
+        self._response = Codec(response, f"the response of the call {name!r}")
+        self._takes_nothing = any(request is each for each in (None, type(None)))
+        self._errors: dict[str, ErrorCodec] = {}
+        listed: Any = errors
+        if isinstance(listed, type):
+            raise TypeError(f"errors is a list: write errors=[{listed.__name__}]")
+        for kind in listed:
+            if not (isinstance(kind, type) and issubclass(kind, Exception)):
+                raise TypeError(f"errors lists exception classes, not {kind!r}")
+            if kind.__name__ in self._errors:
+                raise TypeError(f"the call {name!r} has two errors named {kind.__name__}")
+            what = f"the error {kind.__name__} of the call {name!r}"
+            self._errors[kind.__name__] = ErrorCodec(kind, what)
+
+    def __repr__(self) -> str:
+        return f"<Call {self.name!r}>"
+
+    # -- the caller's side --------------------------------------------------------------
+
+    def _dump_request(self, request: object) -> bytes:
+        is_omitted = self._takes_nothing and request == b""
+        return self._request.dump(None if is_omitted else request)
+
+    def _load_response(self, payload: bytes) -> Response:
+        try:
+            response: Response = self._response.load(payload)
+        except ValueError as error:
+            raise AnswerError(str(error)) from None
+        return response
+
+    def _as_declared(self, error: AnswerError) -> Exception:
+        """Return the declared error that a handler has raised, or else the given one."""
+        codec = self._errors.get(error.remote_type)
+        if codec is None or not error._fields:  # pyright: ignore[reportPrivateUsage] - private to the package
+            return error
+        try:
+            return codec.load(error._fields.encode())  # pyright: ignore[reportPrivateUsage]
+        except ValueError as mismatch:
+            error.args = (f"{error}; {mismatch}",)
+            return error
+
+    # -- the handler's side -------------------------------------------------------------
+
+    def _raise_if_declared(self, error: Exception) -> None:
+        """Raise what the server sends in place of a declared error, or of a subclass of one."""
+        for kind in type(error).__mro__:
+            codec = self._errors.get(kind.__name__)
+            if codec is not None and codec.kind is kind:
+                raise DeclaredError(kind.__name__, str(error), codec.dump(error)) from error
+
+
+class _Template:
+    """A name that may have variable parts in braces, and the type of what it names."""
+
+    def __init__(self, what: str, name: str, kind: object) -> None:
+        _check_name(what, name)
+        try:
+            self._parts = [(text, field) for text, field, _, _ in string.Formatter().parse(name)]
+        except ValueError as error:
+            raise ValueError(f"the name of the {what} {name!r} is malformed: {error}") from None
+        self._variables = {field for _, field in self._parts if field is not None}
+        if not all(each.isidentifier() for each in self._variables):
+            raise ValueError(f"name each variable part of {name!r}, as in 'moves/{{room}}'")
+        self.name = name if self._variables else name.format()
+        self._what = what
+        self._codec = Codec(kind, f"the value for the {what} {name!r}")
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.name!r}>"
+
+    def of(self, **parts: str | int | UUID) -> Self:
+        """Return this declaration with its variable parts filled in, as in ``of(room="lobby")``."""
+        if parts.keys() != self._variables:
+            expected = ", ".join(sorted(self._variables)) or "none"
+            raise TypeError(f"the variable parts of {self.name!r} are: {expected}")
+        for name, value in parts.items():
+            if not isinstance(value, str | int | UUID):  # pyright: ignore[reportUnnecessaryIsInstance] - users' input
+                raise TypeError(f"{name} must be text, a number or a UUID, not {value!r}")
+        filled = copy.copy(self)
+        filled.name = self.name.format_map(parts) if parts else self.name
+        filled._parts, filled._variables = [(filled.name, None)], set[str]()
+        return filled
+
+    def _full_name(self) -> str:
+        """Return the name, or raise TypeError if it still has a variable part."""
+        if self._variables:
+            arguments = ", ".join(f"{each}=..." for each in sorted(self._variables))
+            raise TypeError(f"the {self._what} {self.name!r} is incomplete: use .of({arguments})")
+        return self.name
+
+
+@exported_from("trio_gossip")
+class Topic(_Template, Generic[Value]):
+    """The declaration of a topic, which takes the place of its name; see :doc:`pubsub`.
+
+    Args:
+        name: The topic's name. It may have variable parts, as in ``"moves/{room}"``.
+        kind: The type of its messages.
+    """
+
+    def __init__(self, name: str, kind: TypeForm[Value]) -> None:
+        super().__init__("topic", name, kind)
+
+
+@exported_from("trio_gossip")
+class SharedValue(_Template, Generic[Value, Default]):
+    """The declaration of a key of :attr:`Cluster.shared`, which takes the place of its name.
+
+    Args:
+        name: The key. It may have variable parts, as in ``"limit/{customer}"``.
+        kind: The type of its value.
+        default: What is read while the key is not set. It is never written.
+    """
+
+    @overload
+    def __init__(
+        self: SharedValue[Value, None],  # pyright: ignore[reportInvalidTypeVarUse]
+        name: str,
+        kind: TypeForm[Value],
+        *,
+        default: None = None,
+    ) -> None: ...
+
+    @overload
+    def __init__(
+        self: SharedValue[Value, Value],  # pyright: ignore[reportInvalidTypeVarUse]
+        name: str,
+        kind: TypeForm[Value],
+        *,
+        default: Value,
+    ) -> None: ...
+
+    def __init__(self, name: str, kind: object, *, default: object = None) -> None:
+        super().__init__("key", name, kind)
+        # Each read decodes it, so that no reader can change the default of the others.
+        self._default = None if default is None else self._codec.dump(default)
+
+    def _load(self, key: str, data: bytes | None) -> Any:
+        data = self._default if data is None else data
+        return None if data is None else self._codec.load(data, f"the value of the key {key!r}")
+
+    @property
+    def _prefix(self) -> str:
+        return self._parts[0][0] if self._variables else self.name
+
+    def _matches(self, key: str) -> bool:
+        """Return whether a key is this one, with any text in place of its variable parts."""
+        parts = (re.escape(text) + ("" if field is None else ".*") for text, field in self._parts)
+        return re.fullmatch("".join(parts), key, re.DOTALL) is not None

@@ -1,0 +1,104 @@
+"""The methods of ``cluster.shared`` that take a key or its declaration, for every backend."""
+
+# pyright: reportPrivateUsage=false
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+
+from trio_gossip._api.typed.declarations import Default, SharedValue, Value
+from trio_gossip._api.typed.readers import SharedChanges, SharedItem
+
+if TYPE_CHECKING:
+    from trio_gossip._api.state import StateItem
+
+Changes = TypeVar("Changes")
+
+
+def _declared(key: object) -> SharedValue[Any, Any] | None:
+    return key if isinstance(key, SharedValue) else None  # pyright: ignore[reportUnknownVariableType]
+
+
+class TypedShared(Generic[Changes]):
+    """The conversion around a subclass's methods for bytes. It runs in the caller's thread."""
+
+    _get: Any
+    _set: Any
+    _delete: Any
+    _items: Any
+    _changes: Any
+
+    @overload
+    def get(self, key: SharedValue[Value, Default]) -> Value | Default: ...
+    @overload
+    def get(self, key: str) -> bytes | None: ...
+    @overload
+    def get(self, key: str, default: Default) -> bytes | Default: ...
+    def get(self, key: Any, default: object = None) -> object:
+        """Return the value of a key: decoded for a :class:`SharedValue`, and bytes for a name.
+
+        If the key is not set, the default is returned. It is not written, so it never replaces a
+        value that has yet to arrive.
+
+        Raises:
+            ValueError: The value does not fit the declared type.
+        """
+        declared = _declared(key)
+        data = self._get(declared._full_name() if declared else key)
+        if declared and (data is not None or default is None):
+            return declared._load(declared.name, data)
+        return default if data is None else data
+
+    @overload
+    def set(self, key: SharedValue[Value, Any], value: Value) -> None: ...
+    @overload
+    def set(self, key: str, value: bytes) -> None: ...
+    def set(self, key: Any, value: object) -> None:
+        """Set a key. The limits and errors are those of :meth:`ClusterState.set`.
+
+        Raises:
+            TypeError: The value is not of the declared type, or not bytes for a name.
+        """
+        if declared := _declared(key):
+            key, value = declared._full_name(), declared._codec.dump(value)
+        self._set(key, value)
+
+    def delete(self, key: str | SharedValue[Any, Any]) -> bool:
+        """Delete a key, even if it has not arrived here yet. Return whether this member had it.
+
+        Raises:
+            LocalProtocolError: This member has left.
+        """
+        declared = _declared(key)
+        return bool(self._delete(declared._full_name() if declared else key))
+
+    @overload
+    def items(self, prefix: SharedValue[Value, Any]) -> list[SharedItem[Value]]: ...
+    @overload
+    def items(self, prefix: str = "") -> list[StateItem]: ...
+    def items(self, prefix: Any = "") -> Any:
+        """Return the items whose keys start with ``prefix`` or match a declaration, sorted by key.
+
+        Each item's ``owner`` is the member that wrote the value.
+        """
+        if (declared := _declared(prefix)) is None:
+            return self._items(prefix)
+        found = self._items(declared._prefix)
+        return [SharedItem[Any](declared, each) for each in found if declared._matches(each.key)]
+
+    @overload
+    def changes(self, prefix: SharedValue[Value, Default]) -> SharedChanges[Value | Default]: ...
+    @overload
+    def changes(self, prefix: str = "") -> Changes: ...
+    def changes(self, prefix: Any = "") -> Any:
+        """Watch the keys that start with ``prefix`` or match a declaration.
+
+        The iterator yields the existing keys first, and then each change; see
+        :class:`StateChanges`.
+
+        Raises:
+            LocalProtocolError: Too many watches are open.
+        """
+        if (declared := _declared(prefix)) is None:
+            return self._changes(prefix)
+        return SharedChanges[Any](self._changes(declared._prefix), declared)
