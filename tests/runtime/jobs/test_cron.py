@@ -155,6 +155,8 @@ async def test_the_date_must_be_a_datetime(gossip_network):
         *[("0 15 10 ? * 6L *", "15 10 * * 5L"), ("0 15 10 ? * FRIL", "15 10 * * 5L")],
         *[("0 18 ? * 2-6 *", "0 18 * * 1-5"), ("cron(0 8 1 * ? *)", "0 8 1 * *")],  # EventBridge
         *[("0 9 ? * 2#1 *", "0 9 * * 1#1"), ("0 3 * * ? *", "0 3 * * *")],
+        *[("0 0 9 ? * 2/2 *", "0 9 * * 1,3,5"), ("0 3 * * 7-1", "0 3 * * 0,1")],
+        *[("0 22-1 ? * * *", "0 0,1,22,23 * * *"), ("0 0 30-1 NOV-JAN *", "0 0 1,30,31 1,11,12 *")],
     ],
 )
 def test_an_expression_from_elsewhere_means_what_it_does_there(typed, meant):
@@ -176,6 +178,8 @@ def test_an_expression_may_name_its_zone(prefix, zone):
         *[("0 3 * * ? 2031", "year"), ("0 0 3 ? * 2", "write MON to SUN")],
         *[("0 3 ? * 0 *", "1 for Sunday"), ("0 0 3 15W * ?", "only L and LW")],
         *[("CRON_TZ=Asia/Tokyo 0 3 * * *", "another time zone")],
+        *[("0 3 * * MON, TUE", "of six fields"), ("0 24-2 * * *", "bad hour")],
+        *[("0 3 * * FRI-SUM", "bad day-of-week"), ("0 FRI-MON * * *", "bad hour")],
     ],
 )
 def test_a_refusal_names_the_cause(expression, cause):
@@ -194,5 +198,6 @@ async def test_a_step_beyond_its_field_is_refused_or_warned_of(three, caplog, ex
 
 def test_a_schedule_is_described_from_its_text():
     assert describe_schedule(Cron("@daily", BERLIN).text) == ("At 00:00 every day", "Europe/Berlin")
+    assert describe_schedule(Cron("0 3 * * SAT-SUN", "UTC").text)[0].count("Sunday") == 1
     found = [describe_schedule(text)[0] for text in ("250000", "60000000", "7200000000", "x y")]
     assert found == ["Every 0.25 seconds", "Every minute", "Every 2 hours", None]

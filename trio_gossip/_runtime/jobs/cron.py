@@ -41,13 +41,15 @@ class Cron(Schedule):
     def __init__(self, expression: object, zone: object) -> None:
         if not isinstance(expression, str):
             raise TypeError(f"a cron expression is text, not {type(expression).__name__}")
+        fields: list[str] = []
         try:
             fields, own_zone = translate(expression)
             CronSim(" ".join(fields), datetime.fromtimestamp(0, UTC))
         except (CronSimError, ValueError) as error:
             cause = str(error).lower() if isinstance(error, CronSimError) else error
+            hint = "; of six fields, the first is the second" if len(fields) == 6 else ""
             raise LocalProtocolError(
-                f"{expression!r} is not a cron expression ({cause}); give the minute,"
+                f"{expression!r} is not a cron expression ({cause}{hint}); give the minute,"
                 ' hour, day of the month, month and day of the week, as in "0 3 * * MON"'
             ) from None
         self._zone = _find_zone(zone)

@@ -15,8 +15,11 @@ _NICKNAMES: Final = {
     "@HOURLY": "0 * * * *",
 }
 _DAYS: Final = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT")
+_MONTHS: Final = "JAN FEB MAR APR MAY JUN JUL AUG SEP OCT NOV DEC"
+_NUMBERS: Final = {name: n for n, name in (*enumerate(_DAYS), *enumerate(_MONTHS.split(), 1))}
 _FIELDS: Final = ("second", "minute", "hour", "day of the month", "month", "day of the week")
 _SIZES: Final = (60, 60, 24, 31, 12, 7)
+_FIRSTS: Final = (0, 0, 0, 1, 1, 0)
 _ZONE: Final = re.compile(r"(?:CRON_)?TZ=['\"]?([^\s'\"]*)['\"]?\s+", re.IGNORECASE)
 _NUMBERED_DAY: Final = re.compile(r"(?:^|[,-])\d")
 
@@ -53,9 +56,15 @@ def translate(expression: str) -> tuple[list[str], str | None]:
         if not has_year:
             raise ValueError("Quartz and Spring number the days differently, so write MON to SUN")
         weekday = re.sub(r"(?<![/#\d])\d+", _from_sunday, weekday)
+    if has_year:  # their week ends on Saturday, so "MON/2" does not reach Sunday
+        weekday = re.sub(r"(?<![^,])(\w+)/", r"\1-6/", weekday)
     weekday = re.sub("|".join(f"{name}(?=L)" for name in _DAYS), _number_of_day, weekday)
     day, weekday = ("*" if each == "?" else each for each in (day, weekday))
-    return [*times, day, month, ",".join(map(_unwrapped, weekday.split(",")))], zone
+    fields = [*times, day, month, weekday]
+    return [
+        ",".join(_unwrapped(term, index) for term in field.split(","))
+        for index, field in enumerate(fields, len(_FIELDS) - len(fields))
+    ], zone
 
 
 def _from_sunday(match: re.Match[str]) -> str:
@@ -68,13 +77,18 @@ def _number_of_day(match: re.Match[str]) -> str:
     return str(_DAYS.index(match[0]))
 
 
-def _unwrapped(term: str) -> str:
-    """Split a range of days that passes Sunday, such as ``SAT-SUN`` or ``FRI-MON``."""
-    numbers = {**{name: n for n, name in enumerate(_DAYS)}, **{str(n): n for n in range(8)}}
-    first, _, last = term.partition("-")
-    if first in numbers and last in numbers and numbers[last] < numbers[first]:
-        return f"{numbers[first]}-7,0-{numbers[last]}"
-    return term
+def _unwrapped(term: str, index: int) -> str:
+    """Split a range that passes the end of its field, such as ``FRI-MON`` or the hours ``22-2``."""
+    match = re.fullmatch(r"(\d+|[A-Z]{3})-(\d+|[A-Z]{3})", term)
+    if match is None:
+        return term
+    start, stop = (int(it) if it.isdigit() else _NUMBERS.get(it, 0) for it in match.groups())
+    least, most = _FIRSTS[index], _FIRSTS[index] + _SIZES[index] - 1
+    if start <= stop:
+        return term
+    if _FIELDS[index] == "day of the week" and start == 7:  # Sunday is 0 and 7
+        return f"0-{match[2]}"
+    return f"{match[1]}-{most},{least}-{match[2]}"
 
 
 def oversized_step(fields: list[str]) -> str | None:
