@@ -93,6 +93,18 @@ async def test_a_singleton_that_raises_is_offered_again_after_a_growing_pause(th
     assert "offers it again after a pause" in caplog.text
 
 
+async def test_a_singleton_in_its_pause_is_not_taken_for_a_removed_job(three):
+    handle = three[0].add_singleton("job", trio.sleep, -1)
+    await trio.sleep(50)
+    assert [(each.is_wanted, each.offers) for each in three[1].jobs()] == [(True, ())]
+    with pytest.raises(LocalProtocolError, match="is still offered"):
+        await three[1].forget_job("job")
+    handle.remove()
+    handle = three[0].add_every("job", 1, trio.sleep, 0)
+    await trio.sleep(3)
+    assert three[1].jobs()[0].last_outcome == "succeeded"
+
+
 async def test_an_error_that_ends_a_call_is_logged(three, caplog):
     with pytest.raises(LocalProtocolError):
         await three[0].run_cron("typo", "0 24 * * *", trio.sleep, 0)

@@ -53,6 +53,7 @@ class AddedJobs:
     def __init__(self, host: Host, jobs: Runners) -> None:
         self._host, self._jobs = host, jobs
         self._scopes: dict[bytes, trio.CancelScope] = {}
+        self._is_used = False
 
     def add(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> JobHandle:
         """Start a task that offers a job.
@@ -83,8 +84,18 @@ class AddedJobs:
                 host.own_thread.check()
                 scope.cancel()
 
+        if not self._is_used:
+            self._is_used = True
+            host.nursery.start_soon(self._abandon_threads_at_end)
         host.nursery.start_soon(serve)
         return JobHandle(spec.key, remove)
+
+    async def _abandon_threads_at_end(self) -> None:
+        """Let the member's nursery close, although a thread has outlasted the drain."""
+        try:
+            await trio.sleep_forever()
+        finally:
+            (self._jobs.ranked or self._jobs).abandon_added_threads()
 
     async def _serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> None:
         """Make the call, and make it again after a pause for as long as it raises."""
@@ -101,6 +112,7 @@ class AddedJobs:
             except Exception:  # it is logged
                 await self._host.check_running()
                 failures = 1 if trio.current_time() > began + RECOVERED_SECONDS else failures + 1
-                await trio.sleep(retry_pause(failures))
+                with self._jobs.resting(spec):
+                    await trio.sleep(retry_pause(failures))
             else:
                 return

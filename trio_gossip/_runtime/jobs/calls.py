@@ -278,6 +278,12 @@ class JobCalls(ABC):
         for job in list(self._changed):
             self.signal(job)
 
+    def abandon_added_threads(self) -> None:
+        """Stop waiting for the threads of the jobs that the member owns."""
+        for job, run in self.runs.items():
+            if job.spec.is_added:
+                run._thread_scope.cancel()
+
     def end(self) -> None:
         """Stop all runs and wake all calls, because the cluster has stopped."""
         for run in self.runs.values():

@@ -5,6 +5,7 @@ The leader election and the schedule are sans-IO; see ``services/_jobs/``.
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -26,7 +27,7 @@ from trio_gossip.services._jobs.tables import ROWS_MAX
 from trio_gossip.services._jobs.wire import PRESENT, job_name
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Generator
 
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._runtime.host import Host
@@ -93,6 +94,25 @@ class Runners(JobCalls, Feature):
         if spec.is_once and Hold.LEAVING not in self._readiness:
             await self._readiness.wait()  # a new member may still lack what the function wrote
         return result
+
+    @contextmanager
+    def resting(self, spec: JobSpec) -> Generator[None]:
+        """Keep a job between two calls without running it, or it would be listed as removed."""
+        board, name = self.board, job_name(spec.key, tag_text(spec.tag))
+        job = board.jobs.get(name)
+        if self.ranked or (job.calls if job else len(board.jobs) >= ROWS_MAX):
+            yield
+            return
+        job = board.offer(spec, trio.current_time())
+        board.set_blocked(name, is_blocked=True)
+        self.wake()
+        try:
+            yield
+        finally:
+            board.withdraw(job)
+            board.set_blocked(name, is_blocked=False)
+            self.signal(job)
+            self.wake()
 
     async def _report_obstacles(self) -> None:
         """Warn of the jobs that their options have kept from running for ``job_patience``."""
