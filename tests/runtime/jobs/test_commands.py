@@ -115,11 +115,12 @@ async def test_a_trigger_reports_what_went_wrong(gossip_network, three, nursery,
 async def test_a_wrong_key_is_refused(three):
     three[0].update_tags({"a": "1", "b": "1"})
     three[0].add_singleton("endless", trio.sleep_forever)
+    three[1].add_singleton("done", trio.sleep, 0)
     for tag in "ab":
         three[0].add_every("job", 60, trio.sleep, 0, tag=tag)
     await trio.sleep(6)
     refusals = {"jbo": "there is no job", "job": "give a tag: a, b", "endless": "has no schedule"}
-    for key, message in refusals.items():
+    for key, message in (refusals | {"done": "has no schedule"}).items():
         with pytest.raises(LocalProtocolError, match=message):
             await three[1].trigger_job(key)
     assert (await three[1].trigger_job("job", tag="b")).tag == "b"
@@ -169,3 +170,10 @@ async def test_interrupted_and_missed_nights_count_as_unsuccessful(gossip_networ
     (status,) = three[1].jobs()
     assert (status.last_outcome, round(status.last_success - NIGHT.timestamp())) == ("missed", 5)
     assert round(status.unsuccessful_seconds / 3600) == 36
+
+
+async def test_a_job_is_triggered_and_forgotten_right_after_it_is_added_and_removed(three):
+    handle = three[0].add_cron("job", "@daily", trio.sleep, 0)
+    assert (await three[0].trigger_job("job")).last_outcome == "succeeded"
+    handle.remove()
+    await three[1].forget_job("job")

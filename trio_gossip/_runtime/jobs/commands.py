@@ -40,6 +40,7 @@ responded learn of it later.
 """
 
 _RETRY_SECONDS: Final = 0.05
+_WITHDRAWAL_SECONDS: Final = 0.5
 
 
 class JobCommands:
@@ -52,6 +53,8 @@ class JobCommands:
 
     async def find(self, key: str, tag: Tag) -> bytes:
         """Return the name of a known job. The tag may be left out if the key has only one."""
+        for _ in range(2):  # so the task of a job that was just added has begun, in any order
+            await trio.lowlevel.checkpoint()
         await self._host.check_running()
         if self._jobs.ranked:
             raise LocalProtocolError(f"wire={self._host.config.wire!r} keeps no records of jobs")
@@ -82,6 +85,8 @@ class JobCommands:
             while True:
                 if name not in board.jobs and name not in board.tables.by_job:
                     raise LocalProtocolError(f"no member offers the job {key!r}")
+                if (job := board.jobs.get(name)) is not None and job.spec.schedule is None:
+                    raise _unscheduled(key)
                 if (runner := self._runner(name)) is not None:
                     deadline, searching.deadline = searching.deadline, float("inf")
                     if response := await self._ask(runner, name):
@@ -115,7 +120,7 @@ class JobCommands:
     def _read(self, runner: Member, name: bytes, response: bytes) -> None:
         key = split_name(name)[0]
         if response == b"\0":
-            raise LocalProtocolError(f"the job {key!r} has no schedule, so it cannot be triggered")
+            raise _unscheduled(key)
         try:
             record = decode_record_untrusted(response)
         except DecodeError:
@@ -150,6 +155,10 @@ class JobCommands:
     async def forget(self, name: bytes) -> None:
         """Discard the history of a job that nobody offers; see ``Cluster.forget_job``."""
         board, jobs = self._board, self._jobs
+        with trio.move_on_after(_WITHDRAWAL_SECONDS):  # the job may just have been removed
+            while name in board.jobs or name in board.tables.by_job:
+                await trio.sleep(_RETRY_SECONDS)
+                await self._host.check_running()
         members = [peer.member.name for peer in board.tables.by_job.get(name, ())]
         if members := sorted(members + [self._host.config.name] * (name in board.jobs)):
             more = f" and {len(members) - 1} more" if members[1:] else ""
@@ -164,3 +173,7 @@ class JobCommands:
             while any(name in peer.owed for peer in board.tables.peers.values()):
                 await trio.sleep(_RETRY_SECONDS)
                 await self._host.check_running()
+
+
+def _unscheduled(key: str) -> LocalProtocolError:
+    return LocalProtocolError(f"the job {key!r} has no schedule, so it cannot be triggered")
