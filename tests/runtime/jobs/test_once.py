@@ -263,3 +263,9 @@ async def test_a_timeout_also_ends_quick_failures_and_the_wait_for_a_majority(th
     assert len(migration.begun) == 3
     for error in await give_up(three, trio.sleep_forever, timeout=10, majority_of=7):
         assert error.endswith("waiting for a majority: 4 members must be alive, and 3 are")
+
+
+async def test_the_pauses_of_a_later_call_with_attempts_start_at_a_second_again(three):
+    for _ in range(3):
+        with trio.fail_after(4), pytest.raises(JobFailedError):
+            await three[0].run_once("job", trio.sleep, -1, attempts=3)

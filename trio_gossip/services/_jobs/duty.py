@@ -314,6 +314,8 @@ class OnceDuty(Duty):
         self.job.end_run(keeps_turn=True)
         self._write(Record(is_done=is_done, result=result), is_awaited=is_done)
         if outcome in (Outcome.RAISED, Outcome.TIMED_OUT):
-            self._retry_at = now + retry_pause(result.failures)
+            self._retry_at = now + retry_pause(
+                max(1, result.failures - (self._earlier_failures or 0))
+            )
         elif not is_done:
             self.abandon()
