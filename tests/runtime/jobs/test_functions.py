@@ -41,7 +41,48 @@ def test_what_counts_as_async():
         map(_seems_async, [lambda: nothing(1), lambda: thing.method(), lambda: asyncio.gather()])
     )
     plain = [print, Callable, lambda: print(1), lambda: asyncio.run(nothing())]
+    plain += [wraps(nothing)(lambda: asyncio.run(nothing())), lambda: trio.from_thread.run_sync(id)]
+    plain += [lambda: asyncio.run_coroutine_threadsafe(nothing(), thing).result()]
     assert not any(map(_seems_async, plain))
+
+
+def test_a_function_that_returns_nothing_is_not_called_again_for_lack_of_a_loop():
+    mails = []
+
+    def report():
+        mails.append(1)
+        asyncio.get_running_loop()
+
+    async def main(network):
+        async with network.clusters("a") as (a,):
+            with pytest.raises(JobFailedError, match="no running event loop"):
+                await a.run_once("job", report, attempts=1)
+
+    play(main)
+    assert mails == [1]
+
+
+async def test_a_function_that_uses_its_member_to_make_a_coroutine_runs_on_trio(three, caplog):
+    def start():
+        return nothing(three[0].shared.set("key", b"1"))
+
+    await three[0].run_once("job", start, attempts=1)
+    assert "so it is called again" in caplog.text
+
+
+def generator():
+    yield
+
+
+@pytest.mark.parametrize("function", [generator, None])
+def test_a_wrong_function_is_refused_and_logged_on_asyncio(function, caplog):
+    async def main(network):
+        async with network.clusters("a") as (a,):
+            with pytest.raises(TypeError):
+                await a.run_once("job", function)
+
+    play(main)
+    assert caplog.text.count("the job 'job' is not offered") == 1
 
 
 async def test_a_plain_function_runs_once_in_a_thread_with_its_context_on_trio(three):
@@ -116,6 +157,16 @@ def test_an_exit_ends_the_run_and_not_the_schedule(is_plain, code, outcome):
             return a.jobs()[0].last_outcome
 
     assert (play(main), len(runs)) == (outcome, 3)
+
+
+async def test_an_exit_inside_a_nursery_does_not_stop_the_member(three):
+    async def command():
+        async with trio.open_nursery():
+            sys.exit(2)
+
+    three[0].add_every("job", 1, command)
+    await trio.sleep(3)
+    assert three[0].jobs()[0].last_message == "the function called sys.exit(2)"
 
 
 def test_an_exit_in_the_calling_thread_ends_the_run_unless_a_signal_handler_raises_it():
@@ -194,6 +245,22 @@ def test_threads_that_outlast_their_timeout_are_logged_and_do_not_pile_up(stuck,
     play(main)
     assert "a thread of the job 'job' is still working after its timeout" in caplog.text
     assert "an earlier run has not ended" in caplog.text
+
+
+@pytest.mark.parametrize("kind", [("add_every", "job", 0.01), ("add_singleton", "job")])
+def test_a_member_stops_although_the_thread_of_an_added_job_goes_on(kind):
+    began, released, ended = (threading.Event() for _ in range(3))
+
+    def work():
+        began.set()
+        released.wait(PATIENCE)
+        ended.set()
+
+    with start_member("a", HERE, drain_timeout=0.05) as member:
+        getattr(member, kind[0])(*kind[1:], work)
+        assert began.wait(PATIENCE)
+    assert not ended.is_set()
+    released.set()
 
 
 def test_a_once_only_call_raises_at_its_timeout_although_its_thread_goes_on(stuck):

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple, cast
 
 from trio_gossip._model.errors import ClusterStoppedError
 from trio_gossip._runtime.jobs.added import JobHandle
+from trio_gossip._runtime.jobs.reports import logging_mistakes
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -33,6 +34,8 @@ class JobsProxy:
     ) -> Any:
         start = partial(self._thread.start, getattr(self._inside, method), *first, **options)
         threads = self._inside._driver.jobs.threads
+        with logging_mistakes(first[0]):
+            self._backend.job_function(function, args, threads)  # raises for a wrong function
         return self._backend.run_job(f"Cluster.{method}", start, function, args, threads)
 
     def _add(self, method: str, key: str, *rest: Any, **options: Any) -> JobHandle:

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import dis
 import inspect
 import threading
 from collections.abc import Awaitable, Callable
@@ -18,12 +19,15 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 import trio
 
 from trio_gossip._runtime.jobs.run import as_current, current_job
+from trio_gossip._util.logs import get_logger
 
 if TYPE_CHECKING:
     from collections.abc import Generator
     from contextvars import Context
 
     from trio_gossip._runtime.jobs.run import JobRun
+
+logger = get_logger("trio_gossip.jobs")
 
 InLoop: TypeAlias = Callable[[Callable[[], Any]], Awaitable[Any]]
 """Runs :func:`await_outcome` with a function in the program's event loop."""
@@ -34,6 +38,11 @@ Further runs wait, and that counts towards their ``timeout``.
 """
 
 _NEEDS_LOOP: Final = ("no running event loop", "no current event loop", "from async context")
+
+_BRIDGES: Final = frozenset(
+    {"run", "run_until_complete", "run_coroutine_threadsafe", "from_thread", "async_to_sync"}
+)
+"""The names by which code runs async code and blocks until that has ended."""
 
 
 def in_this_run(function: Callable[[], None]) -> Callable[[object], None]:
@@ -122,17 +131,16 @@ class JobFunction:
         if not callable(function):
             text = f"expected an async function or a plain one, not {type(function).__name__}"
             raise TypeError(f"{text}; pass the function itself, without calling it")
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"{_name(function)} is a generator, so calling it would do nothing")
         self._function, self._has_loop = partial(function, *args), has_loop
         self._is_async = has_loop and _seems_async(function)
         self._threads, self._in_loop = threads, in_loop or await_outcome
         self._context = context
 
     def check_arguments(self) -> None:
-        """Raise TypeError if the function cannot be called with its arguments, or only yields."""
+        """Raise TypeError if the function cannot be called with its arguments."""
         function, args = self._function.func, self._function.args
-        name = getattr(function, "__qualname__", type(function).__name__)
-        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(f"{name} is a generator, so calling it would do nothing")
         try:
             signature = inspect.signature(function, follow_wrapped=False)
         except (TypeError, ValueError):  # a built-in function
@@ -140,7 +148,7 @@ class JobFunction:
         try:
             signature.bind(*args, **self._function.keywords)
         except TypeError as error:
-            raise TypeError(f"{name} cannot be called as a job: {error}") from None
+            raise TypeError(f"{_name(function)} cannot be called as a job: {error}") from None
 
     async def __call__(self) -> Any:
         """Call the function for the current run."""
@@ -149,9 +157,14 @@ class JobFunction:
         try:
             result = await self._threads.call(current_job(), self._call_in_thread)
         except RuntimeError as error:
-            # A function that returns a future, as from asyncio.gather, needs the loop to make it.
-            if not (self._has_loop and any(words in str(error) for words in _NEEDS_LOOP)):
+            if not (self._has_loop and _needs_loop(self._function.func, error)):
                 raise
+            logger.warning(
+                "the function of the job %r has failed in a thread (%s), so it is called again, and"
+                " from now on, in the event loop; make it an async def",
+                current_job().key,
+                error,
+            )
         else:
             if not hasattr(result, "__await__"):
                 return result
@@ -188,10 +201,32 @@ async def await_outcome(function: Callable[[], Any]) -> Any:
         return await result if hasattr(result, "__await__") else result
 
 
+def _name(function: Any) -> str:
+    return getattr(function, "__qualname__", type(function).__name__)
+
+
+def _needs_loop(function: Any, error: RuntimeError) -> bool:
+    """Return whether a function has failed in a thread while it made something to be awaited.
+
+    A future, as from ``asyncio.gather``, can be made only in the loop. A second call repeats what
+    the function has done so far, so one that returns only constants does not get it.
+    """
+    returned = {"CALL"}
+    if (code := getattr(inspect.unwrap(function), "__code__", None)) is not None:
+        steps = pairwise(each.opname for each in dis.get_instructions(code))
+        returned = {before for before, step in steps if step == "RETURN_VALUE"} - {"LOAD_CONST"}
+    if "through trio.from_thread" in str(error):  # as in ``return report(cluster.members())``
+        return any(each.startswith("CALL") for each in returned)
+    return bool(returned) and any(words in str(error) for words in _NEEDS_LOOP)
+
+
 def _seems_async(function: Any) -> bool:
     """Return whether a function is async, wraps one, or is a lambda that refers to async code."""
     while isinstance(function, partial):
         function = function.func
+    is_plain = inspect.isfunction(function) and not inspect.iscoroutinefunction(function)
+    if is_plain and not _BRIDGES.isdisjoint(function.__code__.co_names):
+        return False
     if _is_async(function) or _is_async(type(function).__call__):
         return True
     if not (inspect.isfunction(function) and function.__name__ == "<lambda>"):
@@ -201,10 +236,10 @@ def _seems_async(function: Any) -> bool:
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # the variable has no value yet
             found.append(cell.cell_contents)
-    if "run" not in names and any(map(_is_async_library, found)):
+    if any(map(_is_async_library, found)):
         return True
     found += [inspect.getattr_static(each, name, None) for each in found for name in names]
-    return "run" not in names and any(map(_is_async, found))
+    return any(map(_is_async, found))
 
 
 def _is_async(function: Any) -> bool:
@@ -225,11 +260,15 @@ def exit_as_outcome(run: JobRun) -> Generator[None]:
     """
     try:
         yield
-    except SystemExit as error:
-        if not run._outlives_exit or _is_program_ending(error):
+    except (SystemExit, BaseExceptionGroup) as caught:  # a nursery wraps the exit of its task
+        error: Any
+        error, others = BaseExceptionGroup("", [caught]).split(SystemExit)
+        while error is not None and not isinstance(error, SystemExit):
+            error = error.exceptions[0]
+        if error is None or not run._outlives_exit or _is_program_ending(error):
             raise
-        if error.code not in (0, None):
-            raise RuntimeError(f"the function called sys.exit({error.code!r})") from error
+        if error.code not in (0, None) or others is not None:
+            raise RuntimeError(f"the function called sys.exit({error.code!r})") from caught
 
 
 def _is_program_ending(error: SystemExit) -> bool:
