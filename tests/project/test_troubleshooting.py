@@ -32,6 +32,11 @@ async def fail():
     raise ValueError
 
 
+def needs_the_loop():
+    trio.current_time()
+    return fail()
+
+
 async def hang(_):
     await trio.sleep_forever()
 
@@ -75,6 +80,7 @@ async def jobs_are_mistaken(network):
             await network.run_for(1)
         with trio.move_on_after(1):
             await a.run_cron("report", "*/90 * * * *", fail)
+        await until_stopped(a.run_once, "report", needs_the_loop, attempts=1)
         a._driver.jobs.threads.waiting = nullcontext  # time passes while the thread works
         try:
             await until_stopped(a.run_once, "report", released.wait, timeout=60)
