@@ -6,7 +6,9 @@ CPU time is that of both processes for one call.
 
 trio-gossip runs ask and ask_any on trio, asyncio and threads, without
 encryption and with a keyring ("+keys"). grpc.aio uses a unary method without
-protobuf. ZeroMQ uses a DEALER and a ROUTER under asyncio.
+protobuf. ZeroMQ uses a DEALER and a ROUTER under asyncio. Without keys,
+trio-gossip also echoes a small pydantic model ("typed") and the same fields
+with ask_json.
 
 All processes stay alive, and the contenders alternate in short rounds, so a
 change of load affects all of them alike. Each ratio is the median of the
@@ -34,14 +36,29 @@ from contextlib import ExitStack
 from functools import partial
 
 import harness  # noqa: F401  # makes the project importable
+import pydantic
 import trio
 
+from trio_gossip import Call
 from trio_gossip_transports import Keyring, open_member, start_member
 
 PAYLOAD = b"x" * 100
 CONCURRENCY = 64
 OURS = [loop + keys for loop in ("trio", "asyncio", "threads") for keys in ("", "+keys")]
 PEERS = {"grpc.aio": "grpc", "zeromq": "zmq"}
+
+
+class Move(pydantic.BaseModel):
+    room: str
+    player: int
+    word: str
+    squares: list[int]
+
+
+FIELDS = {"room": "lobby", "player": 17, "word": "gossip", "squares": [3, 4, 5, 6, 7, 8]}
+MODEL = Move(**FIELDS)
+TYPED = Call("typed", Move, Move)
+ECHOES = {"ask_json": FIELDS, "typed": MODEL}
 
 
 # -- client and server processes --------------------------------------------------------
@@ -58,9 +75,9 @@ def commands():
         yield json.loads(line)
 
 
-async def repeat(call, end, times):
+async def repeat(call, expected, end, times):
     while (began := time.perf_counter()) < end:
-        if await call() != PAYLOAD:
+        if await call() != expected:
             raise AssertionError("the response differs from the request")
         times.append(time.perf_counter() - began)
 
@@ -74,7 +91,10 @@ async def drive_asyncio(calls):
     while command := await asyncio.to_thread(next, pending, None):
         method, callers, seconds = command
         times, began = [], time.perf_counter()
-        loops = (repeat(calls[method], began + seconds, times) for _ in range(callers))
+        loops = (
+            repeat(calls[method], ECHOES.get(method, PAYLOAD), began + seconds, times)
+            for _ in range(callers)
+        )
         await asyncio.gather(*loops)
         report(summary(times, began))
 
@@ -86,21 +106,23 @@ async def drive_trio(calls):
         times, began = [], time.perf_counter()
         async with trio.open_nursery() as nursery:
             for _ in range(callers):
-                nursery.start_soon(repeat, calls[method], began + seconds, times)
+                nursery.start_soon(
+                    repeat, calls[method], ECHOES.get(method, PAYLOAD), began + seconds, times
+                )
         report(summary(times, began))
 
 
 def drive_threads(calls):
-    def loop(call, end, times):
+    def loop(call, expected, end, times):
         while (began := time.perf_counter()) < end:
-            if call() != PAYLOAD:
+            if call() != expected:
                 raise AssertionError("the response differs from the request")
             times.append(time.perf_counter() - began)
 
     with ThreadPoolExecutor(CONCURRENCY) as pool:
         for method, callers, seconds in commands():
             times, began = [], time.perf_counter()
-            run = partial(loop, calls[method], began + seconds, times)
+            run = partial(loop, calls[method], ECHOES.get(method, PAYLOAD), began + seconds, times)
             for future in [pool.submit(run) for _ in range(callers)]:
                 future.result()
             report(summary(times, began))
@@ -120,6 +142,8 @@ def calls_of(cluster):
     return {
         "ask": partial(cluster.ask, "server", "echo", PAYLOAD),
         "ask_any": partial(cluster.ask_any, "role=echo", "echo", PAYLOAD),
+        "ask_json": partial(cluster.ask_json, "server", "json", FIELDS),
+        "typed": partial(cluster.ask, "server", TYPED, MODEL),
     }
 
 
@@ -127,12 +151,17 @@ async def ours_async(kind, address, in_thread, drive):
     async def echo(question):
         return question.payload
 
+    async def echo_value(value):
+        return value
+
     async with open_member(**member_arguments(kind, address)) as cluster:
         if address:
             await cluster.wait_member("server")
             await drive(calls_of(cluster))
         else:
             cluster.answers("echo")(echo)
+            cluster.answers_json("json")(echo_value)
+            cluster.answers(TYPED)(echo_value)
             report(str(cluster.local.address))
             await in_thread(sys.stdin.read)
 
@@ -144,6 +173,8 @@ def ours_threads(kind, address):
             drive_threads(calls_of(cluster))
         else:
             cluster.answers("echo")(lambda question: question.payload)
+            cluster.answers_json("json")(lambda value: value)
+            cluster.answers(TYPED)(lambda value: value)
             report(str(cluster.local.address))
             sys.stdin.read()
 
@@ -260,6 +291,8 @@ def targets():
         for loop in ("trio", "asyncio", "threads"):
             yield "latency", (f"{loop}+keys", method), (loop, method), 1.3
             yield "rate", (f"{loop}+keys", method), (loop, method), 1 / 1.3
+    for loop in ("trio", "asyncio", "threads"):
+        yield "latency", (loop, "typed"), (loop, "ask_json"), 1.15
 
 
 def print_results(rows):
@@ -280,7 +313,7 @@ def print_results(rows):
             word, is_met = (
                 ("most", ratio <= bound) if figure == "latency" else ("least", ratio >= bound)
             )
-            label = f"{figure} of {' '.join(ours)} / {other[0]}"
+            label = f"{figure} of {' '.join(ours)} / {other[other[0] == ours[0]]}"
             verdict = "ok" if is_met else "MISSED"
             print(f"{label:43}{spread(ratios, 2):>22}  at {word} {bound:.2f}: {verdict}")
 
@@ -296,7 +329,8 @@ def compare(kinds, rounds, seconds):
                 continue
             pairs[kind] = Pair(kind, stack)
             pairs[kind].measure("ask", CONCURRENCY, seconds / 2)  # warm-up
-            for method in ("ask",) if kind in PEERS else ("ask", "ask_any"):
+            values = () if kind.endswith("+keys") else ECHOES
+            for method in ("ask",) if kind in PEERS else ("ask", "ask_any", *values):
                 rows[kind, method] = defaultdict(list)
         for number in range(rounds):
             for kind, method in reversed(rows) if number % 2 else rows:

@@ -292,6 +292,6 @@ def test_a_wrong_keyword_names_the_method(method):
     async def main():
         async with open_member("a", HERE) as a:
             with pytest.raises(TypeError, match=rf"\.{method}\(\) got an unexpected keyword"):
-                getattr(a, method)("a", "echo", timeout=1)
+                getattr(a, method)("a", "echo", timeuot=1)
 
     run(main)

@@ -79,7 +79,7 @@ class Codec:
             raise TypeError(f"{self.what} must be {expected}, not {found}")
         try:
             data = self._dump(value)
-        except (TypeError, ValueError) as error:
+        except Exception as error:
             raise TypeError(f"{self.what} does not fit its type: {_describe(error)}") from None
         if self._has_secrets and _HIDDEN_SECRET in data:
             raise TypeError(f"{self.what} has a secret field, which would arrive as asterisks")
@@ -137,7 +137,13 @@ def _with_msgspec(kind: Any) -> _Functions:
         return models[model].load(msgspec.json.encode(value))
 
     encoder = msgspec.json.Encoder(enc_hook=dump_model)
-    return encoder.encode, msgspec.json.Decoder(kind, dec_hook=load_model).decode
+    load = msgspec.json.Decoder(kind, dec_hook=load_model).decode
+
+    def dump(value: object) -> bytes:
+        load(data := encoder.encode(value))  # msgspec checks types only when it decodes
+        return data
+
+    return dump, load
 
 
 def _describe(error: Exception) -> str:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 Request = TypeVar("Request")
 Response = TypeVar("Response")
 Value = TypeVar("Value")
-Default = TypeVar("Default")
+Read = TypeVar("Read")
 
 
 def _check_name(what: str, name: object) -> None:
@@ -161,8 +161,10 @@ class Topic(_Template, Generic[Value]):
 
 
 @exported_from("trio_gossip")
-class SharedValue(_Template, Generic[Value, Default]):
+class SharedValue(_Template, Generic[Value, Read]):
     """The declaration of a key of :attr:`Cluster.shared`, which takes the place of its name.
+
+    Its type parameters are what is written and what is read, which without a default may be None.
 
     Args:
         name: The key. It may have variable parts, as in ``"limit/{customer}"``.
@@ -172,7 +174,7 @@ class SharedValue(_Template, Generic[Value, Default]):
 
     @overload
     def __init__(
-        self: SharedValue[Value, None],  # pyright: ignore[reportInvalidTypeVarUse]
+        self: SharedValue[Value, Value | None],  # pyright: ignore[reportInvalidTypeVarUse]
         name: str,
         kind: TypeForm[Value],
         *,

@@ -194,12 +194,12 @@ class SharedItem(Generic[Value_co]):
 
 
 @exported_from("trio_gossip")
-class SharedChanges(_Closing[SharedItem[Value]]):
+class SharedChanges(_Closing[SharedItem[Value_co]]):
     """The changes of the keys that a :class:`SharedValue` declares; see :class:`StateChanges`."""
 
     def __init__(self, changes: Any, declared: SharedValue[Any, Any]) -> None:
         super().__init__(changes)
         self._declared = declared
 
-    def _decode(self, item: Any) -> SharedItem[Value] | None:
+    def _decode(self, item: Any) -> SharedItem[Value_co] | None:
         return SharedItem(self._declared, item) if self._declared._matches(item.key) else None

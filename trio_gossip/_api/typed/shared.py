@@ -4,22 +4,21 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import Any, Generic, TypeVar, overload
 
-from trio_gossip._api.typed.declarations import Default, SharedValue, Value
+from trio_gossip._api.typed.declarations import Read, SharedValue, Value
 from trio_gossip._api.typed.readers import SharedChanges, SharedItem
 
-if TYPE_CHECKING:
-    from trio_gossip._api.state import StateItem
-
+Item = TypeVar("Item")
 Changes = TypeVar("Changes")
+Default = TypeVar("Default")
 
 
 def _declared(key: object) -> SharedValue[Any, Any] | None:
     return key if isinstance(key, SharedValue) else None  # pyright: ignore[reportUnknownVariableType]
 
 
-class TypedShared(Generic[Changes]):
+class TypedShared(Generic[Item, Changes]):
     """The conversion around a subclass's methods for bytes. It runs in the caller's thread."""
 
     _get: Any
@@ -29,7 +28,7 @@ class TypedShared(Generic[Changes]):
     _changes: Any
 
     @overload
-    def get(self, key: SharedValue[Value, Default]) -> Value | Default: ...
+    def get(self, key: SharedValue[Any, Read]) -> Read: ...
     @overload
     def get(self, key: str) -> bytes | None: ...
     @overload
@@ -75,7 +74,7 @@ class TypedShared(Generic[Changes]):
     @overload
     def items(self, prefix: SharedValue[Value, Any]) -> list[SharedItem[Value]]: ...
     @overload
-    def items(self, prefix: str = "") -> list[StateItem]: ...
+    def items(self, prefix: str = "") -> list[Item]: ...
     def items(self, prefix: Any = "") -> Any:
         """Return the items whose keys start with ``prefix`` or match a declaration, sorted by key.
 
@@ -87,7 +86,7 @@ class TypedShared(Generic[Changes]):
         return [SharedItem[Any](declared, each) for each in found if declared._matches(each.key)]
 
     @overload
-    def changes(self, prefix: SharedValue[Value, Default]) -> SharedChanges[Value | Default]: ...
+    def changes(self, prefix: SharedValue[Any, Read]) -> SharedChanges[Read]: ...
     @overload
     def changes(self, prefix: str = "") -> Changes: ...
     def changes(self, prefix: Any = "") -> Any:

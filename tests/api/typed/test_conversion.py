@@ -1,0 +1,182 @@
+"""Declarations, and the JSON form of values and errors."""
+
+import json
+import sys
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Annotated, Literal
+
+import attrs
+import pytest
+from pydantic import BaseModel, Field, SecretStr
+
+from tests.api.typed.game import A_PRIZE, GOOD, NOON, Board, IllegalMoveError, Move, Prize
+from trio_gossip import Call, LocalProtocolError, SharedValue, Topic
+from trio_gossip._api.typed.conversion import Codec, ErrorCodec
+
+
+class Aliased(BaseModel):
+    first_name: str = Field(serialization_alias="firstName")
+    source: str = Field(alias="from")
+
+
+@attrs.define
+class Tree:
+    children: "list[Tree]"
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Move, GOOD),
+        (Board, Board(["é"])),
+        (Prize, A_PRIZE),
+        (Prize | None, None),
+        (list[Prize], [A_PRIZE]),
+        (dict[int, tuple[datetime, frozenset[str]]], {1: (NOON, frozenset("a"))}),
+        (Move | Board, Board([])),
+        (Literal["a", "b"], "b"),
+        (None, None),
+        (Aliased, Aliased.model_validate({"first_name": "a", "from": "b"})),
+        (Tree, Tree([Tree([])])),
+    ],
+)
+def test_a_value_travels_as_plain_json(kind, value):
+    codec = Codec(kind, "it")
+    assert codec.load(json.dumps(json.loads(codec.dump(value))).encode()) == value
+
+
+def versions_of(kind):
+    """Return a model, and its next version with a further optional field."""
+    old, new = {"word": str}, {"word": str, "score": int}
+    bases = (BaseModel,) if kind is None else ()
+    made = [type("M", bases, {"__annotations__": old})]
+    made += [type("M", bases, {"__annotations__": new, "score": 7})]
+    return made if kind is None else list(map(kind, made))
+
+
+@pytest.mark.parametrize("kind", [None, dataclass, attrs.define])
+def test_an_added_optional_field_works_in_both_directions(kind):
+    old, new = versions_of(kind)
+    assert Codec(old, "it").load(Codec(new, "it").dump(new(word="a", score=1))) == old(word="a")
+    assert Codec(new, "it").load(Codec(old, "it").dump(old(word="a"))) == new(word="a", score=7)
+
+
+@pytest.mark.parametrize("kind", [None, dataclass, attrs.define])
+@pytest.mark.parametrize("data", [b"{}", b'{"word": ["private"]}'])
+def test_an_error_names_the_field_but_not_its_value(kind, data):
+    with pytest.raises(ValueError, match=r"the topic does not fit: .*word") as caught:
+        Codec(versions_of(kind)[0], "the topic").load(data)
+    assert "private" not in str(caught.value)
+
+
+@pytest.mark.parametrize("kind", [Move, Prize])
+@pytest.mark.parametrize("data", [b"", b"\xff", b"[" * 100_000, b'{"__class__": "os.system"}'])
+def test_any_bad_payload_is_a_value_error(kind, data):
+    with pytest.raises(ValueError, match="it does not fit"):
+        Codec(kind, "it").load(data)
+
+
+class Login(BaseModel):
+    password: SecretStr
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "text"),
+    [
+        (Move, {"word": "a"}, "must be Move, not dict"),
+        (Prize, GOOD, "must be Prize, not Move"),
+        (Board, Board("a"), "words"),
+        (bool, "yes", "bool"),
+        (list[Move], [3], "Move"),
+        (list[Prize], [3], "object"),
+        (Prize, attrs.evolve(A_PRIZE, amount=None), "amount"),
+        (Annotated[int, Field(gt=0)], "1", "int"),
+        (Login, Login(password="a"), "secret"),
+    ],
+)
+def test_a_value_of_another_type_is_not_sent(kind, value, text):
+    with pytest.raises(TypeError, match=text):
+        Codec(kind, "it").dump(value)
+
+
+class BareError(Exception):
+    pass
+
+
+class PlainError(KeyError):
+    def __init__(self, at: datetime, tries=3):
+        super().__init__("too late")
+        self.at, self.tries, self.status = at, tries, 409
+
+
+@attrs.define
+class AttrsError(Exception):
+    prize: Prize
+
+
+@dataclass(frozen=True)
+class FrozenError(Exception):
+    word: str
+
+
+@pytest.mark.parametrize(
+    ("error", "fields"),
+    [
+        (BareError("a", 1), ["args"]),
+        (PlainError(NOON, 5), ["args", "at", "tries", "status"]),
+        (AttrsError(A_PRIZE), ["prize"]),
+        (FrozenError("a"), ["args", "word"]),
+        (IllegalMoveError(GOOD, ["b"]), ["move", "hints"]),
+        (OSError("gone"), ["args"]),
+    ],
+)
+def test_an_error_keeps_its_class_and_fields(error, fields):
+    codec = ErrorCodec(type(error), "it")
+    found = codec.load(codec.dump(error))
+    assert type(found) is type(error)
+    assert [getattr(found, name) for name in fields] == [getattr(error, name) for name in fields]
+
+
+def test_a_peer_chooses_neither_the_class_nor_the_methods_of_an_error():
+    fields = {"__class__": "int", "add_note": 1}
+    data = json.dumps({"args": [2, "no such file"], "fields": fields}).encode()
+    assert (type(found := ErrorCodec(OSError, "it").load(data)), vars(found)) == (OSError, {})
+    assert ErrorCodec(PlainError, "it").load(data).tries == 3
+
+
+class Unknown:
+    pass
+
+
+@pytest.mark.parametrize(
+    ("mistake", "kind", "text"),
+    [
+        (lambda: Call(Move, Move, Board), TypeError, "the name of the call"),
+        (lambda: Call("", Move, Board), LocalProtocolError, "name of the call"),
+        (lambda: Call("a", "Move", Board), TypeError, "the type itself"),
+        (lambda: Call("a", Move, list[Unknown]), TypeError, "response of the call 'a'.*Unknown"),
+        (lambda: Call("a", GOOD, Board), TypeError, "request of the call 'a'"),
+        (lambda: Call("a", Move, Board, errors=KeyError), TypeError, r"errors=\[KeyError\]"),
+        (lambda: Call("a", Move, Board, errors=[Move]), TypeError, "exception classes"),
+        (lambda: Call("a", Move, Board, errors=[KeyError] * 2), TypeError, "two errors"),
+        (lambda: Topic("moves/{}", Move), ValueError, "name each variable part"),
+        (lambda: Topic("moves/{room", Move), ValueError, "malformed"),
+        (lambda: Topic("moves/{room}", Move).of(rom="a"), TypeError, "are: room"),
+        (lambda: Topic("moves/{room}", Move).of(room=None), TypeError, "not None"),
+        (lambda: SharedValue("a", bool, default="no"), TypeError, "key 'a'"),
+    ],
+)
+def test_a_wrong_declaration_fails_at_once(mistake, kind, text):
+    with pytest.raises(kind, match=text):
+        mistake()
+
+
+def test_a_filled_part_stays_text():
+    assert Topic("a/{room}", int).of(room="{b}")._full_name() == "a/{b}"
+
+
+def test_a_missing_library_names_the_extra(monkeypatch):
+    monkeypatch.setitem(sys.modules, "pydantic", None)
+    with pytest.raises(ImportError, match=r"pip install 'trio-gossip\[types\]'"):
+        Topic("a", int)
