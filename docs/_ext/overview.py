@@ -20,7 +20,8 @@ INTERNAL = ("publish", "end", "has_room", "find_retired", "replace", "save_again
 
 PAGE = Path(__file__).resolve().parent.parent / "api.rst"
 
-CALLS = ("answers", "ask", "ask_any", "ask_owner", "ask_all")
+VARIANTS = ("_json", "_text")
+"""Suffixes of the methods that are named in the entry of their method for bytes."""
 
 PARTS = {
     "Running a member": (
@@ -28,12 +29,12 @@ PARTS = {
         "config is_ready wait_ready join leave",
     ),
     "Shared state": (
-        (api.ClusterShared, api.ClusterState, api.StateChanges),
+        (api.SharedValue, api.ClusterShared, api.ClusterState, api.StateChanges),
         "shared state backup",
     ),
     "Pub/sub": (
-        (api.Messages, api.TopicMessage, api.Gap),
-        "publish publish_json subscribe flush_topics",
+        (api.Topic, api.TypedMessage, api.Messages, api.TopicMessage, api.Gap),
+        "publish subscribe flush_topics",
     ),
     "Presence": ((api.ClusterPresence, api.Present), "presence"),
     "Jobs": (
@@ -44,8 +45,8 @@ PARTS = {
         ),
     ),
     "Calls (RPC)": (
-        (),
-        " ".join(f"{each} {each}_json" for each in CALLS),
+        (api.Call, api.current_caller),
+        "answers ask ask_any ask_owner ask_all",
     ),
     "Members and events": (
         (api.Member, api.Subscription, *get_args(api.Event)),
@@ -68,20 +69,21 @@ def overview() -> str:
         "===================",
         "",
         "Await the functions that are marked ``async``. Arguments after ``*`` are keyword-only.",
+        "The ``_json`` and ``_text`` variants encode and decode for you.",
         ":doc:`cluster` has the types, defaults and exceptions.",
     ]
     methods = dict(_members(api.Cluster))
     for title, (things, names) in PARTS.items():
         lines += ["", "", title, "-" * len(title), ""]
         own = [
-            line for name in names.split() for line in _entry(f"Cluster.{name}", methods.pop(name))
+            line for name in names.split() for line in _method(api.Cluster, name, methods.pop(name))
         ]
         others: list[str] = []
         for thing in things:
             others += _entry(thing.__name__, thing)
             if inspect.isclass(thing):
                 for name, member in _members(thing):
-                    others += _entry(f"{thing.__name__}.{name}", member)
+                    others += _method(thing, name, member)
         lines += [*others, *own] if open_member in things else [*own, *others]
     if methods:
         raise ValueError(f"PARTS lacks these methods of Cluster: {', '.join(methods)}")
@@ -106,7 +108,7 @@ def _tree(error: type[Exception], depth: int) -> Iterator[str]:
 
 def _members(owner: type) -> Iterator[tuple[str, object]]:
     for name, member in inspect.getmembers_static(owner):
-        if name in ("count", "index") and issubclass(owner, tuple):
+        if name.endswith(VARIANTS) or (name in ("count", "index") and issubclass(owner, tuple)):
             continue
         is_call = callable(member) or isinstance(member, property | cached_property | classmethod)
         if is_call and name[0] != "_" and (owner is api.Cluster or name not in INTERNAL):
@@ -121,12 +123,19 @@ def _sentence(thing: object) -> str:
     return re.sub(r":\w+:`~?(?:\w+\.)*(\w+)(?: <.*?>)?`", r"``\1``", sentence)
 
 
-def _entry(name: str, thing: object) -> list[str]:
+def _method(owner: type, name: str, member: object) -> list[str]:
+    """Return the lines for a method, which also name its variants."""
+    variants = [f"``{name}{each}``" for each in VARIANTS if hasattr(owner, name + each)]
+    also = f" Also {', '.join(variants)}." if variants else ""
+    return _entry(f"{owner.__name__}.{name}", member, also)
+
+
+def _entry(name: str, thing: object, also: str = "") -> list[str]:
     """Return the lines for one object: its signature and the first sentence of its docstring."""
     thing = thing.__get__(None, object) if isinstance(thing, classmethod) else thing
     is_function = callable(thing) and not inspect.isclass(thing)
     shown = short_signature(name, thing) if is_function else name
-    return [f"``{shown}``", *textwrap.wrap(_sentence(thing), 96, **_INDENTED)]
+    return [f"``{shown}``", *textwrap.wrap(_sentence(thing) + also, 96, **_INDENTED)]
 
 
 _INDENTED = {"initial_indent": "   ", "subsequent_indent": "   "}

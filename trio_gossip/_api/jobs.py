@@ -309,7 +309,7 @@ class JobsMixin(OwnersMixin):
         """Run a periodic job now, on its runner, and return its status once the run has succeeded.
 
         The run waits for one that is in progress, and does not change the schedule. Its
-        :attr:`~JobRun.period` is the latest period. Any member may call this. Cancelling the call
+        ``period`` is the latest period. Any member may call this. Cancelling the call
         does not stop a run that has begun.
 
         Args:

@@ -1,48 +1,49 @@
 import asyncio
-from contextlib import asynccontextmanager
+from dataclasses import dataclass
 
-from trio_gossip import AnswerError, QuestionRefusedError, open_member
+from trio_gossip import Call, current_caller, open_member
 
 
-@asynccontextmanager
-async def run_worker(name, seed):
-    async with open_member(name, "127.0.0.1:0", join=[seed], tags={"role": "worker"}) as cluster:
+@dataclass
+class Move:
+    room: str
+    square: int
 
-        @cluster.answers("upper", limit=4)
-        async def upper(question):
-            return question.payload.upper()
 
-        @cluster.answers_json("add")
-        async def add(numbers):
-            return {"sum": sum(numbers)}
+@dataclass
+class Board:
+    taken: dict[int, str]
 
-        yield
+
+@dataclass
+class SquareTakenError(Exception):
+    by: str
+
+
+MOVE = Call("move", Move, Board, errors=[SquareTakenError])
 
 
 async def main():
     async with (
-        open_member("web", "127.0.0.1:0") as web,
-        run_worker("worker-1", web.local.address),
-        run_worker("worker-2", web.local.address),
-        asyncio.timeout(10),  # Calls have no timeout of their own.
+        open_member("game", "127.0.0.1:0", tags={"role": "game"}) as game,
+        open_member("web", "127.0.0.1:0", join=[game.local.address]) as web,
     ):
-        await web.wait_member("worker-1")
-        await web.wait_member("worker-2")
+        boards: dict[str, Board] = {}
 
-        print("one member:", await web.ask("worker-1", "upper", b"hello"))
-        print("least busy:", await web.ask_any_json("role=worker", "add", [1, 2]))
-        async with web.ask_all("role=worker", "upper", b"hi") as replies:
-            print("all:", sorted([reply async for reply in replies]))
+        @game.answers(MOVE)
+        async def play(move: Move) -> Board:
+            board = boards.setdefault(move.room, Board({}))
+            if move.square in board.taken:
+                raise SquareTakenError(by=board.taken[move.square])
+            board.taken[move.square] = current_caller()
+            return board
 
-        try:
-            await web.ask_json("worker-1", "add", ["one"])
-        except AnswerError as error:
-            print("handler raised:", error.remote_type)
-
-        try:
-            await web.ask_any("role=mailer", "send")
-        except QuestionRefusedError:
-            print("refused: no member has that tag")
+        for move in (Move("lobby", 4), Move("lobby", 4)):
+            try:
+                board = await web.ask_owner(move.room, MOVE, move, tag="role=game", timeout=5)
+                print(board)
+            except SquareTakenError as error:
+                print("taken by", error.by)
 
 
 asyncio.run(main())

@@ -76,7 +76,7 @@ class TypedReplies(Decoding[tuple[str, Value]]):
 
     @property
     def missing(self) -> dict[str, Exception | None]:
-        """Return :attr:`Replies.missing` with declared errors, and responses that did not fit."""
+        """Return ``Replies.missing`` with declared errors, and responses that did not fit."""
         return {
             name: self._call._as_declared(error) if isinstance(error, AnswerError) else error
             for name, error in self._inner.missing.items()
