@@ -50,6 +50,8 @@ CLUSTER_ID_CAPABILITY: Final = 0x400
 """The cluster id in service requests."""
 LINEAGE_CAPABILITY: Final = 0x800
 """The lineage in comparisons of shared keys."""
+TRACES_CAPABILITY: Final = 0x1000
+"""The trace context of RPC requests. A member announces it even while it does not trace."""
 
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""

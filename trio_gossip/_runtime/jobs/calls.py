@@ -15,6 +15,7 @@ from trio_gossip._model.errors import JobFailedError
 from trio_gossip._runtime.jobs.function import Threads, in_this_run
 from trio_gossip._runtime.jobs.reports import Reports, describe_result, logging_mistakes
 from trio_gossip._runtime.jobs.run import JobRun, as_current
+from trio_gossip._runtime.tracing import TRACING
 from trio_gossip._util.logs import get_logger
 from trio_gossip.services._jobs.board import Board
 from trio_gossip.services._jobs.duty import Duty, OnceDuty, SingletonDuty
@@ -160,6 +161,8 @@ class JobCalls(ABC):
         duty.begin(trio.current_time())
         if spec.schedule:
             host.bump("job_period")
+        if (tracer := TRACING.tracer) is not None:
+            run._span = tracer.start_job(spec.key, host.config.name, period)
         watch = partial(self._watch, duty, run)
         try:
             with run._scope, as_current(run):
@@ -179,6 +182,8 @@ class JobCalls(ABC):
                 outcome = Outcome.SUCCEEDED
             elif run._has_timed_out:
                 outcome = Outcome.TIMED_OUT
+            if run._span is not None:
+                run._span.end(outcome.name.lower(), result if failure != NO_FAILURE else None)
             duty.end(trio.current_time(), outcome, failure)
             if run._thread is not None and not (run._thread.done() or host.stopped):
                 self._leave_thread(job.name, run._thread)

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
     from trio_gossip._model.members import Member
+    from trio_gossip._runtime.tracing import Span
     from trio_gossip.services._jobs.job import Job, JobSpec
 
 Result = TypeVar("Result")
@@ -48,6 +49,7 @@ class JobRun:
         self.period = period
         self._job = job
         self._token = 0
+        self._span: Span | None = None
         self._stopping = threading.Event()
         self._is_singleton = spec.is_singleton
         self._saw_stop = self._is_finished = self._has_timed_out = self._has_started = False
@@ -208,9 +210,12 @@ def record_owner_check(key: str, owners: Sequence[Member], local_name: str) -> N
 
 @contextmanager
 def as_current(run: JobRun) -> Generator[None, None, None]:
-    """Make :func:`current_job` return this run within the block."""
+    """Make :func:`current_job` return this run within the block, and its span the current one."""
     before = CURRENT_JOB.set(run)
+    detach = None if run._span is None else run._span.attach()
     try:
         yield
     finally:
+        if detach is not None:
+            detach()
         CURRENT_JOB.reset(before)

@@ -1,0 +1,106 @@
+"""Traces across real processes: a web application, and members that do not trace."""
+
+import json
+import os
+import socket
+import subprocess
+import sys
+import tomllib
+from contextlib import ExitStack
+from urllib.request import Request, urlopen
+
+import pytest
+
+from tests.project.mixed import PATIENCE, ROOT, unpack
+from tests.spans import paths, record_spans
+from trio_gossip import start_member
+from trio_gossip._runtime.rpc import client
+
+pytestmark = [pytest.mark.sockets, pytest.mark.long]
+
+OLD = "7aa067c"
+INSTRUMENT = ("-c", "from opentelemetry.instrumentation.auto_instrumentation import run; run()")
+
+
+@pytest.fixture
+def start():
+    def start(*arguments, path, pass_fds=(), **variables):
+        process = subprocess.Popen(
+            [sys.executable, *arguments],
+            env=os.environ | variables | {"PYTHONPATH": os.pathsep.join(map(str, path))},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            pass_fds=pass_fds,
+            text=True,
+        )
+        stack.enter_context(process)
+        stack.callback(process.kill)
+        return process
+
+    with ExitStack() as stack:
+        yield start
+
+
+def declare_entry_point(folder):
+    """Write the entry point of ``pyproject.toml`` as an installer does."""
+    group = "opentelemetry_instrumentor"
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    ((name, value),) = project["entry-points"][group].items()
+    info = folder / f"trio_gossip-{project['version']}.dist-info"
+    info.mkdir()
+    (info / "METADATA").write_text(f"Name: trio-gossip\nVersion: {project['version']}\n")
+    (info / "entry_points.txt").write_text(f"[{group}]\n{name} = {value}\n")
+
+
+def test_a_request_to_fastapi_that_calls_another_process_is_one_trace(start, tmp_path):
+    for module in ("fastapi.telemetry", "uvicorn", "opentelemetry.instrumentation"):
+        pytest.importorskip(module)
+    declare_entry_point(tmp_path)
+    log = tmp_path / "spans"
+    options = {"path": [tmp_path, ROOT, ROOT / "transports"], "SPANS": str(log)}
+    python = (*INSTRUMENT, sys.executable, "-m")
+    worker = start(*python, "tests.servers.traced", **options)
+    seed = worker.stdout.readline().strip()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        descriptor, port = listener.fileno(), listener.getsockname()[1]
+        server = ("uvicorn", f"--fd={descriptor}", "tests.servers.traced:app")
+        web = start(*python, *server, pass_fds=[descriptor], SEED=seed, **options)
+    request = Request(f"http://127.0.0.1:{port}/greet", headers={"baggage": "user=ann"})
+    with urlopen(request, timeout=PATIENCE) as response:
+        assert json.load(response) == "hello ann"
+    web.terminate()
+    web.wait(PATIENCE)
+    rows = [json.loads(line) for line in log.read_text().splitlines()]
+    assert len({own.partition("/")[0] for own, _, _ in rows}) == 1
+    (path,) = (each for each in paths(rows) if "lookup" in each)
+    assert path.startswith("server GET /greet > ")
+    assert path.endswith(" > client greet > server greet > lookup")
+
+
+@pytest.mark.parametrize("peer", ["untraced", "old", "old, taken for its predecessor"])
+def test_calls_pass_to_and_from_a_member_that_does_not_trace(start, tmp_path, monkeypatch, peer):
+    code = ROOT if peer == "untraced" else unpack(OLD, tmp_path)
+    if "predecessor" in peer:  # as after a rollback, before the restart is known
+        monkeypatch.setattr(client, "supports", lambda *_: True)
+    with record_spans() as spans, start_member("new", "127.0.0.1:0", tags={"role": "new"}) as new:
+        new.answers("work")(lambda _: b"new")
+        program = ROOT / "tests" / "project" / "calling.py"
+        other = start(program, "other", str(new.local.address), path=[code, code / "transports"])
+        other.stdout.readline()
+        new.within(PATIENCE).wait_member("other")
+        for size in (1, new.config.message_bytes_max):
+            assert new.within(PATIENCE).ask("other", "work", b"5".ljust(size)) == b"other"
+        print("role=new 1 10 3", file=other.stdin, flush=True)
+        assert json.loads(other.stdout.readline()) == {"new": 1}
+    assert spans.paths() == ["client work", "client work", "server work"]
+
+
+def test_nothing_of_opentelemetry_is_imported_without_tracing(start):
+    code = """if True:
+        import sys, trio_gossip
+        with trio_gossip.start_member("a", "127.0.0.1:0") as a:
+            a.answers("work")(lambda _: None)
+            a.run_once("job", a.ask, "a", "work")
+        print("opentelemetry" in sys.modules)
+    """
+    assert start("-c", code, path=[ROOT, ROOT / "transports"]).stdout.read() == "False\n"

@@ -1,0 +1,158 @@
+"""OpenTelemetry spans for calls and jobs. This needs the ``opentelemetry`` extra."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from opentelemetry import context, propagate, trace
+from opentelemetry.context import (
+    _SUPPRESS_INSTRUMENTATION_KEY,  # pyright: ignore[reportPrivateUsage] - it has no public name
+    Context,
+)
+from opentelemetry.trace import SpanKind, StatusCode
+
+from trio_gossip._model.errors import AnswerError
+from trio_gossip._runtime.tracing import TRACING
+from trio_gossip._util.logs import get_logger
+from trio_gossip._util.text import installed_version
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Generator
+
+    from trio_gossip._model.members import Member
+
+__all__ = ["TrioGossipInstrumentor"]
+
+logger = get_logger("trio_gossip.tracing")
+
+_SCHEMA_URL: Final = "https://opentelemetry.io/schemas/1.44.0"
+
+_ERRORS: Final = {
+    SpanKind.CLIENT: ("failed", "cancelled"),  # as in gRPC; a timeout is a cancellation too
+    SpanKind.SERVER: ("failed",),
+    SpanKind.INTERNAL: ("raised", "timed_out"),
+}
+"""The outcomes that give a span the error status."""
+
+
+class TrioGossipInstrumentor:
+    """Trace the calls and jobs of all members in this process, including those that are open.
+
+    It has the methods of OpenTelemetry's ``BaseInstrumentor``, which the API package lacks.
+    """
+
+    @property
+    def is_instrumented_by_opentelemetry(self) -> bool:
+        """Return whether tracing is on."""
+        return TRACING.tracer is not None
+
+    def instrumentation_dependencies(self) -> Collection[str]:
+        """Return no requirements, because this class comes with the library that it traces."""
+        return ()
+
+    def instrument(self, *, tracer_provider: trace.TracerProvider | None = None, **_: Any) -> None:
+        """Turn tracing on, with the global tracer provider unless another is given."""
+        if TRACING.tracer is not None:
+            logger.warning("tracing is already on; call uninstrument() to change its provider")
+            return
+        tracer = trace.get_tracer("trio_gossip", installed_version(), tracer_provider, _SCHEMA_URL)
+        TRACING.tracer = _Tracer(tracer)
+
+    def uninstrument(self, **_: Any) -> None:
+        """Turn tracing off. Spans that have started still end."""
+        TRACING.tracer = None
+
+
+@contextmanager
+def _logging_errors() -> Generator[None]:
+    """Keep the error of a sampler, span processor or propagator from stopping the member."""
+    try:
+        yield
+    except Exception:
+        logger.exception("OpenTelemetry raised an error; the call or job continues")
+
+
+class _Span:
+    """An OpenTelemetry span, with the context in which it is current."""
+
+    def __init__(self, span: trace.Span, parent: Context, kind: SpanKind) -> None:
+        self._span, self._kind, self._has_ended = span, kind, False
+        self._context = trace.set_span_in_context(span, parent)
+
+    def attach(self) -> Callable[[], None]:
+        return partial(context.detach, context.attach(self._context))
+
+    def fields(self) -> dict[str, str]:
+        fields: dict[str, str] = {}
+        with _logging_errors():
+            propagate.inject(fields, self._context)
+        return fields
+
+    def set_server(self, member: Member) -> None:
+        self._span.set_attributes(_describe_server(member))
+
+    def end(self, outcome: str, error: BaseException | None = None) -> None:
+        if self._has_ended or not self._span.is_recording():
+            return
+        span, self._has_ended = self._span, True
+        if isinstance(error, AnswerError) and error._fields and self._kind is SpanKind.CLIENT:  # pyright: ignore[reportPrivateUsage]
+            outcome = "declared"
+        is_job = self._kind is SpanKind.INTERNAL
+        span.set_attribute(
+            "trio_gossip.job.outcome" if is_job else "rpc.response.status_code", outcome
+        )
+        with _logging_errors():
+            if outcome in _ERRORS[self._kind]:
+                span.set_attribute("error.type", outcome if error is None else _type_name(error))
+                span.set_status(StatusCode.ERROR, None if error is None else str(error))
+                if error is not None and self._kind is not SpanKind.CLIENT:  # it is not re-raised
+                    span.record_exception(error)
+        with _logging_errors():
+            span.end()
+
+
+def _type_name(error: BaseException) -> str:
+    return f"{type(error).__module__}.{type(error).__qualname__}".removeprefix("builtins.")
+
+
+def _describe_server(member: Member) -> dict[str, Any]:
+    host, port = member.address.host, member.address.port
+    return {"server.address": host, "server.port": port, "trio_gossip.member": member.name}
+
+
+class _Tracer:
+    """The spans of calls follow the semantic conventions for RPC. There are none for jobs."""
+
+    def __init__(self, tracer: trace.Tracer) -> None:
+        self._tracer = tracer
+
+    def capture(self) -> Callable[[], object]:
+        return partial(context.attach, context.get_current())
+
+    def start_client(self, name: str) -> _Span:
+        if context.get_value(_SUPPRESS_INSTRUMENTATION_KEY):
+            return _Span(trace.INVALID_SPAN, Context(), SpanKind.CLIENT)
+        return self._start(name, context.get_current(), SpanKind.CLIENT, {})
+
+    def start_server(self, name: str, local: Member, caller: str, fields: dict[str, str]) -> _Span:
+        parent = Context()
+        with _logging_errors():
+            parent = propagate.extract(fields, parent)
+        attributes = {**_describe_server(local), "trio_gossip.caller": caller}
+        return self._start(name, parent, SpanKind.SERVER, attributes)
+
+    def start_job(self, key: str, member: str, period: float | None) -> _Span:
+        attributes: dict[str, Any] = {"trio_gossip.job.key": key, "trio_gossip.member": member}
+        if period is not None:
+            attributes["trio_gossip.job.period"] = period
+        return self._start(f"job {key}", Context(), SpanKind.INTERNAL, attributes)
+
+    def _start(self, name: str, parent: Context, kind: SpanKind, known: dict[str, Any]) -> _Span:
+        if kind is not SpanKind.INTERNAL:
+            known |= {"rpc.system.name": "trio_gossip", "rpc.method": name}
+        span: trace.Span = trace.INVALID_SPAN
+        with _logging_errors():
+            span = self._tracer.start_span(name, parent, kind, known)
+        return _Span(span, parent, kind)
