@@ -84,3 +84,8 @@ def best_move(cluster: Cluster[Any]) -> Move | None:
 
 async def board_or_none(cluster: Cluster[Any], move: Move) -> Board | None:
     return await cluster.ask("b", MOVE, move)
+
+
+async def as_arguments(cluster: Cluster[Any], move: Move) -> None:
+    print(await cluster.ask_owner("room", MOVE, move), cluster.shared.get(BEST))
+    print(cluster.shared.items(BEST), await anext(cluster.subscribe(MOVES)))

@@ -86,7 +86,8 @@ class Login(BaseModel):
     [
         (Move, {"word": "a"}, "must be Move, not dict"),
         (Prize, GOOD, "must be Prize, not Move"),
-        (Board, Board("a"), "words"),
+        (Board, Board("private"), "words"),
+        (float, float("inf"), "number"),
         (bool, "yes", "bool"),
         (list[Move], [3], "Move"),
         (list[Prize], [3], "object"),
@@ -96,8 +97,9 @@ class Login(BaseModel):
     ],
 )
 def test_a_value_of_another_type_is_not_sent(kind, value, text):
-    with pytest.raises(TypeError, match=text):
+    with pytest.raises(TypeError, match=text) as caught:
         Codec(kind, "it").dump(value)
+    assert "private" not in str(caught.value)
 
 
 class BareError(Exception):
@@ -178,5 +180,5 @@ def test_a_filled_part_stays_text():
 
 def test_a_missing_library_names_the_extra(monkeypatch):
     monkeypatch.setitem(sys.modules, "pydantic", None)
-    with pytest.raises(ImportError, match=r"pip install 'trio-gossip\[types\]'"):
+    with pytest.raises(ImportError, match=r'needs pydantic: .* extra "types"'):
         Topic("a", int)

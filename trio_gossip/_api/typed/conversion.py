@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+import re
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, get_type_hints
 
@@ -39,13 +40,13 @@ class Codec:
     def __init__(self, kind: Any, what: str) -> None:
         self.what = what
         self._class: Any = kind if _is_record(kind) else object
-        self._has_secrets = False
+        self._has_secrets = self._has_floats = False
         if isinstance(kind, str):
             raise TypeError(f"{what} needs the type itself, not its name {kind!r}")
         try:
             self._dump, self._load = self._with_pydantic(kind) or _with_msgspec(kind)
         except ModuleNotFoundError as error:
-            text = f"a declaration needs {error.name}: pip install 'trio-gossip[types]'"
+            text = f'a declaration needs {error.name}: install it, or the extra "types"'
             raise ModuleNotFoundError(text, name=error.name) from None
         except (TypeError, NameError) as error:
             raise TypeError(f"{what} cannot have the type {kind!r}: {error}") from None
@@ -59,7 +60,8 @@ class Codec:
             return None
         except pydantic.PydanticUserError as error:
             raise TypeError(error.message) from None
-        self._has_secrets = "_SecretField" in repr(adapter.core_schema)
+        schema = repr(adapter.core_schema)
+        self._has_secrets, self._has_floats = "_SecretField" in schema, "'float'" in schema
 
         # Names, not aliases, are written: only those are certain to be read back.
         def dump(value: object) -> bytes:
@@ -79,6 +81,8 @@ class Codec:
             raise TypeError(f"{self.what} must be {expected}, not {found}")
         try:
             data = self._dump(value)
+            if self._has_floats and b"null" in data:  # infinity and NaN are written as null
+                self._load(data)
         except Exception as error:
             raise TypeError(f"{self.what} does not fit its type: {_describe(error)}") from None
         if self._has_secrets and _HIDDEN_SECRET in data:
@@ -150,7 +154,8 @@ def _describe(error: Exception) -> str:
     """Name the fields that do not fit, without their values, which may be private."""
     list_errors: Any = getattr(error, "errors", None)
     if not callable(list_errors):
-        return in_one_line(" ".join(str(error).split())[:_PROBLEM_CHARACTERS])
+        text = re.sub(r"(, )?input_value=.*(?=, input_type=)", "", str(error))
+        return in_one_line(" ".join(text.split())[:_PROBLEM_CHARACTERS])
     found: Any = list_errors()
     problems = [
         ": ".join(filter(None, [".".join(map(str, each["loc"])), each["msg"]]))

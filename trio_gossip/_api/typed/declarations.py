@@ -20,8 +20,9 @@ if TYPE_CHECKING:
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
+Response_co = TypeVar("Response_co", covariant=True)
 Value = TypeVar("Value")
-Read = TypeVar("Read")
+Read_co = TypeVar("Read_co", covariant=True)
 
 
 def _check_name(what: str, name: object) -> None:
@@ -32,7 +33,7 @@ def _check_name(what: str, name: object) -> None:
 
 
 @exported_from("trio_gossip")
-class Call(Generic[Request, Response]):
+class Call(Generic[Request, Response_co]):
     """The declaration of a call, which takes the place of a handler's name; see :doc:`calls`.
 
     Args:
@@ -49,7 +50,7 @@ class Call(Generic[Request, Response]):
         self,
         name: str,
         request: TypeForm[Request],
-        response: TypeForm[Response],
+        response: TypeForm[Response_co],
         *,
         errors: Iterable[type[Exception]] = (),
     ) -> None:
@@ -79,9 +80,9 @@ class Call(Generic[Request, Response]):
         is_omitted = self._takes_nothing and request == b""
         return self._request.dump(None if is_omitted else request)
 
-    def _load_response(self, payload: bytes) -> Response:
+    def _load_response(self, payload: bytes) -> Response_co:
         try:
-            response: Response = self._response.load(payload)
+            response: Response_co = self._response.load(payload)
         except ValueError as error:
             raise AnswerError(str(error)) from None
         return response
@@ -161,7 +162,7 @@ class Topic(_Template, Generic[Value]):
 
 
 @exported_from("trio_gossip")
-class SharedValue(_Template, Generic[Value, Read]):
+class SharedValue(_Template, Generic[Value, Read_co]):
     """The declaration of a key of :attr:`Cluster.shared`, which takes the place of its name.
 
     Its type parameters are what is written and what is read, which without a default may be None.

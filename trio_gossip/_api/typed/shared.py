@@ -6,9 +6,10 @@ from __future__ import annotations
 
 from typing import Any, Generic, TypeVar, overload
 
-from trio_gossip._api.typed.declarations import Read, SharedValue, Value
+from trio_gossip._api.typed.declarations import SharedValue, Value
 from trio_gossip._api.typed.readers import SharedChanges, SharedItem
 
+Read = TypeVar("Read")
 Item = TypeVar("Item")
 Changes = TypeVar("Changes")
 Default = TypeVar("Default")
