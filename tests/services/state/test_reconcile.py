@@ -2,10 +2,11 @@
 
 import pytest
 
-from tests.services.state.world import StateWorld
+from tests.services.state.world import START_MS, StateWorld
 from trio_gossip._model.errors import RemoteProtocolError
 from trio_gossip.services._state import rate_limit
 from trio_gossip.services._state.plane import COMPARED_MAX, HELD_SECONDS
+from trio_gossip.services._state.reconcile import CHUNK_BYTES
 from trio_gossip.services._state.records import Record, Scope
 from trio_gossip.services._state.wire import (
     Chunk,
@@ -26,6 +27,21 @@ def test_a_comparison_reports_whether_it_found_differences(scope):
     world.settle()
     assert found == [[True], [False]]
     assert world.hosts["b"].counters["state_exchanged"] == 2
+
+
+def test_a_full_response_still_reports_a_forgotten_deletion():
+    world = StateWorld()
+    world.write("a", "deleted", b"v")
+    world.exchange_all("b", "a")
+    world.write("a", "deleted", None)
+    world.write("a", "later", b"v")
+    world.write("a", "later", None)
+    world.now += 2 * world.limits.tombstone_ms / 1000
+    assert world.replica("a").collect(now_ms=START_MS + int(1000 * world.now)) == 2
+    for number in range(3):
+        world.write("a", f"k{number}", bytes(CHUNK_BYTES // 3))
+    world.exchange_all("b", "a")
+    assert world.get("b", "deleted") is None
 
 
 def test_a_missing_peer_or_a_malformed_response_ends_a_comparison():
