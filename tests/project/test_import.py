@@ -15,7 +15,7 @@ import trio_gossip
 HEAVY = (
     *("click", "rich", "cryptography", "trio_gossip_transports", "pytest", "hypothesis"),
     *("http", "urllib", "email", "xml", "multiprocessing", "concurrent", "sqlite3", "dns"),
-    *("h11", "starlette"),
+    *("h11", "starlette", "pydantic", "pydantic_core", "msgspec"),
 )
 """Modules that opening a cluster must not load. ``asyncio`` is handled separately below."""
 
@@ -48,6 +48,11 @@ def test_opening_a_cluster_loads_no_command_line_no_cryptography_and_no_transpor
     assert _loaded(statement).isdisjoint({*HEAVY} - by_trio)
     assert _loaded(statement).isdisjoint({"click", "rich", "cryptography"})
     assert _loaded(statement).isdisjoint({"trio_gossip_transports"})
+
+
+def test_declarations_load_no_validation_library_until_a_type_needs_one() -> None:
+    loaded = _loaded("from trio_gossip import Call, SharedValue, Topic, open_member")
+    assert loaded.isdisjoint({"pydantic", "pydantic_core", "msgspec"})
 
 
 def test_opening_a_cluster_loads_no_asyncio_that_trio_does_not_load() -> None:

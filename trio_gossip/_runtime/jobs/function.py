@@ -8,7 +8,6 @@ import dis
 import inspect
 import threading
 from collections.abc import Awaitable, Callable
-from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from itertools import pairwise
@@ -23,6 +22,7 @@ from trio_gossip._util.logs import get_logger
 
 if TYPE_CHECKING:
     from collections.abc import Generator
+    from concurrent.futures import Future
     from contextvars import Context
 
     from trio_gossip._runtime.jobs.run import JobRun
@@ -69,6 +69,8 @@ class Threads:
 
     async def call(self, run: JobRun, function: Callable[[], Any]) -> Any:
         """Call a function in a thread, and wait for it even when cancelled."""
+        from concurrent.futures import Future  # only a plain function needs it
+
         ended: Future[Any] = Future()
 
         def work() -> None:
