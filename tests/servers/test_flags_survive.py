@@ -34,7 +34,8 @@ app.router.lifespan_context = reporting
 def start(terminal):
     worker = "--worker-class=uvicorn_worker.UvicornWorker"
     command = f"gunicorn app:app --bind=127.0.0.1:8000 --workers={WORKERS} {worker}"
-    return terminal.run(f"export TRIO_GOSSIP_BIND=127.0.0.1\n{command}")
+    store = "TRIO_GOSSIP_STORE=~/gossip.db"
+    return terminal.run(f"export TRIO_GOSSIP_BIND=127.0.0.1\n{store} {command}")
 
 
 def expect_workers(server, flags):
