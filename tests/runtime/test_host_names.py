@@ -17,6 +17,7 @@ from trio_gossip import (
     Transport,
 )
 from trio_gossip._runtime.join import FIRST_LOOK_UP, LOOK_UP_SECONDS
+from trio_gossip.services._finding.silence import describe_silence
 
 
 class FakeResolver(trio.abc.HostnameResolver):
@@ -164,7 +165,9 @@ async def test_a_name_that_cannot_be_resolved_for_a_while_stays_remembered(world
     del names.hosts["gossip"]
     await trio.sleep(3600.0)
     assert len(names.lookups) == pytest.approx(3600.0 / LOOK_UP_SECONDS, abs=6)
-    logged = [text for text in caplog.messages if "gossip" in text]
+    silence = describe_silence(["gossip (10.0.0.77)"])
+    assert caplog.messages.count(silence) == 6, "its pauses must double, from a minute"
+    logged = [text for text in caplog.messages if "gossip" in text and text != silence]
     assert len(logged) == 1, "the failure must be logged once, not every 15 seconds"
     assert logged[0].startswith("seed gossip: unknown host (")
     await world.start("b")
