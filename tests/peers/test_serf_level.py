@@ -75,9 +75,11 @@ async def test_user_events_and_queries_work_in_both_directions(tmp_path):
         assert [*one.complaints(), *two.complaints()] == []
 
 
-async def test_keys_can_be_rotated_from_serf_and_from_python(tmp_path):
+@pytest.mark.parametrize("autosave", [True, False])
+async def test_keys_can_be_rotated_from_serf_and_from_python(tmp_path, autosave):
     first, second, third = (Key(os.urandom(32)) for _ in range(3))
-    ring = Keyring([first])
+    Keyring([first]).save(tmp_path / "keys")
+    ring = Keyring.load(tmp_path / "keys", autosave=autosave)
     text = base64.b64encode(second.secret).decode()
     key = base64.b64encode(first.secret).decode()
     async with (
@@ -100,4 +102,6 @@ async def test_keys_can_be_rotated_from_serf_and_from_python(tmp_path):
         output = await ask(two, "keys", "-list")
         assert f"{base64.b64encode(third.secret).decode()}  [3/3]" in output
         assert text not in output
-        assert [*one.complaints(), *two.complaints()] == []
+        unsaved = "not saved, so a restart brings back the old keys"
+        assert [*one.complaints(unsaved), *two.complaints(unsaved)] == []
+        assert [each.log.count(unsaved) for each in (one, two)] == ([0, 0] if autosave else [3, 1])
