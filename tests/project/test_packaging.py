@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import pkgutil
 import re
+import runpy
 import shutil
 import subprocess
 import sys
@@ -16,7 +18,9 @@ from pathlib import Path
 import attrs
 import pytest
 
+import trio_gossip
 from tests.project.files import ROOT, project_files
+from trio_gossip._moved import MOVED
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 
@@ -102,6 +106,23 @@ def test_the_wheel_holds_every_module_and_no_test_or_cache(built: Built):
     data = {str(path.relative_to(ROOT)) for path in inside if path.parent.name == "static"}
     typed = {"trio_gossip/py.typed", "trio_gossip_transports/py.typed"}
     assert code - typed == expected | data
+
+
+@pytest.mark.long
+def test_the_pyinstaller_hook_collects_the_wheels_data_and_lazy_modules(built: Built):
+    pytest.importorskip("PyInstaller")
+    entry = PROJECT["project"]["entry-points"]["pyinstaller40"]["hook-dirs"]
+    (folder,) = pkgutil.resolve_name(entry)()
+    hook = runpy.run_path(f"{folder}/hook-trio_gossip.py")
+
+    collected = {Path(target, Path(source).name).as_posix() for source, target in hook["datas"]}
+    data = {name for name in names(built) if not name.endswith(".py") and ".dist-info/" not in name}
+    assert data <= collected
+    assert any(target.endswith(".dist-info") for _, target in hook["datas"])
+
+    lazy = {f"trio_gossip.{name}" for name in trio_gossip._MODULES}
+    assert {*lazy, *filter(None, MOVED.values()), "tzdata"} <= {*hook["hiddenimports"]}
+    assert not any(re.match(r"\w+\.(cli|contrib|testing)\b", it) for it in hook["hiddenimports"])
 
 
 @pytest.mark.long
