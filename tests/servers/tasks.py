@@ -1,21 +1,18 @@
-"""Celery tasks that use a directory as their broker."""
+"""A Celery application that uses a directory as its broker. Each pool process is a member."""
 
-import programs
+import os
+
+import busy
 from celery import Celery
+from celery.signals import worker_process_init
 
-from trio_gossip import start_member
-
+os.makedirs("queue", exist_ok=True)
+folders = dict.fromkeys(["data_folder_in", "data_folder_out", "control_folder"], "queue")
 app = Celery(
-    broker_url="filesystem://",
-    broker_transport_options={
-        "data_folder_in": "queue",
-        "data_folder_out": "queue",
-        "control_folder": "control",
-    },
+    broker_url="filesystem://", broker_transport_options=folders, worker_proc_alive_timeout=60
 )
 
 
-@app.task
-def be_member():
-    """Start the worker's member, unless an earlier task has started it."""
-    start_member(**programs.arguments())
+@worker_process_init.connect
+def start(**_):
+    busy.start()

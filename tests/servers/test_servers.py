@@ -1,14 +1,18 @@
 """Members in real servers leave gracefully when the server stops or reloads the application."""
 
+import fcntl
 import os
+import re
 import shutil
 import signal
 import socket
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import NamedTuple
 from urllib.error import URLError
 from urllib.request import urlopen
 
@@ -20,11 +24,46 @@ pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 SOON = 30
 
-UVICORN = ("uvicorn", "--port=0", "programs:asgi")
-GUNICORN = ("gunicorn", "--bind=127.0.0.1:{}", "--workers=2")
-UVICORN_WORKER = "--worker-class=uvicorn_worker.UvicornWorker"
-DJANGO = ("django", "runserver", "127.0.0.1:{}")
-CELERY = ("celery", "--app=tasks", "worker", "--concurrency=1")
+RELOADING_UVICORN = "uvicorn --port=0 --reload programs:asgi"
+DJANGO = "django runserver 127.0.0.1:{}"
+
+UVICORN = "uvicorn --port=0 busy:asgi"
+GUNICORN = "gunicorn --bind=127.0.0.1:{}"
+HOOKED = f"{GUNICORN} --config=busy.py busy:wsgi"
+GRANIAN = "granian --host=127.0.0.1 --port={}"
+
+
+class Case(NamedTuple):
+    """A command for ``python -m``, and the variants of the applications in ``busy.py``."""
+
+    command: str
+    variants: str = ""
+    workers: int = 1
+    needs_request: bool = False
+
+
+CASES = {
+    "uvicorn": Case(UVICORN),
+    "uvicorn, workers, run_": Case(f"{UVICORN} --workers=2", "run_", workers=2),
+    "uvicorn, Sentry, run_": Case(UVICORN, "sentry run_"),
+    "gunicorn sync": Case(HOOKED),
+    "gunicorn sync, run_": Case(HOOKED, "run_"),
+    "gunicorn sync, max-requests": Case(f"{HOOKED} --max-requests=1"),
+    "gunicorn gthread, first request": Case(
+        f"{GUNICORN} --threads=2 --preload busy:wsgi", needs_request=True
+    ),
+    "gunicorn gthread, run_": Case(f"{HOOKED} --threads=2 --workers=2", "run_", workers=2),
+    "gunicorn gthread, max-requests, run_": Case(f"{HOOKED} --threads=2 --max-requests=1", "run_"),
+    "gunicorn, uvicorn": Case(f"{GUNICORN} --worker-class=uvicorn_worker.UvicornWorker busy:asgi"),
+    "Hypercorn": Case("hypercorn --bind=127.0.0.1:{} --workers=2 busy:asgi", workers=2),
+    "Granian ASGI": Case(f"{GRANIAN} --interface=asgi busy:asgi"),
+    "Granian WSGI, run_": Case(
+        f"{GRANIAN} --interface=wsgi --blocking-threads=2 busy:wsgi", "run_", needs_request=True
+    ),
+    "Celery": Case("celery --app=tasks worker --concurrency=1 --without-mingle"),
+    "script": Case("busy"),
+    "script, asyncio": Case("busy asyncio"),
+}
 
 
 class Server:
@@ -43,21 +82,41 @@ class Server:
         }
 
     @contextmanager
-    def run(self, module, *options):
+    def run(self, command):
         """Start the server in its own process group, as a terminal does."""
-        pytest.importorskip(module)
-        process = subprocess.Popen(
-            [sys.executable, "-m", module, *(each.format(self.port) for each in options)],
-            cwd=self.folder,
-            env=self.environment,
-            start_new_session=True,
-        )
+        module, *options = command.format(self.port).split()
+        if not (self.folder / f"{module}.py").exists():
+            pytest.importorskip(module)
+        with (self.folder / "log").open("w") as log:
+            process = subprocess.Popen(
+                [sys.executable, "-m", module, *options],
+                cwd=self.folder,
+                env=self.environment,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
         try:
             yield process
             process.wait(SOON)
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+            print(self.log())
+
+    def log(self):
+        return (self.folder / "log").read_text()
+
+    def request(self):
+        """Make one request, as soon as the server listens."""
+        deadline = time.monotonic() + SOON
+        while True:
+            try:
+                return urlopen(f"http://127.0.0.1:{self.port}", timeout=SOON).close()
+            except (URLError, ConnectionError):
+                if time.monotonic() > deadline:
+                    raise
 
     def names(self):
         return {member.name for member in self.watcher.members()} - {"watcher"}
@@ -69,8 +128,7 @@ class Server:
         """
         while len(self.names()) < number:
             if ask:
-                with suppress(URLError, ConnectionError):
-                    urlopen(f"http://127.0.0.1:{self.port}", timeout=SOON).close()
+                self.request()
             else:
                 self.read_event()
         return self.names()
@@ -95,6 +153,17 @@ class Server:
             self.read_event()
         return self.departures
 
+    def wait_shared(self, **values):
+        shared = self.watcher.shared
+        with shared.changes() as changes:
+            while any(shared.get(key) != value for key, value in values.items()):
+                next(changes)
+
+    def wait_exit(self, name):
+        """Wait until a worker of ``busy.py`` has exited, which unlocks its file."""
+        with (self.folder / name).open() as file:
+            fcntl.flock(file, fcntl.LOCK_SH)
+
 
 def _find_port():
     with socket.create_server(("127.0.0.1", 0)) as taken:
@@ -111,52 +180,50 @@ def server(tmp_path):
             yield Server(tmp_path, watcher, events)
 
 
-@pytest.mark.parametrize(
-    ("command", "workers"),
-    [
-        pytest.param(UVICORN, 1, id="uvicorn"),
-        pytest.param((*UVICORN, "--workers=2"), 2, id="uvicorn, workers"),
-        pytest.param((*GUNICORN, "programs:wsgi"), 2, id="gunicorn"),
-        pytest.param((*GUNICORN, "programs:wsgi", "--preload"), 2, id="gunicorn, preload"),
-        pytest.param((*GUNICORN, "programs:wsgi", "--threads=2"), 2, id="gunicorn, threads"),
-        pytest.param((*GUNICORN, "programs:asgi", UVICORN_WORKER), 2, id="gunicorn, uvicorn"),
-    ],
-)
-def test_workers_finish_their_calls_and_leave_at_sigterm(server, command, workers):
-    with server.run(*command) as process, ThreadPoolExecutor() as pool:
-        names = server.wait_members(workers, ask="programs:wsgi" in command)
-        with server.watcher.shared.changes() as changes:
-            calls = [pool.submit(server.watcher.ask, name, "slow") for name in names]
-            while len(server.watcher.shared.items()) < workers:
-                next(changes)
-        process.terminate()
-        assert [call.result() for call in calls] == [b"done"] * workers
+@pytest.mark.parametrize("case", CASES.values(), ids=CASES)
+def test_a_stopped_worker_finishes_its_work_and_leaves_without_an_error(server, case):
+    if "sentry" in case.variants:
+        pytest.importorskip("sentry_sdk")
+    server.environment["VARIANTS"] = case.variants
+    is_recycled = "--max-requests" in case.command
+    with ThreadPoolExecutor() as pool, (server.folder / "gate").open("w") as gate:
+        fcntl.flock(gate, fcntl.LOCK_EX)
+        with server.run(case.command) as process:
+            names = server.wait_members(case.workers, ask=case.needs_request)
+            (busy,) = (member.name for member in server.watcher.members() if member.tags)
+            server.wait_shared(run=b"begun", singleton=b"begun")
+            call = pool.submit(server.watcher.ask, busy, "call")
+            server.wait_shared(call=b"begun")
+
+            server.request() if is_recycled else process.terminate()
+            server.wait_shared(singleton=b"stopping")
+            for name in names - {busy}:  # Hypercorn then signals its other workers twice
+                pool.submit(server.wait_exit, name).result(SOON)
+            gate.close()
+
+            assert call.result() == b"done"
+            if is_recycled:
+                server.wait_departures(names)
+                names |= server.wait_members(1, ask=False)
+                process.terminate()
     assert server.wait_departures(names) == dict.fromkeys(names, MemberLeft)
+    written = {key: server.watcher.shared.get(key) for key in ("call", "run", "singleton")}
+    assert written == dict.fromkeys(written, b"done")
+    assert not re.search(r"ERROR|CRITICAL|Traceback|\wError\b|cut off", server.log())
 
 
 @pytest.mark.parametrize(
     "command",
-    [pytest.param((*UVICORN, "--reload"), id="uvicorn"), pytest.param(DJANGO, id="django")],
+    [pytest.param(RELOADING_UVICORN, id="uvicorn"), pytest.param(DJANGO, id="django")],
 )
 def test_a_worker_leaves_on_reload_and_at_ctrl_c(server, command):
     ask = command is DJANGO
-    with server.run(*command) as process:
+    with server.run(command) as process:
         server.wait_members(1, ask=ask)
         first = server.trigger_reload()
         (second,) = server.wait_members(1, ask=ask)
         os.killpg(process.pid, signal.SIGINT)
     assert server.wait_departures({first, second}) == {first: MemberLeft, second: MemberLeft}
-
-
-def test_a_celery_worker_leaves_at_sigterm(server):
-    for name in ("queue", "control"):
-        (server.folder / name).mkdir()
-    with server.run(*CELERY) as process:
-        sending = [sys.executable, "-c", "import tasks; tasks.be_member.delay()"]
-        subprocess.run(sending, cwd=server.folder, env=server.environment, check=True)
-        names = server.wait_members(1, ask=False)
-        process.terminate()
-    assert server.wait_departures(names) == dict.fromkeys(names, MemberLeft)
 
 
 def test_a_notebook_cell_can_be_rerun_and_changed_settings_restart_the_member(server, monkeypatch):
