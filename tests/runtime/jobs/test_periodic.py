@@ -393,3 +393,23 @@ async def test_a_line_for_several_missed_periods_names_each_cause(gossip_network
         with trio.move_on_after(5.5):
             await a.run_every("job", 1, trio.sleep_forever)
     assert "an earlier run has not ended, or its run was interrupted" in caplog.text
+
+
+@pytest.mark.parametrize("names", ["a", "ab"])
+async def test_a_member_that_turns_up_after_the_flush_of_records_is_no_cut_and_no_heir(
+    gossip_network, nursery, names
+):
+    other_flush = trio.Event()
+    async with gossip_network.clusters(*names) as (a, *_), gossip_network.clusters("c") as (c,):
+        a.add_every("job", 1, trio.lowlevel.checkpoint, catch_up=60)
+        await trio.sleep(7)
+        a._driver.draining.add_output("other", lambda: not other_flush.is_set(), other_flush.wait)
+        nursery.start_soon(a.leave)
+        await trio.sleep(0.1)
+        nursery.start_soon(c.join, ["a"])
+        await a.wait_member("c")
+        other_flush.set()
+        await a.leave()
+        assert not counted("drain_cut", a)
+        await gossip_network.terminate("a")
+        assert counted("job_last_copy", a) == (names == "a")

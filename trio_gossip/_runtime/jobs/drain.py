@@ -34,13 +34,16 @@ class JobsDrain:
         self._readiness = readiness
         self._timer: trio.CancelScope | None = None
         self._is_one_enough = False
+        self._is_flushed = False
+        """Whether the final flush has succeeded. A member that turns up later is owed the records
+        too, but nothing waits for it, so its copies do not count as cut off."""
         self._stopped: list[Job] = []
         """The jobs whose runs were cancelled. The end of each is still to be recorded."""
         readiness.listeners.append(self._readiness_changed)
         draining.add_output("job records", self._count, self._flush)
 
     def _count(self) -> int:
-        if not self._jobs.service.is_used:
+        if self._is_flushed or not self._jobs.service.is_used:
             return 0
         self._jobs.sync_members()
         unsent = self._jobs.board.tables.unsent()
@@ -49,14 +52,16 @@ class JobsDrain:
         return max(unsent, default=0) + sum(job in self._jobs.runs for job in self._stopped)
 
     async def _flush(self) -> None:
-        with trio.move_on_after(RECORDS_SECONDS):
+        with trio.move_on_after(RECORDS_SECONDS) as waiting_for_all:
             await self._draining.wait_until(lambda: not self._count())
-            return
-        self._is_one_enough = True
-        await self._draining.wait_until(lambda: not self._count())
+        if waiting_for_all.cancelled_caught:
+            self._is_one_enough = True
+            await self._draining.wait_until(lambda: not self._count())
+        self._is_flushed = not (self._draining.is_working or self._count())
 
     def _readiness_changed(self) -> None:
         is_leaving = Hold.LEAVING in self._readiness
+        self._is_flushed &= is_leaving
         if self._timer is not None and not is_leaving:
             self._timer.cancel()
             self._timer, self._is_one_enough, self._stopped = None, False, []

@@ -245,6 +245,7 @@ class Runners(JobCalls, Feature):
             records = self.board.records
             done = sum(record.is_done for record in records.held.values())
             periodic = [key for name, key in self._precious.items() if records[name].mark.serial]
-            has_heir = any(peer.keeps_records for peer in self.board.tables.peers.values())
+            peers = self.board.tables.peers.values()
+            has_heir = any(peer.keeps_records and (peer.acked or not peer.owed) for peer in peers)
             if (done or periodic) and not has_heir:
                 self.reports.last_copy(done, periodic)
