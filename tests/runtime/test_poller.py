@@ -103,7 +103,7 @@ class Recorder:
     """A channel that records incoming data, and whether it was read inside a trio task."""
 
     has_data = is_writing = False
-    unsent_frames = 0
+    unsent_frames = missing = 0
 
     def __init__(self):
         self.sender, self.received = trio.open_memory_channel(100)

@@ -38,7 +38,15 @@ WRITE_BYTES: Final = 64 * 1024
 """Bytes that the peer has to read within ``floor_stalled`` seconds, or the connection is closed."""
 
 READ_BYTES: Final = 16 * 1024
-"""Maximum bytes requested from a stream in one read."""
+"""Maximum bytes requested from a stream in one read, besides the rest of a frame in progress. That
+bounds the number of frames that one read yields.
+"""
+
+LONG_READ_BYTES: Final = 256 * 1024
+"""Maximum bytes of a frame in progress that one read requests."""
+
+_BURST_BYTES: Final = 4 * WRITE_BYTES
+"""Bytes of a batch that are written between two passes of trio's loop, if the stream takes them."""
 
 STREAM_ERRORS: Final = (
     OSError,
@@ -154,11 +162,8 @@ class Pump:
         self._rest = opening or None
         try:
             while True:
-                data, self._rest = self._rest, None
-                if data is not None:
-                    for start in range(0, len(data) or 1, WRITE_BYTES):
-                        with trio.fail_after(seconds):
-                            await stream.send_all(data[start : start + WRITE_BYTES])
+                if self._rest is not None:
+                    await self._send_rest(stream, seconds)
                 channel.is_writing = False
                 self.on_written()
                 while not (channel.has_data or channel.is_writing):
@@ -170,6 +175,17 @@ class Pump:
         except STREAM_ERRORS:  # the reader gets the error too, after what has already arrived
             self._unsent_max = math.inf
             self._sent.unpark_all()
+
+    async def _send_rest(self, stream: trio.abc.Stream, seconds: float) -> None:
+        """Send the rest of a batch. Its own frame keeps an idle writer from holding the data."""
+        data, self._rest = self._rest or b"", None
+        for start in range(0, len(data) or 1, WRITE_BYTES):
+            part: bytes | None = data[start : start + WRITE_BYTES]
+            if part and start % _BURST_BYTES:
+                part = send_nowait(stream, part)
+            if part is not None:
+                with trio.fail_after(seconds):
+                    await stream.send_all(part)
 
     def _pop_batch(self) -> None:
         channel = self._channel
@@ -198,9 +214,10 @@ class Pump:
         descriptor = -1 if poller is None else stream_descriptor(stream)
         on_readable = partial(copy_context().run, self._read_nowait)
         try:
-            while data := await receive_next(stream, self._read_bytes):
+            while data := await receive_next(stream, self._read_size()):
                 self.reads += 1
                 channel.receive_data(data)
+                del data  # an idle reader must not hold it
                 while channel.unsent_frames > self._unsent_max:
                     await self._sent.park()
                 if poller is not None and descriptor >= 0:
@@ -209,9 +226,13 @@ class Pump:
             if poller is not None:
                 poller.remove_reader(descriptor, on_readable)
 
+    def _read_size(self) -> int:
+        missing = self._channel.missing
+        return self._read_bytes + (missing and min(missing, LONG_READ_BYTES))
+
     def _read_nowait(self) -> bool:
         """Read on behalf of the waiting reader task. Return False if that task must take over."""
-        channel, size = self._channel, self._read_bytes
+        channel, size = self._channel, self._read_size()
         if channel.unsent_frames > self._unsent_max:
             return False
         try:
