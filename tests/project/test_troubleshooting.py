@@ -71,7 +71,8 @@ async def jobs_are_mistaken(network):
         await until_stopped(a.run_once, "migration", fail, attempts=1)
         a.add_singleton("poller", fail)
         a.add_every("report", 10, fail, tag="role=worker")
-        await network.run_for(35)
+        with patch("trio_gossip._runtime.jobs.calls.MANY_JOBS", 1):
+            await network.run_for(35)
         for time, expression in (("02:00", "0 4 * * *"), ("03:30", "0 3 * * *")):
             network.set_date(datetime.fromisoformat(f"2030-01-01 {time}Z"))
             handle = a.add_cron("report", expression, fail)

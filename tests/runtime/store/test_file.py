@@ -54,6 +54,14 @@ def execute(path, statement):
         database.execute(statement)
 
 
+def test_a_record_that_the_file_has_already_is_not_merged(path, monkeypatch):
+    one = opened(path)
+    write(one, "sets", k=b"ab")
+    monkeypatch.setitem(TABLES, "sets", Table("sets", lambda *_: b"merged", None, None))
+    write(one, "sets", k=b"ab")
+    assert contents(path) == {("sets", "k"): b"ab"}
+
+
 def test_each_table_merges_the_writes_of_two_processes_by_its_own_rule(path):
     one = opened(path)
     write(one, "max", k=b"5", l=b"1")

@@ -95,3 +95,34 @@ def test_a_removed_member_is_not_remembered_after_its_lease():
     world.exchange()
     assert job.is_running
     assert not board._awaiting
+
+
+def test_a_message_that_acknowledges_nothing_new_reevaluates_no_job():
+    world = Ranked("ab")
+    board = world["a"]
+    job = board.offer(PLAIN, world.now)
+    board.decide(world.now)
+    world.deliver(world.message("b", "a"))
+    assert evaluated(board, world.now) == []
+    world.talk(*"ab")
+    assert evaluated(board, world.now) == [job]
+
+
+def test_a_limited_decision_leaves_standbys_to_the_next_but_no_runner():
+    world = Ranked("ab")
+    board = world["a"]
+    runner = world.call(PLAIN, "a")
+    standbys = [board.offer(JobSpec(key), world.now) for key in "xyz"]
+    board.set_readiness(is_open=False)
+    with spy(board, "_decide") as decide:
+        assert board.decide(world.now, 2) == world.now
+        assert runner.is_stopping
+        assert board.decide(world.now, 2) > world.now
+    assert [call.args[0] for call in decide.call_args_list] == [*standbys[:2], runner, standbys[2]]
+
+
+def test_a_message_looks_only_at_the_claims_that_have_a_rival():
+    world = Ranked("abc")
+    world.call(PLAIN, "a")
+    with unreadable("claims"):
+        world.message("b", "a")

@@ -13,6 +13,7 @@ import trio
 
 from trio_gossip._model.errors import JobFailedError
 from trio_gossip._runtime.jobs.function import Threads, in_this_run
+from trio_gossip._runtime.jobs.pace import MANY_JOBS, PLACES_MAX, Place
 from trio_gossip._runtime.jobs.reports import Reports, describe_result, logging_mistakes
 from trio_gossip._runtime.jobs.run import JobRun, as_current
 from trio_gossip._runtime.tracing import TRACING
@@ -63,6 +64,11 @@ class JobCalls(ABC):
         self.threads = Threads()
         self.save: Callable[[], Awaitable[object]] | None = None
         self._changed: dict[Job, trio.Event] = {}
+        self._lines = {
+            kind: trio.Semaphore(PLACES_MAX) for kind in (PeriodicDuty, OnceDuty, SingletonDuty)
+        }
+        self._entrance = trio.Semaphore(PLACES_MAX)
+        self._had_many = False
 
     def _wall_us(self) -> int:
         return min(max(0, round(1e6 * self._wall())), TIME_MAX - 1)
@@ -78,6 +84,21 @@ class JobCalls(ABC):
 
     # -- calls ----------------------------------------------------------------------------
 
+    @property
+    def _is_crowded(self) -> bool:
+        return len(self.board.jobs) > PLACES_MAX
+
+    async def _enter(self) -> None:
+        """Let the member do its other work between new calls, if it has many jobs."""
+        if self._is_crowded:
+            await self._entrance.acquire()
+            self._entrance.release()
+
+    async def wait_for_offers(self) -> None:
+        """Wait until the calls that have begun have offered their jobs."""
+        await self._enter()
+        await trio.lowlevel.checkpoint()  # those of the same pass may come later
+
     async def _serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> Any:
         """Offer a job, and run it whenever it is due here, until the call is over."""
         if spec.schedule:
@@ -85,20 +106,27 @@ class JobCalls(ABC):
         kind = PeriodicDuty if spec.schedule else OnceDuty if spec.is_once else SingletonDuty
         with logging_mistakes(spec.key):
             duty, result = kind(self.board, spec, self.reports, trio.current_time()), None
-        job = duty.job
+        job, place = duty.job, Place(self._lines[kind])
         if spec.schedule:
             self.schedules[job] = duty
+        if len(self.board.jobs) > MANY_JOBS and not self._had_many:
+            self._had_many = True
+            self.reports.many(MANY_JOBS)
         try:
             while not duty.is_over:
                 await trio.lowlevel.checkpoint_if_cancelled()
+                if self._is_crowded and not job.is_busy:
+                    await place.take()
                 await self._host.check_running()
                 changed = self._next_change(job)
                 seconds = duty.advance(trio.current_time())
                 if duty.is_due:
-                    result = await self._run(duty, function)
+                    result = await self._run(duty, function, place)
                 elif not duty.is_over:
                     self._release_if_idle(job)
-                    with trio.move_on_after(max(0.0, seconds)):
+                    if not job.recorded:
+                        place.leave()
+                    with trio.move_on_after(max(0.0, min(seconds, place.keep()))):
                         await changed.wait()
             if spec.is_once and self.save is not None:
                 await self.save()
@@ -106,6 +134,7 @@ class JobCalls(ABC):
                 self._give_up(duty, result)
             return result if spec.is_singleton else None
         finally:
+            place.leave()
             self.schedules.pop(job, None)
             duty.close()
             self._release_if_idle(job)
@@ -148,13 +177,14 @@ class JobCalls(ABC):
 
     # -- runs -----------------------------------------------------------------------------
 
-    async def _run(self, duty: Duty, function: Callable[[], Awaitable[Any]]) -> Any:
+    async def _run(self, duty: Duty, function: Callable[[], Awaitable[Any]], place: Place) -> Any:
         """Call the function once. Log its error, and return that unless the job is a singleton."""
         host, job, spec = self._host, duty.job, duty.spec
         if self.save is not None and spec.schedule:  # or a restart could repeat the period
             await self.save()
             if job.is_revoked or host.stopped:
                 return duty.abandon()
+        place.leave()
         period = None if duty.period is None else duty.period / 1e6
         run = self.runs[job] = JobRun(spec, job if self._has_tokens else None, period)
         outcome, failure, result = Outcome.INTERRUPTED, NO_FAILURE, None

@@ -44,7 +44,7 @@ class Cron(Schedule):
         fields: list[str] = []
         try:
             fields, own_zone = translate(expression)
-            CronSim(" ".join(fields), datetime.fromtimestamp(0, UTC))
+            _check(" ".join(fields))
         except (CronSimError, ValueError) as error:
             cause = str(error).lower() if isinstance(error, CronSimError) else error
             hint = "; of six fields, the first is the second" if len(fields) == 6 else ""
@@ -61,10 +61,8 @@ class Cron(Schedule):
         self.doubt = (step := oversized_step(fields)) and f"in {expression!r}, {step}"
         self._last = (TIME_MAX, TIME_MAX)
         # cronsim applies Debian's rules only to five fields, so the seconds are evaluated apart.
-        self._minutes, self._seconds = " ".join(fields[-5:]), [0]
-        if len(fields) == 6:
-            seconds = CronSim(f"{fields[0]} * * * * *", datetime.fromtimestamp(59, UTC))
-            self._seconds = sorted({next(seconds).second for _ in range(60)})
+        self._minutes = " ".join(fields[-5:])
+        self._seconds = _seconds_of(fields[0]) if len(fields) == 6 else (0,)
         if self.after(_SOME_TIME) == TIME_MAX:
             raise LocalProtocolError(f"no date matches the cron expression {expression!r}")
 
@@ -77,13 +75,29 @@ class Cron(Schedule):
     def _minute_after(self, time: int) -> int:
         asked, found = self._last
         if not asked <= time < found:
-            start = datetime.fromtimestamp(max(time, -_MINUTE) // _SECOND, UTC)
-            matches = CronSim(self._minutes, start.astimezone(self._zone))
-            times = (round(each.timestamp()) * _SECOND for each in matches)
-            # In the second pass of a repeated hour, cronsim returns times of the first pass.
-            found = next((each for each in times if each > time), TIME_MAX)
+            found = _match_after(self._minutes, self._zone, max(time, -_MINUTE) // _SECOND)
             self._last = time, found
         return found
+
+
+@lru_cache(maxsize=1024)
+def _check(expression: str) -> None:
+    CronSim(expression, datetime.fromtimestamp(0, UTC))
+
+
+@lru_cache(maxsize=64)
+def _seconds_of(field: str) -> tuple[int, ...]:
+    seconds = CronSim(f"{field} * * * * *", datetime.fromtimestamp(59, UTC))
+    return tuple(sorted({next(seconds).second for _ in range(60)}))
+
+
+@lru_cache(maxsize=1024)
+def _match_after(expression: str, zone: tzinfo, second: int) -> int:
+    """Return the first match after a second. Jobs that are due together all ask for the same."""
+    matches = CronSim(expression, datetime.fromtimestamp(second, UTC).astimezone(zone))
+    times = (round(each.timestamp()) for each in matches)
+    # In the second pass of a repeated hour, cronsim returns times of the first pass.
+    return next((each * _SECOND for each in times if each > second), TIME_MAX)
 
 
 def _find_zone(zone: object) -> tzinfo:

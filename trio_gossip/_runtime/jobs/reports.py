@@ -126,6 +126,14 @@ class Reports:
         )
         self._warn("job_set_back", key, text)
 
+    def many(self, count: int) -> None:
+        """Warn that the member has more jobs than it can serve promptly."""
+        logger.warning(
+            "this member has more than %d jobs, so it may stall for a second, and runs that are due"
+            " together start late; use one job that loops over the work",
+            count,
+        )
+
     def displaced(self, job: Job) -> None:
         """Warn of a singleton job whose return this member no longer remembers."""
         self._forgot(job.spec.key, "another member may run it again")

@@ -81,6 +81,7 @@ class Runners(JobCalls, Feature):
         """Offer a job, and run it whenever it is due on this member, until the call is over."""
         if self.ranked:
             return await self.ranked.serve(spec, function)
+        await self._enter()
         await self._host.check_running()
         self._ownership.check_size(spec)
         if (spec.tag or spec.majority_of) and not self._is_watching:

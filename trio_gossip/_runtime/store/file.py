@@ -80,6 +80,9 @@ _PAGE: Final = """
         SELECT * FROM records WHERE id > ? ORDER BY id LIMIT (
             SELECT max(1, min(?, ? / coalesce(max(size) + 1, 1))) FROM (
                 SELECT length(record) AS size FROM records WHERE id > ? ORDER BY id LIMIT ?)))"""
+_MERGED: Final = "CASE record WHEN column2 THEN record ELSE merge({tab}, key, record, column2) END"
+"""Each call of ``merge`` waits for the GIL, and the processes of a host save the same records."""
+
 _REMOVE: Final = """
     DELETE FROM records WHERE id IN (
         SELECT id FROM (VALUES {rows}) CROSS JOIN records ON tab = {tab} AND key = column1
@@ -273,7 +276,7 @@ class StoreFile:
         for name, values in by_table.items():
             # Python 3.12 before 3.12.4 warns of numbered parameters, so the name is a literal.
             tab, is_max = "'" + name.replace("'", "''") + "'", self._tables[name].merge is max
-            merged = "max(record, column2)" if is_max else f"merge({tab}, key, record, column2)"
+            merged = "max(record, column2)" if is_max else _MERGED.format(tab=tab)
             for start in range(0, len(values), 2 * _STATEMENT_ROWS):
                 part = values[start : start + 2 * _STATEMENT_ROWS]
                 rows = ",".join(["(?,?)"] * (len(part) // 2))

@@ -148,6 +148,8 @@ class Tables:
         self.head = self.urgent = self.fence = self._last_session = 0
         self._records = records
         self._deleted: dict[bytes, int] = {}
+        self._disputed: dict[bytes, None] = {}
+        """The jobs that have more than one entry in ``claimants``."""
         self._dropped: LRUDict[str, None] = LRUDict()
         self._changed = changed
 
@@ -216,7 +218,7 @@ class Tables:
         if self._deleted:
             acks = (peer.acked for peer in self.peers.values() if not peer.is_legacy)
             acked = min(acks, default=self.head)
-            for name in [name for name, at in self._deleted.items() if at <= acked]:
+            for name in list(takewhile(lambda name: self._deleted[name] <= acked, self._deleted)):
                 del self._deleted[name], self.own[name]
 
     def add(self, member: Member, wall_us: int) -> None:
@@ -274,6 +276,10 @@ class Tables:
         elif name in peer.claims:
             del peer.claims[name]
             _discard(self.claimants, name, peer)
+        if len(self.claimants.get(name, ())) > 1:
+            self._disputed[name] = None
+        else:
+            self._disputed.pop(name, None)
         if row.token and row.flags & (CLAIMS | RUNS) != CLAIMS:
             self._note_token(name, row.token)
         if row.flags and not peer.keeps_records:
@@ -311,7 +317,8 @@ class Tables:
         """Encode the changes that a peer lacks, oldest first, in at most ``room`` bytes."""
         rivals = {
             other.id: None
-            for name in peer.claims
+            for name in self._disputed
+            if name in peer.claims
             for other in self.claimants[name]
             if other is not peer
         }
