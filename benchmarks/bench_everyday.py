@@ -1,0 +1,300 @@
+"""Measure the CPU cost of single messages, calls and idling, beside Redis and gRPC.
+
+Shapes:
+  rooms: 200 messages a second, each from a random worker to one of 300 rooms.
+      Three workers listen in a room. It runs with 2, 8 and 32 workers.
+  everyone: 20 messages a second, each from a random worker to all 32.
+  sizes: Evenly spaced messages of 100 B, 10 kB and 1 MB between two workers.
+  calls: One call at a time that echoes the same sizes, beside grpc.aio.
+  idle: 32 members that subscribe to one topic and send nothing.
+
+A worker is an asyncio process on loopback. Messages have 100 bytes unless the
+shape says otherwise. trio-gossip encrypts its traffic, and its peers do not.
+
+"CPU" is the user and system time of all of a contender's processes, including
+the Redis server, per delivery or call. It includes what the workers spend on
+idling meanwhile. "wake-ups" are the voluntary context switches of all their
+threads. In the idle shape, both are per member and second.
+
+All processes of a shape stay alive. After a warm-up round, the contenders play
+the same traffic in turn, in an order that is reversed in every other round.
+Ratios are taken within a round, and printed as median (range). The exit status
+is 1 if a message was lost.
+
+With several --source options, each checkout is a contender, and the later ones
+are also compared with the first. The idle shape has no peer, so its target
+assumes that the first checkout is version 0.5 (commit 7aa067c):
+
+  bench_everyday.py --source 0.5=../old --source new=.
+
+The default run takes about six minutes, and each contender needs 1.5 GB. The
+script starts redis-server, and "pip install --group bench" installs the
+clients. It names whatever is missing and runs without it.
+"""
+
+from __future__ import annotations
+
+import argparse
+import importlib.util
+import os
+import random
+import statistics
+import sys
+import tempfile
+import time
+from collections import Counter, defaultdict
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+import harness
+from bench_calls import spread
+from bench_topics import find_missing, start_broker
+from processes import Children
+
+SIZES = {"100 B": (100, 100), "10 kB": (10_000, 100), "1 MB": (1_000_000, 8)}
+"""The bytes of each payload, and how many are sent for each second of a round."""
+
+TARGETS = {
+    "rooms, 2 workers": 0.85,
+    "rooms, 8 workers": 1.0,
+    "rooms, 32 workers": 1.15,
+    "everyone, 32 workers": 1.4,
+    "sizes, 1 MB": 1.1,
+    "calls, 1 MB": 1.6,
+    "idle, 32 workers": 0.5,
+}
+"""The highest acceptable ratio of CPU time to that of the first contender."""
+
+
+class Contender:
+    """The workers of one library, and its server if it has one.
+
+    Attributes:
+        lost: Number of deliveries that were due and did not happen.
+    """
+
+    def __init__(self, stack, kind, checkout, topics):
+        """Start a worker for each list of ``topics``, subscribed to those."""
+        self.lost, self._topics, self._pids = 0, topics, []
+        address = None
+        if kind == "redis":
+            server, address = start_broker(kind, stack)
+            self._pids.append(server.pid)
+        self._children = stack.enter_context(Children())
+        script = Path(__file__).with_name("everyday_process.py")
+        command = [sys.executable, str(script), kind, str(checkout)]
+        names, self._workers = [f"worker-{at}" for at in range(len(topics))], []
+        for name in names:
+            self._workers.append(worker := self._children.start(name, command))
+            self._pids.append(worker.process.pid)
+            opened = self._children.request(worker, "open", name=name, address=address)
+            address = address or opened["result"]
+        self._request_each("prepare", [{"names": names, "topics": each} for each in topics])
+
+    def _request_each(self, do, arguments):
+        for worker, values in zip(self._workers, arguments, strict=True):
+            worker.send_command(do, **values)
+        lines = self._children.collect(lambda _, line: line["done"] == do, len(arguments), 300)
+        return [line["result"] for _, line in lines]
+
+    def exchange(self, traffic, size, seconds):
+        """Play a list of (offset, sender, topic), and return the delay of each delivery."""
+        sent, arguments = Counter(topic for _, _, topic in traffic), []
+        common = {"start": time.monotonic() + 0.05, "seconds": seconds, "size": size}
+        for at, topics in enumerate(self._topics):
+            sends = [(offset, topic) for offset, sender, topic in traffic if sender == at]
+            arguments.append({"sends": sends, "expected": sum(sent[t] for t in topics), **common})
+        delays = [delay for each in self._request_each("exchange", arguments) for delay in each]
+        self.lost += sum(each["expected"] for each in arguments) - len(delays)
+        return delays
+
+    def echo(self, count, size):
+        """Call the first worker from the second, and return the duration of each call."""
+        return self._children.request(self._workers[1], "echo", count=count, size=size)["result"]
+
+    def cpu_seconds(self):
+        """Read the CPU clocks of all processes, whose ids Linux derives from the process ids."""
+        return sum(time.clock_gettime((~pid << 3) | 2) for pid in self._pids)
+
+    def wake_ups(self):
+        """Count voluntary context switches by thread, since a thread's count ends with it."""
+        counts = Counter()
+        for pid in self._pids:
+            for thread in Path(f"/proc/{pid}/task").iterdir():
+                with suppress(FileNotFoundError, ProcessLookupError):
+                    rest = (thread / "status").read_text().partition("\nvoluntary_ctxt_switches:")
+                    counts[thread.name] = int(rest[2].split()[0])
+        return counts
+
+
+@contextmanager
+def open_contenders(options, peer, topics):
+    """Yield the contenders by label, with the peer first if it is installed."""
+    wanted = {label: ("ours", checkout) for label, checkout in options.source}
+    missing = find_missing(peer)
+    if peer == "grpc" and importlib.util.find_spec("grpc") is None:
+        missing = "grpcio is not installed (pip install --group bench)"
+    if missing:
+        print(f"\n{peer} is left out: {missing}")
+    elif peer:
+        wanted = {peer: (peer, harness.ROOT), **wanted}
+    with ExitStack() as stack:
+        contenders = {label: Contender(stack, *each, topics) for label, each in wanted.items()}
+        time.sleep(options.settle)
+        yield contenders
+    for label, each in contenders.items():
+        if each.lost:
+            options.status = 1
+            print(f"{label} LOST {each.lost} deliveries, so its figures are not valid")
+
+
+def compare(title, options, contenders, play):
+    """Measure and print ``play(contender, round)``, which returns its units of work and delays."""
+    cpu, wakes, delays, loads = defaultdict(list), defaultdict(list), defaultdict(list), []
+    for number in range(options.rounds + 1):
+        for label in reversed(contenders) if number % 2 else contenders:
+            contender = contenders[label]
+            woken, spent = contender.wake_ups(), contender.cpu_seconds()
+            units, observed = play(contender, number)
+            spent, woken = contender.cpu_seconds() - spent, contender.wake_ups() - woken
+            if number and units:  # round 0 is the warm-up
+                cpu[label].append(1000 * spent / units)
+                wakes[label].append(woken.total() / units)
+                delays[label] += observed
+            elif number:
+                raise SystemExit(f"{title}: {label} has delivered nothing")
+        loads.append(os.getloadavg()[0])
+    print(f"\n{title}; load {spread(loads, 1)}")
+    for label in contenders:
+        line = f"  {label:12} CPU {spread(cpu[label], 3):>26} ms"
+        line += f"  wake-ups {statistics.median(wakes[label]):6.1f}"
+        if delays[label]:
+            line += f"  median delay {1000 * statistics.median(delays[label]):.2f} ms"
+        print(line)
+    labels, first_source = list(contenders), options.source[0][0]
+    for base in dict.fromkeys([labels[0], first_source]):
+        has_target = title in TARGETS and (base != first_source or title.startswith("idle"))
+        for label in labels[labels.index(base) + 1 :]:
+            ratios = [a / b for a, b in zip(cpu[label], cpu[base], strict=True)]
+            line = f"  {f'CPU {label} / {base}':28} {spread(ratios, 2)}"
+            if has_target:
+                verdict = harness.Measure(title, "", ratios, TARGETS[title]).verdict
+                line += f"  at most {TARGETS[title]:.2f}: {verdict}"
+            print(line)
+    sys.stdout.flush()
+
+
+def random_traffic(title, options, topics, rate):
+    """Compare with Redis on ``rate`` messages a second, with random times, senders and topics."""
+    names, seconds = sorted(set().union(*topics)), options.seconds
+
+    def play(contender, number):
+        rng = random.Random(number)
+        traffic = [
+            (rng.uniform(0, seconds), rng.randrange(len(topics)), rng.choice(names))
+            for _ in range(max(round(rate * seconds), 1))
+        ]
+        delays = contender.exchange(sorted(traffic), 100, seconds)
+        return len(delays), delays
+
+    with open_contenders(options, "redis", topics) as contenders:
+        compare(f"{title}, {len(topics)} workers", options, contenders, play)
+
+
+def rooms(options):
+    for workers in options.workers:
+        rng, topics = random.Random(0), [[] for _ in range(workers)]
+        for room in range(300):
+            for listener in rng.sample(topics, min(workers, 3)):
+                listener.append(f"room-{room}")
+        random_traffic("rooms", options, topics, 200)
+
+
+def everyone(options):
+    random_traffic("everyone", options, [["all"]] * max(options.workers), 20)
+
+
+def by_size(title, options, peer, topics, send):
+    """Compare ``send(contender, count, size)`` for each size of payload."""
+
+    def play(count, size, contender, _):
+        delays = send(contender, count, size)
+        return len(delays), delays
+
+    with open_contenders(options, peer, topics) as contenders:
+        for name, (size, rate) in SIZES.items():
+            count = max(round(rate * options.seconds), 1)
+            compare(f"{title}, {name}", options, contenders, partial(play, count, size))
+
+
+def sizes(options):
+    def send(contender, count, size):
+        traffic = [(options.seconds * at / count, 0, "one") for at in range(count)]
+        return contender.exchange(traffic, size, options.seconds)
+
+    by_size("sizes", options, "redis", [[], ["one"]], send)
+
+
+def calls(options):
+    by_size("calls", options, "grpc", [[], []], Contender.echo)
+
+
+def idle(options):
+    workers, seconds = max(options.workers), 2 * options.seconds
+
+    def play(*_):
+        time.sleep(seconds)
+        return workers * seconds, []
+
+    with open_contenders(options, None, [["all"]] * workers) as contenders:
+        compare(f"idle, {workers} workers", options, contenders, play)
+
+
+SHAPES = {shape.__name__: shape for shape in (rooms, everyone, sizes, calls, idle)}
+
+
+def parse_source(text):
+    label, _, checkout = text.partition("=")
+    if not label or not checkout or not Path(checkout, "trio_gossip", "__init__.py").is_file():
+        raise argparse.ArgumentTypeError(f"{text!r} is not LABEL=CHECKOUT of trio-gossip")
+    return label, Path(checkout).resolve()
+
+
+def main():
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("shapes", nargs="*", metavar="SHAPE", help="shapes to run (default all)")
+    add("--source", action="append", type=parse_source, metavar="LABEL=CHECKOUT", help="repeatable")
+    add("--workers", type=int, nargs="+", help="default 2 8 32; everyone and idle use the largest")
+    add("--rounds", type=int, default=5, help="number of rounds (default 5)")
+    add("--seconds", type=float, default=2.0, help="length of a round (default 2; idle doubles it)")
+    add("--settle", type=float, default=8.0, help="seconds of rest after the joins (default 8)")
+    add("--quick", action="store_true", help="run one short round with three workers")
+    options = parser.parse_args()
+    if options.quick:
+        options.rounds, options.seconds, options.settle = 1, 0.25, 0.5
+    options.workers = options.workers or ([3] if options.quick else [2, 8, 32])
+    options.source = options.source or [("trio-gossip", harness.ROOT)]
+    labels = ["redis", "grpc", *(label for label, _ in options.source)]
+    if not set(options.shapes) <= set(SHAPES):
+        parser.error(f"the shapes are {', '.join(SHAPES)}")
+    if len(set(labels)) < len(labels):
+        parser.error("each --source needs its own label, other than redis and grpc")
+    if min(options.rounds, options.seconds, *options.workers) <= 0 or options.settle < 0:
+        parser.error("--rounds, --seconds and --workers must be positive, and --settle at least 0")
+    shown = {name: getattr(options, name) for name in ("workers", "rounds", "seconds")}
+    harness.describe_run("Everyday traffic", shown | dict(options.source))
+    options.status = 0
+    with tempfile.TemporaryDirectory() as folder:
+        os.environ["XDG_RUNTIME_DIR"] = folder  # killed members leave their control sockets behind
+        for name in options.shapes or SHAPES:
+            SHAPES[name](options)
+    harness.finish()
+    return options.status
+
+
+if __name__ == "__main__":
+    sys.exit(main())

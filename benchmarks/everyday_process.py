@@ -1,0 +1,148 @@
+"""An asyncio worker, which ``bench_everyday.py`` controls with JSON lines.
+
+Its arguments are the contender and the checkout to import. It imports only its own library.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import struct
+import sys
+import time
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+SENT_AT = struct.Struct("d")
+"""The start of each message: its time of publication, on a clock that all processes share."""
+
+TIMEOUT_SECONDS = 15
+"""Seconds after the end of a round at which missing messages count as lost."""
+
+
+class Application:
+    """The commands that are the same for all contenders."""
+
+    def __init__(self, stack):
+        self._stack, self._delays, self._expected = stack, [], None
+        self._complete = asyncio.Event()
+
+    def _arrive(self, payload):
+        self._delays.append(time.monotonic() - SENT_AT.unpack_from(payload)[0])
+        if len(self._delays) == self._expected:
+            self._complete.set()
+
+    async def exchange(self, start, seconds, sends, size, expected):
+        """Publish each (offset, topic) of ``sends``, and return the delays of what arrives."""
+        self._expected, filler = expected, bytes(size - SENT_AT.size)
+        self._complete.clear()
+        for offset, topic in sends:
+            await asyncio.sleep(start + offset - time.monotonic())
+            await self._publish(topic, SENT_AT.pack(time.monotonic()) + filler)
+        if len(self._delays) < expected:
+            timeout = max(start + seconds - time.monotonic(), 0) + TIMEOUT_SECONDS
+            timer = asyncio.get_running_loop().call_later(timeout, self._complete.set)
+            await self._complete.wait()
+            timer.cancel()
+        delays, self._delays = self._delays, []
+        return delays
+
+    async def echo(self, count, size):
+        """Make ``count`` calls, one at a time, and return their durations."""
+        request, durations = bytes(size), []
+        for _ in range(count):
+            began = time.monotonic()
+            if len(await self._call(request)) != size:
+                raise AssertionError("the response differs from the request")
+            durations.append(time.monotonic() - began)
+        return durations
+
+
+class Ours(Application):
+    async def open(self, name, address):
+        from trio_gossip_transports import Keyring, open_member
+
+        async def respond(request):
+            return request.payload
+
+        seeds, keyring = [address] if address else [], Keyring([bytes(range(32))])
+        opening = open_member(name=name, bind="127.0.0.1:0", join=seeds, keyring=keyring)
+        self._cluster = await self._stack.enter_async_context(opening)
+        self._cluster.answers("echo")(respond)
+        return str(self._cluster.local.address)
+
+    async def prepare(self, names, topics):
+        async def read(messages):
+            async for message in messages:
+                self._arrive(message.payload)
+
+        for name in names:
+            await self._cluster.wait_member(name)
+        self._callee = names[0]
+        if topics:
+            self._reader = asyncio.create_task(read(self._cluster.subscribe(*topics)))
+
+    async def _publish(self, topic, payload):
+        self._cluster.publish(topic, payload)
+
+    def _call(self, request):
+        return self._cluster.ask(self._callee, "echo", request)
+
+
+class Redis(Application):
+    async def open(self, name, address):
+        import redis.asyncio
+
+        self._client = redis.asyncio.from_url(f"redis://{address}")
+        self._publish = self._client.publish
+
+    async def prepare(self, names, topics):
+        async def read(pubsub):
+            async for item in pubsub.listen():
+                if item["type"] == "message":
+                    self._arrive(item["data"])
+
+        if topics:
+            pubsub = self._client.pubsub()
+            await pubsub.subscribe(*topics)
+            self._reader = asyncio.create_task(read(pubsub))
+
+
+class Grpc(Application):
+    async def open(self, name, address):
+        import grpc
+
+        async def respond(request, _):
+            return request
+
+        if address:
+            self._channel = grpc.aio.insecure_channel(address, [("grpc.enable_http_proxy", 0)])
+            self._call = self._channel.unary_unary("/everyday/echo")
+            return None
+        methods = {"echo": grpc.unary_unary_rpc_method_handler(respond)}
+        service = grpc.method_handlers_generic_handler("everyday", methods)
+        self._server = grpc.aio.server(handlers=[service])
+        port = self._server.add_insecure_port("127.0.0.1:0")
+        await self._server.start()
+        return f"127.0.0.1:{port}"
+
+    async def prepare(self, **_):
+        """Do nothing: the first call connects."""
+
+
+async def main(kind, checkout):
+    sys.path[:0] = [checkout, str(Path(checkout, "transports"))]
+    commands = asyncio.StreamReader(limit=1 << 24)
+    protocol = asyncio.StreamReaderProtocol(commands)
+    await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, sys.stdin)
+    async with AsyncExitStack() as stack:
+        application = {"redis": Redis, "grpc": Grpc, "ours": Ours}[kind](stack)
+        async for line in commands:
+            values = json.loads(line)
+            do = values.pop("do")
+            result = await getattr(application, do)(**values)
+            print(json.dumps({"done": do, "result": result}), flush=True)
+
+
+if __name__ == "__main__":
+    asyncio.run(main(*sys.argv[1:]))
