@@ -21,6 +21,7 @@ import pytest
 import trio_gossip
 from tests.project.files import ROOT, project_files
 from trio_gossip._moved import MOVED
+from trio_gossip._util.version import VERSION
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 
@@ -78,11 +79,10 @@ def metadata(built: Built) -> Message:
 @pytest.mark.long
 def test_the_wheel_holds_two_packages_and_nothing_beside_them(built: Built):
     tops = {name.partition("/")[0] for name in names(built)}
-    version = PROJECT["project"]["version"]
     assert tops == {
         "trio_gossip",
         "trio_gossip_transports",
-        f"trio_gossip-{version}.dist-info",
+        f"trio_gossip-{VERSION}.dist-info",
     }
 
 

@@ -34,6 +34,7 @@ from trio_gossip._util.text import (
     visible,
     worded_for_program,
 )
+from trio_gossip.codec._services import release_of
 from trio_gossip.services._keys.report import KeyChangeError
 
 if TYPE_CHECKING:
@@ -104,7 +105,7 @@ class Control:
         self._stop = stop
         self._about = about
         self._started = trio.current_time()
-        self._version = installed_version()  # now, because a deploy may replace the files
+        self._version = installed_version()
         self._left = trio.Event()
         self._acked = 0
         self._monitors = 0
@@ -142,6 +143,8 @@ class Control:
                     return map(_member_row, self._cluster.members(all=True))
                 case "members", ["gone"]:
                     return self._members()
+                case "members", ["gone", "versions"]:
+                    return self._members(versions=True)
                 case "forget", [str(name)]:
                     logger.info("control socket request: forget %s", visible(name))
                     return list((await self._cluster.forget(name)).items())
@@ -201,15 +204,20 @@ class Control:
         except GossipError as error:
             raise RequestError(in_one_line(str(error))) from error
 
-    def _members(self) -> Iterable[Row]:
+    def _members(self, *, versions: bool = False) -> Iterable[Row]:
         """Return rows for any local trouble, the active members, and the failed and left ones."""
         cluster = self._cluster
         trouble = cluster.trouble()
+
+        def row(member: Member) -> Row:
+            more = [release_of(member, cluster.config.wire)] if versions else []
+            return (*_member_row(member), *more)
+
         gone = (
-            (*_member_row(each.member), each.since, each.reason.value, _untruncated(each.why))
+            (*row(each.member), each.since, each.reason.value, _untruncated(each.why))
             for each in cluster.gone()
         )
-        return chain([trouble] if trouble else [], map(_member_row, cluster.members()), gone)
+        return chain([trouble] if trouble else [], map(row, cluster.members()), gone)
 
     async def _join(self, seeds: list[str]) -> Iterable[Row]:
         # A join during the leave would undo the leave.

@@ -16,5 +16,5 @@ hiddenimports = [
 datas = [
     *collect_data_files("trio_gossip"),
     *collect_data_files("trio_gossip_transports"),
-    *copy_metadata("trio-gossip"),  # the version
+    *copy_metadata("trio-gossip"),
 ]

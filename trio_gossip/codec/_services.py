@@ -56,6 +56,25 @@ TRACES_CAPABILITY: Final = 0x1000
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""
 
+RELEASES: Final = (("0.6", TRACES_CAPABILITY), ("0.5", HINTS_CAPABILITY), ("0.4", JOBS_CAPABILITY))
+"""The releases, newest first, each with its highest capability, which all its members announce."""
+
+
+def release_of(member: Member, wire: str) -> str | None:
+    """Return the version of trio-gossip that a member's capabilities indicate.
+
+    Return None on the protocols of Go programs, where members announce no capabilities.
+    """
+    if wire != "native":
+        return None
+    newest, highest = RELEASES[0]
+    if member.features << FEATURES_SHIFT >= highest << 1:
+        return f"after {newest}"
+    for release, capability in RELEASES:
+        if supports(member, capability):
+            return release
+    return "0.2 or 0.3" if member.life else "0.1 to 0.3"
+
 
 def supports(member: Member, capability: int) -> bool:
     """Return whether a member is known to have a capability."""
