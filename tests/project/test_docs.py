@@ -10,7 +10,6 @@ import re
 import shlex
 import symtable
 import sys
-import tomllib
 from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
@@ -26,6 +25,7 @@ import trio_gossip_transports
 from tests.project.files import ROOT, project_files
 from trio_gossip import Address, Config
 from trio_gossip._model.failures import RefusalReason
+from trio_gossip._util.text import installed_version
 from trio_gossip.cli.commands import commands
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Alive, IndirectPing, Nack, Ping
@@ -396,7 +396,7 @@ def test_the_engine_follows_the_documented_memberlist_probe_timeline():
 
 
 def test_the_changelog_has_a_section_for_this_version():
-    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+    version = installed_version()
     text = (ROOT / "CHANGELOG.rst").read_text()
     sections = re.findall(r"^(\S+)(?:, .*)?\n-+$", text, re.MULTILINE)
     assert sections[0] == version
