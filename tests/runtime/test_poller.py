@@ -1,5 +1,6 @@
 """The poller serves descriptors between passes of trio's loop, without starving its tasks."""
 
+import os
 import select
 import socket
 import struct
@@ -8,7 +9,6 @@ from contextlib import ExitStack, asynccontextmanager
 import pytest
 import trio
 
-from trio_gossip._runtime import poller as poller_module
 from trio_gossip._runtime.poller import Poller
 from trio_gossip._runtime.pump import PROTOCOL_ERROR, READ_BYTES, Pump
 from trio_gossip.codec import DecodeError
@@ -34,6 +34,7 @@ def run(test):
 
     poller = Poller()
     with ExitStack() as stack:
+        stack.callback(poller.close)
         trio.run(main, poller, stack, clock=poller)
 
 
@@ -82,19 +83,39 @@ def test_a_deadline_set_by_a_callback_takes_effect():
     run(test)
 
 
-def test_a_reader_that_declines_or_is_displaced_is_not_called_again(monkeypatch):
-    monkeypatch.setattr(poller_module, "READERS_MAX", 2)
-
+def test_a_reader_that_declines_is_not_called_again():
     async def test(poller, pair):
         called = []
-        for number in range(3):
+        for number in range(100):
             ours, theirs = pair()
             theirs.send(b"a")
             poller.add_reader(ours.fileno(), lambda number=number: called.append(number))
-        while len(called) < 2:
+        while len(called) < 100:
             await trio.sleep(0.001)
         await trio.sleep(0.001)
-        assert sorted(called) == [1, 2]
+        assert sorted(called) == list(range(100))
+
+    run(test)
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_descriptor_that_was_closed_while_a_copy_exists_is_no_longer_reported(is_removed):
+    async def test(poller, pair):
+        (old, sender), (new, theirs), (quiet, _), got = pair(), pair(), pair(), []
+        poller.add_reader(number := old.fileno(), stale := lambda: got.append("stale"))
+        sender.send(b"a")
+        with old.dup():  # as a forked child has
+            os.dup2(new.fileno(), number)
+            if is_removed:
+                poller.remove_reader(number, stale)
+            poller.add_reader(number, lambda: got.append(select.select([new], [], [], 0)[0]))
+            poller.add_reader(quiet.fileno(), bool)
+            await trio.sleep(0.001)
+            assert not got
+            theirs.send(b"b")
+            while not got:
+                await trio.sleep(0.001)
+            assert got == [[new]]
 
     run(test)
 

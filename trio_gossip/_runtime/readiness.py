@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from trio_gossip._runtime.host import Feature
-from trio_gossip._runtime.watchdog import WATCHDOG_SECONDS, LoopWatchdog
+from trio_gossip._runtime.watchdog import WATCHDOG_SECONDS, LoopWatchdog, poll_in_task
 from trio_gossip.engine.outputs import Remark
 
 if TYPE_CHECKING:
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.watchdog import Poll
 
 SLOW_LOOP_SECONDS: Final = 2.0
 """Seconds without a response from the program's event loop after which a member is not ready. It
@@ -106,16 +107,18 @@ class Readiness(Feature):
             await self._host.check_running()
             await self._changed.park()
 
-    def watch_loop(self, schedule: Callable[[Callable[[], None]], object]) -> None:
+    def watch_loop(
+        self, schedule: Callable[[Callable[[], None]], object], poll: Poll = poll_in_task
+    ) -> None:
         """Hold readiness back whenever an event loop hangs; ``schedule`` runs a callback there."""
         is_first, self.watchdog.schedule = self.watchdog.schedule is None, schedule
         if is_first and not self._host.stopped:
-            self._host.nursery.start_soon(self._watch_loop)
+            self._host.nursery.start_soon(self._watch_loop, poll)
 
-    async def _watch_loop(self) -> None:
+    async def _watch_loop(self, poll: Poll) -> None:
         watchdog, patience = self.watchdog, self._host.config.job_patience
         while True:
-            await watchdog.wait_hung(min(SLOW_LOOP_SECONDS, patience))
+            await watchdog.wait_hung(min(SLOW_LOOP_SECONDS, patience), poll)
             self.set(Hold.UNRESPONSIVE, "the program's event loop does not respond")
             if await watchdog.is_hung_for(
                 max(0.0, patience - SLOW_LOOP_SECONDS - WATCHDOG_SECONDS)

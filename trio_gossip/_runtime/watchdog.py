@@ -12,10 +12,20 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
+
+    Poll = Callable[[Callable[[], bool]], Awaitable[None]]
 
 WATCHDOG_SECONDS: Final = 1.0
 """Seconds between two checks of the program's event loop."""
+
+
+async def poll_in_task(condition: Callable[[], bool]) -> None:
+    """Evaluate a condition once a second, and return when it is true."""
+    while True:
+        await trio.sleep(WATCHDOG_SECONDS)
+        if condition():
+            return
 
 
 class LoopWatchdog:
@@ -29,6 +39,7 @@ class LoopWatchdog:
     def __init__(self) -> None:
         self.schedule: Callable[[Callable[[], None]], object] | None = None
         self._pending: trio.Event | None = None
+        self._is_owed = False
 
     async def responds_within(self, seconds: float) -> bool:
         """Return whether the loop runs a callback in time."""
@@ -54,12 +65,28 @@ class LoopWatchdog:
                 self.schedule(respond)
         await self._pending.wait()
 
-    async def wait_hung(self, seconds: float) -> None:
-        """Wait until the loop has not responded for ``seconds``."""
+    async def wait_hung(self, seconds: float, poll: Poll) -> None:
+        """Wait until the loop has not responded for ``seconds``.
+
+        ``poll`` works like :func:`poll_in_task`. If it uses another thread, a healthy loop never
+        wakes the member.
+        """
         while True:
-            await trio.sleep(WATCHDOG_SECONDS)
-            if await self.is_hung_for(seconds):
+            await poll(self._has_missed_a_check)
+            if await self.is_hung_for(max(0.0, seconds - WATCHDOG_SECONDS)):
                 return
+
+    def _has_missed_a_check(self) -> bool:
+        """Return True if the last check is still unanswered, and start a new one otherwise."""
+        if self._is_owed or self.schedule is None:
+            return self._is_owed
+        self._is_owed = True
+        with suppress(RuntimeError):  # the loop is closed, and never responds
+            self.schedule(self._answer_check)
+        return False
+
+    def _answer_check(self) -> None:
+        self._is_owed = False
 
     async def is_hung_for(self, seconds: float) -> bool:
         """Return False as soon as the loop responds, or True after about ``seconds``."""

@@ -110,6 +110,49 @@ def test_the_interval_is_shortened_within_a_pass_of_the_loop_that_does_not_end(m
     assert set(threading.enumerate()) <= threads
 
 
+def test_a_condition_is_polled_without_waking_trio(monkeypatch):
+    monkeypatch.setattr(gil, "CHECK_SECONDS", 0.001)
+    threads = []
+
+    def condition():
+        threads.append(threading.current_thread().name)
+        return len(threads) == 3
+
+    async def main():
+        watch = GilWatch()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch.run)
+            while not watch._thread.is_alive():
+                await trio.lowlevel.checkpoint()
+            await watch.poll(condition)
+            nursery.cancel_scope.cancel()
+
+    trio.run(main)
+    assert threads == ["trio-gossip-watch"] * 3
+
+
+def test_a_resting_watch_notices_when_threads_start_to_compute(monkeypatch):
+    monkeypatch.setattr(gil, "CHECK_SECONDS", 0.01)
+    monkeypatch.setattr(gil, "LATE_SECONDS", 0.01)
+    clocks = SimpleNamespace(process_time=lambda: 0, thread_time=lambda: 0)
+    monkeypatch.setattr(gil, "unpatched_time", clocks)
+
+    async def main():
+        watch = GilWatch()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch.run)
+            while not watch._conditions:
+                await trio.sleep(0.001)
+            assert has_interval(DEFAULT)
+            clocks.process_time = count(1).__next__
+            deadline = trio.current_time() + 20
+            while not has_interval(SHORT_INTERVAL):
+                assert trio.current_time() < deadline
+            nursery.cancel_scope.cancel()
+
+    trio.run(main)
+
+
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
 def test_a_forked_child_gets_the_default_interval_back():

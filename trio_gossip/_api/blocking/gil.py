@@ -3,6 +3,9 @@
 The thread gives the GIL up at each system call, and a ping takes several. Each time, it may then
 wait one switch interval for every thread that computes. Under a CPU limit those intervals stretch,
 until peers declare the member failed. A shorter interval costs the other threads little.
+
+The watch has a thread of its own, which is much cheaper to wake than trio's loop. So that thread
+makes the checks that are due every second, and wakes the member only if one finds something.
 """
 
 from __future__ import annotations
@@ -11,14 +14,19 @@ import math
 import sys
 import threading
 from contextlib import suppress
-from typing import Final
+from functools import partial
+from typing import TYPE_CHECKING, Final
 from weakref import WeakSet
 
 import trio
 
+from trio_gossip._runtime.watchdog import poll_in_task
 from trio_gossip._util.fork import call_in_children
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.real_clock import monotonic, unpatched_time
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 logger = get_logger("trio_gossip.outside.thread")
 
@@ -49,58 +57,88 @@ class GilWatch:
         self._warn_at = -math.inf
         self._was_late = False
         self._woken = monotonic(), unpatched_time.process_time()
-        """When the watched thread last woke up, and the CPU time of the process then."""
+        """When the watched thread was last known to be on time, and the process's CPU time then."""
+        self._stop = threading.Event()
+        self._thread = threading.Thread(target=self._guard, name="trio-gossip-watch", daemon=True)
+        self._conditions: dict[Callable[[], bool], Callable[[], None]] = {}
         _watches.add(self)
 
     async def run(self) -> None:
         """Check the current thread until cancelled."""
-        stop = threading.Event()
-        guard = threading.Thread(
-            target=self._guard, args=[stop], name="trio-gossip-watch", daemon=True
-        )
         with suppress(RuntimeError):  # the process has reached its limit of threads
-            guard.start()
+            self._thread.start()
         try:
             while True:
                 began, used = trio.current_time(), _used_by_other_threads()
                 self._woken = monotonic(), unpatched_time.process_time()
                 await trio.sleep(CHECK_SECONDS)
                 now = trio.current_time()
-                self.check(now, now - began, _used_by_other_threads() - used)
+                if not self.check(now, now - began, _used_by_other_threads() - used):
+                    self._woken = monotonic(), unpatched_time.process_time()
+                    await self.poll(self._is_process_busy)
         finally:
-            stop.set()
-            if guard.is_alive():  # it must not shorten the interval after the last restore
-                guard.join()
+            self._stop.set()
+            if self._thread.is_alive():  # it must not shorten the interval after the last restore
+                self._thread.join()
             self.restore()
 
-    def _guard(self, stop: threading.Event) -> None:
-        """Shorten the interval as soon as the watched thread is overdue.
+    async def poll(self, condition: Callable[[], bool]) -> None:
+        """Evaluate a condition once a second in the watch's thread, and return when it is true."""
+        if not self._thread.is_alive():
+            await poll_in_task(condition)
+            return
+        token, holds = trio.lowlevel.current_trio_token(), trio.Event()
+        self._conditions[condition] = partial(token.run_sync_soon, holds.set)
+        try:
+            await holds.wait()
+        finally:
+            self._conditions.pop(condition, None)
+
+    def _is_process_busy(self) -> bool:
+        """Return whether the process computes. Until it does, no thread can be starved."""
+        at, used = self._woken
+        now, now_used = monotonic(), unpatched_time.process_time()
+        if now_used - used > _BUSY_SHARE * (now - at):
+            return True
+        self._woken = now, now_used
+        return False
+
+    def _guard(self) -> None:
+        """Evaluate the conditions, and shorten the interval once the watched thread is overdue.
 
         A starved thread can take longer for one pass of its loop than its peers wait. This thread
         needs the GIL only once. It does not log, since a log handler may block.
         """
-        wait = CHECK_SECONDS + LATE_SECONDS
-        while not stop.wait(wait):
+        poll_at = wake_at = monotonic() + CHECK_SECONDS
+        while not self._stop.wait(wake_at - monotonic()):
+            if (now := monotonic()) >= poll_at:
+                poll_at = now + CHECK_SECONDS
+                for condition in self._conditions.copy():
+                    if condition() and (wake := self._conditions.pop(condition, None)):
+                        wake()
             at, used = self._woken
-            seconds = monotonic() - at
-            wait = CHECK_SECONDS + LATE_SECONDS - seconds
-            if wait <= 0:
-                wait = CHECK_SECONDS
-                if unpatched_time.process_time() - used > _BUSY_SHARE * seconds:
-                    self._shorten()
+            overdue_at = at + CHECK_SECONDS + LATE_SECONDS
+            wake_at = min(poll_at, overdue_at) if now < overdue_at else poll_at
+            if now >= overdue_at and unpatched_time.process_time() - used > _BUSY_SHARE * (
+                now - at
+            ):
+                self._shorten()
 
     def _shorten(self) -> None:
         if _has_interval(_DEFAULT_INTERVAL):
             sys.setswitchinterval(SHORT_INTERVAL)
             self._restore_at = -math.inf
 
-    def check(self, now: float, seconds: float, used: float) -> None:
-        """Judge a sleep that took ``seconds``, in which other threads ``used`` that much CPU."""
+    def check(self, now: float, seconds: float, used: float) -> bool:
+        """Judge a sleep that took ``seconds``, in which other threads ``used`` that much CPU.
+
+        Return whether the checks must go on: other threads compute, or the interval is short.
+        """
         is_busy = used > _BUSY_SHARE * seconds  # otherwise the whole process was paused
         is_late = is_busy and seconds > CHECK_SECONDS + LATE_SECONDS
         if is_late:
             self._shorten()
-        if is_late and not self._was_late and self._restore_at < math.inf:
+        if self._restore_at == -math.inf:
             logger.info("other threads keep this member waiting; shortening the switch interval")
         elif is_late and self._was_late and now >= self._warn_at:
             self._warn_at = now + _WARNING_SECONDS
@@ -116,6 +154,7 @@ class GilWatch:
             self._restore_at = now + CALM_SECONDS
         elif now >= self._restore_at:
             self.restore()
+        return is_busy or self._restore_at < math.inf
 
     def restore(self) -> None:
         """Restore the default interval, if this watch has shortened it."""

@@ -37,7 +37,7 @@ REPLAY_BURST: Final = 48 * 1024 * 1024
 MARK_SECONDS: Final = 10.0
 """Seconds between the time marks by which subscribers track a publisher's clock."""
 
-MARK_RATE: Final = 5.0
+MARK_RATE: Final = 1.0
 """Number of time marks per second above which a publisher with many readers sends them less often.
 In a large cluster they would otherwise cost more than the messages.
 """
