@@ -141,18 +141,19 @@ class TableWriter:
         held = before or context.table.tombstone(name, now=context.now)
         was = None if held is None else held.state
         was_active = before is not None and before.is_active
-        has_joined = member.is_active and not was_active
-        has_ended = not member.is_active and state is not was
+        is_active = member.is_active
+        has_joined = is_active and not was_active
+        has_ended = not is_active and state is not was
         if before is not None and before.address != member.address:
             reason = Reason.TAKEOVER
 
-        if state is not MemberState.SUSPECT:
+        if state is not MemberState.SUSPECT and name in self.suspicions:
             self.drop_suspicion(name)
         if entry is None:
             context.table.insert(member, now=context.now, rng=context.rng)
         else:
             context.table.replace(entry, member, now=context.now)
-        if has_joined:
+        if has_joined and entry is not None:
             context.timers.cancel(("reap", name))
         elif has_ended:
             context.timers.set(("reap", name), context.now + context.config.reap_time)
