@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 import trio
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
 from trio.testing import MockClock
 
 from tests.runtime.world import World
@@ -33,6 +34,9 @@ def pytest_generate_tests(metafunc) -> None:
 
 def pytest_collection_finish() -> None:
     """Exclude the thousands of collected tests and their modules from garbage collection."""
+    # Hypothesis registers its generator in the first property, and warns if it sees no reference
+    # to it. The collector does not report references from frozen objects, so run a property first.
+    given(st.none())(lambda _: None)()
     gc.collect()
     gc.freeze()
     gc.set_threshold(10_000)
