@@ -22,9 +22,10 @@ Parts (--only):
       idle member sends or receives per second, since each finds the CPU caches
       cold. After 48 MB of other memory traffic, bare AES-GCM took 40 us,
       encrypting 66 us, decrypting 84 us and decoding a ping 70 us (AMD EPYC).
-  send: The message flood of bench_loopback.py, unencrypted and encrypted in
-      turn. The two processes and the kernel share the cores; if other programs
-      are running, read the CPU time per message instead of the rate.
+  send: One process calls Cluster.send as fast as it can, and another counts
+      what Cluster.events delivers, unencrypted and encrypted in turn. The two
+      processes and the kernel share the cores; if other programs are running,
+      read the CPU time per message instead of the rate.
 """
 
 from __future__ import annotations

@@ -110,7 +110,7 @@ def main() -> None:
     harness.describe_run("Floods from a second process", parameters)
     print(
         f"flooder on core {cores[-1]}, flooded member on core {cores[0]}, three members on all "
-        f"{len(cores)}; SO_RCVBUF of a member as in bench_loopback"
+        f"{len(cores)}; members have the default SO_RCVBUF"
     )
     for is_sealed in (True, False):
         if (options.plain and is_sealed) or (options.sealed and not is_sealed):

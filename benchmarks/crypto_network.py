@@ -137,7 +137,7 @@ def send(options: argparse.Namespace) -> Tables:
         for at in range(rounds):
             print_note(f"flood {at + 1} of {rounds}")
             for name, (sender, receiver) in pairs.items():
-                values = {"to": receiver.name, "seconds": options.seconds, "size": 100, "rate": 0.0}
+                values = {"to": receiver.name, "seconds": options.seconds, "size": 100}
                 cpu = receiver.cpu_seconds()
                 flood = children.request(sender, "flood", **values)
                 count, seconds = _wait_for_delivery(children, receiver)

@@ -87,18 +87,6 @@ def print_measures(title: str, measures: Sequence[Measure]) -> None:
     sys.stdout.flush()
 
 
-def as_rates(measures: Sequence[Measure]) -> list[Measure]:
-    """Convert microseconds per turn into turns per second.
-
-    Measures with a zero sample are omitted: a short run never exercised them.
-    """
-    return [
-        Measure(measure.what, "1/s", [1e6 / sample for sample in measure.samples])
-        for measure in measures
-        if all(measure.samples)
-    ]
-
-
 def finish() -> None:
     """Print the load average again, since a busy machine explains a bad figure."""
     print(f"\nload after: {_load()}\n")

@@ -80,11 +80,6 @@ class Child:
         kilobytes = status.partition("VmRSS:")[2].split()[0]
         return int(kilobytes) * 1024 / 1e6
 
-    def wake_ups(self) -> int:
-        """Return the number of voluntary context switches of the main thread."""
-        status = Path(f"/proc/{self.process.pid}/status").read_text()
-        return int(status.partition("\nvoluntary_ctxt_switches:")[2].split()[0])
-
 
 class Children:
     """The child processes of a benchmark, as a context manager that kills them on exit."""
@@ -120,10 +115,10 @@ class Children:
         path = Path(__file__).resolve().parent / "worker.py"
         return self.start(name, [sys.executable, str(path), sealing])
 
-    def agent(self, name: str, *options: str, port: int = 0) -> Child:
+    def agent(self, name: str, *options: str) -> Child:
         """Start ``trio-gossip agent``, which leaves the cluster when this process exits."""
         command = [sys.executable, "-m", "trio_gossip", "--log-level", "error", "agent", "--json"]
-        command += ["--leave-at-eof", "--name", name, "--bind", f"127.0.0.1:{port}", *options]
+        command += ["--leave-at-eof", "--name", name, "--bind", "127.0.0.1:0", *options]
         return self.start(name, command)
 
     def start(self, name: str, command: list[str]) -> Child:

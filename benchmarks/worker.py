@@ -35,7 +35,6 @@ class Worker:
         self._sealing = sealing
         self._nursery = nursery
         self._clusters: dict[str, Cluster] = {}
-        self._running: dict[trio.CancelScope, trio.Event] = {}
         self._received = 0
         self._first = self._last = 0.0
         self._arrivals: dict[str, list[float]] = {}
@@ -49,27 +48,15 @@ class Worker:
     async def _run_member(
         self, name: str, changes: dict[str, Any], *, task_status: trio.TaskStatus[Cluster]
     ) -> None:
-        with trio.CancelScope() as scope:
-            ended = self._running[scope] = trio.Event()
-            async with await self._open_transport() as transport:
-                config = Config.lan(name=name, **changes)
-                await serve_cluster(config, transport, task_status=task_status)
-        ended.set()
+        async with await self._open_transport() as transport:
+            config = Config.lan(name=name, **changes)
+            await serve_cluster(config, transport, task_status=task_status)
 
     async def _open_transport(self) -> Transport:
         transport = await open_socket_transport("127.0.0.1", 0)
         if self._sealing == "plain":
             return transport
         return EncryptedTransport(transport, Keyring([bytes(32)]), b"bench", self._sealing)
-
-    async def close(self) -> dict[str, Any]:
-        """Stop all members immediately, without a leave message."""
-        for scope, ended in self._running.items():
-            scope.cancel()
-            await ended.wait()
-        self._running.clear()
-        self._clusters.clear()
-        return {}
 
     async def join(self, seed: str, expect: int) -> dict[str, Any]:
         """Join all local members concurrently, and wait until each sees ``expect`` members."""
@@ -97,19 +84,12 @@ class Worker:
         times[name] = time.monotonic()
 
     async def statistics(self) -> dict[str, Any]:
-        """Return the transport counters of each member."""
+        """Return the number of datagrams that each member has sent."""
         counted = {}
         for name, cluster in self._clusters.items():
             seen: Any = cluster.statistics().transport
-            counted[name] = {
-                "packets": seen.packets_sent,
-                "bytes": seen.bytes_sent,
-                "streams": seen.streams_opened,
-                "dropped": sum(seen.packets_dropped.values()),
-                "receive_buffer": seen.receive_buffer,
-                "members": len(cluster.members()),
-            }
-        return {"nodes": counted, "time": time.monotonic()}
+            counted[name] = {"packets": seen.packets_sent}
+        return {"nodes": counted}
 
     # -- broadcasts ---------------------------------------------------------------------
 
@@ -161,40 +141,19 @@ class Worker:
         self._received = 0
         return answer
 
-    async def flood(self, to: str, seconds: float, size: int, rate: float) -> dict[str, Any]:
-        """Send ``rate`` datagrams per second, or as many as possible if ``rate`` is 0."""
+    async def flood(self, to: str, seconds: float, size: int) -> dict[str, Any]:
+        """Send as many datagrams as possible."""
         (cluster,) = self._clusters.values()
         payload = os.urandom(size)
         started = time.monotonic()
         cpu = time.process_time()
         sent = 0
         while (passed := time.monotonic() - started) < seconds:
-            if rate and sent > rate * passed:
-                await trio.sleep(0.0005)
-                continue
             for _ in range(CHECKPOINT_EVERY):
                 cluster.send(to, payload)
             sent += CHECKPOINT_EVERY
             await trio.lowlevel.checkpoint()
         return {"sent": sent, "seconds": passed, "cpu": time.process_time() - cpu}
-
-    async def reliably(self, to: str, seconds: float, size: int, at_once: int) -> dict[str, Any]:
-        """Send acknowledged messages from ``at_once`` concurrent tasks."""
-        (cluster,) = self._clusters.values()
-        payload = os.urandom(size)
-        started = time.monotonic()
-        sent = 0
-
-        async def send_one_after_another() -> None:
-            nonlocal sent
-            while time.monotonic() - started < seconds:
-                await cluster.send_reliable(to, payload)
-                sent += 1
-
-        async with trio.open_nursery() as nursery:
-            for _ in range(at_once):
-                nursery.start_soon(send_one_after_another)
-        return {"sent": sent, "seconds": time.monotonic() - started}
 
 
 async def serve(make_worker: Callable[[trio.Nursery], object]) -> None:

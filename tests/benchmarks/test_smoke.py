@@ -20,15 +20,12 @@ OPTIONS = {
     "everyday": "--quick rooms calls idle",
     "exchange": "--nodes 10",
     "floods": "--quick --seconds 0.5 --calm 0.8 --sealed --only replayed",
-    "heal": "--runs 1 --nodes 6 --cut 90",
-    "hostile": "--repeats 1 --limit-ms inf",
-    "loopback": "--quick --only messages",
-    "questions": "--kinds plain --tasks 1 --rounds 1 --seconds 0.1",
+    "loopback": "--quick --only fleet --rounds 1",
     "simulation": "--quick --rounds 1",
     "sync": "--only rest --sizes 8 --rest 10",
     "topics": "--quick --kinds topics",
 }
-"""Options of the scripts for which ``--quick`` is missing or takes too long."""
+"""Options of the scripts for which ``--quick`` takes too long."""
 
 
 @pytest.mark.long

@@ -32,7 +32,7 @@ CORPUS = Path(__file__).resolve().parent / "corpus"
 """The committed corpus of small inputs, with one folder per target."""
 
 INPUT_BYTES_MAX = 2048
-"""Maximum size of a generated input. The ``bench_hostile`` benchmark covers the largest packets."""
+"""Maximum size of a generated input. ``tests/codec/test_hostile*.py`` have larger packets."""
 
 TARGETS = {
     target.__name__: target
