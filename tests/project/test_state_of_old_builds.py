@@ -1,5 +1,8 @@
-"""Readiness, the handover and the store, with a real process of each released build as the peer."""
+"""Readiness, the handover, the store and the version shown, beside a process of each release."""
 
+import json
+import subprocess
+import sys
 import threading
 from contextlib import contextmanager
 
@@ -62,3 +65,25 @@ def test_a_member_is_ready_beside_a_build_without_state_and_leaves_its_keys_ther
             new.shared.delete("never written")
             new.shared.set_text("key", LONG)
         wait_until(lambda: ("StateChange", f"key {LONG}") in old.events)
+
+
+@pytest.mark.parametrize(
+    ("commit", "version"),
+    [
+        ("c75463d", "0.1 to 0.3"),
+        ("ceea515", "0.2 or 0.3"),
+        ("c5995c5", "0.2 or 0.3"),
+        ("b6d79b4", "0.4"),
+        ("7aa067c", "0.5"),
+    ],
+)
+def test_members_shows_the_version_of_an_older_member(commit, version, tmp_path_factory):
+    control = tmp_path_factory.mktemp("control") / "s"  # the path of a Unix socket must be short
+    command = [sys.executable, "-m", "trio_gossip", "members", "--json", "--control", control]
+    with old_member(unpack(commit, tmp_path_factory.mktemp("old"))) as (old, _):
+        seeds = [f"{HOST}:{old.port}"]
+        with start_member("new", f"{HOST}:0", meta=b"new", join=seeds, control=control) as new:
+            new.within(PATIENCE).wait_ready()
+            done = subprocess.run(command, capture_output=True, check=True, timeout=PATIENCE)
+    shown = {each["name"]: each["version"] for each in json.loads(done.stdout)["members"]}
+    assert shown["old"] == version

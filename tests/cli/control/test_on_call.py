@@ -12,6 +12,7 @@ from tests.cli.processes import PATIENCE, agent, command, running
 from trio_gossip._control.handlers import MONITORS_MAX
 from trio_gossip._control.server import RequestError
 from trio_gossip._control.wire import pack
+from trio_gossip._util.version import VERSION
 from trio_gossip.cli.control.client import info_lines
 from trio_gossip.cli.control.members import LEFT_SHOWN, member_lines, shortened
 
@@ -62,6 +63,19 @@ def test_piped_output_has_one_line_per_member_with_its_full_name():
     _, line, _, _ = member_lines({"members": [member(POD + "a", "failed")]})
     assert line.startswith(f"{POD}a  ")
     assert line.endswith(WHY)
+
+
+@pytest.mark.parametrize("width", [None, 80])
+def test_the_version_has_a_column_unless_no_member_has_one(width):
+    def table(*versions):
+        members = [member(POD + str(at)) | {"version": each} for at, each in enumerate(versions)]
+        return list(member_lines({"members": members}, width=width))
+
+    title, first, second, *_ = table("0.6", "0.2 or 0.3")
+    start = title.index("version")
+    assert [line[start:].strip() for line in (first, second)] == ["0.6", "0.2 or 0.3"]
+    assert width is None or len(second) <= width
+    assert "version" not in table(None, None)[0]
 
 
 def test_shortened_names_that_differ_only_in_the_middle_stay_distinct():
@@ -144,6 +158,7 @@ async def test_a_failed_member_is_listed_explained_and_forgotten():
         ours = ("--control", "...-a")
         found = json.loads(await output_of("members", "--json", *ours))["members"][-1]
         assert (found["name"], found["state"]) == (c, "failed")
+        assert found["version"] == VERSION.rpartition(".")[0]
         assert found["why"].startswith(WHY)
         assert "2 of 3 active" in await output_of("info", *ours)
         assert f"{c} failed: {WHY}" in await output_of("explain", *ours)
