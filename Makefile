@@ -21,8 +21,8 @@ MINUTES ?= 10
 
 help:
 	@echo "make demo       run three local agents through a crash, a restart and a leave"
-	@echo "make test       run the quick tests (under three minutes on two cores)"
-	@echo "make test-long  run the tests marked long, including real web servers (about 15 minutes)"
+	@echo "make test       run the quick tests (about 2 minutes on two cores)"
+	@echo "make test-long  run the tests marked long, including real web servers (about 13 minutes)"
 	@echo "make test-all   run the quick and the long tests together"
 	@echo "make peers      test against Go members and Prometheus, installing them if needed (Debian)"
 	@echo "make windows    check the main paths on Windows Python under Wine (needs wine64 and micromamba)"
@@ -34,9 +34,11 @@ help:
 	@echo "make fuzz       fuzz every parser with atheris for $(MINUTES) minutes (MINUTES=n, RUNS=n, TARGET=name)"
 	@echo "make fuzz-short fuzz every parser with the same 500 inputs in every run"
 	@echo "make lint       run ruff, mypy --strict and pyright"
+	@echo "make format     apply ruff's formatting and automatic fixes"
 	@echo "make cover      run the tests with branch coverage, and enforce its thresholds"
-	@echo "make bench      run every benchmark (a few minutes)"
+	@echo "make bench      run every benchmark (over an hour)"
 	@echo "make docs       build the manual in docs/_build/html"
+	@echo "make clean      remove $(VENV), the built manual and the caches"
 
 $(VENV)/bin/python:
 	$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "trio-gossip needs Python 3.11 or later; run make PYTHON=/path/to/python3.11")'
