@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import get_args
 
-from signatures import short_signature
+from signatures import async_prefix, short_arguments
 
 import trio_gossip as api
 from trio_gossip import open_member, start_member
@@ -68,9 +68,11 @@ def overview() -> str:
         "The API at a glance",
         "===================",
         "",
+        ".. currentmodule:: trio_gossip",
+        "",
         "Await the functions that are marked ``async``. Arguments after ``*`` are keyword-only.",
         "The ``_json`` and ``_text`` variants encode and decode for you.",
-        ":doc:`cluster` has the types, defaults and exceptions.",
+        "Each name links to its types and exceptions in :doc:`cluster`.",
     ]
     methods = dict(_members(api.Cluster))
     for title, (things, names) in PARTS.items():
@@ -95,7 +97,8 @@ def overview() -> str:
 def _tree(error: type[Exception], depth: int) -> Iterator[str]:
     """Yield a nested list of an exception and its public subclasses."""
     others = [each.__name__ for each in error.__bases__[error is not api.KeyringError :]]
-    text = f"``{error.__name__}``{f' (also ``{others[0]}``)' if others else ''}: {_sentence(error)}"
+    also = f" (also ``{others[0]}``)" if others else ""
+    text = f":exc:`{error.__name__}`{also}: {_sentence(error)}"
     yield from textwrap.wrap(
         text, 96, initial_indent="  " * depth + "* ", subsequent_indent="  " * (depth + 1)
     )
@@ -134,8 +137,11 @@ def _entry(name: str, thing: object, also: str = "") -> list[str]:
     """Return the lines for one object: its signature and the first sentence of its docstring."""
     thing = thing.__get__(None, object) if isinstance(thing, classmethod) else thing
     is_function = callable(thing) and not inspect.isclass(thing)
-    shown = short_signature(name, thing) if is_function else name
-    return [f"``{shown}``", *textwrap.wrap(_sentence(thing) + also, 96, **_INDENTED)]
+    shown = f":obj:`{name}`"
+    if is_function:
+        prefix = async_prefix(thing).strip()
+        shown = f"{f'``{prefix}`` ' if prefix else ''}{shown}\\ ``{short_arguments(thing)}``"
+    return [shown, *textwrap.wrap(_sentence(thing) + also, 96, **_INDENTED)]
 
 
 _INDENTED = {"initial_indent": "   ", "subsequent_indent": "   "}

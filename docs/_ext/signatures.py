@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from enum import Enum
 
 
 def async_prefix(function: Callable[..., object]) -> str:
@@ -16,11 +17,14 @@ def async_prefix(function: Callable[..., object]) -> str:
     return ""
 
 
-def short_signature(name: str, function: Callable[..., object]) -> str:
-    """Return a signature without types and defaults, such as ``async join(seeds, *, remember)``."""
+def short_arguments(function: Callable[..., object]) -> str:
+    """Return the arguments with defaults but without types, such as ``(key, count=1)``."""
     parameters = [
-        each.replace(annotation=each.empty, default=each.empty)
+        each.replace(
+            annotation=each.empty,
+            default=each.default.value if isinstance(each.default, Enum) else each.default,
+        )
         for each in inspect.signature(function).parameters.values()
         if each.name != "self"
     ]
-    return f"{async_prefix(function)}{name}{inspect.Signature(parameters)}"
+    return str(inspect.Signature(parameters))
