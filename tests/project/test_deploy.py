@@ -155,9 +155,9 @@ def test_the_agent_accepts_the_systemd_unit_options(monkeypatch, secrets):
 
 
 def documented_commands() -> list[str]:
-    """Return the arguments of each trio-gossip command in the page and in the files."""
+    """Return the arguments of each trio-gossip command in the pages and in the files."""
     found = []
-    for path in (DOCS / "deploy.rst", *project_files(FILES)):
+    for path in (DOCS / "deploy.rst", DOCS / "deploy_agents.rst", *project_files(FILES)):
         lines = path.read_text().replace("\\\n", " ").splitlines()
         shown = [line for line in lines if re.match(r" +[$#] ", line)]
         quoted = re.findall(r"``trio-gossip ([^`]+)``", "\n".join(lines))
