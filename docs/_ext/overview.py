@@ -98,7 +98,7 @@ def _tree(error: type[Exception], depth: int) -> Iterator[str]:
     """Yield a nested list of an exception and its public subclasses."""
     others = [each.__name__ for each in error.__bases__[error is not api.KeyringError :]]
     also = f" (also ``{others[0]}``)" if others else ""
-    text = f":exc:`{error.__name__}`{also}: {_sentence(error)}"
+    text = f":exc:`{_target(error.__name__)}`{also}: {_sentence(error)}"
     yield from textwrap.wrap(
         text, 96, initial_indent="  " * depth + "* ", subsequent_indent="  " * (depth + 1)
     )
@@ -107,6 +107,11 @@ def _tree(error: type[Exception], depth: int) -> Iterator[str]:
     for each in public:
         if inspect.isclass(each) and each.__bases__[0] is error:
             yield from _tree(each, depth + 1)
+
+
+def _target(name: str) -> str:
+    """Return the target of a link. The keyring's classes are documented in their own package."""
+    return f"~trio_gossip_transports.{name}" if name in ("Keyring", "KeyringError") else name
 
 
 def _members(owner: type) -> Iterator[tuple[str, object]]:
@@ -137,7 +142,7 @@ def _entry(name: str, thing: object, also: str = "") -> list[str]:
     """Return the lines for one object: its signature and the first sentence of its docstring."""
     thing = thing.__get__(None, object) if isinstance(thing, classmethod) else thing
     is_function = callable(thing) and not inspect.isclass(thing)
-    shown = f":obj:`{name}`"
+    shown = f":obj:`{_target(name)}`"
     if is_function:
         prefix = async_prefix(thing).strip()
         shown = f"{f'``{prefix}`` ' if prefix else ''}{shown}\\ ``{short_arguments(thing)}``"
