@@ -46,17 +46,22 @@ def test_what_counts_as_async():
     assert not any(map(_seems_async, plain))
 
 
-def test_a_function_that_returns_nothing_is_not_called_again_for_lack_of_a_loop():
+@pytest.mark.parametrize("returns_zero", [False, True])
+def test_a_function_that_returns_nothing_is_not_called_again_for_lack_of_a_loop(returns_zero):
     mails = []
 
     def report():
         mails.append(1)
         asyncio.get_running_loop()
 
+    def command():
+        report()
+        return 0
+
     async def main(network):
         async with network.clusters("a") as (a,):
             with pytest.raises(JobFailedError, match="no running event loop"):
-                await a.run_once("job", report, attempts=1)
+                await a.run_once("job", command if returns_zero else report, attempts=1)
 
     play(main)
     assert mails == [1]

@@ -37,6 +37,9 @@ THREADS_MAX: Final = 64
 Further runs wait, and that counts towards their ``timeout``.
 """
 
+_CONSTANTS: Final = frozenset({"LOAD_CONST", "LOAD_SMALL_INT", "LOAD_COMMON_CONSTANT"})
+"""The instructions that load a constant. Python 3.14 and 3.15 use the last two."""
+
 _NEEDS_LOOP: Final = ("no running event loop", "no current event loop", "from async context")
 
 _BRIDGES: Final = frozenset(
@@ -216,7 +219,7 @@ def _needs_loop(function: Any, error: RuntimeError) -> bool:
     returned = {"CALL"}
     if (code := getattr(inspect.unwrap(function), "__code__", None)) is not None:
         steps = pairwise(each.opname for each in dis.get_instructions(code))
-        returned = {before for before, step in steps if step == "RETURN_VALUE"} - {"LOAD_CONST"}
+        returned = {before for before, step in steps if step == "RETURN_VALUE"} - _CONSTANTS
     if "through trio.from_thread" in str(error):  # as in ``return report(cluster.members())``
         return any(each.startswith("CALL") for each in returned)
     return bool(returned) and any(words in str(error) for words in _NEEDS_LOOP)
