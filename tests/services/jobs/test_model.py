@@ -26,6 +26,18 @@ def test_every_promise_and_its_opposite_holds(gossip_seed, released, previous):
     assert dict(history.play().faults) == {}, history.steps
 
 
+def test_members_that_start_together_use_no_relay_on_a_healthy_network():
+    """A runner that seems to need relays would give up its jobs."""
+    histories = [History(seed, Build(CurrentProgram), None) for seed in range(0, 40, 4)]
+    peers = []
+    for world in [each.world for each in histories if not each.world.loss]:
+        world.run_for(25)
+        for process in world.processes.values():
+            peers += process.program.board.tables.peers.values()
+    assert len(peers) >= 100
+    assert not any(peer.is_relayed for peer in peers)
+
+
 def test_the_model_finds_the_faults_of_the_last_release(released):
     found = {kind for seed in range(3) for kind in History(seed, released, released).play().faults}
     assert found >= {"two runners", "period lost silently", "once-only job ran again"}
