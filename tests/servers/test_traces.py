@@ -15,6 +15,7 @@ from tests.project.mixed import PATIENCE, ROOT, unpack
 from tests.spans import paths, record_spans
 from trio_gossip import start_member
 from trio_gossip._runtime.rpc import client
+from trio_gossip._util.version import VERSION
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
@@ -46,9 +47,9 @@ def declare_entry_point(folder):
     group = "opentelemetry_instrumentor"
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     ((name, value),) = project["entry-points"][group].items()
-    info = folder / f"trio_gossip-{project['version']}.dist-info"
+    info = folder / f"trio_gossip-{VERSION}.dist-info"
     info.mkdir()
-    (info / "METADATA").write_text(f"Name: trio-gossip\nVersion: {project['version']}\n")
+    (info / "METADATA").write_text(f"Name: trio-gossip\nVersion: {VERSION}\n")
     (info / "entry_points.txt").write_text(f"[{group}]\n{name} = {value}\n")
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import runpy
+from contextlib import closing
 
 import pytest
 
@@ -75,7 +76,8 @@ def test_a_flask_worker_is_a_member_once_started(run):
     a, run_example = run
     example = run_example("web_flask.py")
     assert names(a) == {"a"}
-    with example["cluster"]():
+    # Each request counts as a user of the member, so the end of a `with` block would not stop it.
+    with closing(example["cluster"]()):
         for _ in range(2):
             found = example["app"].test_client().get("/members").json
             assert {*found} == names(a)
