@@ -27,11 +27,13 @@ fetch() {
 
 [ "$(uname -sm)" = "Linux x86_64" ] || skip "it needs Linux on x86-64"
 PATH=$PATH:/usr/lib/wine:/usr/sbin
-for needed in wine64:wine64 ld:binutils ip:iproute2 unshare:util-linux; do
+for needed in wine64:wine64 ld:binutils ip:iproute2 {unshare,setarch}:util-linux; do
     command -v "${needed%:*}" >/dev/null || skip "it needs ${needed%:*}, from Debian's package ${needed#*:}"
 done
 # Every process in the PID namespace, including Wine's server, ends with the checks.
-isolated=(unshare --map-root-user --net --pid --fork --mount-proc --kill-child)
+# Debian's Wine has no preloader. With random addresses, the heap of a new process sometimes covers
+# 0x7ffe0000, where Windows keeps shared data, and the process dies before it runs any code.
+isolated=(unshare --map-root-user --net --pid --fork --mount-proc --kill-child setarch --addr-no-randomize)
 "${isolated[@]}" ip link set lo up 2>/dev/null || skip "it needs permission to create namespaces"
 
 work=$(mktemp -d)
