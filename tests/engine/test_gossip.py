@@ -245,6 +245,22 @@ def test_a_round_sends_at_most_cold_packets_packets():
     assert most == 2, "broadcasts with different transmit counts must go to different successors"
 
 
+def test_a_round_fills_no_packet_for_a_successor_whose_copy_is_not_due(monkeypatch):
+    bench = quiet(*MEMBERS)
+    outbox = type(bench.engine._context.outbox)
+    fill, packets = outbox.gossip_packet, []
+
+    def record(*arguments):
+        packets.append(fill(*arguments))
+        return packets[-1]
+
+    monkeypatch.setattr(outbox, "gossip_packet", record)
+    bench.do("broadcast", b"x")
+    bench.wait(5.0)
+    assert len(packets) > bench.engine._context.queue.pace.eager
+    assert None not in packets
+
+
 def test_pace_only_blocks_the_non_eager_levels_that_are_not_selected():
     never = float("inf")
     pace = Pace(copies=8, eager=4, gaps=(0.05, 0.1), interval=0.05, packets=6).only(range(5, 8, 2))

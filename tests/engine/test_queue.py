@@ -85,6 +85,18 @@ def test_eager_messages_go_first_and_other_due_messages_fill_the_packet():
     assert lane.head_size(Pace(6, 0, (9.0,), 1.0, 1), 0.2) == 0
 
 
+def test_the_due_levels_are_those_from_which_a_packet_would_be_filled():
+    subject, _ = queue()
+    subject.pace = Pace(copies=6, eager=1, gaps=(0.125, 0.25), interval=1.0, packets=1)
+    assert subject.due_levels(0.0) == set()
+    for lane, sent in ((subject.membership, 1), (subject.service, 2), (subject.user, 0)):
+        lane.put("a", b"%d..." % sent)
+        lane.cool("a", sent, 0.0)
+    assert [subject.due_levels(now) for now in (0.0, 0.125, 0.25)] == [{0}, {0, 1}, {0, 1, 2}]
+    assert sorted(subject.fill(PacketRoom(100), 0.125)) == [b"0...", b"1..."]
+    assert [subject.due_levels(now) for now in (0.125, 0.25)] == [set(), {1, 2}]
+
+
 def test_fill_gives_up_on_a_lane_full_of_messages_from_the_recipient():
     lane = Lane(100_000, Drops())
     for number in range(10_000):

@@ -85,8 +85,8 @@ class Gossiper:
             return  # the gossip rounds will send them
         targets: list[Entry] = []
         missed = 0
-        while queue.hot_size:
-            is_full = queue.hot_size >= FULL_SHARE * context.packet_limit
+        while hot_size := queue.hot_size:
+            is_full = hot_size >= FULL_SHARE * context.packet_limit
             any_at = self._any.ready_at(context.now)
             _, batch = self._backlog(queue.pace)
             full_at = self._full.ready_at(context.now, batch) if is_full else math.inf
@@ -168,15 +168,19 @@ class Gossiper:
         pace = context.queue.pace
         after = context.successors(context.now, self._wanted, pace.copies - pace.eager + 1)
         receivers: list[Entry] = []
+        due = context.queue.due_levels(context.now)
         for turn in range(min(len(after), pace.copies - pace.eager)):
-            if len(receivers) == pace.packets or context.queue.next_due() > context.now:
+            if len(receivers) == pace.packets or not due:
                 break
-            entry = after[(turn + 1) % len(after)]
             # With fewer successors than transmissions, the successors take turns.
             levels = range(pace.eager + turn, pace.copies, len(after))
+            if min(due) >= pace.eager and due.isdisjoint(levels):
+                continue  # most turns have nothing to send, and filling a packet is costly
+            entry = after[(turn + 1) % len(after)]
             receivers += [entry] * self._send_updates(
                 entry.member, pace.only(levels), pace.packets - len(receivers)
             )
+            due = context.queue.due_levels(context.now)
         return receivers
 
     def _wanted(self, entry: Entry) -> bool:
