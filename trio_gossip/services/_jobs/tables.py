@@ -309,6 +309,10 @@ class Tables:
         if not row.period.serial:
             return row
         mark = self._records[name].mark
+        if 0 < mark.due <= mark.at and mark.period > 1:
+            # A release without records keeps the period with the highest serial, so a late attempt
+            # would make it forget a later period. It never catches up, so it needs no such attempt.
+            return row._replace(period=Period(mark.period - 1, mark.period - 1))
         return row._replace(period=Period(mark.origin, mark.period) if mark.origin else NO_PERIOD)
 
     def message_for(

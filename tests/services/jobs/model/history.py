@@ -267,7 +267,7 @@ class History:
         name = self.some_runner()
         self.world.ahead[name] = self.rng.choice([-1, 1]) * self.rng.choice([3, 35, 30 * 86_400])
         self.rest(1, 25)
-        self.world.ahead[name] = 0.0
+        self.world.ahead[name], self.ledger.corrected_at[name] = 0.0, self.world.now
         for _ in range(self.rng.choice([0, 0, 3])):
             self.deploy()
 

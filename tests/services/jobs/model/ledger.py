@@ -63,13 +63,14 @@ class Ledger:
         faults: The descriptions of each kind of fault.
         splits: The intervals in which some members could not reach each other, even indirectly.
         crashed_at: The times at which processes crashed.
+        corrected_at: The time at which each host's wrong clock was last corrected.
     """
 
     def __init__(self, world):
         self.world = world
         self.runs, self.missed = defaultdict(list), defaultdict(list)
         self.faults, self.totals = defaultdict(list), Counter()
-        self.splits, self.crashed_at, self.waiting = [], {}, set()
+        self.splits, self.crashed_at, self.corrected_at, self.waiting = [], {}, {}, set()
         self._right_clock, self._triggers = set(), []
 
     def fault(self, kind, text):
@@ -103,7 +104,9 @@ class Ledger:
             self.fault("token fell", who)
         if work.is_once and any(map(self._is_lasting_success, earlier)):
             self.fault("once-only job ran again", who)
-        if run.period and not self.world.ahead[run.process.name]:
+        # A period is chosen some milliseconds before its run begins.
+        was_wrong = run.began < self.corrected_at.get(run.process.name, -math.inf) + 0.1
+        if run.period and not (self.world.ahead[run.process.name] or was_wrong):
             twins = [e for e in earlier if e.period == run.period and e in self._right_clock]
             is_repeat = any(self._is_lasting_success(e) or not work.again for e in twins)
             if is_repeat and not (run.process.is_old and run.began < run.process.woke_at + 1):
