@@ -225,6 +225,30 @@ def test_two_quick_sigterms_end_a_program_that_calls_itself_cleanly():
     assert run(CALLS_ITSELF) == (-signal.SIGTERM, "3")
 
 
+ALREADY_STOPPING = """
+def finish():
+    begun.set()
+    wait_for_drain()
+    signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)  # as Hypercorn does
+    while not signal.getsignal(signal.SIGTERM).was_called:
+        time.sleep(0.01)
+
+async def main():
+    global cluster
+    async with open_member(**arguments) as cluster:
+        cluster.add_every("job", 0.1, finish, tag="is=b")
+        await asyncio.to_thread(begun.wait)
+    await asyncio.sleep(0.05)
+    print("cleaned up", flush=True)
+    await asyncio.Event().wait()
+asyncio.run(main())
+"""
+
+
+def test_sigterm_during_a_drain_leaves_time_for_the_cleanup_and_then_ends_the_program():
+    assert run(ALREADY_STOPPING) == (-signal.SIGTERM, "cleaned up")
+
+
 COMPARE = """
 import builtins, gc, resource, socket, trio, warnings
 import trio_gossip._api.blocking.start
