@@ -275,6 +275,7 @@ class JobsMixin(OwnersMixin):
             maker = self._maker(key, tag, majority_of, voters, False)
             spec = maker.once(attempts, timeout)
             bound = self._bind(function, args)
+            bound.check_arguments()
         await self._driver.jobs.serve(spec, bound)
 
     def _maker(self, key: str, *options: Any, is_added: bool = False) -> SpecMaker:

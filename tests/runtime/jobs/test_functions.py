@@ -12,9 +12,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 import trio
+import trio.testing
 
 from tests.runtime.jobs.test_hosted import HERE, PATIENCE, play
-from trio_gossip import JobFailedError, current_job, start_member
+from trio_gossip import JobFailedError, current_job, open_member, start_member
 from trio_gossip._runtime.jobs.function import _seems_async
 from trio_gossip.testing.kit.loop import VirtualLoop
 
@@ -23,6 +24,10 @@ TENANT = ContextVar("tenant")
 
 async def nothing(*_):
     pass
+
+
+def run_sync(coroutine):
+    return asyncio.run(coroutine)
 
 
 class Callable:
@@ -43,6 +48,7 @@ def test_what_counts_as_async():
     plain = [print, Callable, lambda: print(1), lambda: asyncio.run(nothing())]
     plain += [wraps(nothing)(lambda: asyncio.run(nothing())), lambda: trio.from_thread.run_sync(id)]
     plain += [lambda: asyncio.run_coroutine_threadsafe(nothing(), thing).result()]
+    plain += [lambda: run_sync(nothing()), wraps(nothing)(lambda: run_sync(nothing()))]
     assert not any(map(_seems_async, plain))
 
 
@@ -79,7 +85,7 @@ def generator():
     yield
 
 
-@pytest.mark.parametrize("function", [generator, None])
+@pytest.mark.parametrize("function", [generator, None, run_sync])
 def test_a_wrong_function_is_refused_and_logged_on_asyncio(function, caplog):
     async def main(network):
         async with network.clusters("a") as (a,):
@@ -88,6 +94,46 @@ def test_a_wrong_function_is_refused_and_logged_on_asyncio(function, caplog):
 
     play(main)
     assert caplog.text.count("the job 'job' is not offered") == 1
+
+
+async def test_a_once_only_function_that_lacks_an_argument_is_refused_on_trio(three):
+    with pytest.raises(TypeError, match="cannot be called as a job"):
+        await three[0].run_once("job", run_sync, attempts=1)
+
+
+@pytest.mark.parametrize("function", [lambda: generator(), lambda: (nothing() for _ in "ab")])
+async def test_a_function_that_returns_a_generator_has_not_succeeded(three, function, caplog):
+    with pytest.raises(JobFailedError):
+        await three[0].run_once("job", function, attempts=1)
+    assert "returned a generator" in caplog.text
+
+
+def test_ctrl_c_on_trio_keeps_a_job_until_its_thread_has_ended():
+    steps = []
+
+    def migrate():
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        assert current_job()._stopping.wait(PATIENCE)
+        trio.from_thread.run(wait_until_idle, trio_token=token)
+        steps.append("migrated")
+
+    async def wait_until_idle():
+        await trio.testing.wait_all_tasks_blocked()
+
+    async def main():
+        nonlocal token
+        token = trio.lowlevel.current_trio_token()
+        async with open_member("a", HERE) as member:
+            with pytest.raises(KeyboardInterrupt):
+                await member.run_once("job", migrate)
+            steps.append(member.jobs()[0].last_outcome)
+
+    token, before = None, signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        trio.run(main)
+    finally:
+        signal.signal(signal.SIGINT, before)
+    assert steps == ["migrated", "succeeded"]
 
 
 async def test_a_plain_function_runs_once_in_a_thread_with_its_context_on_trio(three):
@@ -201,8 +247,9 @@ def test_a_blocking_member_runs_added_jobs_in_threads_of_its_own():
 
     TENANT.set("shop")
     with start_member("a", HERE) as member:
-        with pytest.raises(TypeError, match="must be a plain function"):
-            member.add_singleton("job", nothing)
+        for function in (nothing, Callable()):
+            with pytest.raises(TypeError, match="must be a plain function"):
+                member.add_singleton("job", function)
         handle = member.add_singleton("job", poll)
         assert seen.get(timeout=PATIENCE) == "shop"
         handle.remove()
@@ -250,6 +297,23 @@ def test_threads_that_outlast_their_timeout_are_logged_and_do_not_pile_up(stuck,
     play(main)
     assert "a thread of the job 'job' is still working after its timeout" in caplog.text
     assert "an earlier run has not ended" in caplog.text
+
+
+def test_a_singleton_waits_quietly_for_the_run_of_the_periodic_job_that_it_replaces(stuck, caplog):
+    async def main(network):
+        async with network.clusters("a") as (a,):
+            handle, began = a.add_every("job", 1, stuck, "a"), asyncio.Event()
+            while not stuck.began:
+                await asyncio.sleep(0.1)
+            handle.remove()
+            a.add_singleton("job", lambda: asyncio.sleep(0, began.set()))
+            await asyncio.sleep(1)
+            assert not began.is_set()
+            stuck.released.set()
+            await began.wait()
+
+    play(main)
+    assert "is not offered" not in caplog.text
 
 
 @pytest.mark.parametrize("kind", [("add_every", "job", 0.01), ("add_singleton", "job")])

@@ -35,7 +35,9 @@ class JobsProxy:
         start = partial(self._thread.start, getattr(self._inside, method), *first, **options)
         threads = self._inside._driver.jobs.threads
         with logging_mistakes(first[0]):
-            self._backend.job_function(function, args, threads)  # raises for a wrong function
+            bound = self._backend.job_function(function, args, threads)  # checks the function
+            if method == "run_once":  # or it would be tried again for ever
+                bound.check_arguments()
         return self._backend.run_job(f"Cluster.{method}", start, function, args, threads)
 
     def _add(self, method: str, key: str, *rest: Any, **options: Any) -> JobHandle:

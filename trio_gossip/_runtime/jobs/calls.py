@@ -101,8 +101,7 @@ class JobCalls(ABC):
 
     async def _serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> Any:
         """Offer a job, and run it whenever it is due here, until the call is over."""
-        if spec.schedule:
-            await self._wait_for_cancelled_call(spec)
+        await self._wait_for_cancelled_call(spec)
         kind = PeriodicDuty if spec.schedule else OnceDuty if spec.is_once else SingletonDuty
         with logging_mistakes(spec.key):
             duty, result = kind(self.board, spec, self.reports, trio.current_time()), None
@@ -153,6 +152,8 @@ class JobCalls(ABC):
         """Wait until a cancelled call of the job has ended, so that a program can replace it."""
         name = job_name(spec.key, tag_text(spec.tag))
         while (job := self.board.jobs.get(name)) is not None and job.calls:
+            if not (spec.schedule or job.spec.schedule):  # such calls can share the job
+                return
             with trio.move_on_after(REPLACE_SECONDS) as waiting:
                 while job.calls and not self._host.stopped:
                     await self._next_change(job).wait()

@@ -12,7 +12,7 @@ from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext,
 from functools import partial
 from itertools import pairwise
 from traceback import walk_tb
-from types import ModuleType
+from types import AsyncGeneratorType, FunctionType, GeneratorType, ModuleType
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
 import trio
@@ -98,6 +98,11 @@ class Threads:
             if ended.cancel() or not await self.outlast(run, ended):
                 raise
             run._received.clear()  # no cancellation has reached the thread
+        except KeyboardInterrupt:  # trio raises it in the main task, and cancels nothing
+            run._stop()
+            if not ended.cancel() and await self.outlast(run, ended) and not ended.exception():
+                run._is_finished = not (run._has_given_up or _is_unstarted(ended.result()))
+            raise
         return ended.result()
 
     async def outlast(self, run: JobRun, thread: Future[Any]) -> bool:
@@ -172,7 +177,7 @@ class JobFunction:
             )
         else:
             if not hasattr(result, "__await__"):
-                return result
+                return _check_result(result)
             if not self._has_loop:
                 raise TypeError(
                     "a blocking member has no event loop to await the function's result"
@@ -203,7 +208,19 @@ async def await_outcome(function: Callable[[], Any]) -> Any:
     run._has_started = True
     with exit_as_outcome(run):
         result = function()
-        return await result if hasattr(result, "__await__") else result
+        return await result if hasattr(result, "__await__") else _check_result(result)
+
+
+def _is_unstarted(result: object) -> bool:
+    """Return whether a function has only returned its work, instead of doing it."""
+    return hasattr(result, "__await__") or isinstance(result, GeneratorType | AsyncGeneratorType)
+
+
+def _check_result(result: object) -> Any:
+    """Return the result of a plain function, unless a decorator has hidden a generator."""
+    if _is_unstarted(result):
+        raise TypeError("the function returned a generator, so it has done nothing")
+    return result
 
 
 def _name(function: Any) -> str:
@@ -229,22 +246,36 @@ def _seems_async(function: Any) -> bool:
     """Return whether a function is async, wraps one, or is a lambda that refers to async code."""
     while isinstance(function, partial):
         function = function.func
-    is_plain = inspect.isfunction(function) and not inspect.iscoroutinefunction(function)
-    if is_plain and not _BRIDGES.isdisjoint(function.__code__.co_names):
+    found = _referents(function) if _is_plain(function) else []
+    if any(map(_is_bridge, [function, *found])):
         return False
     if _is_async(function) or _is_async(type(function).__call__):
         return True
     if not (inspect.isfunction(function) and function.__name__ == "<lambda>"):
         return False
+    if any(map(_is_async_library, found)):
+        return True
     names = function.__code__.co_names
-    found = [function.__globals__.get(name) for name in names] + [*(function.__defaults__ or ())]
+    found += [inspect.getattr_static(each, name, None) for each in found for name in names]
+    return any(map(_is_async, found))
+
+
+def _referents(function: FunctionType) -> list[Any]:
+    """Return the globals, defaults and enclosed variables that a function refers to."""
+    found = [function.__globals__.get(name) for name in function.__code__.co_names]
+    found += function.__defaults__ or ()
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # the variable has no value yet
             found.append(cell.cell_contents)
-    if any(map(_is_async_library, found)):
-        return True
-    found += [inspect.getattr_static(each, name, None) for each in found for name in names]
-    return any(map(_is_async, found))
+    return found
+
+
+def _is_plain(function: Any) -> bool:
+    return type(function) is FunctionType and not inspect.iscoroutinefunction(function)
+
+
+def _is_bridge(function: Any) -> bool:
+    return _is_plain(function) and not _BRIDGES.isdisjoint(function.__code__.co_names)
 
 
 def _is_async(function: Any) -> bool:
