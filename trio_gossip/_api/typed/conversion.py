@@ -5,14 +5,12 @@ The declared type alone decides which classes are created. A payload never names
 
 from __future__ import annotations
 
-import dataclasses
 import inspect
 import re
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, get_type_hints
 
-import attrs
-
+from trio_gossip._api.typed.round_trip import find_change, is_model, is_record, union_classes
 from trio_gossip._util.json_values import dump_json, load_json
 from trio_gossip._util.text import in_one_line
 
@@ -39,8 +37,9 @@ class Codec:
 
     def __init__(self, kind: Any, what: str) -> None:
         self.what = what
-        self._class: Any = kind if _is_record(kind) else object
-        self._has_secrets = self._has_floats = False
+        self._class: Any = kind if is_record(kind) else object
+        self._has_secrets = self._has_unions = False  # msgspec accepts no ambiguous union
+        self._has_floats = True
         if isinstance(kind, str):
             raise TypeError(f"{what} needs the type itself, not its name {kind!r}")
         try:
@@ -50,6 +49,7 @@ class Codec:
             raise ModuleNotFoundError(text, name=error.name) from None
         except (TypeError, NameError) as error:
             raise TypeError(f"{what} cannot have the type {kind!r}: {error}") from None
+        self._choices = union_classes(kind)
 
     def _with_pydantic(self, kind: Any) -> _Functions | None:
         import pydantic
@@ -62,6 +62,7 @@ class Codec:
             raise TypeError(error.message) from None
         schema = repr(adapter.core_schema)
         self._has_secrets, self._has_floats = "_SecretField" in schema, "'float'" in schema
+        self._has_unions = "'union'" in schema
 
         # Names, not aliases, are written: only those are certain to be read back.
         def dump(value: object) -> bytes:
@@ -75,18 +76,21 @@ class Codec:
         return dump, load
 
     def dump(self, value: object) -> bytes:
-        """Encode a value. Raise TypeError if it is not of this type."""
+        """Encode a value. Raise TypeError if it is not of this type, or would not arrive as it."""
         if not isinstance(value, self._class):
             expected, found = self._class.__name__, type(value).__name__
             raise TypeError(f"{self.what} must be {expected}, not {found}")
         try:
             data = self._dump(value)
-            if self._has_floats and b"null" in data:  # infinity and NaN are written as null
-                self._load(data)
+            is_hidden = self._has_secrets and _HIDDEN_SECRET in data
+            read = None if is_hidden else self._load(data)
         except Exception as error:
             raise TypeError(f"{self.what} does not fit its type: {_describe(error)}") from None
-        if self._has_secrets and _HIDDEN_SECRET in data:
+        if is_hidden:
             raise TypeError(f"{self.what} has a secret field, which would arrive as asterisks")
+        may_change = self._has_unions or (self._has_floats and b"null" in data)
+        if may_change and (change := find_change(value, read, self._choices, data)):
+            raise TypeError(f"{self.what} cannot be sent: {change}")
         return data
 
     def load(self, data: bytes, what: str = "") -> Any:
@@ -101,16 +105,6 @@ if TYPE_CHECKING:
     _Functions = tuple[Callable[[object], bytes], Callable[[bytes], Any]]
 
 
-def _is_record(kind: Any) -> bool:
-    """Return whether a type is a dataclass, an attrs class or a pydantic model."""
-    tests = dataclasses.is_dataclass, attrs.has, _is_model
-    return inspect.isclass(kind) and any(test(kind) for test in tests)
-
-
-def _is_model(kind: object) -> bool:
-    return hasattr(kind, "__pydantic_validator__")
-
-
 def _with_msgspec(kind: Any) -> _Functions:
     """Return the functions for a type that pydantic does not know. It may contain models."""
     import msgspec
@@ -122,7 +116,7 @@ def _with_msgspec(kind: Any) -> _Functions:
     while pending:  # msgspec itself rejects an unknown class only when a value arrives
         part = pending.pop()
         if isinstance(part, msgspec.inspect.CustomType):
-            if not _is_model(part.cls):
+            if not is_model(part.cls):
                 raise TypeError(f"{part.cls.__name__} is no model, dataclass or attrs class")
             models[part.cls] = Codec(part.cls, part.cls.__name__)
         elif type(part) is tuple:
@@ -141,13 +135,7 @@ def _with_msgspec(kind: Any) -> _Functions:
         return models[model].load(msgspec.json.encode(value))
 
     encoder = msgspec.json.Encoder(enc_hook=dump_model)
-    load = msgspec.json.Decoder(kind, dec_hook=load_model).decode
-
-    def dump(value: object) -> bytes:
-        load(data := encoder.encode(value))  # msgspec checks types only when it decodes
-        return data
-
-    return dump, load
+    return encoder.encode, msgspec.json.Decoder(kind, dec_hook=load_model).decode
 
 
 def _describe(error: Exception) -> str:
@@ -172,7 +160,7 @@ class ErrorCodec:
         self.kind = kind
         self._what = what
         self._any = Codec(Any, what)
-        self._record = Codec(kind, what) if _is_record(kind) else None
+        self._record = Codec(kind, what) if is_record(kind) else None
         self._attributes: dict[str, Codec] = {}
         self._defaults: dict[str, object] = {}
         kind.__new__(kind)  # raises TypeError if the class cannot be made without its arguments
