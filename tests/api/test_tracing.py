@@ -11,7 +11,7 @@ from opentelemetry.sdk.trace import SpanProcessor
 from opentelemetry.trace import SpanKind, StatusCode
 
 from tests.spans import record_spans, with_baggage
-from trio_gossip import AnswerError, Call, JobFailedError, QuestionRefusedError
+from trio_gossip import AnswerError, Call, JobFailedError, QuestionRefusedError, open_member
 from trio_gossip._runtime.rpc import client
 from trio_gossip._runtime.rpc.server import RpcServer
 from trio_gossip.services._rpc.channel import CHUNK_BYTES
@@ -20,6 +20,7 @@ from trio_gossip.services._rpc.trace_context import (
     decode_context,
     encode_context,
 )
+from trio_gossip.testing import GossipNetwork
 from trio_gossip.tracing import TrioGossipInstrumentor
 
 TAG = "role=worker"
@@ -149,6 +150,18 @@ async def test_a_call_that_reaches_no_member_has_a_client_span(members, spans):
     with pytest.raises(QuestionRefusedError):
         await members[0].ask_any("role=none", "work")
     assert spans.errors() == {"client work": "trio_gossip.QuestionRefusedError"}
+
+
+def test_a_starting_owner_without_the_handler_leaves_no_error(spans):
+    async def scene():
+        async with open_member("b") as b, open_member("a", join=["b"]) as a:
+            register(b, spans)
+            key = next(k for k in map(str, range(99)) if a.owners(k)[0].name == "a")
+            await a.ask_owner(key, "work")
+
+    GossipNetwork().run(scene)
+    assert not spans.errors()
+    assert "refused" in spans.attributes("rpc.response.status_code")
 
 
 async def test_a_timeout_is_an_error_of_the_client_span_only(members, spans):
