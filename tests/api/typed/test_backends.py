@@ -197,6 +197,30 @@ def test_a_wrong_handler_is_refused_when_it_is_registered(run):
     run(scene)
 
 
+def test_the_json_methods_refuse_a_declaration(run):
+    async def ask_all_json(a):
+        async with a.ask_all_json(TAG, MOVE, GOOD):
+            pass
+
+    async def scene(a, _):
+        mistakes = {
+            "answers": lambda: a.answers_json(MOVE),
+            "ask": lambda: a.ask_json("b", MOVE, GOOD),
+            "ask_any": lambda: a.ask_any_json(TAG, MOVE, GOOD),
+            "ask_owner": lambda: a.ask_owner_json("room", MOVE, GOOD),
+            "ask_all": lambda: ask_all_json(a),
+            "publish": lambda: a.publish_json(MOVES.of(room=1), GOOD),
+        }
+        for name, mistake in mistakes.items():
+            with pytest.raises(TypeError, match=rf"^{name}_json takes a name.*: use {name}$"):
+                await get(mistake())
+        for mistake in (lambda: a.shared.get_json(BETA), lambda: a.shared.set_json(BETA, True)):
+            with pytest.raises(TypeError, match="key must be text, not SharedValue"):
+                mistake()
+
+    run(scene)
+
+
 @pytest.mark.parametrize("gaps", [False, True])
 def test_a_bad_message_is_a_gap_and_the_subscription_goes_on(run, gaps, caplog):
     async def scene(a, b):

@@ -1,10 +1,11 @@
 """Declarations, and the JSON form of values and errors."""
 
+import enum
 import json
 import sys
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Annotated, Literal
+from typing import Annotated, Generic, Literal, TypeVar
 
 import attrs
 import pytest
@@ -13,6 +14,8 @@ from pydantic import BaseModel, Field, SecretStr
 from tests.api.typed.game import A_PRIZE, GOOD, NOON, Board, IllegalMoveError, Move, Prize
 from trio_gossip import Call, LocalProtocolError, SharedValue, Topic
 from trio_gossip._api.typed.conversion import Codec, ErrorCodec
+
+T = TypeVar("T")
 
 
 class Aliased(BaseModel):
@@ -44,6 +47,37 @@ class Tree:
 def test_a_value_travels_as_plain_json(kind, value):
     codec = Codec(kind, "it")
     assert codec.load(json.dumps(json.loads(codec.dump(value))).encode()) == value
+
+
+class Page(BaseModel, Generic[T]):
+    items: list[T]
+
+
+@attrs.define
+class Book:
+    page: Page[int]
+
+
+@pytest.mark.parametrize(
+    ("kind", "wrap"), [(Page[int], lambda x: x), (list[Page[int]], lambda x: [x]), (Book, Book)]
+)
+def test_a_generic_model_needs_no_parameters_where_it_is_made(kind, wrap):
+    codec = Codec(kind, "it")
+    assert codec.load(codec.dump(wrap(Page(items=[1])))) == wrap(Page[int](items=[1]))
+    with pytest.raises(TypeError, match="items"):
+        codec.dump(wrap(Page(items=["a"])))
+
+
+@pytest.mark.parametrize("options", [{}, {"default": 0}, {"init": False}])
+def test_a_private_field_of_an_attrs_class_is_refused_at_the_declaration(options):
+    token = attrs.make_class("Token", {"_value": attrs.field(type=int, **options)})
+    with pytest.raises(TypeError, match=r"Token\._value is private"):
+        Topic("a", list[token])
+
+
+def test_a_private_field_that_each_instance_makes_itself_stays_behind():
+    kind = attrs.make_class("Cached", {"_hits": attrs.field(type=int, init=False, default=0)})
+    assert Codec(kind, "it").dump(kind()) == b"{}"
 
 
 def versions_of(kind):
@@ -112,6 +146,26 @@ class PlainError(KeyError):
         self.at, self.tries, self.status = at, tries, 409
 
 
+class InheritingError(PlainError):
+    def __init__(self, user: str, **others):
+        super().__init__(**others)
+        self.user = user
+
+
+class SlotsError(Exception):
+    __slots__ = ("at", "unset")
+
+    def __init__(self, at: datetime):
+        self.at = at
+
+
+class OptionalError(Exception):
+    at: datetime = None
+
+    def __init__(self, code: int = None, at=None):  # noqa: RUF013
+        self.code, self.at = code, at
+
+
 @attrs.define
 class AttrsError(Exception):
     prize: Prize
@@ -130,13 +184,20 @@ class FrozenError(Exception):
         (AttrsError(A_PRIZE), ["prize"]),
         (FrozenError("a"), ["args", "word"]),
         (IllegalMoveError(GOOD, ["b"]), ["move", "hints"]),
-        (OSError("gone"), ["args"]),
+        (OSError("gone"), ["args", "errno"]),
+        (OSError(0, "odd"), ["args", "errno", "strerror", "filename"]),
+        (FileNotFoundError(2, "gone", "a", None, "b"), ["errno", "filename", "filename2"]),
+        (InheritingError("ann", at=NOON), ["user", "at", "tries"]),
+        (SlotsError(NOON), ["at"]),
+        (OptionalError(), ["code", "at"]),
+        (OptionalError(1, NOON), ["code", "at"]),
     ],
 )
 def test_an_error_keeps_its_class_and_fields(error, fields):
     codec = ErrorCodec(type(error), "it")
     found = codec.load(codec.dump(error))
     assert type(found) is type(error)
+    assert str(found) == str(error) or not isinstance(error, OSError)
     assert [getattr(found, name) for name in fields] == [getattr(error, name) for name in fields]
 
 
@@ -166,6 +227,10 @@ class Unknown:
         (lambda: Topic("moves/{room", Move), ValueError, "malformed"),
         (lambda: Topic("moves/{room}", Move).of(rom="a"), TypeError, "are: room"),
         (lambda: Topic("moves/{room}", Move).of(room=None), TypeError, "not None"),
+        (lambda: Topic("moves/{room}", Move).of(room="a/b"), ValueError, "room must not contain"),
+        (lambda: Topic("moves/{game}-{room}", Move), ValueError, "followed by '/'"),
+        (lambda: Topic("moves/{game}{room}", Move), ValueError, "followed by '/'"),
+        (lambda: SharedValue("user:{id}:name", str), ValueError, "followed by '/'"),
         (lambda: SharedValue("a", bool, default="no"), TypeError, "key 'a'"),
     ],
 )
@@ -176,6 +241,20 @@ def test_a_wrong_declaration_fails_at_once(mistake, kind, text):
 
 def test_a_filled_part_stays_text():
     assert Topic("a/{room}", int).of(room="{b}")._full_name() == "a/{b}"
+
+
+@pytest.mark.parametrize(("base", "value"), [(str, "lobby"), (int, 7), (object, "lobby")])
+def test_an_enum_fills_a_part_with_its_value(base, value):
+    room = enum.Enum("Room", {"LOBBY": value}, type=None if base is object else base)
+    assert Topic("room-{room}/a", int).of(room=room.LOBBY).name == f"room-{value}/a"
+
+
+async def test_a_declared_key_does_not_match_the_keys_below_it(gossip_network):
+    age, name = SharedValue("user/{id}", int), SharedValue("user/{id}/name", str)
+    async with gossip_network.clusters("a") as (a,):
+        a.shared.set(age.of(id=1), 5)
+        a.shared.set(name.of(id=1), "bob")
+        assert [each.key for each in a.shared.items(age)] == ["user/1"]
 
 
 def test_a_missing_library_names_the_extra(monkeypatch):

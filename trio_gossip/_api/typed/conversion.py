@@ -8,7 +8,10 @@ from __future__ import annotations
 import inspect
 import re
 from contextlib import suppress
+from types import MemberDescriptorType
 from typing import TYPE_CHECKING, Any, Final, get_type_hints
+
+import attrs
 
 from trio_gossip._api.typed.round_trip import find_change, is_model, is_record, union_classes
 from trio_gossip._util.json_values import dump_json, load_json
@@ -22,6 +25,7 @@ PROBLEMS_NAMED: Final = 5
 
 _PROBLEM_CHARACTERS: Final = 300
 _HIDDEN_SECRET: Final = b'"**********"'
+_OS_FIELDS: Final = ("errno", "strerror", "filename", "filename2")
 
 
 class Codec:
@@ -37,7 +41,7 @@ class Codec:
 
     def __init__(self, kind: Any, what: str) -> None:
         self.what = what
-        self._class: Any = kind if is_record(kind) else object
+        self._class: Any = _without_parameters(kind) if is_record(kind) else object
         self._has_secrets = self._has_unions = False  # msgspec accepts no ambiguous union
         self._has_floats = True
         if isinstance(kind, str):
@@ -105,6 +109,11 @@ if TYPE_CHECKING:
     _Functions = tuple[Callable[[object], bytes], Callable[[bytes], Any]]
 
 
+def _without_parameters(kind: Any) -> Any:
+    """Return ``Page`` for the pydantic model ``Page[int]``, and any other class as it is."""
+    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+
+
 def _with_msgspec(kind: Any) -> _Functions:
     """Return the functions for a type that pydantic does not know. It may contain models."""
     import msgspec
@@ -118,11 +127,14 @@ def _with_msgspec(kind: Any) -> _Functions:
         if isinstance(part, msgspec.inspect.CustomType):
             if not is_model(part.cls):
                 raise TypeError(f"{part.cls.__name__} is no model, dataclass or attrs class")
-            models[part.cls] = Codec(part.cls, part.cls.__name__)
+            for each in {part.cls, _without_parameters(part.cls)}:
+                models[each] = Codec(each, each.__name__)
         elif type(part) is tuple:
             pending += part
         elif isinstance(part, msgspec.Struct) and id(part) not in seen:
             seen.add(id(part))
+            if isinstance(part, msgspec.inspect.DataclassType):
+                _check_public(part.cls)
             pending += msgspec.structs.astuple(part)
 
     def dump_model(value: object) -> object:
@@ -136,6 +148,13 @@ def _with_msgspec(kind: Any) -> _Functions:
 
     encoder = msgspec.json.Encoder(enc_hook=dump_model)
     return encoder.encode, msgspec.json.Decoder(kind, dec_hook=load_model).decode
+
+
+def _check_public(kind: type) -> None:
+    """Raise TypeError if an attrs class needs a private field, which msgspec does not write."""
+    for field in attrs.fields(kind) if attrs.has(kind) else ():
+        if field.name.startswith("_") and (field.init or field.default is attrs.NOTHING):
+            raise TypeError(f"{kind.__name__}.{field.name} is private, and would not be sent")
 
 
 def _describe(error: Exception) -> str:
@@ -163,28 +182,42 @@ class ErrorCodec:
         self._record = Codec(kind, what) if is_record(kind) else None
         self._attributes: dict[str, Codec] = {}
         self._defaults: dict[str, object] = {}
+        self._os_fields = _OS_FIELDS if issubclass(kind, OSError) else ()
+        self._slots = [
+            name
+            for base in kind.__mro__
+            for name, each in vars(base).items()
+            if "__slots__" in vars(base) and isinstance(each, MemberDescriptorType)
+        ]
         kind.__new__(kind)  # raises TypeError if the class cannot be made without its arguments
         if self._record is None:
-            self._inspect(kind)
+            for base in reversed(kind.__mro__):
+                self._inspect(base)
 
-    def _inspect(self, kind: type[Exception]) -> None:
+    def _inspect(self, kind: Any) -> None:
         """Find the types and defaults of a plain class's attributes in its annotations."""
+        for name, each in inspect.signature(kind.__init__).parameters.items():
+            is_free = name in self._slots or not hasattr(self.kind, name)
+            if each.default is not each.empty and (is_free or kind is self.kind):
+                self._defaults[name] = each.default
         for annotated in (kind.__init__, kind):
             with suppress(NameError, TypeError):  # an attribute without a type arrives as JSON
                 for name, hint in get_type_hints(annotated).items():
+                    default = self._defaults.get(name, getattr(kind, name, ...))
+                    is_optional = default is None or name in self._os_fields
                     with suppress(TypeError):
-                        self._attributes[name] = Codec(hint, f"{name} in {self._what}")
-        for name, each in inspect.signature(kind.__init__).parameters.items():
-            if each.default is not each.empty:
-                self._defaults[name] = each.default
+                        what = f"{name} in {self._what}"
+                        self._attributes[name] = Codec(hint | None if is_optional else hint, what)
 
     def dump(self, error: Exception) -> bytes:
         """Encode an error. Raise TypeError if JSON cannot represent one of its fields."""
         if self._record is not None:
             fields = load_json(self._record.dump(error))
         else:
-            found = ((name, value) for name, value in vars(error).items() if self._travels(name))
+            slots = {name: getattr(error, name) for name in self._slots if hasattr(error, name)}
+            found = ((k, v) for k, v in (vars(error) | slots).items() if self._travels(k))
             fields = {k: load_json(self._attributes.get(k, self._any).dump(v)) for k, v in found}
+            fields |= {name: self._dump_arg(getattr(error, name)) for name in self._os_fields}
         return dump_json({"args": [self._dump_arg(each) for each in error.args], "fields": fields})
 
     def _dump_arg(self, value: object) -> object:
@@ -209,9 +242,14 @@ class ErrorCodec:
             error = self._record.load(dump_json(parts["fields"]))
         else:
             error = self.kind.__new__(self.kind)
-            vars(error).update(self._defaults)
+            values = dict(self._defaults)
             for name in filter(self._travels, parts["fields"]):
                 codec = self._attributes.get(name, self._any)
-                vars(error)[name] = codec.load(dump_json(parts["fields"][name]))
+                values[name] = codec.load(dump_json(parts["fields"][name]))
+            for name, value in values.items():
+                if name not in self._slots and name not in self._os_fields:
+                    vars(error)[name] = value
+                elif value is not None or name in self._slots:  # OSError would print a None
+                    object.__setattr__(error, name, value)
         BaseException.__init__(error, *parts["args"])
         return error

@@ -5,6 +5,8 @@ from __future__ import annotations
 import copy
 import re
 import string
+from enum import Enum
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 from uuid import UUID
 
@@ -30,6 +32,12 @@ def _check_name(what: str, name: object) -> None:
         raise TypeError(f"the first argument is the name of the {what}, not {name!r}")
     if fault := name_error(name):
         raise LocalProtocolError(f"the name of the {what} {name[:40]!r} {fault}")
+
+
+def refuse_declaration(method: str, name: object) -> None:
+    """Raise TypeError if the ``_json`` variant of a method got a declaration for a name."""
+    if isinstance(name, (Call, _Template)):
+        raise TypeError(f"{method}_json takes a name, not the declaration {name!r}: use {method}")
 
 
 @exported_from("trio_gossip")
@@ -120,6 +128,9 @@ class _Template:
         self._variables = {field for _, field in self._parts if field is not None}
         if not all(each.isidentifier() for each in self._variables):
             raise ValueError(f"name each variable part of {name!r}, as in 'moves/{{room}}'")
+        for (_, field), (text, _) in pairwise(self._parts):
+            if field is not None and not text.startswith("/"):
+                raise ValueError(f"{{{field}}} must end the name {name!r}, or be followed by '/'")
         self.name = name if self._variables else name.format()
         self._what = what
         self._codec = Codec(kind, f"the value for the {what} {name!r}")
@@ -127,16 +138,28 @@ class _Template:
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.name!r}>"
 
-    def of(self, **parts: str | int | UUID) -> Self:
-        """Return this declaration with its variable parts filled in, as in ``of(room="lobby")``."""
+    def of(self, **parts: str | int | UUID | Enum) -> Self:
+        """Return this declaration with its variable parts filled in, as in ``of(room="lobby")``.
+
+        An enum stands for its value. A part extends to the next ``/`` or the end of the name, so
+        different parts always give different names.
+
+        Raises:
+            ValueError: A part contains ``/``.
+        """
         if parts.keys() != self._variables:
             expected = ", ".join(sorted(self._variables)) or "none"
             raise TypeError(f"the variable parts of {self.name!r} are: {expected}")
-        for name, value in parts.items():
-            if not isinstance(value, str | int | UUID):  # pyright: ignore[reportUnnecessaryIsInstance] - users' input
+        values: dict[str, object] = {
+            name: each.value if isinstance(each, Enum) else each for name, each in parts.items()
+        }
+        for name, value in values.items():
+            if not isinstance(value, str | int | UUID):
                 raise TypeError(f"{name} must be text, a number or a UUID, not {value!r}")
+            if "/" in str(value):
+                raise ValueError(f"{name} must not contain '/', which ends a part of {self.name!r}")
         filled = copy.copy(self)
-        filled.name = self.name.format_map(parts) if parts else self.name
+        filled.name = self.name.format_map(values) if parts else self.name
         filled._parts, filled._variables = [(filled.name, None)], set[str]()
         return filled
 
@@ -205,6 +228,6 @@ class SharedValue(_Template, Generic[Value, Read_co]):
         return self._parts[0][0] if self._variables else self.name
 
     def _matches(self, key: str) -> bool:
-        """Return whether a key is this one, with any text in place of its variable parts."""
-        parts = (re.escape(text) + ("" if field is None else ".*") for text, field in self._parts)
-        return re.fullmatch("".join(parts), key, re.DOTALL) is not None
+        """Return whether a key is this one, with any values for its variable parts."""
+        parts = (re.escape(text) + ("[^/]*" if field else "") for text, field in self._parts)
+        return re.fullmatch("".join(parts), key) is not None
