@@ -1,11 +1,12 @@
 """Reporting the shared values that a member has replaced before it met the members that held them.
 
 Only the writer knows which value it meant to replace. So a member that sees a value lose to another
-member's write sends it on to that member.
+member's write sends it on to that member, whichever of the two arrived first.
 """
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip.services._state.records import Scope
@@ -21,15 +22,29 @@ FORWARDED_MAX: Final = 16
 appeared. Further ones are not reported.
 """
 
+FORWARDERS: Final = 16
+"""Number of members, on average, that send a writer the value that all of them held before."""
+
+FORWARD_SECONDS: Final = 1.0
+"""Seconds until a replaced value is sent. Its sender and the writer must know each other by then,
+and a write can spread faster than that news.
+"""
+
 
 class Conflicts:
-    """The reports of one member, whose shared keys are in ``slots``."""
+    """The reports of one member, whose shared keys are in ``slots``.
+
+    Attributes:
+        deadline: The engine time at which :meth:`forward` is due.
+    """
 
     def __init__(self, host: Host, slots: Slots) -> None:
         self._host, self._slots = host, slots
         self._appeared: dict[str, int] = {}
         """For each active member, the number of the last record that arrived before it."""
         self._latest = self._forwards = 0
+        self._to_forward: dict[str, Record] = {}
+        self.deadline = math.inf
 
     def counted(self, name: str, is_active: bool) -> None:
         """Handle a member that has become active or inactive."""
@@ -41,12 +56,14 @@ class Conflicts:
 
     def lost(self, record: Record, held: Held) -> None:
         """Handle a received value that is older than the one in its slot."""
-        host, winner = self._host, held.record
-        is_same = record.value == winner.value or record.dot[:2] == winner.dot[:2]
-        # Members that know each other overwrite each other's values all the time.
-        if is_same or held.arrival > self._appeared.get(record.writer, self._latest):
+        host = self._host
+        if not _are_rivals(record, held.record):
             return
-        if record.stamp > held.replaced:
+        # Members that know each other overwrite each other's values all the time.
+        if held.arrival > self._appeared.get(record.writer, self._latest):
+            if record.writer not in self._appeared:  # a later copy may find ``_latest`` higher
+                held.replaced = max(held.replaced, record.stamp)
+        elif record.stamp > held.replaced:
             held.replaced = record.stamp
             host.bump("state_replaced_unseen")
             host.remark(
@@ -55,7 +72,36 @@ class Conflicts:
                 f" that held a value from {record.writer}, and has replaced that value; to have a"
                 " default, pass default= when reading",
             )
-        elif self._forwards and winner.writer in self._appeared:
+        elif held.record.writer != host.name:
+            self._queue(record)
+
+    def won(self, record: Record, held: Held) -> None:
+        """Handle a received value that is about to replace the one in its slot."""
+        host, loser = self._host, held.record
+        is_earlier = held.arrival <= self._appeared.get(record.writer, held.arrival)
+        if not (self._forwards and is_earlier and _are_rivals(record, loser)):
+            return
+        is_chosen = loser.writer == host.name or host.active <= FORWARDERS
+        if is_chosen or host.rng.randrange(host.active) < FORWARDERS:
+            self._queue(loser)
+
+    def _queue(self, record: Record) -> None:
+        has_room = self._forwards and len(self._to_forward) < FORWARDED_MAX
+        if has_room and record.key not in self._to_forward:
             self._forwards -= 1
-            if len(payload := encode_update(Scope.SHARED, record)) <= host.room:
-                host.send(winner.writer, payload)
+            self._to_forward[record.key] = record
+            self.deadline = min(self.deadline, self._host.now + FORWARD_SECONDS)
+
+    def forward(self) -> None:
+        """Send each replaced value to the writer of the value that its key has now."""
+        records, self._to_forward, self.deadline = self._to_forward, {}, math.inf
+        for key, record in records.items():
+            winner, payload = self._slots.get(("", key)), encode_update(Scope.SHARED, record)
+            fits = len(payload) <= self._host.room
+            if fits and winner and winner.is_live and winner.writer in self._appeared:
+                self._host.send(winner.writer, payload)
+
+
+def _are_rivals(one: Record, other: Record) -> bool:
+    """Return whether two records have different values, and come from different processes."""
+    return one.value != other.value and one.dot[:2] != other.dot[:2]

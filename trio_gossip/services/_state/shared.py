@@ -58,6 +58,7 @@ class SharedStore(Store):
         has_gaps: Whether a record was rejected since the last complete comparison.
         aside: The keys that were set aside.
         lost: Called with a received value that is older than the value in its slot.
+        won: Called with a received value before it replaces the value in its slot.
     """
 
     scope = Scope.SHARED
@@ -72,6 +73,7 @@ class SharedStore(Store):
         self.has_old_records = self.has_gaps = False
         self.aside = Aside(self.limits)
         self.lost: Callable[[Record, Held], None] = ignore
+        self.won: Callable[[Record, Held], None] = ignore
 
     def _next(self, key: str, value: bytes | None, now_ms: int) -> Record:
         # A write must beat the record that it replaces, regardless of the wall clock.
@@ -135,6 +137,8 @@ class SharedStore(Store):
             if held is not None and held.is_live:
                 self._write(attrs.evolve(held, stamp=record.stamp + 1))
             return Outcome.KNOWN
+        if held is not None and held.is_live and record.is_live:
+            self.won(record, self.slots.held[slot])
         self._store(record)
         if record.is_live:
             if now_ms - (record.stamp >> COUNTER_BITS) >= self.limits.tombstone_ms:
