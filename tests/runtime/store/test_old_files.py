@@ -237,6 +237,37 @@ async def test_a_file_from_another_installation_is_reported_at_each_arrival(site
     assert shipped_again.name in logged(site, "another installation")
 
 
+def replace_file(site, host, source):
+    site.network._file(*source).database.backup(site.network._file(host, "gossip.db").database)
+
+
+@pytest.mark.parametrize("workers", [1, 3])
+async def test_a_foreign_file_that_replaces_the_store_of_a_running_member_is_reported(
+    site, workers
+):
+    for host in (ONE, TWO):
+        await set_flag(worker := await start(site, host, join=[]))
+        await site.stop([worker])
+    running = await site.start(ONE, workers, store="gossip.db")
+    replace_file(site, ONE, (TWO, "gossip.db"))
+    await trio.sleep(5)
+    assert {each.member.shared.get_text("flag") for each in running} == {TWO}
+    assert logged(site, "its shared keys ('flag')")
+    await start(site, THREE)
+    await site.stop(running)
+    site.warnings.clear()
+    await start(site, ONE)
+    assert not logged(site, "another installation")
+
+
+async def test_an_old_copy_that_replaces_the_store_of_a_running_member_is_judged_too(site):
+    one = await leave_old_file(site)
+    replace_file(site, ONE, (TWO, "gossip.db"))
+    await trio.sleep(5)
+    assert (shown(one), logged(site, "aside: 'token'")) == ({"flag"}, {one.name})
+    assert not logged(site, "another installation")
+
+
 @pytest.mark.parametrize("ahead", [0, -(10**8)])
 async def test_a_new_disk_that_starts_first_does_not_make_the_others_foreign(site, ahead):
     await site.stop([await leave_old_file(site)])
@@ -268,6 +299,41 @@ async def test_a_write_from_before_the_cluster_was_met_is_logged_if_it_replaces_
     expected = set() if is_deleted else {new.name}
     assert logged(site, "has replaced") == logged(site, "key 'maintenance' before") == expected
     assert counted(new, "state_replaced_unseen") == len(expected)
+
+
+@pytest.mark.history(4, quick=1)
+@pytest.mark.parametrize("store", [None, "gossip.db"])
+@pytest.mark.parametrize("workers", [1, 2, 3, 4])
+async def test_a_default_that_several_new_workers_write_is_logged(
+    site, gossip_seed, workers, store
+):
+    options = {"store": store, "join": ["web"]}
+    site.network.set_name("web", ONE)
+    old = await start(site, ONE, **options)
+    old.member.shared.set("flag", b"operator")
+    await trio.sleep(20)
+    with site.network.unresolvable("web", temporary=True):
+        new = await site.start(TWO, workers, **options)
+        for each in new:
+            each.member.shared.set("flag", b"default")
+        await trio.sleep(10)
+    assert await until(lambda: logged(site, "key 'flag' before"))
+    assert logged(site, "has replaced") <= {each.name for each in new}
+
+
+@pytest.mark.history(4, quick=1)
+async def test_a_new_member_that_has_joined_overwrites_values_without_a_warning(site, gossip_seed):
+    one, two = await start(site, ONE), await start(site, TWO)
+    await set_flag(one)
+    await site.stop([one])
+    for _ in range(3):
+        (new,) = await site.start(THREE, join=[TWO])
+        new.member.shared.set_text("flag", new.name)
+        site.launch(ONE, join=[TWO])
+        await trio.sleep(3)
+        assert two.member.shared.get_text("flag") == new.name
+        await site.stop([new])
+    assert not logged(site, "has replaced")
 
 
 async def test_members_that_know_each_other_overwrite_values_without_a_warning(site):

@@ -42,7 +42,7 @@ class SharedKeys:
         keeper.add(Table(SHARED, max, self._load, self._dump))
         keeper.add(Table(ASIDE, max, self._load_aside, self._dump_aside))
         keeper.add(Table(LINEAGE, max, self._load_lineage, self._dump_lineage))
-        keeper.on_read = self._read_late
+        keeper.on_replaced, keeper.on_read = self._replaced, self._read_late
         keeper.listeners.append(self._trouble_changed)
         self._trouble_changed()
 
@@ -50,6 +50,9 @@ class SharedKeys:
         """Handle the end of a file that was read before the start."""
         self._late = None
         self._state.store_loaded(self._saved)
+
+    def _replaced(self) -> None:
+        self._late, self._saved = [], Saved()
 
     def _read_late(self) -> bool:
         if not self._submit(StateStoreRead(self._late or [], self._saved)):
@@ -112,11 +115,12 @@ class SharedKeys:
                 self._saved = self._saved._replace(horizon=number)
 
     def _dump_lineage(self) -> list[Row]:
+        if self._late is not None:  # a file that is not read yet must not pass for one in step
+            return []
         rank, origin, horizon = self._state.lineage.saved
         rows = [("origin", rank.to_bytes(8) + (STAMP_MAX - origin).to_bytes(8))] if origin else []
         return [*rows, ("horizon", horizon.to_bytes(8))]
 
     def _lineage_changed(self) -> None:
-        # A file that is not read yet must not pass for one that is in step.
-        for key, row in self._dump_lineage() if self._late is None else ():
+        for key, row in self._dump_lineage():
             self._keeper.backlog.note(LINEAGE, key, row)
