@@ -100,6 +100,13 @@ def test_a_wrong_target_is_refused_in_one_line(path, monkeypatch, name, message)
     assert files(path.parent) == before
 
 
+def test_a_backup_that_a_member_has_opened_is_replaced_again_once_it_is_removed(path, target):
+    write(opened(target), "max", flag=b"tried")
+    assert f"has used the target as its store ({target}-lock" in refusal("backup", path, target)
+    target.unlink()
+    assert [run("backup", path, target).exit_code for _ in range(2)] == [0, 0]
+
+
 def test_a_backup_waits_for_a_locked_store(path, target, monkeypatch):
     errors, copy_to = [LockedError()] * 3, StoreFile.copy_to
 

@@ -256,6 +256,13 @@ def test_a_store_that_may_not_be_opened_stops_the_start_with_its_owner_and_mode(
     assert done.stdout.count(text) == done.stdout.count("permission denied") == 2, done
 
 
+def test_checking_a_store_that_cannot_be_created_names_its_directory(path, monkeypatch):
+    path.parent.chmod(0o750)
+    monkeypatch.setattr(os, "access", lambda *_: False)  # root may write anywhere
+    text = f"{path.parent} has the owner {os.geteuid()} and the mode 0750"
+    assert text in refusal("agent", "--bind", HERE, "--check-config", "--store", path)
+
+
 @pytest.mark.parametrize(
     ("store", "message"),
     [

@@ -223,6 +223,14 @@ class Location:
             raise UnusableError("it is not a store; choose another path")
         return True
 
+    def check_creatable(self) -> None:
+        """Raise UnusableError or DeniedError if the file is missing, and cannot be created."""
+        folder = Path(os.path.realpath(self._path)).parent
+        if sys.platform != "win32" and not (self.exists() or os.access(folder, os.W_OK)):
+            if os.statvfs(folder).f_flag & os.ST_RDONLY:
+                raise UnusableError(f"{folder} is on a read-only file system; choose another path")
+            _raise_if_denied(self._path, PermissionError())
+
     def prepare(self) -> None:
         """Create the file and its lock file if they are missing, for their owner only.
 
@@ -277,8 +285,11 @@ class Location:
             raise UnusableError("the target is a file of the store itself; choose another path")
         if Path(journal := f"{target}-journal").exists():
             raise UnusableError(f"SQLite would apply {journal} to the backup; choose another path")
-        if Path(f"{target}-lock").exists():
-            raise UnusableError("the target is a member's store; the store comes first")
+        if (lock_file := Path(f"{target}-lock")).exists() and target.exists():
+            raise UnusableError(
+                f"a member has used the target as its store ({lock_file} exists); the store comes"
+                " first, and if the target is only a backup, remove it"
+            )
         if target.exists() and target.stat().st_size and not _is_store(target):
             raise UnusableError("the target exists, and is no earlier backup; choose another path")
         with replacing(target) as (name, descriptor):
@@ -286,6 +297,8 @@ class Location:
             yield Location(name)
             with name.open("r+b") as file:
                 os.fsync(file.fileno())
+        with suppress(OSError):  # that of a removed store would stop the next backup
+            lock_file.unlink()
 
     def fill(self, source: sqlite3.Connection) -> None:
         """Copy a database into this empty file, without making its writers wait for a sync."""

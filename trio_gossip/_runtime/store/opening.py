@@ -55,10 +55,11 @@ async def open_store(
 
 
 def check_store(path: str, config: Config) -> None:
-    """Read a store without changing it. Raise ConfigError if no member could start with it."""
+    """Read a store without changing it. Raise ConfigError if it is unusable or cannot be made."""
     _check_wire(config)
-    file = StoreFile(Location(path), config.cluster, {})
+    file = StoreFile(location := Location(path), config.cluster, {})
     try:
+        location.check_creatable()
         while not file.is_checked:
             file.read()
     except (UnusableError, DeniedError) as error:
