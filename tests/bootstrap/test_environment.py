@@ -6,9 +6,11 @@ import re
 import socket
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
+import trio
 
 from trio_gossip import (
     Address,
@@ -193,6 +195,30 @@ def test_an_invalid_variable_that_is_overruled_only_gets_the_warning(export, cap
 def test_only_the_overruled_settings_of_a_variable_are_reported(export, caplog):
     export(SET="helpers=1 quiet=1 drain_timeout=5", LABEL="")
     assert overruled(caplog, helpers=2, quiet=1.0, label="a") == ["helpers in TRIO_GOSSIP_SET"]
+
+
+def test_an_entry_of_the_file_that_an_argument_overrules_is_reported(export, caplog, tmp_path):
+    entries = 'cluster="staging"\nname="a"\nlabel="a"\ncontrol="a"\nno-control=true\n'
+    (path := tmp_path / "gossip.toml").write_text(f"{entries}[set]\nhelpers=1\nquiet=1")
+    export(CONFIG=path, LABEL="b")
+    found = overruled(caplog, cluster="shop", name="a", helpers=2)
+    assert found == [f"{key} in the file of TRIO_GOSSIP_CONFIG" for key in ("cluster", "helpers")]
+
+
+@pytest.mark.parametrize("name", ["{hostname}-{pid}", "web-{PID}"])
+def test_a_name_with_an_unknown_placeholder_is_refused(export, name):
+    export(NAME=name)
+    with pytest.raises(ConfigError, match=r"TRIO_GOSSIP_NAME: .*only \{host\} and \{pid\}"):
+        resolved()
+
+
+@pytest.mark.sockets
+async def test_a_tilde_is_expanded_for_the_snapshot_and_the_control_socket(export, monkeypatch):
+    with tempfile.TemporaryDirectory() as home:  # tmp_path may be too long for a socket
+        monkeypatch.setenv("HOME", home)
+        export(SNAPSHOT="~/members", CONTROL="~/control")
+        async with open_member("a", HERE, env=True, **QUICK):
+            assert await trio.Path(home, "control").is_socket()
 
 
 @pytest.mark.sockets

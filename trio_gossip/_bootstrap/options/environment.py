@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 OTHER_VARIABLES: Final = (f"{PREFIX}HTTP_TOKEN", f"{PREFIX}ASKER", f"{PREFIX}QUESTION")
 """The variables that are not options: the web server's token, and those that the agent sets."""
 
+_CONFIG: Final = BY_NAME["config"]
 _KNOWN: Final = {*OTHER_VARIABLES, *(each.variable for each in OPTIONS)}
 _OURS: Final = re.compile(r"\W*trio[_-]?gossip[_-](.*)", re.IGNORECASE | re.DOTALL)
 _KEY: Final = re.compile(r"(?<![\w+/])(?:[\w+/]{43}|[\w+/]{32}|[\w+/]{22})(?![\w+/])")
@@ -45,13 +46,8 @@ def read_options(given: Mapping[str, Any], options: Sequence[Option] = OPTIONS) 
     """
     overridden = given.keys() - {"changes"}
     variables = _read_variables([each for each in options if each.key not in overridden])
-    in_file: dict[str, Any] = {}
-    if (path := {**variables, **given}.get("config_file")) is not None:
-        with loading:
-            from trio_gossip._bootstrap.options.file import read_file  # loads tomllib
-
-        source = "--config" if "config_file" in given else BY_NAME["config"].variable
-        in_file = read_file(path, options, source)
+    source = "--config" if "config_file" in given else _CONFIG.variable
+    in_file = _read_file({**variables, **given}.get("config_file"), options, source)
     sources = (in_file, variables, given)
     found = {key: value for each in sources for key, value in each.items()}
     found["changes"] = BY_NAME["set"].merge(each.get("changes", {}) for each in sources)
@@ -59,6 +55,15 @@ def read_options(given: Mapping[str, Any], options: Sequence[Option] = OPTIONS) 
     if found.pop("no_control", False) and ("no_control" in given or "control" not in given):
         found["control"] = False
     return found
+
+
+def _read_file(path: str | None, options: Sequence[Option], source: str) -> dict[str, Any]:
+    if path is None:
+        return {}
+    with loading:
+        from trio_gossip._bootstrap.options.file import read_file  # loads tomllib
+
+    return read_file(path, options, source)
 
 
 def _read_variables(options: Sequence[Option]) -> dict[str, Any]:
@@ -94,7 +99,8 @@ def describe_overruled_variables(
 ) -> list[str]:
     """Return a line for each variable whose value differs from the one in ``given``.
 
-    No line has a value, because any variable may hold a misplaced secret.
+    The entries of the file that a variable names count too. No line has a value, because any
+    variable may hold a misplaced secret.
 
     Args:
         given: The values of the arguments by ``key``, with the settings among them.
@@ -102,13 +108,32 @@ def describe_overruled_variables(
     """
     if given.get("no_control"):
         given = {**given, "control": False}
-    lines: list[str] = []
-    for option in options:
-        for key, value in _wishes(option).items():
-            if key in given and _comparable(key, value) != _comparable(key, given[key]):
-                what = f"{key} in {option.variable}" if option.key == "changes" else option.variable
-                lines.append(f"{what} is ignored, because an argument gives a different value")
-    return lines
+    wishes = [
+        (f"{key} in {option.variable}" if option.key == "changes" else option.variable, key, value)
+        for option in options
+        for key, value in _wishes(option).items()
+    ]
+    if "config_file" not in given:
+        in_variables = {key for _, key, _ in wishes}
+        wishes += [
+            (f"{key} in the file of {_CONFIG.variable}", key, value)
+            for key, value in _wishes_of_file(options).items()
+            if key not in in_variables
+        ]
+    return [
+        f"{what} is ignored, because an argument gives a different value"
+        for what, key, value in wishes
+        if key in given and _comparable(key, value) != _comparable(key, given[key])
+    ]
+
+
+def _wishes_of_file(options: Sequence[Option]) -> dict[str, Any]:
+    """Return the values that the file of ``TRIO_GOSSIP_CONFIG`` would give, by ``key``."""
+    found = _read_file(read_variable(_CONFIG), options, _CONFIG.variable)
+    if found.pop("no_control", False):
+        found["control"] = False
+    found |= found.pop("changes", {})
+    return found
 
 
 def _wishes(option: Option) -> dict[str, Any]:

@@ -41,6 +41,7 @@ OPTIONS: Final[tuple[Option, ...]] = (
         "TEXT",
         "Name of this member, unique in the cluster. {host} and {pid} are filled in. An agent's"
         " default is the host name.",
+        split=values.one_name,
         guesses="node node_name member_name node_id",
     ),
     Option(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import os
 import re
 import shlex
 import sys
@@ -62,16 +63,24 @@ def boolean(text: str) -> bool:
 
 
 def boolean_or_path(text: str) -> bool | str:
-    """Parse a boolean, or return a path unchanged. A single letter is a path."""
+    """Parse a boolean, or a path, in which ``~`` is expanded. A single letter is a path."""
     meaning = meaning_of(text) if len(text) > 1 or text.isdecimal() else None
-    return _SWITCHES.get(text.lower(), text) if meaning is None else meaning
+    path = os.path.expanduser(text)  # noqa: PTH111 - pathlib raises for an unknown user
+    return _SWITCHES.get(text.lower(), path) if meaning is None else meaning
 
 
 def output_path(text: str) -> str:
     """Return the path of a file to create, unless the text was meant to turn that on or off."""
-    if boolean_or_path(text) != text:
+    if boolean_or_path(text) in (True, False):
         raise ValueError(f"{text!r} is a boolean, but the path of a file is needed, or no value")
     return text
+
+
+def one_name(text: str) -> list[str]:
+    """Return the only value of a name's variable, unless it has an unknown placeholder."""
+    if re.search(r"\{(?!host\}|pid\})\w+\}", text):
+        raise ValueError("the value has an unknown placeholder; only {host} and {pid} are known")
+    return [unquoted(text)]
 
 
 def packet_size(text: str) -> int:
