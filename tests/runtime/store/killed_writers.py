@@ -37,7 +37,7 @@ async def write(path, name, first, pipe):
     async with open_member(name, "127.0.0.1:0", store=path) as cluster:
         for number in itertools.count(first):
             cluster.shared.set(f"{name}/{number % KEYS}", value_of(number))
-            os.write(pipe, b".")
+            os.write(pipe, name.encode())
             await trio.lowlevel.checkpoint()
 
 
@@ -55,8 +55,10 @@ def main(path, kills, seed):
                     os._exit(1)
             children.append(pid)
         os.close(writable)
-        for _ in range(rng.randrange(300)):
-            assert os.read(readable, 1)
+        # Both must write, although a busy machine may start one long after the other.
+        left = dict.fromkeys([b"a", b"b"], rng.randrange(150))
+        while max(left.values()) > 0:
+            left[os.read(readable, 1)] -= 1
         for pid in children:
             os.kill(pid, signal.SIGKILL)
         for pid in children:
