@@ -181,3 +181,11 @@ def test_a_float_that_would_arrive_as_none_is_refused(kind, value):
 )
 def test_a_harmless_difference_is_accepted(kind, value):
     Codec(kind, "it").dump(value)
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_deprecated_field_is_compared_without_a_warning():
+    class Order(BaseModel):
+        code: int | str = Field(deprecated=True)
+
+    assert Codec(Order, "the order").dump(Order(code=1)) == b'{"code":1}'

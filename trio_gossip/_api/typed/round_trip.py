@@ -106,12 +106,18 @@ def find_change(sent: Any, read: Any, choices: frozenset[type], data: bytes) -> 
             advice = "tell the members of the union apart with a Literal discriminator field"
             return f"{was.__name__} would arrive as {now.__name__}; {advice}"
     for name, own, is_generic in _fields(now):
-        parts = getattr(sent, name, None), getattr(read, name, None)
+        parts = _get_field(sent, name), _get_field(read, name)
         change = find_change(*parts, own | choices if is_generic else own, data)
         if change and (name == "root" or f'"{name}":'.encode() in data):  # or else it is excluded
             return f"{name}: {change}"
     changes = (find_change(*pair, choices, data) for pair in _pairs(sent, read))
     return next(filter(None, changes), "")
+
+
+def _get_field(record: object, name: str) -> Any:
+    """Return a field's value, without the warning that pydantic gives for a deprecated one."""
+    stored: dict[str, Any] = getattr(record, "__dict__", {})
+    return stored[name] if name in stored else getattr(record, name, None)
 
 
 def _pairs(sent: Any, read: Any) -> list[tuple[Any, Any]]:
