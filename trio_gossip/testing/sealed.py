@@ -99,6 +99,13 @@ class NativeSealing:
         self._keys = Keyring(secrets).list()
 
 
+class _SavedStore(KeyringStore):
+    """The key store of a simulated process, whose keys the simulation saves without a file."""
+
+    def log_warning(self) -> None:
+        """Log nothing, because a restart keeps the keys."""
+
+
 class NativeSeal:
     """The encryption state of one process: its keyring, boot ID and sessions.
 
@@ -113,7 +120,7 @@ class NativeSeal:
         self._label = label
         self._entropy = entropy.randbytes
         self._sealer = NativeSealer(ring, label, entropy=self._entropy)
-        store = KeyringStore(ring, lambda: "")
+        store = _SavedStore(ring, lambda: "")
         self.services = (Keys(store),)
         self.identify = store.identify
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import multiprocessing
 import os
+import random
 import signal
 import subprocess
 import sys
@@ -14,6 +15,8 @@ from tests import soak
 from trio_gossip.testing.scenarios.kinds import KINDS
 from trio_gossip.testing.scenarios.player import Report
 from trio_gossip.testing.scenarios.scenario import Scenario
+from trio_gossip.testing.sealed import NativeSeal
+from trio_gossip_transports import Keyring
 
 
 @pytest.mark.long
@@ -203,6 +206,14 @@ def test_sigint_to_the_process_group_exits_with_130_and_empty_stderr(lines: int)
     assert printed[0].startswith(b"seeds from ")
     assert (soaking.returncode, err) == (130, b"")
     assert out.endswith(b"interrupted\n")
+
+
+def test_a_simulated_member_does_not_warn_that_its_keys_are_unsaved(caplog) -> None:
+    """Whether a soak prints the warning would depend on its random seeds."""
+    seal = NativeSeal(Keyring([bytes(32)]), b"", random.Random(0), lambda: None)
+    seal.identify.__self__.install(b"k" * 32)
+    assert len(seal.ring.list()) == 2
+    assert caplog.text == ""
 
 
 def test_the_seed_range_stops_at_the_largest_valid_seed(monkeypatch) -> None:
