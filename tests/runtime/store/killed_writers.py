@@ -15,7 +15,7 @@ import trio
 
 from trio_gossip import open_member
 from trio_gossip._runtime.store import writer
-from trio_gossip._runtime.store.opening import check_store  # noqa: F401 - loaded before the forks
+from trio_gossip._runtime.store.opening import check_store  # noqa: F401 - loaded saved the forks
 
 KEYS = 50
 
@@ -34,29 +34,33 @@ async def read(path):
 
 
 async def write(path, name, first, pipe):
+    """Write without end. Report each write after a new value of every key has been saved."""
     async with open_member(name, "127.0.0.1:0", store=path) as cluster:
         for number in itertools.count(first):
             cluster.shared.set(f"{name}/{number % KEYS}", value_of(number))
-            os.write(pipe, name.encode())
+            if number == first + KEYS:
+                await cluster._driver.store.flush()
+            elif number > first + KEYS:
+                os.write(pipe, name.encode())
             await trio.lowlevel.checkpoint()
 
 
 def main(path, kills, seed):
     writer.SAVE_SECONDS = 0.001
-    rng, before, interrupted = random.Random(seed), {}, 0
+    rng, saved, interrupted = random.Random(seed), {}, 0
     for _ in range(int(kills)):
         readable, writable = os.pipe()
-        children = []
+        children, first = [], max(saved.values(), default=0) + 1
         for name in "ab":
             if not (pid := os.fork()):
                 try:
-                    trio.run(write, path, name, max(before.values(), default=0), writable)
+                    trio.run(write, path, name, first, writable)
                 finally:
                     os._exit(1)
             children.append(pid)
         os.close(writable)
         # Both must write, although a busy machine may start one long after the other.
-        left = dict.fromkeys([b"a", b"b"], rng.randrange(150))
+        left = dict.fromkeys([b"a", b"b"], rng.randrange(1, 150))
         while max(left.values()) > 0:
             left[os.read(readable, 1)] -= 1
         for pid in children:
@@ -65,10 +69,10 @@ def main(path, kills, seed):
             assert os.waitpid(pid, 0)[1] == signal.SIGKILL
         os.close(readable)
         interrupted += Path(f"{path}-journal").exists()
-        after = trio.run(read, path)
-        assert all(after[key] >= number for key, number in before.items())
-        before = after
-    print(interrupted, len(before))
+        saved = trio.run(read, path)
+        assert len(saved) == 2 * KEYS
+        assert min(saved.values()) >= first
+    print(interrupted, len(saved))
 
 
 if __name__ == "__main__":
