@@ -105,19 +105,21 @@ def find_change(sent: Any, read: Any, choices: frozenset[type], data: bytes) -> 
         if meant is not now and now in choices:
             advice = "tell the members of the union apart with a Literal discriminator field"
             return f"{was.__name__} would arrive as {now.__name__}; {advice}"
-    for name, own, is_generic in _fields(now):
-        parts = _get_field(sent, name), _get_field(read, name)
-        change = find_change(*parts, own | choices if is_generic else own, data)
+    if not (fields := _fields(now)):
+        changes = (find_change(*pair, choices, data) for pair in _pairs(sent, read))
+        return next(filter(None, changes), "")
+    # pydantic warns if a deprecated field is read as an attribute.
+    old: dict[str, Any] = getattr(sent, "__dict__", {})
+    new: dict[str, Any] = getattr(read, "__dict__", {})
+    for name, own, is_generic in fields:
+        one = old[name] if name in old else getattr(sent, name, None)
+        other = new[name] if name in new else getattr(read, name, None)
+        if one is other or (one.__class__ in _PLAIN and one == other):
+            continue
+        change = find_change(one, other, own | choices if is_generic else own, data)
         if change and (name == "root" or f'"{name}":'.encode() in data):  # or else it is excluded
             return f"{name}: {change}"
-    changes = (find_change(*pair, choices, data) for pair in _pairs(sent, read))
-    return next(filter(None, changes), "")
-
-
-def _get_field(record: object, name: str) -> Any:
-    """Return a field's value, without the warning that pydantic gives for a deprecated one."""
-    stored: dict[str, Any] = getattr(record, "__dict__", {})
-    return stored[name] if name in stored else getattr(record, name, None)
+    return ""
 
 
 def _pairs(sent: Any, read: Any) -> list[tuple[Any, Any]]:
