@@ -1,5 +1,7 @@
 """Random histories in which hosts with stores are away for months. They run the real members.
 
+Some files are locked at the start, and so are read only after their member has met others.
+
 The promises, which are judged by what the users did:
 
 - ``returned``: a deleted key never appears on a host that has seen its deletion.
@@ -98,15 +100,30 @@ class History:
                     self.broken.add("returned")
                     self.note(f"{change.key} has returned on {worker}")
 
+    async def unlock(self, lock, seconds):
+        await trio.sleep(seconds)
+        lock.end()
+
     async def start(self, hosts):
+        async with trio.open_nursery() as locks:
+            await self.launch(hosts, locks)
+        await trio.sleep(1)  # until the locked files are read
+        await self.settle()
+
+    async def launch(self, hosts, locks):
         for host in hosts:
+            is_late = self.rng.random() < 0.25
+            if is_late:
+                self.note(f"lock on {host}")
+                lock = self.network.lock_store(host)
+                locks.start_soon(self.unlock, lock, self.rng.choice([1, 4, 8]))
             options = {"key": None, "join": HOSTS, "store": self.stores[host]}
             workers = self.site.launch(host, self.rng.choice([1, 1, 2]), **options)
             self.note(f"start {workers}{'' if host in self.current else ', not in step'}")
-            for worker in workers if host in self.current and self.stores[host] else ():
+            is_informed = host in self.current and self.stores[host] and not is_late
+            for worker in workers if is_informed else ():
                 self._nursery.start_soon(self.watch, worker)
             await trio.sleep(self.rng.choice([0, 0, 0.002, 0.1, 3]))
-        await self.settle()
 
     async def stop(self, hosts):
         is_crash = self.rng.random() < 0.3

@@ -5,21 +5,14 @@ from datetime import timedelta
 import pytest
 import trio
 
-from tests.runtime.finding.site import HOSTS, open_site, until
-from tests.runtime.store.absences import REMEMBERED, play, remembering, shown
+from tests.runtime.finding.site import HOSTS, until
+from tests.runtime.store.absences import REMEMBERED, play, shown
 from trio_gossip import LocalProtocolError
 from trio_gossip._runtime.store.file import _seal
 from trio_gossip._runtime.store.table import BATCH_BYTES_MAX, Backlog
 from trio_gossip.services._state.stored import encode_row
 
 ONE, TWO, THREE = HOSTS
-
-
-@pytest.fixture
-async def site(gossip_network):
-    with remembering():
-        async with open_site(gossip_network) as site:
-            yield site
 
 
 async def start(site, host, **options):
@@ -319,6 +312,16 @@ async def test_a_default_that_several_new_workers_write_is_logged(
         await trio.sleep(10)
     assert await until(lambda: logged(site, "key 'flag' before"))
     assert logged(site, "has replaced") <= {each.name for each in new}
+
+
+async def test_each_replaced_value_is_named(site):
+    keys = [f"flag {number}" for number in range(5)]
+    with site.network.partition([ONE], [TWO]):
+        for host in (ONE, TWO):
+            worker = await start(site, host)
+            for key in keys:
+                worker.member.shared.set_text(key, host)
+    assert await until(lambda: all(logged(site, f"key {key!r} before") for key in keys))
 
 
 @pytest.mark.history(4, quick=1)

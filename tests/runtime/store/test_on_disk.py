@@ -62,6 +62,27 @@ async def test_a_member_that_is_cancelled_without_a_drain_saves_its_last_write(p
         assert cluster.shared.get("key") == b"value"
 
 
+@pytest.mark.parametrize("last_step", ["nothing", "write", "backup"])
+async def test_a_file_that_is_deleted_just_before_the_end_is_made_again(
+    path, monkeypatch, last_step
+):
+    def contents(file):
+        return StoreFile(Location(file), None, {}).read()[0]
+
+    monkeypatch.setattr(writer, "SAVE_SECONDS", 3600.0)
+    monkeypatch.setattr(keeper, "REFRESH_SECONDS", PATIENCE)
+    async with member(path) as cluster:
+        cluster.shared.set("key", b"value")
+        await cluster.backup(copy := path.with_name("copy.db"))
+        path.unlink()
+        if last_step == "write":
+            cluster.shared.set("last", b"value")
+        elif last_step == "backup":
+            await cluster.backup(copy)
+    found = contents(copy if last_step == "backup" else path)
+    assert ("key" in dict(found["shared"]), len(found["lineage"])) == (True, 2)
+
+
 async def test_a_block_begins_with_what_a_worker_saved_during_the_join(path, monkeypatch):
     async def join_slowly(*_, **__):
         monkeypatch.setattr(bootstrap, "first_join", first_join)

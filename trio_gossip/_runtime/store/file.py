@@ -133,6 +133,7 @@ class StoreFile:
     Attributes:
         is_checked: Whether the current file has been read to its end.
         replacements: How often another file, or none, has taken the place of one that was in use.
+        was_emptied: Whether the last of those was missing or empty.
     """
 
     def __init__(
@@ -143,7 +144,7 @@ class StoreFile:
         self._tables = tables
         self._identity: bytes | None = None
         self._cursor = 0
-        self.is_checked = False
+        self.is_checked = self.was_emptied = False
         self.replacements = 0
 
     @property
@@ -154,7 +155,7 @@ class StoreFile:
     def read(self) -> tuple[dict[str, list[Row]], bool]:
         """Return the next rows by table, and whether they are the last for now."""
         if not self._location.exists():
-            self._follow(None, 0)
+            self._follow(None, 0, is_empty=True)
             self.is_checked = True
             return {}, True
         cursor, columns = None, list[Any]()
@@ -184,7 +185,7 @@ class StoreFile:
         # Other processes wait during the transaction, so the work is done before it.
         statements = [
             *self._statements(_REMOVE, batch.removals),
-            *self._statements(_WRITE, batch.writes),
+            *self._statements(_WRITE, batch.writes + batch.notes),
         ]
         with self._transaction(is_writing=True) as database:
             last_id = self._identify(database)
@@ -234,7 +235,7 @@ class StoreFile:
         """Check that the database is empty or is this cluster's store, and return its last id."""
         ((application, version, entries),) = database.execute(_HEADER).fetchall()
         if not (application or version or entries):
-            self._follow(None, 0)
+            self._follow(None, 0, is_empty=True)
             return 0
         if application != APPLICATION_ID:
             raise UnusableError("it is the database of another program; choose another path")
@@ -255,9 +256,10 @@ class StoreFile:
             case _:
                 raise UnusableError(f"it is damaged (its description is invalid); {_MOVE_IT}")
 
-    def _follow(self, identity: bytes | None, last_id: int) -> None:
+    def _follow(self, identity: bytes | None, last_id: int, *, is_empty: bool = False) -> None:
         """Start from the beginning if the file is another one, or an older copy."""
         if identity != self._identity or last_id < self._cursor:
+            self.was_emptied = is_empty
             self.replacements += self.exists
             self._identity, self._cursor, self.is_checked = identity, 0, False
 

@@ -41,7 +41,7 @@ class SharedKeys:
         state.lineage.changed = self._lineage_changed
         keeper.add(Table(SHARED, max, self._load, self._dump))
         keeper.add(Table(ASIDE, max, self._load_aside, self._dump_aside))
-        keeper.add(Table(LINEAGE, max, self._load_lineage, self._dump_lineage))
+        keeper.add(Table(LINEAGE, max, self._load_lineage, self._refill_lineage))
         keeper.on_replaced, keeper.on_read = self._replaced, self._read_late
         keeper.listeners.append(self._trouble_changed)
         self._trouble_changed()
@@ -114,13 +114,14 @@ class SharedKeys:
             elif key == "horizon" and number <= STAMP_MAX:
                 self._saved = self._saved._replace(horizon=number)
 
-    def _dump_lineage(self) -> list[Row]:
-        if self._late is not None:  # a file that is not read yet must not pass for one in step
-            return []
-        rank, origin, horizon = self._state.lineage.saved
-        rows = [("origin", rank.to_bytes(8) + (STAMP_MAX - origin).to_bytes(8))] if origin else []
-        return [*rows, ("horizon", horizon.to_bytes(8))]
+    def _refill_lineage(self) -> list[Row]:
+        self._lineage_changed()  # as a note, which the file gets after the keys
+        return []
 
     def _lineage_changed(self) -> None:
-        for key, row in self._dump_lineage():
+        if self._late is not None:  # a file that is not read yet must not pass for one in step
+            return
+        rank, origin, horizon = self._state.lineage.saved
+        rows = [("origin", rank.to_bytes(8) + (STAMP_MAX - origin).to_bytes(8))] if origin else []
+        for key, row in [*rows, ("horizon", horizon.to_bytes(8))]:
             self._keeper.backlog.note(LINEAGE, key, row)

@@ -58,11 +58,13 @@ class Batch:
 
     Attributes:
         completes: The backlog's ``added`` if the batch has emptied it, else 0.
+        notes: Further writes, which describe the others; see :meth:`Backlog.note`.
     """
 
     removals: list[Change]
     writes: list[Change]
     completes: int = 0
+    notes: list[Change] = attrs.field(factory=list[Change])
 
 
 class Backlog:
@@ -79,21 +81,19 @@ class Backlog:
         self._lock = threading.Lock()
         self._writes: dict[tuple[str, str], bytes] = {}
         self._removals: dict[tuple[str, str], bytes] = {}
-        self._notes: set[tuple[str, str]] = set()
+        self._notes: dict[tuple[str, str], bytes] = {}
         self.added = self.skipped = 0
 
     def __len__(self) -> int:
-        notes = sum(slot in self._writes for slot in self._notes)
-        return max(0, len(self._writes) - notes) + len(self._removals)
+        return len(self._writes) + len(self._removals)
 
     def __bool__(self) -> bool:
-        return bool(self._writes or self._removals)
+        return bool(self._writes or self._notes or self._removals)
 
     def note(self, table: str, key: str, record: bytes) -> None:
-        """Queue a record that is saved like a change, but that nobody waits for or counts."""
+        """Queue a record that is saved after all queued writes, and does not count as a change."""
         with self._lock:
-            self._notes.add((table, key))
-            self._writes[table, key] = record
+            self._notes[table, key] = record
 
     def put(self, table: str, key: str, record: bytes) -> None:
         """Queue a record to be merged into the file. It replaces a queued one of the same key."""
@@ -124,10 +124,13 @@ class Backlog:
                     changes.append(change := queued.popitem())
                     room -= len(change[1]) + _ROW_BYTES
                 changes.reverse()  # tombstones load faster in the order of their timestamps
+            notes = list[Change]()
+            if not self._writes:
+                notes, self._notes = [*self._notes.items()], {}
             if self._removals:  # an earlier removal of the same key must not come later
                 earlier = (slot for slot, _ in writes if slot in self._removals)
                 removals += [(slot, self._removals.pop(slot)) for slot in earlier]
-            return Batch(removals, writes, 0 if self else self.added)
+            return Batch(removals, writes, 0 if self else self.added, notes)
 
     def put_back(self, batch: Batch) -> None:
         """Queue the changes of a failed transaction again, unless newer ones have replaced them."""
@@ -135,5 +138,6 @@ class Backlog:
             for slot, record in batch.writes:
                 if slot not in self._removals:
                     self._writes.setdefault(slot, record)
+            self._notes = dict(batch.notes) | self._notes
             for slot, record in batch.removals:
                 self._removals.setdefault(slot, record)

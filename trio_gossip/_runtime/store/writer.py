@@ -51,6 +51,8 @@ class Writer:
         saved: The backlog's ``added`` up to which all changes are in the file.
         reads_wanted: The member increments this to have the file read immediately.
         reads_done: The value of ``reads_wanted`` when the last read to the end began.
+        accepted: The member sets this to the file's ``replacements`` once it has judged that file.
+            Nothing is written until then, or other processes could not tell what the file held.
     """
 
     def __init__(self, file: StoreFile, backlog: Backlog) -> None:
@@ -58,7 +60,7 @@ class Writer:
         self._backlog = backlog
         self.page: dict[str, list[Row]] | None = None
         self.error: Exception | None = None
-        self.steps = self.failures = self.saved = self.reads_done = 0
+        self.steps = self.failures = self.saved = self.reads_done = self.accepted = 0
         self.reads_wanted = 1
         self._read_in = 0.0
         self._locked = 0
@@ -99,8 +101,10 @@ class Writer:
 
     def _write(self) -> None:
         file, backlog = self._file, self._backlog
+        if not file.is_checked or self.accepted != file.replacements:
+            return
         # Without changes, a transaction still shows early whether the file can be written.
-        if not file.is_checked or (self._is_writable and file.exists and not backlog):
+        if self._is_writable and file.exists and not backlog:
             return
         batch, is_written = backlog.take(), False
         try:

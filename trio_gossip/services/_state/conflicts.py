@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final
 
+from trio_gossip.services._state.lineage import NAMED_MAX
 from trio_gossip.services._state.records import Scope
 from trio_gossip.services._state.wire import encode_update
 
@@ -42,7 +43,7 @@ class Conflicts:
         self._host, self._slots = host, slots
         self._appeared: dict[str, int] = {}
         """For each active member, the number of the last record that arrived before it."""
-        self._latest = self._forwards = 0
+        self._latest = self._forwards = self._reports = 0
         self._to_forward: dict[str, Record] = {}
         self.deadline = math.inf
 
@@ -52,7 +53,7 @@ class Conflicts:
             self._appeared.pop(name, None)
         elif name != self._host.name:
             self._appeared[name] = self._latest = self._slots.last
-            self._forwards = FORWARDED_MAX
+            self._forwards, self._reports = FORWARDED_MAX, 0
 
     def lost(self, record: Record, held: Held) -> None:
         """Handle a received value that is older than the one in its slot."""
@@ -66,8 +67,9 @@ class Conflicts:
         elif record.stamp > held.replaced:
             held.replaced = record.stamp
             host.bump("state_replaced_unseen")
+            self._reports += 1
             host.remark(
-                "replaced unseen",
+                f"replaced {record.key}" if self._reports < NAMED_MAX else "replaced",
                 f"this member wrote the shared key {record.key!r} before it had met the members"
                 f" that held a value from {record.writer}, and has replaced that value; to have a"
                 " default, pass default= when reading",

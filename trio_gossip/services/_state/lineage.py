@@ -79,6 +79,17 @@ def _listed(keys: Sequence[str]) -> str:
     return ", ".join(map(repr, sorted(keys)[:NAMED_MAX])) + more
 
 
+def _has_agreed_origin(saved: Saved, now_ms: int) -> bool:
+    """Return whether a file has an origin that the other files of its cluster have too."""
+    age_ms = now_ms - (saved.origin % TENTATIVE >> RANDOM_BITS)
+    return saved.origin > 0 and not (saved.origin & 1 and age_ms < UPGRADE_MS)
+
+
+def _is_established(cluster: Lineage) -> bool:
+    """Return whether running members are more than the first to start after a full stop."""
+    return sum((cluster.origin > 0, not cluster.is_blank, cluster.seconds > LEAD_SECONDS)) >= 2
+
+
 class LineageTracker:
     """The lineage of one member's shared keys.
 
@@ -114,6 +125,8 @@ class LineageTracker:
         """The lineage of the member that has a horizon which this one has missed."""
         self._horizon_before = 0
         """This member's horizon when it found that out."""
+        self._read_at = -math.inf
+        """When a file was last read after the start."""
         self._due: dict[str, None] = {}
         self._has_new_peer = self._has_heard_firm = False
 
@@ -133,31 +146,53 @@ class LineageTracker:
             self.origin = TENTATIVE | (drawn & ~1) | (not self._is_blank())
             self.changed()
         self._confirm()
-        age_ms = now_ms - (self.origin % TENTATIVE >> RANDOM_BITS)
-        if saved.origin and not (self._is_blank() or (self.origin & 1 and age_ms < UPGRADE_MS)):
+        if _has_agreed_origin(saved, now_ms) and not self._is_blank():
             self._file_origin = self.origin
 
-    def sift(self, records: list[Record], saved: Saved) -> list[Record]:
-        """Return the records to merge from a file that was read late, and set the others aside."""
-        keys, self._rank = self._keys, saved.rank
-        is_kin = saved.origin % TENTATIVE == self.origin % TENTATIVE
+    def store_read(
+        self,
+        records: list[Record],
+        saved: Saved,
+        now_ms: int,
+        restore: Callable[[list[Record]], None],
+    ) -> None:
+        """Meet a file that was read after the start like a peer, and ``restore`` what it adds."""
+        keys, mine = self._keys, self._own()
+        is_kin = saved.origin and saved.origin % TENTATIVE == self.origin % TENTATIVE
+        # A neighbour that has judged the file already may have saved its horizon there.
+        records = [each for each in records if keys.aside.records.get(each.key) != each]
+        restore(self._sift(records, saved.horizon) if is_kin else records)
+        self._read_at, self._rank = self._host.now, saved.rank
+        keys.horizon = max(keys.horizon, saved.horizon)
         if not self.origin:
-            self.origin = saved.origin
-        elif is_kin and saved.horizon < keys.horizon and not keys.has_gaps:
-            old = (each for each in records if each.is_live and each.stamp < keys.horizon)
-            absent = [each for each in old if keys.slots.get(("", each.key)) is None]
-            aside = {each.key for each in absent if keys.aside.add(each)}
-            for record in absent:
-                if record.key in aside:
-                    keys.dropped(record)
-            self._report_aside([*aside], "this member")
-            return [each for each in records if each.key not in aside]
-        elif saved.origin and not is_kin and (records or saved.origin < TENTATIVE):
-            names = [each.key for each in records if each.is_live]
-            self._report_foreign("this member's store", "this member", names)
+            self.store_loaded(saved, now_ms)
+        elif not is_kin and _has_agreed_origin(saved, now_ms) and _is_established(mine):
+            if records or saved.origin < TENTATIVE:
+                names = [each.key for each in records if each.is_live]
+                self._report_foreign("this member's store", "this member", names)
             self._rank += 1
-            self.changed()
-        return records
+        elif self._prevails(saved.origin) and not is_kin:
+            self.origin = saved.origin
+        self._withhold()
+        self._pass_on("")
+
+    def _sift(self, records: list[Record], horizon: int) -> list[Record]:
+        """Set aside the old keys of the file or of this member, whichever has missed deletions."""
+        keys, in_file = self._keys, {each.key for each in records}
+        deletions = {each.stamp for each in records if not each.is_live}
+        aside: set[str] = set()
+        if keys.has_missed(horizon):
+            keys.withheld_below = horizon
+            absent = [each for each in keys.items() if each.key not in in_file]
+            aside = {each.key for each in absent if keys.set_aside(each)}
+        elif horizon < keys.horizon and keys.horizon not in deletions and not keys.has_gaps:
+            for each in records:
+                is_absent = each.is_live and keys.slots.get(("", each.key)) is None
+                if is_absent and each.stamp < keys.horizon and keys.aside.add(each):
+                    aside.add(each.key)
+                    keys.dropped(each)
+        self._report_aside([*aside], "this member")
+        return [each for each in records if each.key not in aside]
 
     def _confirm(self) -> None:
         """Make a tentative origin firm if this member has data, unless that may be another's."""
@@ -225,11 +260,10 @@ class LineageTracker:
     def _report_stranger(self, peer: str, mine: Lineage, theirs: Lineage) -> None:
         """Warn if one of two origins came in a file, while the other was already running."""
         file, cluster = sorted((mine, theirs), key=lambda each: each.seconds)
-        signs = cluster.origin > 0, not cluster.is_blank, cluster.seconds > LEAD_SECONDS
         origin = file.origin % TENTATIVE
         if (
             not file.is_from_file
-            or sum(signs) < 2
+            or not _is_established(cluster)
             or origin in (self._reported_origin, cluster.origin)
         ):
             return
@@ -255,11 +289,12 @@ class LineageTracker:
 
     # -- comparisons ----------------------------------------------------------------------
 
-    def compared(self, peer: str, lineage: Lineage, comparison: Comparison) -> None:
+    def compared(self, peer: str, lineage: Lineage, comparison: Comparison, began: float) -> None:
         """Handle a comparison that has fetched all records of a peer, which is not catching up."""
         keys, missed = self._keys, self._missed
         keys.has_gaps &= not comparison.is_whole
-        if missed is not None and lineage.horizon < missed.horizon:
+        # A comparison has not looked at the keys of a file that was read in the meantime.
+        if missed is not None and (lineage.horizon < missed.horizon or began <= self._read_at):
             return
         if comparison.withheld and not comparison.is_whole and self._gaps < GAPS_MAX:
             self._gaps += 1
@@ -272,11 +307,14 @@ class LineageTracker:
         keys.horizon = max(keys.horizon, lineage.horizon)
         if self._prevails(lineage.origin):
             if self._passed_origin == self.origin:
-                others = [m.name for m in self._host.members() if self._is_other(m.name, peer)]
-                self._compare_with(self._host.rng.sample(others, min(ORIGIN_PEERS, len(others))))
+                self._pass_on(peer)
             self.origin, self.since = lineage.origin, self._host.now - lineage.seconds
         if (self.origin, keys.horizon) != before:
             self.changed()
+
+    def _pass_on(self, source: str) -> None:
+        others = [m.name for m in self._host.members() if self._is_other(m.name, source)]
+        self._compare_with(self._host.rng.sample(others, min(ORIGIN_PEERS, len(others))))
 
     def _report_aside(self, names: Sequence[str], peer: str) -> None:
         for _ in names:

@@ -1,0 +1,116 @@
+"""A file that is read after the start is judged like one that was read before it."""
+
+from datetime import timedelta
+
+import pytest
+import trio
+
+from tests.runtime.store.absences import REMEMBERED, shown
+from tests.runtime.store.test_old_files import (
+    ONE,
+    THREE,
+    TWO,
+    leave_old_file,
+    logged,
+    replace_file,
+    set_flag,
+    start,
+)
+from trio_gossip._runtime.store import file
+from trio_gossip._runtime.store.table import BATCH_BYTES_MAX, Backlog
+
+
+async def start_locked(site, host, **options):
+    with site.network.lock_store(host):
+        worker = await start(site, host, **options)
+    await trio.sleep(5)
+    return worker
+
+
+@pytest.mark.parametrize("hosts", [(ONE, TWO), (TWO, ONE)], ids=["first", "second"])
+async def test_a_current_file_keeps_an_old_one_from_bringing_keys_back(site, hosts):
+    await site.stop([await leave_old_file(site)])
+    workers = {host: await (start_locked if host == ONE else start)(site, host) for host in hosts}
+    assert shown(workers[ONE]) == shown(workers[TWO]) == {"flag"}
+    assert workers[TWO].name in logged(site, "set aside: 'token'")
+    await site.stop([*workers.values()])
+    assert shown(await start(site, ONE)) == {"flag"}
+
+
+@pytest.mark.parametrize("store", ["gossip.db", None])
+async def test_a_foreign_file_is_reported_if_its_member_has_met_no_other_store(site, store):
+    production = await start(site, ONE, join=[], store=store)
+    laptop = await start(site, THREE, join=[])
+    for worker in (production, laptop):
+        await set_flag(worker)
+    await site.stop([laptop])
+    await trio.sleep(70)
+    with site.network.partition([ONE] if store else [TWO], [THREE]):
+        shipped = await start_locked(site, THREE)
+    await trio.sleep(40)
+    assert logged(site, "another installation") == {production.name, shipped.name}
+
+
+async def test_a_new_disk_that_starts_first_does_not_make_the_file_foreign(site):
+    await site.stop([await leave_old_file(site)])
+    workers = [await start(site, THREE), await start_locked(site, ONE), await start(site, TWO)]
+    assert [shown(each) for each in workers] == [{"flag"}] * 3
+    assert not logged(site, "another installation")
+
+
+async def test_a_slow_clock_sets_no_key_aside(site):
+    one, two = await start(site, ONE), await start(site, TWO)
+    for number in range(2 * REMEMBERED):
+        one.member.shared.delete(f"{number}")
+    await trio.sleep(1)
+    await site.stop([one, two])
+    site.network.set_clock(TWO, -86_400)
+    await set_flag(two := await start(site, TWO))
+    await site.stop([two])
+    site.network.set_clock(TWO, 0)
+    site.network.set_date(site.network.date + timedelta(days=3))
+    one, two = await start(site, ONE), await start_locked(site, TWO)
+    assert shown(one) == shown(two) == {"flag"}
+
+
+async def test_a_current_file_does_not_get_the_old_keys_of_the_members_that_use_it(site):
+    await site.stop([await leave_old_file(site)])
+    workers = await site.start(TWO, 2, store="gossip.db")
+    replace_file(site, TWO, (ONE, "gossip.db"))
+    await trio.sleep(5)
+    await site.stop(workers)
+    assert shown(await start(site, TWO)) == {"flag"}
+
+
+async def test_a_slow_reader_is_not_misled_by_the_horizon_that_a_neighbour_saves(site, monkeypatch):
+    one = await leave_old_file(site)
+    two = await start(site, ONE)
+    monkeypatch.setattr(file, "PAGE_ROWS_MAX", 1)
+    slow = two.member._driver.store._file
+    read, pages = slow.read, []
+
+    def read_slowly():
+        is_saved = one.member.shared.items_set_aside() and not one.member._driver.store.backlog
+        if not is_saved and any("token" in dict(rows.get("shared", [])) for rows in pages):
+            return {}, False
+        rows, is_last = read()
+        pages.append(rows)
+        return rows, is_last
+
+    replace_file(site, ONE, (TWO, "gossip.db"))
+    slow.read = read_slowly
+    two.member._driver.store._wake()
+    await trio.sleep(10)
+    assert any("aside" in rows for rows in pages)
+    assert shown(one) == shown(two) == {"flag"}
+
+
+def test_a_horizon_is_saved_after_the_keys_that_were_set_aside_for_it():
+    backlog = Backlog()
+    for key in "ab":
+        backlog.put("aside", key, bytes(BATCH_BYTES_MAX))
+    backlog.note("lineage", "horizon", b"1")
+    assert backlog.take().notes == []
+    backlog.put_back(backlog.take())
+    assert backlog.take().notes == [(("lineage", "horizon"), b"1")]
+    assert not backlog
