@@ -62,6 +62,11 @@ def test_absences_keep_the_promises(gossip_seed):
     assert not history.broken, "\n".join(history.story)
 
 
+@pytest.mark.long
+def test_records_that_a_neighbour_passes_on_do_not_make_a_new_disk_a_cluster_of_its_own():
+    assert not play(74).broken
+
+
 async def test_a_key_is_set_aside_survives_a_restart_and_is_restored(site):
     one = await leave_old_file(site)
     two = await start(site, TWO)

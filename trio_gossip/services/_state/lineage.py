@@ -52,6 +52,11 @@ does not know is reported. After a full stop, such members may simply have start
 TENTATIVE: Final = 1 << 62
 """The bit that marks a tentative origin."""
 
+CONFIRM_SECONDS: Final = 1.0
+"""Seconds after a peer has supplied a new store's first records, until its origin can become firm.
+A neighbour passes records on before it has adopted their origin.
+"""
+
 UPGRADE_MS: Final = 3_600_000
 """Milliseconds for which an origin is not reported that was drawn for the file of an older build.
 The hosts of one cluster each draw one, and take a moment to agree.
@@ -125,6 +130,7 @@ class LineageTracker:
         """The lineage of the member that has a horizon which this one has missed."""
         self._horizon_before = 0
         """This member's horizon when it found that out."""
+        self._confirms_at = -math.inf
         self._read_at = -math.inf
         """When a file was last read after the start."""
         self._due: dict[str, None] = {}
@@ -196,9 +202,15 @@ class LineageTracker:
 
     def _confirm(self) -> None:
         """Make a tentative origin firm if this member has data, unless that may be another's."""
-        if self.origin > TENTATIVE and not self._has_heard_firm and not self._is_blank():
+        may_be_foreign = self._has_heard_firm or self._host.now < self._confirms_at
+        if self.origin > TENTATIVE and not may_be_foreign and not self._is_blank():
             self.origin -= TENTATIVE
             self.changed()
+
+    def expect_records(self) -> None:
+        """Handle a message that may bring the first records, ahead of the news of their origin."""
+        if self.origin > TENTATIVE and self._is_blank():
+            self._confirms_at = self._host.now + CONFIRM_SECONDS
 
     # -- messages -------------------------------------------------------------------------
 
@@ -223,6 +235,7 @@ class LineageTracker:
         """Handle a peer's lineage, before any record of the same message is read or sent."""
         keys, missed = self._keys, self._missed
         self._confirm()
+        self.expect_records()
         self._has_heard_firm |= 0 < lineage.origin < TENTATIVE
         if not keys.has_old_records:
             self._source_origin = lineage.origin or self._source_origin
