@@ -3,6 +3,7 @@
 import enum
 import json
 import sys
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Annotated, Generic, Literal, TypeVar
@@ -13,7 +14,8 @@ from pydantic import BaseModel, Field, SecretStr
 
 from tests.api.typed.game import A_PRIZE, GOOD, NOON, Board, IllegalMoveError, Move, Prize
 from trio_gossip import Call, LocalProtocolError, SharedValue, Topic
-from trio_gossip._api.typed.conversion import Codec, ErrorCodec
+from trio_gossip._api.typed.conversion import Codec
+from trio_gossip._api.typed.error_codec import ErrorCodec
 
 T = TypeVar("T")
 
@@ -166,6 +168,16 @@ class OptionalError(Exception):
         self.code, self.at = code, at
 
 
+class ConvertingError(Exception):
+    def __init__(self, at: datetime, names: Iterable[str], count: int):
+        self.at, self.names, self.count = str(at), list(names), [count]
+
+
+class PartlyTypedError(Exception):
+    def __init__(self, at: "datetime", request: "Undefined" = None):  # noqa: F821
+        self._at = at
+
+
 @attrs.define
 class AttrsError(Exception):
     prize: Prize
@@ -189,6 +201,8 @@ class FrozenError(Exception):
         (FileNotFoundError(2, "gone", "a", None, "b"), ["errno", "filename", "filename2"]),
         (InheritingError("ann", at=NOON), ["user", "at", "tries"]),
         (SlotsError(NOON), ["at"]),
+        (ConvertingError(NOON, "ab", 1), ["at", "names", "count"]),
+        (PartlyTypedError(NOON), ["_at"]),
         (OptionalError(), ["code", "at"]),
         (OptionalError(1, NOON), ["code", "at"]),
     ],
@@ -199,6 +213,12 @@ def test_an_error_keeps_its_class_and_fields(error, fields):
     assert type(found) is type(error)
     assert str(found) == str(error) or not isinstance(error, OSError)
     assert [getattr(found, name) for name in fields] == [getattr(error, name) for name in fields]
+
+
+def test_an_attribute_that_json_cannot_represent_arrives_as_text():
+    error, codec = BareError(), ErrorCodec(BareError, "it")
+    error.cause = OSError("gone")
+    assert codec.load(codec.dump(error)).cause == "gone"
 
 
 def test_a_peer_chooses_neither_the_class_nor_the_methods_of_an_error():
@@ -228,15 +248,18 @@ class Unknown:
         (lambda: Topic("moves/{room}", Move).of(rom="a"), TypeError, "are: room"),
         (lambda: Topic("moves/{room}", Move).of(room=None), TypeError, "not None"),
         (lambda: Topic("moves/{room}", Move).of(room="a/b"), ValueError, "room must not contain"),
-        (lambda: Topic("moves/{game}-{room}", Move), ValueError, "followed by '/'"),
-        (lambda: Topic("moves/{game}{room}", Move), ValueError, "followed by '/'"),
-        (lambda: SharedValue("user:{id}:name", str), ValueError, "followed by '/'"),
+        (lambda: Topic("moves/{game}-{room}", Move), ValueError, "separated by '/'"),
+        (lambda: Topic("moves/{game}{room}", Move), ValueError, "separated by '/'"),
         (lambda: SharedValue("a", bool, default="no"), TypeError, "key 'a'"),
     ],
 )
 def test_a_wrong_declaration_fails_at_once(mistake, kind, text):
     with pytest.raises(kind, match=text):
         mistake()
+
+
+def test_a_single_part_may_be_followed_by_any_text():
+    assert Topic("room:{id}:moves", int).of(id="a:b").name == "room:a:b:moves"
 
 
 def test_a_filled_part_stays_text():

@@ -1,14 +1,24 @@
 """A value is sent only if its receiver can read it, and gets the classes that were sent."""
 
 import enum
-from dataclasses import dataclass
-from datetime import datetime
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
 from math import inf, nan
 from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
 
 import attrs
 import pytest
-from pydantic import AfterValidator, BaseModel, Field, PositiveInt, RootModel, computed_field
+from pydantic import (
+    AfterValidator,
+    BaseModel,
+    Field,
+    PositiveInt,
+    RootModel,
+    Secret,
+    SecretStr,
+    computed_field,
+    field_validator,
+)
 from typing_extensions import TypeAliasType, TypedDict
 
 from tests.api.typed.game import NOON
@@ -138,11 +148,13 @@ async def test_an_unreadable_value_fails_where_it_is_sent(gossip_network, kind, 
         (Entry, {"change": Withdraw(5), "count": 1}),
         (Pair, Pair(Withdraw(5))),
         (str | datetime, NOON),
+        (datetime | str, "12"),
+        (list[Annotated[Start | Stop, AfterValidator(lambda it: it)]], [Stop(id=1)]),
         (dict[str | int, int], {1: 1}),
     ],
 )
 def test_a_value_that_would_arrive_as_another_class_is_refused(kind, value):
-    with pytest.raises(TypeError, match=r"^it .* would arrive as .*Literal"):
+    with pytest.raises(TypeError, match=r"^it .* would arrive as .* in the same union"):
         Codec(kind, "it").dump(value)
 
 
@@ -160,9 +172,116 @@ def test_a_float_that_would_arrive_as_none_is_refused(kind, value):
         Codec(kind, "it").dump(value)
 
 
+class Price(BaseModel):
+    cents: Annotated[int, AfterValidator(lambda euros: 100 * euros)]
+
+
+class Delay(BaseModel, ser_json_timedelta="float"):
+    wait: Annotated[timedelta, AfterValidator(lambda it: 2 * it)]
+
+
+class Image(BaseModel, ser_json_bytes="base64"):
+    data: bytes
+
+
+class Document(BaseModel):
+    id: int = Field(alias="_id")
+    outer_id: int = Field(alias="id")
+
+
+class User(BaseModel):
+    user_id: int = Field(0, alias="userId")
+
+    def __init__(self, **fields):
+        super().__init__(**fields)
+
+
+@dataclass
+class Order:
+    item: str
+    count: int = field(init=False, default=0)
+
+
+class Lazy(BaseModel, defer_build=True):
+    password: SecretStr
+    action: Start | Stop
+
+
+def ordered(count):
+    order = Order("a")
+    order.count = count
+    return order
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "text"),
+    [
+        (Price, Price(cents=1), "cents: it changes each time"),
+        (list[Delay], [Delay(wait=1)], "wait: it changes each time"),
+        (Image, Image(data=b"hello!hel"), "data: it changes each time"),
+        (Annotated[list[int], AfterValidator(lambda it: [*it, 0])], [], "changes each time"),
+        (Document, Document(_id=1, id=2), "outer_id: it would not be read back"),
+        (User, User(userId=1), "user_id: it would not be read back"),
+        (Order, ordered(5), "count: it would not be read back"),
+        (Lazy, Lazy(password="a", action=Start(id=1)), "password: a secret"),
+        (Secret[str], Secret[str]("a"), "a secret"),
+        (dict[str, Any], {"a": SecretStr("a")}, "a secret"),
+    ],
+)
+def test_a_value_that_reading_would_change_is_refused(kind, value, text):
+    with pytest.raises(TypeError, match=text):
+        Codec(kind, "it").dump(value)
+
+
+def test_a_model_that_is_completed_after_its_declaration_is_checked_too():
+    class Command(BaseModel):
+        action: "Start | Later"
+
+    codec = Codec(Command, "it")
+
+    class Later(Stop):
+        pass
+
+    Command.model_rebuild()
+    with pytest.raises(TypeError, match=r"action: Later would arrive as Start.*Literal"):
+        codec.dump(Command(action=Later(id=1)))
+
+
+@pytest.mark.parametrize("define", [dataclass, attrs.define])
+def test_the_fields_of_a_subclass_stay_behind(define):
+    public = define(type("Public", (), {"__annotations__": {"name": str}}))
+    stored = define(type("Stored", (public,), {"__annotations__": {"password": str}}))
+    assert Codec(list[public], "it").dump([stored("a", "b")]) == b'[{"name":"a"}]'
+
+
+@dataclass
+class Parsed:
+    number: int | str
+
+    @field_validator("number")
+    @classmethod
+    def parse(cls, value):
+        return int(value)
+
+
+class Account(BaseModel):
+    id: int
+    owner: "Account | None" = Field(None, exclude=True)
+
+    def __eq__(self, other):
+        return (self.id, self.owner) == (other.id, other.owner)
+
+    __hash__ = None
+
+
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
+        (Parsed, Parsed("5")),
+        (Account, Account(id=1, owner=Account(id=2))),
+        (Order, ordered(0)),
+        (Annotated[list[int | str], AfterValidator(lambda it: it[::-1])], [1, "a"]),
+        (dict[str, Any], {"mask": "**********", "at": NOON}),
         (Deposit | Withdraw, Deposit(5)),
         (Deposit | Withdraw, Tip(5)),
         (Pause | Resume, Resume()),

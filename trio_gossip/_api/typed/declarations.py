@@ -6,11 +6,11 @@ import copy
 import re
 import string
 from enum import Enum
-from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 from uuid import UUID
 
-from trio_gossip._api.typed.conversion import Codec, ErrorCodec
+from trio_gossip._api.typed.conversion import Codec
+from trio_gossip._api.typed.error_codec import ErrorCodec
 from trio_gossip._model.errors import AnswerError, DeclaredError, LocalProtocolError
 from trio_gossip._model.members import name_error
 from trio_gossip._util.exports import exported_from
@@ -128,9 +128,9 @@ class _Template:
         self._variables = {field for _, field in self._parts if field is not None}
         if not all(each.isidentifier() for each in self._variables):
             raise ValueError(f"name each variable part of {name!r}, as in 'moves/{{room}}'")
-        for (_, field), (text, _) in pairwise(self._parts):
-            if field is not None and not text.startswith("/"):
-                raise ValueError(f"{{{field}}} must end the name {name!r}, or be followed by '/'")
+        shape = "".join(text + ("\0" if field else "") for text, field in self._parts)
+        if any(each.count("\0") > 1 for each in shape.split("/")):
+            raise ValueError(f"the variable parts of {name!r} must be separated by '/'")
         self.name = name if self._variables else name.format()
         self._what = what
         self._codec = Codec(kind, f"the value for the {what} {name!r}")
@@ -141,8 +141,8 @@ class _Template:
     def of(self, **parts: str | int | UUID | Enum) -> Self:
         """Return this declaration with its variable parts filled in, as in ``of(room="lobby")``.
 
-        An enum stands for its value. A part extends to the next ``/`` or the end of the name, so
-        different parts always give different names.
+        An enum stands for its value. A ``/`` separates the parts, so different parts always give
+        different names.
 
         Raises:
             ValueError: A part contains ``/``.

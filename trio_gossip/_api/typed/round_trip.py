@@ -1,7 +1,8 @@
 """The comparison of a value with what its receiver will read from its JSON.
 
-JSON does not say which member of a union was written, and has no infinity. Other differences, as
-between a subclass and its declared base, follow from the declared type and are accepted.
+JSON does not say which member of a union was written, and has no infinity. pydantic hides secrets,
+skips some fields when it reads, and runs validators again. Other differences, as between a subclass
+and its declared base, follow from the declared type and are accepted.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import dataclasses
 import inspect
 import math
-from collections import deque
+from collections import Counter, deque
 from contextlib import suppress
 from functools import lru_cache
 from types import NoneType, UnionType
@@ -18,6 +19,7 @@ from typing import (
     Any,
     Final,
     Literal,
+    NamedTuple,
     TypeVar,
     Union,
     get_args,
@@ -27,6 +29,11 @@ from typing import (
 
 import attrs
 
+HIDDEN_SECRET: Final = b'"**********"'
+
+_DRIFT: Final = (
+    "it changes each time that it is read; a validator must keep its own result as it is"
+)
 _PLAIN: Final = (str, int, float, bool, NoneType)
 _SEQUENCES: Final = (list, tuple, deque)
 _SETS: Final = (set, frozenset)
@@ -58,8 +65,8 @@ def _nested(kind: Any) -> list[Any]:
         origin, inner = get_origin(each), list(get_args(each))
         if origin is Literal:
             inner = [value.__class__ for value in inner]
-        elif origin is Annotated:  # a validator's function may change the class on purpose
-            inner = [] if any(hasattr(note, "func") for note in inner[1:]) else inner[:1]
+        elif origin is Annotated:
+            inner = inner[:1]
         elif origin is not None:
             inner.append(origin)
         elif hasattr(each, "__total__") or hasattr(each, "_fields"):  # TypedDict, NamedTuple
@@ -77,16 +84,47 @@ def union_classes(kind: Any) -> frozenset[type]:
     return frozenset(part for each in choices for part in _nested(each) if isinstance(part, type))
 
 
+class _Field(NamedTuple):
+    """A field of a record, with the classes of its unions.
+
+    It is ``skipped`` if pydantic may read it under another name than it writes, or not at all.
+    """
+
+    name: str
+    choices: frozenset[type]
+    is_generic: bool
+    is_skipped: bool
+
+
 @lru_cache(maxsize=1024)
-def _fields(kind: type) -> list[tuple[str, frozenset[type], bool]]:
-    """Return each field of a record: its name, its unions' classes, and whether it is generic."""
+def _fields(kind: Any) -> list[_Field]:
+    hints = _hints(kind) if is_record(kind) else {}
+    skipped: set[str] = set()
+    if dataclasses.is_dataclass(kind):
+        skipped = {each.name for each in dataclasses.fields(kind) if not each.init}
+    elif hints and hasattr(kind, "model_fields"):
+        aliases = {name: each.validation_alias for name, each in kind.model_fields.items()}
+        has_init = getattr(kind, "__pydantic_custom_init__", False)
+        skipped = {
+            name
+            for name, alias in aliases.items()
+            if alias not in (None, name) and (has_init or alias in [*aliases])
+        }
     return [
-        (name, union_classes(hint), any(isinstance(each, TypeVar) for each in _nested(hint)))
-        for name, hint in (_hints(kind) if is_record(kind) else {}).items()
+        _Field(name, union_classes(hint), TypeVar in map(type, _nested(hint)), name in skipped)
+        for name, hint in hints.items()
     ]
 
 
-def find_change(sent: Any, read: Any, choices: frozenset[type], data: bytes) -> str:
+def is_equal(one: object, other: object) -> bool | None:
+    """Return whether two values are equal, or None if their classes cannot tell."""
+    try:
+        return bool(one == other)
+    except Exception:  # an array has no truth value, and a user's method may raise anything
+        return None
+
+
+def find_change(sent: Any, read: Any, choices: frozenset[type], data: bytes, *, exact: bool) -> str:
     """Describe a part of a value that would arrive as something else, or return an empty text.
 
     Args:
@@ -94,44 +132,64 @@ def find_change(sent: Any, read: Any, choices: frozenset[type], data: bytes) -> 
         read: What its JSON decodes to.
         choices: The :func:`union_classes` of its declared type.
         data: The whole payload.
+        exact: Whether ``sent`` has been validated, so that reading must not normalize it further.
     """
+    if sent is read:
+        return ""
+    was, now = sent.__class__, read.__class__
+    if change := _find_loss(sent, read, choices, data):
+        return change
+    for name, own, is_generic, is_skipped in _fields(now):
+        one, other = _get_field(sent, name), _get_field(read, name)
+        change = find_change(one, other, own | choices if is_generic else own, data, exact=exact)
+        if not change and is_skipped and find_change(one, other, own, data, exact=True):
+            change = "it would not be read back, because of its alias or of init=False"
+        if change and (name == "root" or f'"{name}":'.encode() in data):  # or else it is excluded
+            return f"{name}: {change}"
+    if (pairs := _pairs(sent, read)) is not None:
+        changes = (find_change(*pair, choices, data, exact=exact) for pair in pairs)
+        change = next(filter(None, changes), "")
+        return change or (_DRIFT if exact and len(sent) != len(read) else "")
+    is_value = not _fields(now) and was.__eq__ is not object.__eq__ and is_equal(sent, sent)
+    return _DRIFT if exact and (is_value or sent is None) and is_equal(sent, read) is False else ""
+
+
+def _find_loss(sent: Any, read: Any, choices: frozenset[type], data: bytes) -> str:
+    """Describe what JSON cannot say about a value, without looking at its parts."""
     was, now = sent.__class__, read.__class__
     if read is None and isinstance(sent, float) and not math.isfinite(sent):
         return f"{sent} would arrive as None"
-    if (was in _PLAIN or now in _PLAIN) and sent == read:
+    if hasattr(was, "get_secret_value") and HIDDEN_SECRET in data and not is_equal(sent, read):
+        return "a secret would arrive as asterisks"
+    is_parsed = was is str and now in _PLAIN  # only a validator turns text into a number
+    if was is now or is_parsed or (was in _SEQUENCES and now in _SEQUENCES):
         return ""
-    if was is not now and not (was in _SEQUENCES and now in _SEQUENCES):
-        meant = next((each for each in was.__mro__ if each in choices), now)
-        if meant is not now and now in choices:
-            advice = "tell the members of the union apart with a Literal discriminator field"
-            return f"{was.__name__} would arrive as {now.__name__}; {advice}"
-    if not (fields := _fields(now)):
-        changes = (find_change(*pair, choices, data) for pair in _pairs(sent, read))
-        return next(filter(None, changes), "")
-    # pydantic warns if a deprecated field is read as an attribute.
-    old: dict[str, Any] = getattr(sent, "__dict__", {})
-    new: dict[str, Any] = getattr(read, "__dict__", {})
-    for name, own, is_generic in fields:
-        one = old[name] if name in old else getattr(sent, name, None)
-        other = new[name] if name in new else getattr(read, name, None)
-        if one is other or (one.__class__ in _PLAIN and one == other):
-            continue
-        change = find_change(one, other, own | choices if is_generic else own, data)
-        if change and (name == "root" or f'"{name}":'.encode() in data):  # or else it is excluded
-            return f"{name}: {change}"
-    return ""
+    meant = next((each for each in was.__mro__ if each in choices), now)
+    if meant is now or now not in choices or (now in _PLAIN and is_equal(sent, read)):
+        return ""
+    advice = "; give these classes a Literal discriminator field" if is_record(now) else ""
+    return f"{was.__name__} would arrive as {now.__name__}, which is in the same union{advice}"
 
 
-def _pairs(sent: Any, read: Any) -> list[tuple[Any, Any]]:
-    """Pair the items of a container with what they have become."""
+def _get_field(record: object, name: str) -> Any:
+    """Return a field's value, without the warning that pydantic gives for a deprecated one."""
+    stored: dict[str, Any] = getattr(record, "__dict__", {})
+    return stored[name] if name in stored else getattr(record, name, None)
+
+
+def _pairs(sent: Any, read: Any) -> list[tuple[Any, Any]] | None:
+    """Pair the items of a container with what they have become. Return None for other values."""
     was, now = sent.__class__, read.__class__
     if issubclass(was, _SEQUENCES) and issubclass(now, _SEQUENCES):
-        return list(zip(sent, read, strict=True)) if len(sent) == len(read) else []
+        is_plain = all(each.__class__ in _PLAIN for each in (*sent, *read))
+        if len(sent) != len(read) or (is_plain and Counter(sent) == Counter(read)):
+            return []  # a validator may filter or reorder them
+        return list(zip(sent, read, strict=True))
     pairs: list[tuple[Any, Any]] = []
     if issubclass(was, dict) and issubclass(now, dict):
         pairs = [(value, read[key]) for key, value in sent.items() if key in read]
     elif not (issubclass(was, _SETS) and issubclass(now, _SETS)):
-        return []
+        return None
     # Keys and a set's items have no position. One has changed if its class is not among the new.
     new = {each.__class__: each for each in read if each not in sent}
     gone = (each for each in sent if each not in read and each.__class__ not in new)
