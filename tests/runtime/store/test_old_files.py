@@ -10,6 +10,7 @@ from tests.runtime.store.absences import REMEMBERED, play, shown
 from trio_gossip import LocalProtocolError
 from trio_gossip._runtime.store.file import _seal
 from trio_gossip._runtime.store.table import BATCH_BYTES_MAX, Backlog
+from trio_gossip.services._state.records import Scope
 from trio_gossip.services._state.stored import encode_row
 
 ONE, TWO, THREE = HOSTS
@@ -65,6 +66,15 @@ def test_absences_keep_the_promises(gossip_seed):
 @pytest.mark.long
 def test_records_that_a_neighbour_passes_on_do_not_make_a_new_disk_a_cluster_of_its_own():
     assert not play(74).broken
+
+
+async def test_a_comparison_does_not_gossip_a_key_that_another_has_set_aside(site):
+    one, two = await leave_old_file(site), await start(site, TWO)
+    state = two.member._driver.state
+    state._learned(Scope.SHARED, [state.shared.aside.records["token"]])
+    await set_flag(two)
+    await trio.sleep(5)
+    assert (shown(one), logged(site, "has brought")) == ({"flag"}, set())
 
 
 async def test_a_key_is_set_aside_survives_a_restart_and_is_restored(site):
