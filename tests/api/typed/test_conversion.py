@@ -3,7 +3,7 @@
 import enum
 import json
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Annotated, Generic, Literal, TypeVar
@@ -213,6 +213,16 @@ def test_an_error_keeps_its_class_and_fields(error, fields):
     assert type(found) is type(error)
     assert str(found) == str(error) or not isinstance(error, OSError)
     assert [getattr(found, name) for name in fields] == [getattr(error, name) for name in fields]
+
+
+def test_the_items_of_any_sequence_keep_their_type():
+    class TakenError(Exception):
+        def __init__(self, moves: Sequence[Move], scores: dict):
+            self.moves, self.scores = moves, scores
+
+    codec = ErrorCodec(TakenError, "it")
+    found = codec.load(codec.dump(TakenError((GOOD,), {"best": float("inf"), "last": 1})))
+    assert (list(found.moves), found.scores) == ([GOOD], {"best": None, "last": 1})
 
 
 def test_an_attribute_that_json_cannot_represent_arrives_as_text():

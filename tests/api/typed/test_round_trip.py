@@ -264,6 +264,13 @@ class Parsed:
         return int(value)
 
 
+class Named(BaseModel, populate_by_name=True):
+    extra_data: dict[str, Any] = Field(alias="extraData")
+
+    def __init__(self, **fields):
+        super().__init__(**fields)
+
+
 class Account(BaseModel):
     id: int
     owner: "Account | None" = Field(None, exclude=True)
@@ -278,6 +285,9 @@ class Account(BaseModel):
     ("kind", "value"),
     [
         (Parsed, Parsed("5")),
+        (Annotated[str | list[str], AfterValidator(lambda it: [*it])], "a"),
+        (Annotated[int | str, AfterValidator(str)], 5),
+        (Named, Named(extraData={"at": NOON})),
         (Account, Account(id=1, owner=Account(id=2))),
         (Order, ordered(0)),
         (Annotated[list[int | str], AfterValidator(lambda it: it[::-1])], [1, "a"]),

@@ -37,6 +37,9 @@ class Codec:
         kind: The type.
         what: The subject of error messages, such as ``"the request of the call 'move'"``.
 
+    Attributes:
+        dump_unchecked: Encodes a value without reading it back. It may raise anything.
+
     Raises:
         TypeError: JSON cannot represent the type.
     """
@@ -48,7 +51,7 @@ class Codec:
             raise TypeError(f"{what} needs the type itself, not its name {kind!r}")
         try:
             functions = _with_pydantic(kind)
-            self._dump, self._load = functions or _with_msgspec(kind)
+            self.dump_unchecked, self._load = functions or _with_msgspec(kind)
         except ModuleNotFoundError as error:
             text = f'a declaration needs {error.name}: install it, or the extra "types"'
             raise ModuleNotFoundError(text, name=error.name) from None
@@ -63,7 +66,7 @@ class Codec:
             expected, found = self._class.__name__, type(value).__name__
             raise TypeError(f"{self.what} must be {expected}, not {found}")
         try:
-            data = self._dump(value)
+            data = self.dump_unchecked(value)
             read = self._load(data)
         except Exception as error:
             raise TypeError(f"{self.what} does not fit its type: {_describe(error)}") from None
@@ -72,7 +75,7 @@ class Codec:
         change = find_change(value, read, self._choices, data, exact=False)
         # A validator may normalize a value, but must then leave it alone.
         with suppress(Exception):
-            declared = self._dump(read)
+            declared = self.dump_unchecked(read)
             if declared != data:
                 again = self._load(declared)
                 change = change or find_change(read, again, self._choices, data, exact=True)

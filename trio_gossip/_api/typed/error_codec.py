@@ -96,12 +96,14 @@ class ErrorCodec:
                 raise
             return None
         read = codec.load(data)
-        return data if isinstance(value, type(read)) or is_equal(value, read) else None
+        is_sequence = isinstance(read, list | tuple) and not isinstance(value, str)
+        is_kept = is_sequence or isinstance(value, type(read)) or is_equal(value, read)
+        return data if is_kept else None
 
     def _dump_arg(self, value: object) -> object:
         try:
-            return load_json(self._any.dump(value))
-        except TypeError:
+            return load_json(self._any.dump_unchecked(value))
+        except Exception:
             return str(value)
 
     def _travels(self, name: str) -> bool:

@@ -31,9 +31,7 @@ import attrs
 
 HIDDEN_SECRET: Final = b'"**********"'
 
-_DRIFT: Final = (
-    "it changes each time that it is read; a validator must keep its own result as it is"
-)
+_DRIFT: Final = "it changes each time that it is read; a validator or hook must keep its own result"
 _PLAIN: Final = (str, int, float, bool, NoneType)
 _SEQUENCES: Final = (list, tuple, deque)
 _SETS: Final = (set, frozenset)
@@ -81,7 +79,12 @@ def union_classes(kind: Any) -> frozenset[type]:
     """Return the classes in the unions of a type, in which None does not count as a choice."""
     unions = (each for each in _nested(kind) if get_origin(each) in (Union, UnionType))
     choices = (each for each in unions if sum(arg is not NoneType for arg in get_args(each)) > 1)
-    return frozenset(part for each in choices for part in _nested(each) if isinstance(part, type))
+    found = {part for each in choices for part in _nested(each) if isinstance(part, type)}
+    # A validator may turn text into a list on purpose, but hardly one record into another.
+    notes = ((each, get_args(each)[1:]) for each in _nested(kind) if get_origin(each) is Annotated)
+    validated = [each for each, more in notes if any(hasattr(note, "func") for note in more)]
+    converted = [part for each in validated for part in _nested(each) if not is_record(part)]
+    return frozenset(each for each in found if each not in converted)
 
 
 class _Field(NamedTuple):
@@ -151,7 +154,8 @@ def find_change(sent: Any, read: Any, choices: frozenset[type], data: bytes, *, 
         change = next(filter(None, changes), "")
         return change or (_DRIFT if exact and len(sent) != len(read) else "")
     is_value = not _fields(now) and was.__eq__ is not object.__eq__ and is_equal(sent, sent)
-    return _DRIFT if exact and (is_value or sent is None) and is_equal(sent, read) is False else ""
+    is_comparable = (is_value or sent is None) and (now is not str or was in _PLAIN)  # or it is Any
+    return _DRIFT if exact and is_comparable and is_equal(sent, read) is False else ""
 
 
 def _find_loss(sent: Any, read: Any, choices: frozenset[type], data: bytes) -> str:
