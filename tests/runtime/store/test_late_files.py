@@ -105,6 +105,17 @@ async def test_a_slow_reader_is_not_misled_by_the_horizon_that_a_neighbour_saves
     assert shown(one) == shown(two) == {"flag"}
 
 
+async def test_a_damaged_record_is_looked_at_only_now_and_then(site):
+    one = await start(site, ONE)
+    database = site.network._file(ONE, "gossip.db").database
+    database.execute("INSERT INTO records VALUES (NULL, 'shared', x'61', x'0000000000')")
+    writer = one.member._driver.store._writer
+    await trio.sleep(10)
+    assert one.member.trouble()[0] == "not saving"
+    assert writer.failures < 5
+    assert not logged(site, "saving all keys again")
+
+
 def test_a_horizon_is_saved_after_the_keys_that_were_set_aside_for_it():
     backlog = Backlog()
     for key in "ab":

@@ -83,6 +83,22 @@ async def test_a_file_that_is_deleted_just_before_the_end_is_made_again(
     assert ("key" in dict(found["shared"]), len(found["lineage"])) == (True, 2)
 
 
+async def test_a_file_that_arrives_too_late_to_be_judged_is_not_refilled(path, monkeypatch, caplog):
+    async with member(old := path.with_name("old.db")) as cluster:
+        cluster.shared.set("old", b"value")
+    monkeypatch.setattr(writer, "SAVE_SECONDS", 3600.0)
+    monkeypatch.setattr(keeper, "REFRESH_SECONDS", PATIENCE)
+    async with trio.open_nursery() as nursery:
+        serve = partial(serve_cluster, Config.lan(name="a"), MemoryNetwork().transport("a"))
+        cluster = await nursery.start(partial(serve, store=path))
+        cluster.shared.delete("other")
+        await cluster.backup(path.with_name("copy.db"))
+        nursery.cancel_scope.cancel()
+        old.replace(path)
+    assert [*dict(StoreFile(Location(path), None, {}).read()[0]["shared"])] == ["old"]
+    assert "stopping with unsaved changes" in caplog.text
+
+
 async def test_a_block_begins_with_what_a_worker_saved_during_the_join(path, monkeypatch):
     async def join_slowly(*_, **__):
         monkeypatch.setattr(bootstrap, "first_join", first_join)
