@@ -64,8 +64,11 @@ def test_absences_keep_the_promises(gossip_seed):
 
 
 @pytest.mark.long
-def test_records_that_a_neighbour_passes_on_do_not_make_a_new_disk_a_cluster_of_its_own():
-    assert not play(74).broken
+@pytest.mark.parametrize(
+    "seed", [74, 455], ids=["records before their origin", "an old key during a comparison"]
+)
+def test_a_newcomer_is_not_misled_by_the_order_of_messages(seed):
+    assert not play(seed).broken
 
 
 async def test_a_comparison_does_not_gossip_a_key_that_another_has_set_aside(site):
@@ -75,6 +78,21 @@ async def test_a_comparison_does_not_gossip_a_key_that_another_has_set_aside(sit
     await set_flag(two)
     await trio.sleep(5)
     assert (shown(one), logged(site, "has brought")) == ({"flag"}, set())
+
+
+async def test_deletions_that_are_forgotten_at_a_start_still_count_at_the_next(site):
+    one, two = await start(site, ONE), await start(site, TWO)
+    one.member.shared.set("token", b"valid")
+    await trio.sleep(1)
+    await site.stop([two, one])
+    one = await start(site, ONE)
+    for key in ("token", *map(str, range(2 * REMEMBERED))):
+        one.member.shared.delete(key)
+    await site.stop([one])
+    site.network.set_date(site.network.date + timedelta(days=3))
+    await site.stop([await start(site, ONE)])
+    one, two = await start(site, ONE), await start(site, TWO)
+    assert shown(one) == shown(two) == set()
 
 
 async def test_a_key_is_set_aside_survives_a_restart_and_is_restored(site):

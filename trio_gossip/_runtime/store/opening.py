@@ -48,6 +48,7 @@ async def open_store(
         if await keeper.load():
             shared.loaded()
         else:
+            shared.postponed()
             state.catch_up.unread = host.config.name
         yield keeper
     finally:

@@ -31,8 +31,8 @@ class SharedKeys:
         self._host, self._state, self._keeper = host, state, keeper
         self._keys = keys = state.shared
         self._saved = Saved()
-        self._late: list[Record] | None = []
-        """The records of a file that is being read after the start, or None once it is read."""
+        self._late: list[Record] | None = None
+        """The records of a file that is being read after the start, or None if there is none."""
         backlog = keeper.backlog
         keys.kept = lambda record: backlog.put(SHARED, record.key, encode_row(record))
         keys.dropped = self._dropped
@@ -48,8 +48,11 @@ class SharedKeys:
 
     def loaded(self) -> None:
         """Handle the end of a file that was read before the start."""
-        self._late = None
         self._state.store_loaded(self._saved)
+
+    def postponed(self) -> None:
+        """Handle a file that could not be read before the start."""
+        self._late = []
 
     def _replaced(self) -> None:
         self._late, self._saved = [], Saved()

@@ -131,8 +131,6 @@ class LineageTracker:
         self._horizon_before = 0
         """This member's horizon when it found that out."""
         self._confirms_at = -math.inf
-        self._read_at = -math.inf
-        """When a file was last read after the start."""
         self._due: dict[str, None] = {}
         self._has_new_peer = self._has_heard_firm = False
 
@@ -168,7 +166,7 @@ class LineageTracker:
         # A neighbour that has judged the file already may have saved its horizon there.
         records = [each for each in records if keys.aside.records.get(each.key) != each]
         restore(self._sift(records, saved.horizon) if is_kin else records)
-        self._read_at, self._rank = self._host.now, saved.rank
+        self._rank = saved.rank
         keys.horizon = max(keys.horizon, saved.horizon)
         if not self.origin:
             self.store_loaded(saved, now_ms)
@@ -302,12 +300,11 @@ class LineageTracker:
 
     # -- comparisons ----------------------------------------------------------------------
 
-    def compared(self, peer: str, lineage: Lineage, comparison: Comparison, began: float) -> None:
+    def compared(self, peer: str, lineage: Lineage, comparison: Comparison) -> None:
         """Handle a comparison that has fetched all records of a peer, which is not catching up."""
         keys, missed = self._keys, self._missed
         keys.has_gaps &= not comparison.is_whole
-        # A comparison has not looked at the keys of a file that was read in the meantime.
-        if missed is not None and (lineage.horizon < missed.horizon or began <= self._read_at):
+        if missed is not None and lineage.horizon < missed.horizon:
             return
         if comparison.withheld and not comparison.is_whole and self._gaps < GAPS_MAX:
             self._gaps += 1
