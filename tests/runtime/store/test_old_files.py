@@ -65,7 +65,9 @@ def test_absences_keep_the_promises(gossip_seed):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "seed", [74, 455], ids=["records before their origin", "an old key during a comparison"]
+    "seed",
+    [74, 455, 243],
+    ids=["records before their origin", "an old key during a comparison", "a late response"],
 )
 def test_a_newcomer_is_not_misled_by_the_order_of_messages(seed):
     assert not play(seed).broken

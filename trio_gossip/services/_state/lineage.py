@@ -168,6 +168,8 @@ class LineageTracker:
         restore(self._sift(records, saved.horizon) if is_kin else records)
         self._rank = saved.rank
         keys.horizon = max(keys.horizon, saved.horizon)
+        if self._missed is not None and self._missed.horizon <= keys.horizon:
+            self._missed = None
         if not self.origin:
             self.store_loaded(saved, now_ms)
         elif not is_kin and _has_agreed_origin(saved, now_ms) and _is_established(mine):
