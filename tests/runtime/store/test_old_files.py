@@ -63,16 +63,6 @@ def test_absences_keep_the_promises(gossip_seed):
     assert not history.broken, "\n".join(history.story)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "seed",
-    [74, 455, 243],
-    ids=["records before their origin", "an old key during a comparison", "a late response"],
-)
-def test_a_newcomer_is_not_misled_by_the_order_of_messages(seed):
-    assert not play(seed).broken
-
-
 async def test_a_comparison_does_not_gossip_a_key_that_another_has_set_aside(site):
     one, two = await leave_old_file(site), await start(site, TWO)
     state = two.member._driver.state

@@ -8,11 +8,13 @@ import pytest
 
 from trio_gossip.codec._services import FEATURES_SHIFT, LINEAGE_CAPABILITY
 from trio_gossip.services._state.commands import StateWrite
-from trio_gossip.services._state.lineage import Saved
+from trio_gossip.services._state.lineage import CONFIRM_SECONDS, TENTATIVE, Saved
 from trio_gossip.services._state.plane import ignore_result
 from trio_gossip.services._state.records import Record, Scope, StateLimits
 from trio_gossip.services._state.service import State
 from trio_gossip.services._state.status import Phase
+from trio_gossip.services._state.wire import encode_update
+from trio_gossip.services.base import RequestRefusedError
 
 NOW = 1_800_000_000_000
 ORIGIN = 7
@@ -114,6 +116,54 @@ def test_a_newcomer_does_not_pass_on_what_it_has_fetched_from_an_old_file(member
     new.requests.clear()  # that comparison is slow
     new.compare(current)
     assert current.keys == new.keys == {"flag"}
+
+
+def interleave(members, rng, comparisons):
+    """Start comparisons at random, and deliver all requests and responses in a random order."""
+    responses = []
+    while comparisons or responses or any(each.requests for each in members):
+        one, other = rng.sample(members, 2)
+        step = rng.choice(["start", "request", "request", "response", "response"])
+        if step == "start" and comparisons:
+            comparisons -= 1
+            one.compare(other, requests=0)
+        elif step == "request" and one.requests:
+            peer, payload, answered = one.requests.pop(rng.randrange(len(one.requests)))
+            try:
+                response = one._members[peer].state.answer_untrusted(payload, one.name)
+            except RequestRefusedError as error:
+                response = error
+            responses.append((answered, response))
+        elif step == "response" and responses:
+            answered, response = responses.pop(rng.randrange(len(responses)))
+            answered(response)
+        for each in members:
+            each.now += 0.1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("names", ["current old new", "current old new old2 new2"])
+def test_no_order_of_messages_brings_a_deleted_key_back(names):
+    files, returned = {"current": CURRENT, "old": OLD}, []
+    for seed in range(500):
+        members, rng = {}, random.Random(seed)
+        for name in names.split():
+            Member(members, name, files.get(name.rstrip("2")))
+        interleave([*members.values()], rng, 4 * len(members))
+        for each in [*members.values()][1:]:
+            each.compare(members["current"])
+        if any(each.keys != {"flag"} or "token" in each.told for each in members.values()):
+            returned.append(seed)
+    assert returned == []
+
+
+def test_records_that_come_ahead_of_their_origin_do_not_make_a_new_one_firm(member):
+    new = member("new")
+    new.state.store_loaded(Saved())
+    new.state.news_untrusted(encode_update(Scope.SHARED, value("flag", NOW)), "neighbour")
+    assert new.state.lineage.describe().origin > TENTATIVE
+    new.now += CONFIRM_SECONDS
+    assert new.state.lineage.describe().origin < TENTATIVE
 
 
 def test_old_values_are_not_gossiped(member):

@@ -132,6 +132,8 @@ class LineageTracker:
         """This member's horizon when it found that out."""
         self._confirms_at = -math.inf
         self._due: dict[str, None] = {}
+        self._told: dict[str, int] = {}
+        """The horizon in the last response to each active member's comparison."""
         self._has_new_peer = self._has_heard_firm = False
 
     # -- the store ------------------------------------------------------------------------
@@ -221,6 +223,11 @@ class LineageTracker:
 
     def describe(self) -> Lineage:
         """Return the lineage to send. While catching up, that is the lineage that was missed."""
+        keys = self._keys
+        # A newcomer passes old keys on before it has adopted their origin, so it names that.
+        is_relaying = self._source_origin and keys.has_old_records and not self.origin
+        if is_relaying and not (self._missed or keys.horizon):
+            return Lineage(self._source_origin, 0, source=self._host.name)
         return self._missed or self._own()
 
     def _own(self) -> Lineage:
@@ -249,6 +256,23 @@ class LineageTracker:
         elif missed is not None and source == missed.source and lineage.horizon < missed.horizon:
             self._missed = None  # it has restarted, or has run out of room
         self._withhold()
+
+    def admits(self, peer: str, theirs: Lineage, sent: Callable[[], Iterable[Record]]) -> bool:
+        """Return whether to serve a request: not if it has keys that its sender would now withhold.
+
+        Args:
+            peer: The sender, which the response will tell this member's horizon.
+            theirs: The lineage in the request.
+            sent: Returns the records in the request.
+        """
+        keys, told = self._keys, self._told.get(peer, math.inf)
+        if max(told, theirs.horizon) < keys.horizon and theirs.origin == self.origin:
+            old = (each for each in sent() if each.is_live and each.stamp < keys.horizon)
+            if any(keys.slots.get(("", each.key)) is None for each in old):
+                return False
+        if (member := self._host.find(peer)) is not None and member.is_active:
+            self._told[peer] = self.describe().horizon
+        return True
 
     def _withhold(self) -> None:
         missed = self._missed
@@ -362,6 +386,8 @@ class LineageTracker:
     def counted(self, name: str, is_active: bool) -> None:
         """Handle a member that has become active or inactive."""
         self._has_new_peer |= is_active and name != self._host.name
+        if not is_active:
+            self._told.pop(name, None)
 
     def introduce(self, peer: str, is_comparing: Callable[[str], bool]) -> None:
         """Exchange lineages after a join, even if the records are equal.
