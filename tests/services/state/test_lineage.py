@@ -166,6 +166,13 @@ def test_records_that_come_ahead_of_their_origin_do_not_make_a_new_one_firm(memb
     assert new.state.lineage.describe().origin < TENTATIVE
 
 
+@pytest.mark.parametrize(("ms", "count"), [(1000, 1), (NOW, 0)])
+def test_gossip_that_is_older_than_the_horizon_is_reported(member, ms, count):
+    current = member("current", CURRENT)
+    current.state.news_untrusted(encode_update(Scope.SHARED, value("token", ms)), "away")
+    assert current.counters["state_returned"] == count
+
+
 def test_old_values_are_not_gossiped(member):
     old, new = member("old", [*OLD, value("fresh", NOW)]), member("new")
     new.compare(old)

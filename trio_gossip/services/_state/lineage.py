@@ -115,7 +115,7 @@ class LineageTracker:
         self, host: Host, keys: SharedStore, is_blank: Callable[[], bool], wake: Callable[[], None]
     ) -> None:
         self._host, self._keys, self._is_blank, self._wake = host, keys, is_blank, wake
-        self.origin = self._rank = self._gaps = 0
+        self.origin = self._rank = self._gaps = self._returns = 0
         self.deadline = math.inf
         self.changed: Callable[[], None] = ignore
         self.since = math.inf
@@ -376,8 +376,9 @@ class LineageTracker:
         if names := [each.key for each in records if each.is_live and each.stamp < horizon]:
             for _ in names:
                 self._host.bump("state_returned")
+            self._returns += 1
             self._host.remark(
-                f"returned {names[0]}",
+                f"returned {names[0]}" if self._returns < NAMED_MAX else "returned",
                 "a member or a store that was away has brought shared keys that are older than the"
                 f" deletions that this member remembers, and may have been deleted:"
                 f" {_listed(names)}",
@@ -386,7 +387,9 @@ class LineageTracker:
     def counted(self, name: str, is_active: bool) -> None:
         """Handle a member that has become active or inactive."""
         self._has_new_peer |= is_active and name != self._host.name
-        if not is_active:
+        if is_active:
+            self._returns = 0
+        else:
             self._told.pop(name, None)
 
     def introduce(self, peer: str, is_comparing: Callable[[str], bool]) -> None:
