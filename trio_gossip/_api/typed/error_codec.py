@@ -96,7 +96,7 @@ class ErrorCodec:
                 raise
             return None
         read = codec.load(data)
-        is_sequence = isinstance(read, list | tuple) and not isinstance(value, str)
+        is_sequence = type(read) in (list, tuple) and not isinstance(value, str)
         is_kept = is_sequence or isinstance(value, type(read)) or is_equal(value, read)
         return data if is_kept else None
 
