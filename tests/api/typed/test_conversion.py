@@ -77,6 +77,12 @@ def test_a_private_field_of_an_attrs_class_is_refused_at_the_declaration(options
         Topic("a", list[token])
 
 
+def test_a_default_that_msgspec_cannot_make_is_refused_at_the_declaration():
+    copy = attrs.field(type=int, default=attrs.Factory(id, takes_self=True))
+    with pytest.raises(TypeError, match=r"topic 'a' cannot have the type .*takes_self"):
+        Topic("a", attrs.make_class("Derived", {"copy": copy}))
+
+
 def test_a_private_field_that_each_instance_makes_itself_stays_behind():
     kind = attrs.make_class("Cached", {"_hits": attrs.field(type=int, init=False, default=0)})
     assert Codec(kind, "it").dump(kind()) == b"{}"
@@ -164,7 +170,7 @@ class SlotsError(Exception):
 class OptionalError(Exception):
     at: datetime = None
 
-    def __init__(self, code: int = None, at=None):  # noqa: RUF013
+    def __init__(self, code: int = None, at=None):  # noqa: RUF013 - as users write it
         self.code, self.at = code, at
 
 
@@ -174,7 +180,7 @@ class ConvertingError(Exception):
 
 
 class PartlyTypedError(Exception):
-    def __init__(self, at: "datetime", request: "Undefined" = None):  # noqa: F821
+    def __init__(self, at: "datetime", request: "Undefined" = None):  # noqa: F821 - on purpose
         self._at = at
 
 

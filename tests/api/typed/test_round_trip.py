@@ -220,6 +220,7 @@ def ordered(count):
         (list[Delay], [Delay(wait=1)], "wait: it changes each time"),
         (Image, Image(data=b"hello!hel"), "data: it changes each time"),
         (Annotated[list[int], AfterValidator(lambda it: [*it, 0])], [], "changes each time"),
+        (Annotated[int, Field(le=50), AfterValidator(lambda it: 100 * it)], 1, "something invalid"),
         (Document, Document(_id=1, id=2), "outer_id: it would not be read back"),
         (User, User(userId=1), "user_id: it would not be read back"),
         (Order, ordered(5), "count: it would not be read back"),

@@ -6,7 +6,6 @@ The declared type alone decides which classes are created. A payload never names
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
@@ -56,6 +55,7 @@ class Codec:
             text = f'a declaration needs {error.name}: install it, or the extra "types"'
             raise ModuleNotFoundError(text, name=error.name) from None
         except (TypeError, NameError, NotImplementedError) as error:
+            # msgspec raises the last for attrs features that it lacks, such as ``takes_self``.
             raise TypeError(f"{what} cannot have the type {kind!r}: {error}") from None
         self._choices = union_classes(kind)
         self._writes_subclasses = functions is None
@@ -73,16 +73,22 @@ class Codec:
         if is_equal(value, read) and HIDDEN_SECRET not in data:
             return data
         change = find_change(value, read, self._choices, data, exact=False)
-        # A validator may normalize a value, but must then leave it alone.
-        with suppress(Exception):
-            declared = self.dump_unchecked(read)
-            if declared != data:
-                again = self._load(declared)
-                change = change or find_change(read, again, self._choices, data, exact=True)
-            data = declared if self._writes_subclasses else data  # their fields may be private
-        if change:
+        if change := change or self._find_drift(read, data):
             raise TypeError(f"{self.what} cannot be sent: {change}")
-        return data
+        # The further fields of a subclass may be private.
+        return self.dump_unchecked(read) if self._writes_subclasses else data
+
+    def _find_drift(self, read: object, data: bytes) -> str:
+        """Describe how reading would change a value that has been read and normalized once."""
+        try:
+            written = self.dump_unchecked(read)
+        except Exception:  # a validator has made it another type, which is never read again
+            return ""
+        try:
+            again = read if written == data else self._load(written)
+        except Exception as error:
+            return f"reading changes it into something invalid: {_describe(error)}"
+        return find_change(read, again, self._choices, data, exact=True)
 
     def load(self, data: bytes, what: str = "") -> Any:
         """Decode a payload; an empty one is ``null``. Raise ValueError if it does not fit."""

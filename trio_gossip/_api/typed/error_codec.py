@@ -63,7 +63,7 @@ class ErrorCodec:
                     self._attributes[name] = Codec(hint | None if is_optional else hint, what)
 
     def dump(self, error: Exception) -> bytes:
-        """Encode an error. Raise TypeError if JSON cannot represent one of its fields."""
+        """Encode an error. Raise TypeError if it is or holds a record that cannot be sent."""
         parts: dict[str, Any] = {"args": [self._dump_arg(each) for each in error.args]}
         if self._record is not None:
             parts["fields"] = load_json(self._record.dump(error))
