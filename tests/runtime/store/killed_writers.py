@@ -15,7 +15,7 @@ import trio
 
 from trio_gossip import open_member
 from trio_gossip._runtime.store import writer
-from trio_gossip._runtime.store.opening import check_store  # noqa: F401 - loaded saved the forks
+from trio_gossip._runtime.store.opening import check_store  # noqa: F401 - loaded before the forks
 
 KEYS = 50
 

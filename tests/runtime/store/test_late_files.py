@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 import trio
 
+from tests.runtime.finding.site import until
 from tests.runtime.store.absences import REMEMBERED, shown
 from tests.runtime.store.test_old_files import (
     ONE,
@@ -18,12 +19,14 @@ from tests.runtime.store.test_old_files import (
 )
 from trio_gossip._runtime.store import file
 from trio_gossip._runtime.store.table import BATCH_BYTES_MAX, Backlog
+from trio_gossip.services._state.lineage import LEAD_SECONDS
 
 
 async def start_locked(site, host, **options):
     with site.network.lock_store(host):
         worker = await start(site, host, **options)
-    await trio.sleep(5)
+    assert await until(lambda: worker.member._driver.store.trouble is None)
+    await trio.sleep(2)  # virtual time in which a wrong key or warning would appear
     return worker
 
 
@@ -44,11 +47,11 @@ async def test_a_foreign_file_is_reported_if_its_member_has_met_no_other_store(s
     for worker in (production, laptop):
         await set_flag(worker)
     await site.stop([laptop])
-    await trio.sleep(70)
+    await trio.sleep(LEAD_SECONDS + 10)
     with site.network.partition([ONE] if store else [TWO], [THREE]):
         shipped = await start_locked(site, THREE)
-    await trio.sleep(40)
-    assert logged(site, "another installation") == {production.name, shipped.name}
+    names = {production.name, shipped.name}
+    assert await until(lambda: logged(site, "another installation") == names, 40)
 
 
 async def test_a_new_disk_that_starts_first_does_not_make_the_file_foreign(site):
@@ -77,7 +80,7 @@ async def test_a_current_file_does_not_get_the_old_keys_of_the_members_that_use_
     await site.stop([await leave_old_file(site)])
     workers = await site.start(TWO, 2, store="gossip.db")
     replace_file(site, TWO, (ONE, "gossip.db"))
-    await trio.sleep(5)
+    assert await until(lambda: all(each.member.shared.items_set_aside() for each in workers))
     await site.stop(workers)
     assert shown(await start(site, TWO)) == {"flag"}
 
@@ -100,8 +103,8 @@ async def test_a_slow_reader_is_not_misled_by_the_horizon_that_a_neighbour_saves
     replace_file(site, ONE, (TWO, "gossip.db"))
     slow.read = read_slowly
     two.member._driver.store._wake()
-    await trio.sleep(10)
-    assert any("aside" in rows for rows in pages)
+    assert await until(lambda: any("aside" in rows for rows in pages), 10)
+    assert await until(lambda: not two.member._driver.store._is_awaited, 10)
     assert shown(one) == shown(two) == {"flag"}
 
 
@@ -114,6 +117,22 @@ async def test_a_damaged_record_is_looked_at_only_now_and_then(site):
     assert one.member.trouble()[0] == "not saving"
     assert writer.failures < 5
     assert not logged(site, "saving all keys again")
+
+
+async def test_nothing_is_written_to_a_new_file_until_it_is_judged(site):
+    await site.stop([await start(site, TWO, join=[])])
+    one = await start(site, ONE, join=[])
+    keeper, database = one.member._driver.store, site.network._file(ONE, "gossip.db").database
+    judge, keeper.on_read = keeper.on_read, lambda: False
+
+    def is_saved():
+        return database.execute("SELECT 1 FROM records WHERE tab = 'shared'").fetchall()
+
+    replace_file(site, ONE, (TWO, "gossip.db"))
+    await set_flag(one)
+    assert not await until(is_saved, 5)
+    keeper.on_read = judge
+    assert await until(is_saved, 5)
 
 
 def test_a_horizon_is_saved_after_the_keys_that_were_set_aside_for_it():

@@ -7,13 +7,13 @@ from types import SimpleNamespace
 import pytest
 
 from trio_gossip.codec._services import FEATURES_SHIFT, LINEAGE_CAPABILITY
-from trio_gossip.services._state.commands import StateWrite
+from trio_gossip.services._state.commands import StateStoreRead, StateWrite
 from trio_gossip.services._state.lineage import CONFIRM_SECONDS, TENTATIVE, Saved
 from trio_gossip.services._state.plane import ignore_result
 from trio_gossip.services._state.records import Record, Scope, StateLimits
 from trio_gossip.services._state.service import State
 from trio_gossip.services._state.status import Phase
-from trio_gossip.services._state.wire import encode_update
+from trio_gossip.services._state.wire import Lineage, encode_update
 from trio_gossip.services.base import RequestRefusedError
 
 NOW = 1_800_000_000_000
@@ -171,6 +171,13 @@ def test_gossip_that_is_older_than_the_horizon_is_reported(member, ms, count):
     current = member("current", CURRENT)
     current.state.news_untrusted(encode_update(Scope.SHARED, value("token", ms)), "away")
     assert current.counters["state_returned"] == count
+
+
+def test_a_file_that_is_read_late_ends_the_wait_for_a_lower_horizon(member):
+    late = member("late")
+    late.state.lineage.hear("old", Lineage(ORIGIN, 1500 << 16))
+    late.state.call(StateStoreRead([value("flag")], Saved(0, ORIGIN, 2000 << 16)), 1)
+    assert late.state.lineage.describe().horizon == 2000 << 16
 
 
 def test_old_values_are_not_gossiped(member):
