@@ -1,15 +1,13 @@
 """One call of ``open_member`` on a simulated network; see ``_runtime/stand_in.py``.
 
 The kit replaces only the sockets, the files, the clock and the signals. A process that has a host
-of its own listens on one port there, without keys. On a shared host, it starts as in production.
+of its own listens on one port there. On a shared host, it starts as in production.
 """
 
 # pyright: reportPrivateUsage=false
 
 from __future__ import annotations
 
-import copy
-import os
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
@@ -22,9 +20,9 @@ from trio_gossip._model.errors import ClusterStoppedError
 from trio_gossip._runtime.stand_in import TEST_MACHINE
 from trio_gossip._runtime.wall_clock import HOST_CLOCK
 from trio_gossip.testing.kit.hosts import check_name
+from trio_gossip.testing.kit.keys import own_keys
 from trio_gossip.testing.kit.sockets import HostWire
 from trio_gossip.testing.kit.trio_tasks import pause_with
-from trio_gossip.testing.kit.wire import Wire
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -33,6 +31,7 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.stand_in import Opened
     from trio_gossip.testing.kit.members import MemberNetwork
     from trio_gossip.testing.kit.processes import Process
+    from trio_gossip.testing.kit.wire import Wire
 
 START_SECONDS: Final = 0.001
 """Virtual seconds that a process on a shared host takes to start. Like a real one, it takes its
@@ -40,7 +39,6 @@ life from the clock, which must differ from that of its predecessor.
 """
 
 _REAL_IO: Final = ("snapshot", "control", "http", "tls_cert", "tls_key", "tls_ca", "tls_packets")
-_KEYS: Final = ("keyring", "label", "accept_plain", "send_plain")
 
 
 class Machine:
@@ -118,22 +116,24 @@ class Machine:
         self._given = {each: given(each) for each in ("seed", "incarnation")}
         found = {key: value for key, value in arguments.items() if key not in _REAL_IO}
         found |= {"name": name, "store": store, **process.next_identity(**self._given)}
+        process.keys = network._take_keys(name, arguments)
+        process.lacks_seeds = not arguments.get("join")
+        found |= own_keys(name, process.keys)
         if self._host is not None:
-            keys = {"keyring": _own_keyring(arguments.get("keyring"))}
-            return found | keys | {"incarnation": self._given["incarnation"]}
+            return found | {"incarnation": self._given["incarnation"]}
         port = parse_address(arguments.get("bind", name)).port or PORT_DEFAULT
         if given("wire") not in (None, "native") and not is_ip(name):
             network._give_ip(process)
         found |= {"bind": f"{name}:{port}", "advertise": process.ip or None}
         if isinstance(config, Config):
             found["config"] = attrs.evolve(config, advertise=None)
-        return {key: value for key, value in found.items() if key not in _KEYS}
+        return found
 
     async def bind(self, host: str, port: int) -> Wire:
         """Open the process's transport, or raise OSError."""
         network, name = self._network, self._process.name
         if self._host is None:
-            self._wire = Wire(name, network.transport(host, port), network.trace, network._names)
+            self._wire = network._wire(name, port)
             return self._wire
         if port == PORT_DEFAULT:
             await trio.sleep(START_SECONDS)
@@ -150,20 +150,6 @@ class Machine:
         self._network._register(process)
         process.attach(member, self._wire, self._scope, self._nursery, is_started=False)
         self._is_adopted = True
-
-
-def _own_keyring(given: Any) -> Any:
-    """Return a keyring that no other process shares, and that saves nothing."""
-    if given is None:
-        return None
-    from trio_gossip_transports import Keyring  # loads cryptography
-
-    if isinstance(given, str | os.PathLike):
-        return Keyring.load(os.fspath(given))  # pyright: ignore[reportUnknownArgumentType] - a path
-    if isinstance(given, Keyring):
-        given = copy.copy(given)  # with its removed and former keys, which decide a handover
-        given.path = None
-    return given
 
 
 async def _reload_nothing() -> datetime:

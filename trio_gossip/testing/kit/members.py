@@ -23,6 +23,7 @@ from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip.testing.kit.calendar import Calendar
 from trio_gossip.testing.kit.faults import Fault, Place
 from trio_gossip.testing.kit.hosts import HostNetwork, check_name
+from trio_gossip.testing.kit.keys import NO_KEYS, hides_packets, own_keys
 from trio_gossip.testing.kit.processes import Process
 from trio_gossip.testing.kit.report import wait_locations
 from trio_gossip.testing.kit.wire import Wire
@@ -47,7 +48,7 @@ AGREEMENT: Final = 60.0
 POLL_SECONDS: Final = 0.05
 """Virtual seconds between polls while a member's view of another member is out of date."""
 
-_OVERRIDABLE: Final = tuple(field.name for field in attrs.fields(Config) if field.name != "name")
+_OVERRIDABLE: Final = (*(each for each in attrs.fields_dict(Config) if each != "name"), *NO_KEYS)
 """The settings that a test may override. The name is passed separately."""
 
 
@@ -69,6 +70,7 @@ class MemberNetwork(HostNetwork):
         self._pids = itertools.count(1)
         self._run_for_total = 0.0
         self._ended_at = 0.0
+        self._hides_packets = False
         self._is_managed = False
         self._is_fresh = False
 
@@ -122,7 +124,8 @@ class MemberNetwork(HostNetwork):
                 configuration for all members.
             store: The path of each member's :doc:`store </store>` on its own host. The file exists
                 only in this network's memory, and survives crashes and restarts.
-            changes: Settings to override, such as ``drain_timeout=20``.
+            changes: Settings to override, such as ``drain_timeout=20``. ``keyring``, ``label``,
+                ``accept_plain`` and ``send_plain`` are accepted too; see :ref:`test-keys`.
 
         Raises:
             ConfigError: A setting is invalid.
@@ -183,7 +186,8 @@ class MemberNetwork(HostNetwork):
 
         Raises:
             trio.TooSlowError: The members still disagree after ``within`` virtual seconds. The
-                message lists the members that do not see each other.
+                message lists the members that do not see each other, and says if they have no seed
+                or were refused.
         """
         clusters = [self.cluster_of(member) for member in members or self.running]
         missing: list[tuple[Cluster, Cluster]] = []
@@ -197,9 +201,8 @@ class MemberNetwork(HostNetwork):
                 else:
                     await observer.wait_member(name)
         if missing := _missing(clusters):
-            who = "; ".join(
-                _describe_mismatch(observer, subject) for observer, subject in missing[:5]
-            )
+            mismatches = [_describe_mismatch(*pair) for pair in missing[:5]]
+            who = "; ".join(mismatches) + self._describe_cause(missing)
             raise trio.TooSlowError(f"no agreement within {within:g} virtual seconds: {who}")
         await trio.lowlevel.checkpoint()
 
@@ -281,6 +284,20 @@ class MemberNetwork(HostNetwork):
             process.wire.resume()
 
     # -- internals ----------------------------------------------------------------------
+
+    def _describe_cause(self, missing: list[tuple[Cluster, Cluster]]) -> str:
+        """Return a sentence on why members do not see each other, or "" if no cause is known."""
+        for observer, subject in missing:
+            one, other = self._process(observer), self._process(subject)
+            if (trouble := observer.trouble()) and trouble[0] == "refused":
+                return f". {one.name} reports: {trouble[1]}"
+            are_strangers = one.host != other.host and other.name not in one.met
+            if are_strangers and one.lacks_seeds and other.lacks_seeds:
+                return (
+                    f". {one.name} and {other.name} are on different hosts and have no seed: pass"
+                    f" join=[{one.host!r}] to open_member, or start them with the same host="
+                )
+        return ""
 
     def _name(self, place: Place) -> str:
         at = (
@@ -369,7 +386,15 @@ class MemberNetwork(HostNetwork):
         return name.replace("{host}", "host").replace("{pid}", pid)
 
     def _wire(self, name: str, port: int) -> Wire:
-        return Wire(name, self.transport(name, port), self.trace, self._names)
+        inner = self.transport(name, port)
+        return Wire(name, inner, self.trace, self._names, lambda: self._hides_packets)
+
+    def _take_keys(self, name: str, arguments: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return a member's own key arguments, and keep its random bytes out of the trace."""
+        keys = own_keys(name, arguments)
+        # For all members, because one without keys may receive encrypted packets too.
+        self._hides_packets |= hides_packets(keys)
+        return keys
 
     def _new_process(
         self, nursery: trio.Nursery, name: str, host: str | None, store: PathLike[str] | None
@@ -409,7 +434,9 @@ class MemberNetwork(HostNetwork):
     ) -> Cluster:
         process = self._new_process(nursery, name, None, store)
         made = config if isinstance(config, Config) else config(name=name)
-        made = process.config = attrs.evolve(made, name=name, **changes)
+        settings = {key: value for key, value in changes.items() if key not in NO_KEYS}
+        made = process.config = attrs.evolve(made, name=name, **settings)
+        process.keys = self._take_keys(name, changes)
         wire = self._wire(name, PORT_DEFAULT)
         self._register(process)
         self._clocks.pop(name, None)

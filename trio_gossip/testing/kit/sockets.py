@@ -52,7 +52,8 @@ class HostWire(Wire):
         if not (wanted.is_wildcard or routes.is_own(host, bound)):
             text = f"cannot bind {wanted}: it is not an address of the host {host}"
             raise OSError(errno.EADDRNOTAVAIL, text)
-        super().__init__(name, network.transport(host, wanted.port), network.trace, network._names)
+        inner = network.transport(host, wanted.port)
+        super().__init__(name, inner, network.trace, network._names, is_opaque=lambda: True)
         self._network, self._host = network, host
         self._local = self._advertised = Address(bound, self._inner.local_address.port)
         if wanted.is_wildcard:
@@ -124,10 +125,6 @@ class HostWire(Wire):
             elif (response := self.respond(packet.data, packet.source.host)) is not None:
                 self.send_packet(response, packet.source)
         return others
-
-    def _record(self, kind: str, other: Address, data: bytes | str) -> None:
-        # Beacons and encrypted packets have random bytes, which would change the trace's digest.
-        super()._record(kind, other, data if isinstance(data, str) else f"{len(data)} bytes")
 
     # -- the locator --------------------------------------------------------------------
 

@@ -157,14 +157,22 @@ class Wire(Transport["MemoryStatistics"]):
         inner: The wrapped transport, which is closed together with this wrapper.
         trace: The trace that records every packet and stream.
         names: The name server.
+        is_opaque: Returns whether to trace only the size of a packet. Beacons and encrypted packets
+            have random bytes, which would change the trace's digest.
 
     Attributes:
         gate: The gate that pauses and kills the process, as seen from the network.
     """
 
     def __init__(
-        self, name: str, inner: MemoryTransport, trace: Trace, names: Names | None = None
+        self,
+        name: str,
+        inner: MemoryTransport,
+        trace: Trace,
+        names: Names | None = None,
+        is_opaque: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_opaque = is_opaque
         self._names = names or Names()
         self.gate = Gate()
         self._name = name
@@ -298,6 +306,8 @@ class Wire(Transport["MemoryStatistics"]):
         await self._inner.aclose()
 
     def _record(self, kind: str, other: Address, data: bytes | str) -> None:
+        if not isinstance(data, str) and self._is_opaque():
+            data = f"{len(data)} bytes"
         self._trace.add(trio.current_time(), kind, self._name, address_text(other), data)
 
 
