@@ -44,6 +44,8 @@ async def test_an_exposed_address_without_encryption_logs_one_warning(host, capl
     [text] = await warnings_of(ListeningOn(host), caplog)
     assert f"listening on {Address(host, 7946)} without encryption" in text
     assert "keyring=" in text
+    assert "TRIO_GOSSIP_KEY " in text
+    assert "env=True" in text
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.3.4.5", "::1", "::ffff:127.0.0.1", "a-name"])

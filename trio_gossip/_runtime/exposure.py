@@ -27,7 +27,8 @@ def warn_if_exposed(transport: Transport) -> None:
         "listening on %s without encryption: anybody who can reach this port can list, forge and"
         " remove members. Unless a firewall blocks untrusted hosts, start agents with --keyring or"
         " --tls-packets; in programs, use open_member(keyring=...) or a TLSTransport with"
-        ' packets="streams"',
+        ' packets="streams". A program reads TRIO_GOSSIP_KEY and TRIO_GOSSIP_KEYRING only with'
+        " open_member(env=True)",
         transport.local_address,
     )
 

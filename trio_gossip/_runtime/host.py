@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.config.settings import Config
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._runtime.callbacks import ThreadGuard
+    from trio_gossip._runtime.wildcards import WildcardWarnings
     from trio_gossip.engine import Engine
     from trio_gossip.engine.outputs import Output, Remark
     from trio_gossip.services.base import Service
@@ -32,6 +33,7 @@ class Host(Protocol):
     transport: Transport
     nursery: trio.Nursery
     own_thread: ThreadGuard
+    wildcards: WildcardWarnings
     stopped: bool
 
     def turn(self, call: Callable[..., list[Output]], *args: Any, **options: Any) -> None:

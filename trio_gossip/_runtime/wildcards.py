@@ -1,0 +1,46 @@
+"""The warning about a name that ends in ``*``, which users of Redis expect to be a pattern.
+
+Such a name is valid, so it cannot be an error.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal, TypeAlias
+
+from trio_gossip._util.logs import get_logger
+
+NameKind: TypeAlias = Literal["topic", "room", "prefix"]
+
+WILDCARD_WARNINGS_MAX: Final = 32
+"""Maximum number of topics, rooms and prefixes ending in ``*`` about which a member warns. Further
+ones are not logged.
+"""
+
+_ADVICE: Final = {
+    "topic": "subscribe to each topic by its full name, or publish on one common topic",
+    "room": "give the full name of each room",
+    "prefix": "leave it out to get every key that starts with the rest",
+}
+
+logger = get_logger("trio_gossip.driver")
+
+
+def wildcard_warning(kind: NameKind, name: str) -> str | None:
+    """Return the text of the warning, or None if ``name`` needs none."""
+    if not name.endswith("*"):
+        return None
+    return f"the * in the {kind} {name!r:.300} is not a wildcard: {_ADVICE[kind]}"
+
+
+class WildcardWarnings:
+    """The warnings that one member has logged."""
+
+    def __init__(self) -> None:
+        self._logged: set[str] = set()
+
+    def check(self, kind: NameKind, name: str) -> None:
+        """Warn at the first use of a name that ends in ``*``. Any thread may call this."""
+        text = wildcard_warning(kind, name)
+        if text and text not in self._logged and len(self._logged) < WILDCARD_WARNINGS_MAX:
+            self._logged.add(text)
+            logger.warning("%s", text)
