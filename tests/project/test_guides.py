@@ -1,5 +1,6 @@
 """Each program in the manual's guides prints the output that its page shows."""
 
+import re
 import subprocess
 import sys
 
@@ -9,17 +10,44 @@ from tests.project.files import ROOT, project_files
 
 GUIDES = ROOT / "docs" / "examples" / "guides"
 OUTPUTS = sorted(GUIDES.glob("*.out"))
+OTHER_LOOP = re.compile(r"(?P<loop>\w+)\.run\(.+\)  # or (?P<call>(?P<other>\w+)\.run\(.+\))$")
+ON_BOTH_LOOPS = [
+    path for path in sorted(GUIDES.glob("*.py")) if OTHER_LOOP.search(path.read_text())
+]
+
+
+def run(program, folder):
+    command = [sys.executable, str(program)]
+    done = subprocess.run(
+        command, cwd=folder, capture_output=True, text=True, timeout=120, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    return done.stdout
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("output", OUTPUTS, ids=lambda path: path.stem)
 def test_the_program_prints_the_documented_output(output, tmp_path):
-    command = [sys.executable, str(output.with_suffix(".py"))]
-    done = subprocess.run(
-        command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    assert done.stdout == output.read_text()
+    assert run(output.with_suffix(".py"), tmp_path) == output.read_text()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("program", ON_BOTH_LOOPS, ids=lambda path: path.stem)
+def test_the_program_prints_the_same_on_the_other_loop(program, tmp_path):
+    text = program.read_text()
+    found = OTHER_LOOP.search(text)
+    assert {found["loop"], found["other"]} == {"trio", "asyncio"}
+    text = text.replace(f"import {found['loop']}\n", f"import {found['other']}\n")
+    changed = tmp_path / program.name
+    changed.write_text(text.replace(found[0], found["call"]))
+    assert run(changed, tmp_path) == program.with_suffix(".out").read_text()
+
+
+@pytest.mark.long
+def test_a_program_that_only_starts_its_loop_names_the_other_one():
+    for program in GUIDES.glob("*.py"):
+        used = set(re.findall(r"\b(?:trio|asyncio)\.(\w+)", program.read_text()))
+        assert (used == {"run"}) == (program in ON_BOTH_LOOPS), program.name
 
 
 def test_every_program_and_output_is_shown_in_a_page():

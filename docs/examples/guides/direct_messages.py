@@ -26,4 +26,4 @@ async def main():
             await print_next_message(events)
 
 
-asyncio.run(main())
+asyncio.run(main())  # or trio.run(main)

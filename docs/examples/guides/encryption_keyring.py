@@ -1,6 +1,6 @@
 """Two members share a key. A third has the wrong key, and cannot join them."""
 
-import asyncio
+import trio
 
 from trio_gossip import Key, Keyring, open_member
 
@@ -20,4 +20,4 @@ async def main() -> None:
             print("c sees", sorted(member.name for member in c.members()))
 
 
-asyncio.run(main())
+trio.run(main)  # or asyncio.run(main())

@@ -1,6 +1,6 @@
 """Replace the key of a running cluster, from one of its members."""
 
-import asyncio
+import trio
 
 from trio_gossip import Cluster, Key, Keyring, open_member
 
@@ -32,4 +32,4 @@ async def main() -> None:
         await rotate(a)
 
 
-asyncio.run(main())
+trio.run(main)  # or asyncio.run(main())

@@ -23,4 +23,4 @@ async def main():
         print_owners(a)  # Only the keys of c have moved.
 
 
-asyncio.run(main())
+asyncio.run(main())  # or trio.run(main)

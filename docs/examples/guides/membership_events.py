@@ -39,4 +39,4 @@ async def main():
             await print_next_change(events)
 
 
-asyncio.run(main())
+asyncio.run(main())  # or trio.run(main)

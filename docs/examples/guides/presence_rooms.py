@@ -26,4 +26,4 @@ async def main():
                 await print_next_list(lists)
 
 
-asyncio.run(main())
+asyncio.run(main())  # or trio.run(main)

@@ -33,4 +33,4 @@ async def main():
             await print_next(messages)
 
 
-asyncio.run(main())
+asyncio.run(main())  # or trio.run(main)

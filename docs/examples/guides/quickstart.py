@@ -1,6 +1,6 @@
 """Two members in one process use RPC, pub/sub, shared state and a singleton job."""
 
-import asyncio
+import trio
 
 from trio_gossip import open_member
 
@@ -32,9 +32,13 @@ async def main():
             print("price:", worker.shared.get_json("price/tea"))
 
         # A singleton job: of all the members that add it, one runs the function.
-        reports = asyncio.Queue()
-        worker.add_singleton("report", reports.put, "written", tag="role=worker")
-        print("report:", await reports.get())
+        async def write_report():
+            worker.shared.set_text("report", "written")
+
+        with web.shared.changes("report") as changes:
+            worker.add_singleton("report", write_report, tag="role=worker")
+            await anext(changes)
+            print("report:", web.shared.get_text("report"))
 
 
-asyncio.run(main())
+trio.run(main)  # or asyncio.run(main())

@@ -46,4 +46,4 @@ async def main():
                 print("taken by", error.by)
 
 
-asyncio.run(main())
+asyncio.run(main())  # or trio.run(main)

@@ -27,4 +27,4 @@ async def main():
         print("load of b:", b.state.get_json("load"))
 
 
-asyncio.run(main())
+asyncio.run(main())  # or trio.run(main)

@@ -13,4 +13,4 @@ async def main(folder):
 
 
 with tempfile.TemporaryDirectory() as folder:
-    asyncio.run(main(folder))
+    asyncio.run(main(folder))  # or trio.run(main, folder)
