@@ -23,3 +23,9 @@ def raise_unwrapped(group: BaseExceptionGroup[BaseException]) -> NoReturn:
     finally:
         error.__context__ = context
         del error, context
+
+
+def is_request_to_stop(error: BaseException) -> bool:
+    """Return whether an exception holds Ctrl-C or only cancellations, and so is no failure."""
+    others = BaseExceptionGroup("", [error]).split(trio.Cancelled)[1]
+    return others is None or others.subgroup(KeyboardInterrupt) is not None

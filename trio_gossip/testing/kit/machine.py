@@ -87,6 +87,10 @@ class Machine:
         if member is None:
             raise ClusterStoppedError("the member was killed while it started")
 
+    def shield(self) -> None:
+        """Let the member outlive a cancelled caller, which must then call :meth:`close`."""
+        self._scope.shield = True
+
     async def close(self, *, has_raised: bool) -> None:
         """End the block of ``open_member``. After an exception, the member sends no leave."""
         (self._scope.cancel if has_raised else self._released.set)()
