@@ -104,3 +104,12 @@ async def use_asyncio() -> None:
         cluster.answers("load")(answer_text)  # type: ignore[arg-type]
         for _ in cluster.events():  # type: ignore[attr-defined]
             pass
+
+
+def misspell_imports() -> None:
+    import trio_gossip.testing
+    import trio_gossip_transports
+
+    _ = trio_gossip.MemberJoind  # type: ignore[attr-defined]
+    _ = trio_gossip.testing.GossipNetwrk  # type: ignore[attr-defined]
+    _ = trio_gossip_transports.Keyrng  # type: ignore[attr-defined]

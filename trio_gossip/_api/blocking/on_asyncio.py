@@ -7,11 +7,18 @@ So ``isinstance``, ``help`` and the tools that follow ``__wrapped__`` all lead t
 from __future__ import annotations
 
 from functools import cached_property, update_wrapper
-from inspect import getattr_static
-from types import FunctionType
+from inspect import getattr_static, iscoroutinefunction
+from types import FunctionType, MethodType
+from typing import Any
 
-from trio_gossip._api.blocking.proxies import ClusterProxy
+from trio_gossip._api.blocking.proxies import BlockingKeys, ClusterProxy
 from trio_gossip._api.cluster import Cluster
+from trio_gossip._api.keys import ClusterKeys
+from trio_gossip._util.exports import copy_function
+
+
+class AsyncioKeys(BlockingKeys):
+    """See :class:`ClusterKeys`."""
 
 
 class AsyncioCluster(ClusterProxy):
@@ -21,25 +28,48 @@ class AsyncioCluster(ClusterProxy):
     def __class__(self) -> type:  # pyright: ignore[reportIncompatibleMethodOverride]
         return Cluster
 
-
-def _described_like(original: object, own: object) -> object:
-    """Return a copy of a proxy's attribute with the description of the original."""
-    if isinstance(own, FunctionType) and callable(original):
-        # A copy, because a wrapper would slow down each call.
-        copy = FunctionType(own.__code__, own.__globals__, None, own.__defaults__, own.__closure__)
-        copy.__kwdefaults__ = own.__kwdefaults__
-        return update_wrapper(copy, original)
-    if isinstance(own, property):
-        return property(own.fget, doc=original.__doc__)
-    return own
+    @cached_property
+    def keys(self) -> BlockingKeys:
+        """See :attr:`Cluster.keys`."""
+        return AsyncioKeys(self._thread, self._inside.keys, self._backend)
 
 
-def _describe_all() -> None:
-    AsyncioCluster.__doc__ = Cluster.__doc__
-    for name in dir(Cluster):
-        own = getattr_static(ClusterProxy, name, None)
-        if own is not None and not name.startswith("_") and not isinstance(own, cached_property):
-            setattr(AsyncioCluster, name, _described_like(getattr_static(Cluster, name), own))
+class _AsyncMethod:
+    """A method that returns a coroutine, and that frameworks recognize as a coroutine function.
+
+    It is no ``async def``, because it encodes its arguments at the call: a program may pass the
+    coroutine to ``create_task`` and then change them. Python 3.11 lacks ``markcoroutinefunction``,
+    but :mod:`inspect` accepts any callable with a function's attributes, such as ``AsyncMock``.
+    """
+
+    def __init__(self, start: FunctionType, original: Any) -> None:
+        update_wrapper(self, original)
+        for name in ("__code__", "__defaults__", "__kwdefaults__", "__annotations__"):
+            setattr(self, name, getattr(original, name))
+        self._start = start
+
+    def __get__(self, proxy: object, owner: type | None = None) -> Any:
+        return self if proxy is None else MethodType(self, proxy)
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        return self._start(*args, **kwargs)
 
 
-_describe_all()
+def _describe_like(public: type, proxy: type) -> None:
+    """Give a proxy class and its attributes the descriptions of the public class."""
+    proxy.__name__, proxy.__doc__ = public.__name__, public.__doc__
+    for name in dir(public):
+        if name.startswith("_"):
+            continue
+        own, original = getattr_static(proxy, name, None), getattr_static(public, name)
+        if isinstance(own, FunctionType):
+            copy = copy_function(own)
+            update_wrapper(copy, original)
+            is_async = iscoroutinefunction(original)
+            setattr(proxy, name, _AsyncMethod(copy, original) if is_async else copy)
+        elif isinstance(own, property):
+            setattr(proxy, name, property(own.fget, doc=original.__doc__))
+
+
+_describe_like(Cluster, AsyncioCluster)
+_describe_like(ClusterKeys, AsyncioKeys)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar, cast
 from trio_gossip._api.blocking.program_end import PROGRAM
 from trio_gossip._model.errors import GossipError, LocalProtocolError
 from trio_gossip._model.events import Event
+from trio_gossip._util.exports import named_in_errors
 from trio_gossip._util.real_clock import monotonic
 
 if TYPE_CHECKING:
@@ -129,6 +130,7 @@ class BlockingReading(Proxy, Generic[Item]):
     __del__ = close  # an abandoned loop must not apply backpressure to senders
 
 
+@named_in_errors("Subscription")
 class BlockingEvents(BlockingReading[Event]):
     """The proxy of a :class:`Subscription`."""
 
@@ -156,6 +158,7 @@ class BlockingEvents(BlockingReading[Event]):
         return cast("int", self._inside.version)
 
 
+@named_in_errors("Replies")
 class BlockingReplies(BlockingReading[tuple[str, bytes]]):
     """The proxy of :class:`Replies`, which yields member names and responses."""
 
