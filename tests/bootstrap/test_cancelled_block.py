@@ -70,6 +70,16 @@ async def test_the_kit_shows_the_same_end(gossip_network, end, expected):
         assert await watch_the_end(a, open_member("b", join=["a"]), end) is expected
 
 
+@pytest.mark.parametrize("end", [cancel_while_waiting, raise_while_cancelled])
+async def test_a_paused_member_fails_when_its_block_is_interrupted(gossip_network, end):
+    async def pause_and_end(scope):
+        gossip_network.pause("b")
+        await end(scope)
+
+    async with gossip_network.clusters("a") as (a,):
+        assert await watch_the_end(a, open_member("b", join=["a"]), pause_and_end) is MemberFailed
+
+
 @pytest.mark.sockets
 async def test_the_leave_does_not_hide_the_error_that_stopped_a_member():
     async def crash():

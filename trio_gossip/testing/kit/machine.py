@@ -91,6 +91,11 @@ class Machine:
         """Let the member outlive a cancelled caller, which must then call :meth:`close`."""
         self._scope.shield = True
 
+    def kill_if_paused(self) -> None:
+        """Kill a paused member, for which :meth:`close` would wait until it is resumed."""
+        if self._wire.gate.is_shut:
+            self._process.kill()
+
     async def close(self, *, has_raised: bool) -> None:
         """End the block of ``open_member``. After an exception, the member sends no leave."""
         (self._scope.cancel if has_raised else self._released.set)()
