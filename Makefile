@@ -7,6 +7,10 @@ LINT_STAMP := $(VENV)/.installed-lint
 SERVERS_STAMP := $(VENV)/.installed-servers
 DOCS_STAMP := $(VENV)/.installed-docs
 FUZZ_STAMP := $(VENV)/.installed-fuzz
+# Most installed modules are never imported, so each is compiled at its first import instead.
+INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile
+# Allow bytecode caching. Without it, every process recompiles all the modules that it imports.
+export PYTHONDONTWRITEBYTECODE =
 # Defaults for two cores, plus a third test worker because some tests only wait. Override: JOBS=8.
 TESTERS := $(or $(JOBS),3)
 JOBS ?= 2
@@ -22,10 +26,10 @@ MINUTES ?= 10
 help:
 	@echo "make demo       run three local agents through a crash, a restart and a leave"
 	@echo "make test       run the quick tests (about 2 minutes on two cores)"
-	@echo "make test-long  run the tests marked long, including real web servers (about 13 minutes)"
+	@echo "make test-long  run the tests marked long, including real web servers (about 14 minutes)"
 	@echo "make test-all   run the quick and the long tests together"
 	@echo "make peers      test against Go members and Prometheus, installing them if needed (Debian)"
-	@echo "make windows    check the main paths on Windows Python under Wine (needs wine64 and micromamba)"
+	@echo "make windows    run the portable tests and main paths on Windows Python under Wine (needs wine64 and micromamba)"
 	@echo "make platforms  run the deployment recipes on Docker and Kubernetes (Debian, as root; ONLY=name)"
 	@echo "make seeds      simulate $(SEEDS) clusters with random faults (SEEDS=n)"
 	@echo "make soak       play histories, then clusters, with new seeds for $(MINUTES) minutes each (MINUTES=n)"
@@ -33,7 +37,7 @@ help:
 	@echo "make mutants    report which injected protocol bugs the tests catch (mutation testing)"
 	@echo "make fuzz       fuzz every parser with atheris for $(MINUTES) minutes (MINUTES=n, RUNS=n, TARGET=name)"
 	@echo "make fuzz-short fuzz every parser with the same 500 inputs in every run"
-	@echo "make lint       run ruff, mypy --strict and pyright"
+	@echo "make lint       run ruff, mypy --strict, pyright, and the tests that read the whole source"
 	@echo "make format     apply ruff's formatting and automatic fixes"
 	@echo "make cover      run the tests with branch coverage, and enforce its thresholds"
 	@echo "make bench      run every benchmark (over an hour)"
@@ -45,31 +49,28 @@ $(VENV)/bin/python:
 	$(PYTHON) -m venv $(VENV)
 
 $(STAMP): pyproject.toml constraints.txt | $(VENV)/bin/python
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check "pip>=25.1"
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt --group test -e '.[cli]'
+	$(INSTALL) "pip>=25.1"
+	$(INSTALL) -c constraints.txt --group test -e '.[cli]'
 	@touch $@
 
 $(LINT_STAMP): $(STAMP)
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt --group lint
+	$(INSTALL) -c constraints.txt --group lint
 	@touch $@
 
 $(SERVERS_STAMP): $(STAMP)
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt --group servers
+	$(INSTALL) -c constraints.txt --group servers
 	@touch $@
 
 $(DOCS_STAMP): $(STAMP)
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt --group docs
+	$(INSTALL) -c constraints.txt --group docs
 	@touch $@
 
 $(FUZZ_STAMP): $(STAMP)
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt --group fuzz
+	$(INSTALL) -c constraints.txt --group fuzz
 	@touch $@
 
 demo: $(STAMP)
 	$(BIN)/trio-gossip demo
-
-# Allow bytecode caching. Without it, every subprocess that a test starts recompiles all modules.
-test test-long test-all: export PYTHONDONTWRITEBYTECODE =
 
 # Lists the tests that took over a second, as candidates for the mark `long`, without failing.
 test: $(STAMP)
@@ -114,6 +115,7 @@ lint: $(LINT_STAMP)
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/pyright
+	$(BIN)/python -m pytest -q -m lint tests/project
 
 format: $(LINT_STAMP)
 	$(BIN)/ruff check --fix .

@@ -29,6 +29,46 @@ settings.register_profile(
 settings.load_profile("tests")
 
 
+def pytest_configure(config) -> None:
+    if worker := getattr(config, "workerinput", None):
+        number = int(worker["workerid"].removeprefix("gw"))
+        config.pluginmanager.register(StaggeredCollection(number / worker["workercount"]))
+
+
+class StaggeredCollection:
+    """A plugin that makes each xdist worker start collecting at another place in each folder.
+
+    On a fresh clone, workers that collect in the same order all compile every module. With this
+    plugin, one of them compiles it and the others find its bytecode.
+    """
+
+    def __init__(self, fraction: float) -> None:
+        self.fraction = fraction
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_make_collect_report(self, collector):
+        report = yield
+        if isinstance(collector, pytest.Directory):
+            start = int(len(report.result) * self.fraction)
+            report.result = report.result[start:] + report.result[:start]
+        return report
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_collection_modifyitems(self, items) -> None:
+        """Restore one order, because xdist requires the same list from every worker."""
+        items.sort(key=lambda item: item.path.parts)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Pause garbage collection, because nearly everything that collecting creates stays alive."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
 def pytest_generate_tests(metafunc) -> None:
     parametrize_history(metafunc)
 

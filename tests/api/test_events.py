@@ -34,6 +34,7 @@ CHANGES = (
 )
 
 
+@pytest.mark.long
 async def test_events_and_the_snapshot_fit_together_without_a_gap(world):
     a = await world.start("a")
     subscriptions = []

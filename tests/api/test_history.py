@@ -177,6 +177,7 @@ async def test_a_lone_survivor_is_not_cut_off_if_its_peers_port_is_closed(
         assert trouble_kind(a) is None
 
 
+@pytest.mark.long
 async def test_two_simultaneous_crashes_are_not_reported_as_host_failures(gossip_network):
     async with gossip_network.clusters(*"abc") as (a, _, _):
         for name in "bc":

@@ -30,6 +30,7 @@ async def test_a_crashed_member_is_removed_and_rejoins_after_a_restart(gossip_ne
         await gossip_network.wait_agreed()
 
 
+@pytest.mark.long
 async def test_members_may_have_any_names(gossip_network):
     """This protocol does not support host names, so each member also has an IP address."""
     async with gossip_network.clusters("a", "b", "c", wire="memberlist") as (one, _, _):

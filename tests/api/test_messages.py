@@ -195,6 +195,7 @@ async def test_the_first_broadcast_of_a_member_is_not_held_back(world):
 RELIABLE_MAX = 20 * 1024 * 1024
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [0, 1, 65536, 65537, RELIABLE_MAX])
 async def test_a_reliable_message_of_any_size_arrives_whole(world, size):
     a, b = await world.cluster_of("ab")
@@ -218,6 +219,7 @@ async def test_one_byte_over_the_cap_is_refused_at_the_call(world):
     assert a.statistics().streams == 0
 
 
+@pytest.mark.long
 async def test_a_receiver_rejects_a_message_over_its_own_size_limit(world):
     a = await world.start("a")
     b = await world.start("b", message_bytes_max=1000)
@@ -297,6 +299,7 @@ async def test_a_receiver_that_does_not_read_makes_the_sender_wait_until_it_read
     assert b.statistics().events_missed == 0
 
 
+@pytest.mark.long
 async def test_a_receiver_that_never_reads_fails_the_send_and_nothing_else(world):
     a, b, c = await world.cluster_of("abc")
     with b.events(limit=1) as events:
@@ -330,6 +333,7 @@ async def test_many_reliable_messages_at_once_all_arrive(world):
     assert got == Counter(b"%d" % number * 3000 for number in range(60))
 
 
+@pytest.mark.long
 async def test_a_cancelled_send_closes_its_stream(world):
     a, b = await world.cluster_of("ab")
     world.network.set_faults(latency=0.5)

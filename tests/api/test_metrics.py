@@ -67,6 +67,7 @@ async def test_each_kind_of_trouble_has_a_gauge_an_alert_and_an_entry(gossip_net
     assert sorted(alerts) == sorted(entries)
 
 
+@pytest.mark.long
 async def test_a_serious_trouble_does_not_hide_another_from_the_gauges(gossip_network):
     async with gossip_network.clusters("a", "b", "c", store="gossip.db") as (a, _, _):
         gossip_network.isolate("a")

@@ -18,6 +18,7 @@ async def refusal_of_join(cluster, seed):
     return str(error)
 
 
+@pytest.mark.long
 async def test_a_rejection_by_the_admit_hook_is_reported_to_the_joiner(world):
     checked = []
 

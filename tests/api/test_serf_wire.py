@@ -118,6 +118,7 @@ async def test_a_query_timeout_follows_the_callers_deadline(gossip_network, clus
         assert await clusters[0].ask(NAMES[1], "slow") == b"done"
 
 
+@pytest.mark.long
 async def test_a_handler_that_raises_is_logged_and_releases_its_slot(clusters, caplog):
     @clusters[1].answers("load", limit=1)
     async def broken(question):
@@ -154,6 +155,7 @@ async def test_a_cancelled_call_leaves_no_pending_state(clusters):
     assert not driver.engine._context.outbox.commands
 
 
+@pytest.mark.long
 async def test_a_rate_limited_query_waits_and_can_be_cancelled(clusters):
     clusters[1].answers("load")(handler)
     for number in range(128):

@@ -21,6 +21,7 @@ def test_tags_are_encoded_as_readable_text():
     assert pack_tags({}) == b""
 
 
+@pytest.mark.long
 @given(st.binary(max_size=12) | st.text("?&=%a", max_size=9).map(str.encode))
 def test_metadata_of_another_kind_has_no_tags(meta):
     tags = unpack_tags(meta)

@@ -107,6 +107,7 @@ async def test_a_nested_call_continues_the_trace(members, spans):
     assert spans.paths() == ["client relay > server relay > client work > server work > inner"]
 
 
+@pytest.mark.long
 async def test_one_client_span_covers_refusals_and_the_wait_for_a_slot(members, spans):
     a, b, c = members
     async with trio.open_nursery() as nursery:
@@ -164,6 +165,7 @@ def test_a_starting_owner_without_the_handler_leaves_no_error(spans):
     assert "refused" in spans.attributes("rpc.response.status_code")
 
 
+@pytest.mark.long
 async def test_a_timeout_is_an_error_of_the_client_span_only(members, spans):
     with pytest.raises(TimeoutError):
         await members[0].ask("b", "sleep", b"9", timeout=1)
@@ -172,6 +174,7 @@ async def test_a_timeout_is_an_error_of_the_client_span_only(members, spans):
     assert spans.errors() == {"client sleep": "cancelled"}
 
 
+@pytest.mark.long
 async def test_interleaved_requests_of_any_size_keep_their_own_contexts(members, spans):
     a = members[0]
     sizes = [a.config.message_bytes_max, *(CHUNK_BYTES * n + 1 for n in range(9)), CHUNK_BYTES]
@@ -265,6 +268,7 @@ async def test_a_second_instrument_keeps_the_provider(members, spans, caplog):
     assert "already on" in caplog.text
 
 
+@pytest.mark.long
 async def test_each_run_of_a_job_is_the_root_of_a_trace(members, spans):
     a = members[0]
     with spans.span("startup"):

@@ -72,6 +72,7 @@ def test_a_forked_fuzzer_saves_the_input_that_crashed_its_target(tmp_path):
     assert "ZeroDivisionError" in (tmp_path / "log.txt").read_text()
 
 
+@pytest.mark.long
 def test_a_replay_times_every_input_and_names_the_slow_ones(tmp_path, monkeypatch):
     clock = iter(range(0, 10**15, 2_000_000))  # each call takes two milliseconds
     monkeypatch.setattr("time.process_time_ns", lambda: next(clock))

@@ -91,6 +91,7 @@ def test_mutants_run_against_the_tests_that_make_test_selects() -> None:
     assert f'-m "{QUICK}"' in recipe
 
 
+@pytest.mark.long
 def test_every_mutant_can_be_applied_and_fully_reverted() -> None:
     before = inventory()
     for mutant in CATALOGUE:
@@ -101,6 +102,7 @@ def test_every_mutant_can_be_applied_and_fully_reverted() -> None:
     assert [key for key in before if after[key] is not before[key]] == []
 
 
+@pytest.mark.long
 def test_a_mutant_is_applied_inside_its_context() -> None:
     before = inventory()
     with BY_NAME["health-score-is-inverted"].applied():

@@ -138,6 +138,8 @@ def test_each_snippet_of_the_quick_start_has_its_imports(block: str):
 COMMAND = re.compile(r"(?m)^ *(?:[$#] )?(?:\S+/)?(?=trio-gossip )(.+)$|``(trio-gossip [^`]+)``")
 
 
+@pytest.mark.long
+@pytest.mark.lint
 def test_the_commands_in_the_pages_have_names_and_options_that_exist(monkeypatch):
     monkeypatch.chdir(DOCS / "deploy")  # some examples refer to a file there
     tried = 0
@@ -239,12 +241,16 @@ def test_every_limit_in_the_code_is_listed_once_on_the_limits_page():
         assert sum(name.startswith(f"{module}.") for module in modules) == 1, name
 
 
+@pytest.mark.long
+@pytest.mark.lint
 def test_every_limit_in_the_code_has_a_value_and_a_description():
     for name, meaning in bounds.limits().items():
         assert bounds.bound(name)[1]
         assert meaning, name
 
 
+@pytest.mark.long
+@pytest.mark.lint
 def test_max_settings_constants_and_caches_are_recognized_as_limits():
     known = bounds.limits()
     fields = [field.name for field in trio_gossip.Config.__attrs_attrs__]
@@ -288,6 +294,8 @@ def counter_descriptions() -> dict[str, str]:
     return found
 
 
+@pytest.mark.long
+@pytest.mark.lint
 def test_every_counter_in_the_pages_exists_in_the_code():
     named = {name for path in PAGES for name in re.findall(r":counter:`([^`]+)`", path.read_text())}
     assert named

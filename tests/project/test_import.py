@@ -50,17 +50,20 @@ def test_opening_a_cluster_loads_no_command_line_no_cryptography_and_no_transpor
     assert _loaded(statement).isdisjoint({"trio_gossip_transports"})
 
 
+@pytest.mark.long
 def test_declarations_load_no_validation_library_until_a_type_needs_one() -> None:
     loaded = _loaded("from trio_gossip import Call, SharedValue, Topic, open_member")
     assert loaded.isdisjoint({"pydantic", "pydantic_core", "msgspec"})
 
 
+@pytest.mark.long
 def test_opening_a_cluster_loads_no_asyncio_that_trio_does_not_load() -> None:
     assert ("asyncio" in _loaded("from trio_gossip import open_cluster")) <= (
         "asyncio" in _loaded("import trio")
     )
 
 
+@pytest.mark.long
 def test_importing_open_member_loads_no_certificate_or_cryptography_module() -> None:
     """Certificate parsing imports ``email``."""
     loaded = _loaded("from trio_gossip import open_member")
@@ -84,6 +87,7 @@ def test_each_name_of_the_transports_package_can_be_imported_first() -> None:
     assert "trio_gossip_transports" in _loaded(EACH_ALONE)
 
 
+@pytest.mark.long
 def test_a_star_import_loads_no_cli_dependency_and_no_cryptography() -> None:
     assert _loaded("from trio_gossip import *").isdisjoint({"click", "rich", "cryptography"})
 

@@ -33,6 +33,7 @@ def owner(cluster, key):
     return cluster.owners(key, tag="role=worker")[0].name
 
 
+@pytest.mark.long
 @STOPS
 def test_a_rate_limit_is_exact_until_its_window_ends_or_its_owner_changes(stop):
     async def test(network, caller):
@@ -69,6 +70,7 @@ def test_no_task_is_lost_with_a_worker_but_a_crash_repeats_some(stop, repeated):
     play(lambda cluster: recipes.serve_thumbnails(cluster, make_thumbnail), test)
 
 
+@pytest.mark.long
 @STOPS
 def test_a_room_keeps_its_moves_when_its_owner_is_replaced(stop):
     async def test(network, caller):

@@ -64,6 +64,7 @@ async def test_a_stream_without_a_handshake_is_connected_and_open_at_once(world)
     assert calls[:2] == ["exchange_connected", "exchange_opened"]
 
 
+@pytest.mark.long
 async def test_probe_streams_are_aborted_and_the_responder_counts_no_error(world, monkeypatch):
     aborted = []
 

@@ -74,6 +74,7 @@ async def plain_and_encrypted(sealing="native", label=b""):
         yield a, b
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sealing", ["native", "memberlist"])
 @pytest.mark.parametrize("label", [b"", b"town"])
 async def test_an_unencrypted_member_logs_encrypted_joins_with_throttling(sealing, label, caplog):

@@ -34,6 +34,7 @@ async def test_each_seed_has_its_result_in_the_order_given(world):
     assert names_of(a) == ["a", "b", "c"]
 
 
+@pytest.mark.long
 async def test_concurrent_joins_beyond_the_limit_of_a_seed_all_succeed(world, monkeypatch):
     # A small table is merged within one turn, and would free its slot before the next join.
     monkeypatch.setattr("trio_gossip.engine._anti_entropy.merge.SLICE", 1)
@@ -48,6 +49,7 @@ async def test_concurrent_joins_beyond_the_limit_of_a_seed_all_succeed(world, mo
     await world.wait_agreed([seed, *others])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("timeouts", "joins"), [(3, True), (BUSY_TIMEOUTS + 1, False)])
 async def test_a_join_outlasts_a_busy_seed_for_a_limited_time(world, monkeypatch, timeouts, joins):
     seed, member = await world.start("a"), await world.start("b")
@@ -205,6 +207,7 @@ async def test_concurrent_joins_each_get_their_own_result(world):
     assert outcomes == {seed: seed for seed in seeds[:3]} | {"10.0.0.77:1": "10.0.0.77:1: refused"}
 
 
+@pytest.mark.long
 async def test_members_that_all_join_each_other_concurrently_converge(world):
     clusters = [await world.start(name) for name in "abcdef"]
     seeds = [seed_of(name) for name in "abcdef"]

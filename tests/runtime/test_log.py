@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 
+import pytest
 import trio
 
 from tests.runtime.world import soon
@@ -52,6 +53,7 @@ async def test_changes_beyond_the_rate_limit_are_logged_as_a_count(world, caplog
     assert LINES_BURST > 100
 
 
+@pytest.mark.long
 async def test_a_repeated_remark_is_logged_with_exponential_backoff(world, caplog, monkeypatch):
     """A member with a wrong address must not log a line every minute for as long as it runs."""
     monkeypatch.setattr("trio_gossip._runtime.driver.REMARK_SECONDS", 1.0)

@@ -57,6 +57,7 @@ async def test_keys_outlast_members_that_leave_before_the_new_one_has_fetched_th
         assert new.is_ready
 
 
+@pytest.mark.long
 async def test_a_deletion_is_handed_over_too(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):
         a.shared.set("key", b"value")
@@ -129,6 +130,7 @@ async def test_only_the_last_member_warns_once_and_names_the_remedy(gossip_netwo
         assert counter(b, "state_last_copy") == 2
 
 
+@pytest.mark.long
 async def test_members_that_all_stop_at_once_warn(gossip_network, caplog):
     async with gossip_network.clusters("a", "b", "c") as members:
         fill(members[0], 2)

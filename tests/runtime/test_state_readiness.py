@@ -163,6 +163,7 @@ async def test_a_member_that_joins_through_another_newcomer_waits_too(gossip_net
         assert len(second.shared.items()) == 8
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["left", "isolated"])
 async def test_a_member_that_was_away_fetches_what_it_has_missed(gossip_network, how):
     async with gossip_network.clusters("a", "b", "c") as (a, b, _):
@@ -187,6 +188,7 @@ async def test_a_member_that_was_away_fetches_what_it_has_missed(gossip_network,
         assert a.shared.get("migrated") == b"yes"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["crash", "pause"])
 async def test_the_state_comes_from_another_member_if_the_seed_stops(
     gossip_network, monkeypatch, fault

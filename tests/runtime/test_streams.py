@@ -147,6 +147,7 @@ REQUESTS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cut", ["closes", "resets"])
 @pytest.mark.parametrize("name", REQUESTS)
 async def test_a_peer_that_disconnects_at_any_byte_leaves_no_state_behind(world, name, cut):

@@ -155,6 +155,7 @@ async def test_the_memberlist_format_sends_no_keys_after_a_missed_rotation(autoj
 # -- TLS --------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_a_packet_connection_kept_open_by_the_peer_ends_after_its_lifetime(autojump_clock):
     async with TlsGroup() as tls_group:
         b = tls_group.member("b")

@@ -73,6 +73,7 @@ async def test_a_removed_job_exports_nothing_that_other_alerts_look_at(gossip_ne
     assert [found[f"job_{name}", "removed", ""] for name in names] == [1, 0, 0, 0]
 
 
+@pytest.mark.long
 async def test_a_member_without_jobs_reports_the_jobs_of_other_members(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
         await with_a_job_in_each_state(gossip_network, nursery, b)

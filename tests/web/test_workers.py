@@ -78,6 +78,7 @@ async def attach(stack, http, name="other", token=TOKEN, claim=None):
     return stream, int((await stream.receive_some()).split()[1])
 
 
+@pytest.mark.long
 async def test_one_scrape_has_every_worker_until_it_stops(caplog):
     async with worker("a") as http, worker("b", http):
         async with worker("c", http):

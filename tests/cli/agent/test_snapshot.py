@@ -47,6 +47,7 @@ async def restarted(network, file, **changes):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 async def test_members_are_found_from_a_utf_8_or_utf_16_snapshot(gossip_network, file, encoding):
     async with gossip_network.clusters("a", "köln") as (_, b):

@@ -62,6 +62,7 @@ async def test_pipelined_requests_are_served_in_any_chunk_size(path, size):
         ]
 
 
+@pytest.mark.long
 async def test_a_long_response_is_complete_and_yields_to_other_tasks(path):
     turns = 0
 
@@ -236,6 +237,7 @@ async def test_a_client_of_another_user_is_rejected(path, monkeypatch):
         assert server.statistics.control_refused_user == 1
 
 
+@pytest.mark.long
 async def test_a_client_disconnect_is_not_counted_as_a_failure(path):
     started = trio.Event()
 

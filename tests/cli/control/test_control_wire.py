@@ -70,6 +70,7 @@ ALTERED = st.tuples(st.integers(0, len(WHOLE) - 1), st.binary(min_size=1, max_si
 )
 
 
+@pytest.mark.long
 @given(st.one_of(st.binary(max_size=200), st.binary(max_size=100).map(framed), ALTERED))
 def test_random_bytes_decode_to_flat_arrays_or_raise_control_wire_error(data):
     with suppress(ControlWireError):

@@ -197,6 +197,7 @@ def test_a_rejected_run_neither_creates_nor_overwrites_the_html_file(tmp_path: P
     assert page.read_text() == "before"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("option", ["--html", "--trace"])
 def test_the_report_is_printed_even_if_the_output_file_hits_a_full_disk(option):
     result = simulate(*SMALL, option, "/dev/full")
@@ -216,6 +217,7 @@ def test_a_full_disk_on_standard_output_gives_a_one_line_error(options):
     assert done.stderr == "trio-gossip: cannot write standard output: no space left on device\n"
 
 
+@pytest.mark.long
 def test_dropped_trace_records_are_reported(monkeypatch):
     monkeypatch.setattr("trio_gossip.testing.trace.RECORDS_MAX", 100)
     result = simulate(*SMALL, "--trace", "-")

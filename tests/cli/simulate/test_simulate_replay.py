@@ -147,6 +147,7 @@ def test_html_is_rejected_before_a_large_scenario_is_played(tmp_path):
 # -- checkers ---------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_checking_does_not_change_the_digest_and_idle_checkers_are_listed():
     result = simulate(*SMALL)
     assert result.exit_code == 0

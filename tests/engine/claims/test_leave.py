@@ -198,6 +198,7 @@ def test_a_leave_is_sent_ahead_of_queued_updates():
     assert any(isinstance(message, Dead) and message.is_goodbye for message in first[:2])
 
 
+@pytest.mark.long
 def test_no_reconnection_is_attempted_to_a_member_that_left():
     bench = Bench(push_pull_interval=1e6)
     bench.know("a", "b")

@@ -54,6 +54,7 @@ def test_each_pass_of_the_probe_order_returns_every_member_once(size, seed):
         assert len(set(names)) == size
 
 
+@pytest.mark.long
 @given(st.integers(1, 60), st.integers(0, 8), st.integers(0, 2**32))
 def test_pick_returns_distinct_matches_and_fills_the_count_in_small_tables(size, count, seed):
     rng = random.Random(seed)
@@ -84,6 +85,7 @@ def test_pick_finds_the_only_matching_member_of_a_large_table():
     assert table.pick(6, lambda _: False, random.Random(1)) == []
 
 
+@pytest.mark.long
 @given(st.integers(2, 30), st.integers(0, 29), st.integers(0, 40), st.integers(0, 2**32))
 def test_removing_an_entry_mid_pass_skips_no_member_in_the_probe_order(size, victim, walked, seed):
     rng = random.Random(seed)

@@ -3,14 +3,15 @@
 import pytest
 
 from tests.runtime.finding.histories import SCENES, play
+from tests.tiers import first_quick
 
 
-@pytest.mark.history(24, quick=2)
+@pytest.mark.history(24, quick=1)
 def test_start_up_keeps_its_promises(gossip_seed):
     play(gossip_seed)
 
 
-@pytest.mark.parametrize("scene", SCENES)
+@pytest.mark.parametrize("scene", first_quick(3, SCENES))
 @pytest.mark.history(3, quick=1)
 def test_each_scene_keeps_the_promises(gossip_seed, scene):
     play(len(SCENES) * gossip_seed + SCENES.index(scene), scenes=(scene,), steps=1)

@@ -21,6 +21,7 @@ async def start_with_flag(site, host=ONE, **options):
     return worker
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("port", ["", ":7946"])
 async def test_hosts_behind_a_firewall_report_each_other_until_it_opens(site, port):
     join = [ONE + port, TWO + port]
@@ -40,6 +41,7 @@ async def test_hosts_behind_a_firewall_report_each_other_until_it_opens(site, po
     assert workers[0].member.statistics().silent_seeds == 0
 
 
+@pytest.mark.long
 async def test_the_first_host_is_ready_at_once_and_a_prompt_second_one_causes_no_report(site):
     workers = await site.start(ONE, 2, join=HOSTS)
     assert is_whole(workers)
@@ -49,6 +51,7 @@ async def test_the_first_host_is_ready_at_once_and_a_prompt_second_one_causes_no
     assert (is_whole(workers), site.warnings) == (True, {})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("end", "trouble"), [("stop", None), ("crash", None), ("cut", "alone")])
 async def test_a_seed_that_has_responded_is_reported_only_if_it_falls_silent(site, end, trouble):
     one, two = await site.start(ONE, 2, join=[ONE, TWO]), await site.start(TWO, join=[ONE, TWO])
@@ -68,6 +71,7 @@ async def test_a_report_names_the_addresses_of_a_name_and_a_name_without_any(sit
     assert ONE not in text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"key": WRONG_KEY}], ids=["right key", "wrong key"])
 async def test_the_workers_of_a_pod_whose_network_opens_late_wait_for_it(site, options):
     await start_with_flag(site)
@@ -78,6 +82,7 @@ async def test_the_workers_of_a_pod_whose_network_opens_late_wait_for_it(site, o
     assert [each.keys_when_ready for each in pod] == [None if options else {"flag"}] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reachable", [False, True])
 async def test_workers_advertise_an_address_that_the_other_host_reaches(site, reachable):
     for number, host in enumerate(HOSTS):
@@ -93,6 +98,7 @@ async def test_workers_advertise_an_address_that_the_other_host_reaches(site, re
         assert each.member.local.address.host == each.host
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("port", ["", ":7946"])
 async def test_a_virtual_address_that_leads_home_is_tried_until_it_leads_elsewhere(site, port):
     workers = await site.start(ONE)
@@ -130,6 +136,7 @@ async def test_another_seed_makes_up_for_a_name_server_that_is_down(site):
     assert worker.member.is_ready
 
 
+@pytest.mark.long
 async def test_any_exception_of_a_lookup_is_a_failed_attempt(site, monkeypatch):
     async def resolve(self, address):
         await trio.lowlevel.checkpoint()
@@ -204,6 +211,7 @@ async def test_a_seed_with_the_first_port_of_this_host_is_not_silent_after_a_rel
     assert new.member.trouble() is None
 
 
+@pytest.mark.long
 async def test_a_host_that_leaves_does_not_excuse_a_seed_that_has_never_responded(site):
     (one,), two = await site.start(ONE, join=HOSTS), await site.start(TWO, join=HOSTS)
     await site.stop(two)

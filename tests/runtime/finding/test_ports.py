@@ -27,6 +27,7 @@ async def test_a_host_without_a_member_gets_few_packets(site, closed_for):
     assert 10 < packets(site, worker, ONE, ignored_for=min(closed_for, 10)) <= 25
 
 
+@pytest.mark.long
 async def test_a_host_with_a_few_workers_of_another_application_gets_few_more(site):
     await site.start(ONE, 2, cluster="bank")
     (worker,) = site.launch(TWO, join=[ONE])
@@ -34,6 +35,7 @@ async def test_a_host_with_a_few_workers_of_another_application_gets_few_more(si
     assert packets(site, worker, ONE) <= 30
 
 
+@pytest.mark.long
 async def test_later_rounds_probe_every_port_but_never_many_at_once(site):
     (worker,) = await site.start(TWO, join=[ONE])
     await trio.sleep(150)
@@ -66,6 +68,7 @@ async def test_a_lone_member_on_any_port_is_found_by_the_first_join(site, number
     assert old.name in new.view
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_crash", [False, True])
 async def test_a_neighbour_takes_over_the_signposts(site, is_crash):
     first = await site.start(ONE, 3)
@@ -86,6 +89,7 @@ async def test_a_member_without_a_signpost_is_found_on_a_rung_or_by_the_sweep(
     assert await until(lambda: old.name in new.view, seconds)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("host", [ONE, TWO])
 async def test_a_paused_process_delays_only_its_own_application(site, host):
     (shop,) = await site.start(ONE)

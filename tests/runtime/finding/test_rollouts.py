@@ -41,6 +41,7 @@ async def start_cluster(start, *keys):
     return workers
 
 
+@pytest.mark.long
 async def test_a_rollout_that_drops_the_key_in_use_stops_with_the_cause(site, start):
     first, second = await start_cluster(start, OLD, NEW)
     await site.stop([first])
@@ -64,6 +65,7 @@ async def test_a_rollout_in_three_rounds_locks_the_old_key_out(site, start):
     assert [keys_of(each) for each in (*workers, holder)] == [(NEW.id,), (NEW.id,), (OLD.id,)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_removed", [False, True])
 async def test_a_worker_that_missed_a_rotation_recovers_and_is_reported(start, is_removed, caplog):
     workers = await start_cluster(start, OLD)

@@ -22,6 +22,7 @@ async def test_workers_that_start_together_take_a_port_each_and_form_one_cluster
     assert not site.warnings
 
 
+@pytest.mark.long
 async def test_a_seed_means_a_member_on_any_port_behind_another_cluster(site):
     bank = await site.start(ONE, 3, cluster="bank", key=WRONG_KEY)
     (first,) = await site.start(ONE)
@@ -31,6 +32,7 @@ async def test_a_seed_means_a_member_on_any_port_behind_another_cluster(site):
     assert not site.warnings
 
 
+@pytest.mark.long
 async def test_a_new_worker_connects_the_groups_of_its_host(site):
     bank = await site.start(ONE, cluster="bank")
     workers = await site.start(ONE)
@@ -59,6 +61,7 @@ async def test_a_member_without_beacons_is_found_on_a_fallback_port(site):
     assert old.name in new.view
 
 
+@pytest.mark.long
 async def test_a_member_queries_nobody_without_seeds_or_once_it_has_joined(site):
     (a,), (b,) = await site.start(ONE), await site.start(TWO, join=[ONE])
     (lone,) = await site.start(TWO, cluster="other", join=[THREE])
@@ -82,6 +85,7 @@ async def test_a_seed_with_a_port_means_that_port_only(site):
     assert "belongs to the cluster 'bank'" in str(worker.error)
 
 
+@pytest.mark.long
 async def test_a_worker_on_loopback_is_found_only_from_its_own_host(site):
     near = await site.start(ONE, 2, bind="127.0.0.1")
     (far,) = await site.start(TWO, join=[ONE])
@@ -90,6 +94,7 @@ async def test_a_worker_on_loopback_is_found_only_from_its_own_host(site):
     assert far.view == {far.name}
 
 
+@pytest.mark.long
 async def test_the_port_of_a_failed_member_is_left_alone_once_a_stranger_has_it(site):
     (a,) = await site.start(ONE)
     await site.stop(await site.start(TWO, join=[ONE]), is_crash=True)
@@ -138,6 +143,7 @@ async def test_workers_with_a_wrong_key_wait_until_the_cluster_is_gone(site, key
     assert wrong[0].trouble != "refused"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_reloaded", [False, True])
 async def test_a_wrong_key_does_not_take_over_while_the_cluster_restarts(site, is_reloaded):
     good = await site.start(ONE, join=[ONE, TWO])
@@ -154,6 +160,7 @@ async def test_a_wrong_key_does_not_take_over_while_the_cluster_restarts(site, i
     assert not any(each.ready_after for each in wrong)
 
 
+@pytest.mark.long
 async def test_both_sides_report_a_wrong_key_until_one_has_gone(site):
     (old,) = await site.start(ONE)
     wrong = await site.start(TWO, key=WRONG_KEY, join=[ONE])
@@ -198,6 +205,7 @@ async def test_a_slow_seed_is_not_dialled_again_while_the_join_waits(site):
         assert site.queries(worker) == 0
 
 
+@pytest.mark.long
 async def test_a_busy_seed_is_not_taken_for_a_split(site, monkeypatch):
     def refuse(self, exchange, frame):
         self._refuse(exchange, RefusalReason.BUSY, "busy")
@@ -212,6 +220,7 @@ async def test_a_busy_seed_is_not_taken_for_a_split(site, monkeypatch):
     assert await until(lambda: is_whole(workers))
 
 
+@pytest.mark.long
 async def test_an_outsider_that_was_there_first_cannot_stop_members_with_peers(site):
     await site.start(ONE, key=WRONG_KEY)
     workers = await site.start(TWO) + await site.start(THREE, join=HOSTS)
@@ -219,6 +228,7 @@ async def test_an_outsider_that_was_there_first_cannot_stop_members_with_peers(s
     assert workers[1].trouble == "refused"  # the split is reported all the same
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("latency", [0.001, 0.2])  # longer than the first member's head start
 async def test_a_lone_member_gives_way_to_an_earlier_one_that_it_finds_later(site, latency):
     with site.network.unresolvable(ONE), site.network.unresolvable(TWO):

@@ -8,6 +8,7 @@ import trio
 from trio_gossip import ClusterStoppedError, LocalProtocolError
 
 
+@pytest.mark.long
 async def test_an_added_job_runs_without_a_task_and_moves_when_it_is_removed(three):
     runs = []
 
@@ -22,6 +23,7 @@ async def test_an_added_job_runs_without_a_task_and_moves_when_it_is_removed(thr
     assert runs == [three[0]] * 5 + [three[1]] * 5
 
 
+@pytest.mark.long
 async def test_a_removed_job_can_be_added_again_at_once(three):
     runs = []
 
@@ -78,6 +80,7 @@ async def test_a_member_has_each_job_once_and_adds_none_after_its_end(gossip_net
         a.add_every("late", 1, trio.sleep, 0)
 
 
+@pytest.mark.long
 async def test_a_singleton_that_raises_is_offered_again_after_a_growing_pause(three, caplog):
     starts = []
 
@@ -93,6 +96,7 @@ async def test_a_singleton_that_raises_is_offered_again_after_a_growing_pause(th
     assert "offers it again after a pause" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_singleton_in_its_pause_is_not_taken_for_a_removed_job(three):
     handle = three[0].add_singleton("job", trio.sleep, -1)
     await trio.sleep(50)
@@ -118,6 +122,7 @@ async def test_an_error_that_ends_a_call_is_logged(three, caplog):
     ]
 
 
+@pytest.mark.long
 async def test_a_job_that_its_options_keep_from_running_says_what_it_waits_for(three, caplog):
     three[1].update_tags({"role": "web"})
     for each in three:
@@ -136,6 +141,7 @@ async def test_a_job_that_its_options_keep_from_running_says_what_it_waits_for(t
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("majority_of", "runs_alone"), [(None, True), (3, False)])
 async def test_a_lone_survivor_takes_over_unless_the_job_needs_a_majority(
     gossip_network, three, majority_of, runs_alone
@@ -161,6 +167,7 @@ async def test_a_lone_survivor_takes_over_unless_the_job_needs_a_majority(
     assert runners == {three[0]}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_alone", [False, True])
 async def test_a_runner_that_few_members_reach_hands_over_if_it_can(gossip_network, is_alone):
     runs = []

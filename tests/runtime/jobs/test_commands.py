@@ -44,6 +44,7 @@ def _evening(gossip_network):
 pytestmark = pytest.mark.usefixtures("_evening")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("caller", [0, 2])
 async def test_a_failed_night_is_run_again_and_the_schedule_stays(gossip_network, three, caller):
     report = Report(*three[:2], tz="UTC")
@@ -66,6 +67,7 @@ async def test_a_failed_night_is_run_again_and_the_schedule_stays(gossip_network
     assert report.runs == [(three[0], NIGHT.timestamp())] * 3 + [(three[0], status.next_due)]
 
 
+@pytest.mark.long
 async def test_triggers_that_wait_together_share_a_run_and_follow_a_handover(gossip_network, three):
     report = Report(*three)
     await come_to_the_night(gossip_network)
@@ -77,6 +79,7 @@ async def test_triggers_that_wait_together_share_a_run_and_follow_a_handover(gos
     assert [member for member, _ in report.runs] == three[:2]
 
 
+@pytest.mark.long
 async def test_a_trigger_that_is_cancelled_while_it_waits_runs_nothing(gossip_network, three):
     report = Report(three[0])
     await come_to_the_night(gossip_network)
@@ -112,6 +115,7 @@ async def test_a_trigger_reports_what_went_wrong(gossip_network, three, nursery,
         await three[1].trigger_job("job")
 
 
+@pytest.mark.long
 async def test_a_wrong_key_is_refused(three):
     three[0].update_tags({"a": "1", "b": "1"})
     three[0].add_singleton("endless", trio.sleep_forever)
@@ -128,6 +132,7 @@ async def test_a_wrong_key_is_refused(three):
         await three[1].forget_job("endless")
 
 
+@pytest.mark.long
 async def test_a_forgotten_job_is_new_even_when_an_old_store_returns(gossip_network):
     runs = []
 
@@ -158,6 +163,7 @@ async def test_a_forgotten_job_is_new_even_when_an_old_store_returns(gossip_netw
     assert len(runs) == 2
 
 
+@pytest.mark.long
 async def test_interrupted_and_missed_nights_count_as_unsuccessful(gossip_network, three, caplog):
     report = Report(three[0])
     await come_to_the_night(gossip_network)

@@ -101,6 +101,7 @@ async def test_a_once_only_function_that_lacks_an_argument_is_refused_on_trio(th
         await three[0].run_once("job", run_sync, attempts=1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("function", [lambda: generator(), lambda: (nothing() for _ in "ab")])
 async def test_a_function_that_returns_a_generator_has_not_succeeded(three, function, caplog):
     with pytest.raises(JobFailedError):
@@ -210,6 +211,7 @@ def test_an_exit_ends_the_run_and_not_the_schedule(is_plain, code, outcome):
     assert (play(main), len(runs)) == (outcome, 3)
 
 
+@pytest.mark.long
 async def test_an_exit_inside_a_nursery_does_not_stop_the_member(three):
     async def command():
         async with trio.open_nursery():
@@ -276,6 +278,7 @@ def stuck(monkeypatch):
     released.set()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_plain", [False, True])
 def test_threads_that_outlast_their_timeout_are_logged_and_do_not_pile_up(stuck, is_plain, caplog):
     async def main(network):
@@ -342,6 +345,7 @@ def test_a_once_only_call_raises_at_its_timeout_although_its_thread_goes_on(stuc
     assert len(stuck.began) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "seconds", "moves"),
     [

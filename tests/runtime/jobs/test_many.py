@@ -53,6 +53,7 @@ class Passes(trio.abc.Instrument):
         self.count += 1
 
 
+@pytest.mark.long
 async def test_the_work_between_two_looks_at_the_sockets_is_bounded(gossip_network, monkeypatch):
     passes, work = Passes(), Counter()
 
@@ -76,6 +77,7 @@ async def test_the_work_between_two_looks_at_the_sockets_is_bounded(gossip_netwo
     assert max(work.values()) <= PLACES_MAX + 1
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("few_places")
 async def test_the_first_runs_start_before_the_others_are_announced(gossip_network):
     begun = []
@@ -92,6 +94,7 @@ async def test_the_first_runs_start_before_the_others_are_announced(gossip_netwo
     assert begun[0][1] <= 2 * len(members)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("few_places")
 async def test_a_job_that_waits_for_a_peer_gives_way_and_then_runs_first(gossip_network, three):
     begun = []
@@ -113,6 +116,7 @@ async def test_a_job_that_waits_for_a_peer_gives_way_and_then_runs_first(gossip_
     assert len(begun) == 10
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("few_places")
 async def test_removed_jobs_leave_their_places(gossip_network, three):
     handles = add_jobs(gossip_network, three[:1], 10)
@@ -125,6 +129,7 @@ async def test_removed_jobs_leave_their_places(gossip_network, three):
     assert three[0]._driver.jobs._lines[PeriodicDuty].value == 2
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("few_places")
 async def test_a_job_can_be_triggered_while_it_waits_to_be_offered(gossip_network, three):
     begun = []
@@ -139,6 +144,7 @@ async def test_a_job_can_be_triggered_while_it_waits_to_be_offered(gossip_networ
     assert begun == ["last"]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("few_places")
 async def test_slow_streams_move_no_job(gossip_network, three):
     add_jobs(gossip_network, three, 30)
@@ -150,6 +156,7 @@ async def test_slow_streams_move_no_job(gossip_network, three):
     assert [set(board_of(each).running) for each in three] == before
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("few_places")
 async def test_a_busy_member_that_needs_relays_still_passes_its_jobs_on(gossip_network):
     async with gossip_network.clusters(*"abcd") as members:
@@ -163,6 +170,7 @@ async def test_a_busy_member_that_needs_relays_still_passes_its_jobs_on(gossip_n
             assert not board_of(members[0]).running
 
 
+@pytest.mark.long
 async def test_jobs_with_one_expression_share_its_evaluation(gossip_network):
     async with gossip_network.clusters("a") as members:
         with mock.patch.object(cron, "CronSim", wraps=CronSim) as evaluate:

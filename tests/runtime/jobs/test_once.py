@@ -42,6 +42,7 @@ class Migration:
         member.shared.set("schema", b"7" * 2000)
 
 
+@pytest.mark.long
 async def test_every_call_returns_after_one_success_and_sees_its_writes(three, nursery):
     migration = Migration(nursery)
     migration.offer(*three, three[0])
@@ -95,6 +96,7 @@ async def test_a_drain_lets_it_finish_and_an_interrupted_run_is_repeated(
     assert three[2].jobs()[0].is_done
 
 
+@pytest.mark.long
 async def test_a_higher_ranked_member_does_not_interrupt_it(three, nursery):
     migration = Migration(nursery)
     migration.offer(three[2])
@@ -104,6 +106,7 @@ async def test_a_higher_ranked_member_does_not_interrupt_it(three, nursery):
     assert (migration.begun, len(migration.returned)) == ([three[2]], 2)
 
 
+@pytest.mark.long
 async def test_a_member_without_the_tag_only_waits(three, nursery):
     migration = Migration(nursery)
     three[2].update_tags({"role": "db"})
@@ -209,6 +212,7 @@ async def give_up(members, function, **limits):
     return errors
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("attempts", [1, 2, 5])
 async def test_all_calls_raise_after_the_attempts_and_a_later_call_tries_again(three, attempts):
     runs = []
@@ -226,6 +230,7 @@ async def test_all_calls_raise_after_the_attempts_and_a_later_call_tries_again(t
     await three[2].run_once("job", trio.lowlevel.checkpoint, attempts=1)
 
 
+@pytest.mark.long
 async def test_a_call_that_comes_after_a_failure_raises_with_the_others(three, nursery):
     migration = Migration(nursery, broken=three)
     nursery.start_soon(partial(give_up, three[:1], partial(migration.run, three[0]), attempts=3))
@@ -234,6 +239,7 @@ async def test_a_call_that_comes_after_a_failure_raises_with_the_others(three, n
     assert len(migration.begun) == 3
 
 
+@pytest.mark.long
 async def test_a_call_without_limits_goes_on_when_others_give_up(three, nursery):
     migration = Migration(nursery, broken=three[:1])
     nursery.start_soon(partial(give_up, three[:1], partial(migration.run, three[0]), attempts=1))
@@ -242,6 +248,7 @@ async def test_a_call_without_limits_goes_on_when_others_give_up(three, nursery)
     assert migration.begun == three[:2]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("attempts", "count"), [(None, 1), (2, 2)])
 async def test_a_timeout_stops_each_run(three, attempts, count):
     runs = []
@@ -257,6 +264,7 @@ async def test_a_timeout_stops_each_run(three, attempts, count):
     )
 
 
+@pytest.mark.long
 async def test_a_timeout_also_ends_quick_failures_and_the_wait_for_a_majority(three, nursery):
     migration = Migration(nursery, broken=three)
     await give_up(three, partial(migration.run, three[0]), timeout=10)
@@ -265,6 +273,7 @@ async def test_a_timeout_also_ends_quick_failures_and_the_wait_for_a_majority(th
         assert error.endswith("waiting for a majority: 4 members must be alive, and 3 are")
 
 
+@pytest.mark.long
 async def test_the_pauses_of_a_later_call_with_attempts_start_at_a_second_again(three):
     for _ in range(3):
         with trio.fail_after(4), pytest.raises(JobFailedError):

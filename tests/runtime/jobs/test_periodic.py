@@ -36,6 +36,7 @@ class Report:
         self.finished += 1
 
 
+@pytest.mark.long
 async def test_one_member_runs_each_period_at_its_start(three, nursery):
     report = Report(nursery)
     report.offer(*three)
@@ -395,6 +396,7 @@ async def test_a_line_for_several_missed_periods_names_each_cause(gossip_network
     assert "an earlier run has not ended, or its run was interrupted" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("names", ["a", "ab"])
 async def test_a_member_that_turns_up_after_the_flush_of_records_is_no_cut_and_no_heir(
     gossip_network, nursery, names

@@ -64,6 +64,7 @@ async def call_steadily(caller, count, **options):
     return results
 
 
+@pytest.mark.long
 async def test_first_calls_of_different_callers_go_to_different_members(gossip_network):
     async with gossip_network.clusters(*"abcdefgh", tags=WORKER) as members:
         for each in members:
@@ -71,6 +72,7 @@ async def test_first_calls_of_different_callers_go_to_different_members(gossip_n
         assert len({await each.ask_any(WORKER, "work") for each in members}) > 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("wait", "limit"), [(False, 100), (True, 100), (True, 2)])
 async def test_a_member_that_keeps_failing_is_avoided_until_it_recovers(
     gossip_network, wait, limit
@@ -93,6 +95,7 @@ async def test_members_that_all_fail_are_still_called(gossip_network, wait):
         assert await call_steadily(a, 20, wait=wait) == {None: 20}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("leaves", [False, True], ids=["drops its tag", "leaves"])
 async def test_no_waiting_call_starts_at_a_member_that_has_withdrawn(gossip_network, leaves):
     async with gossip_network.clusters("a", "b", tags=WORKER) as (a, b):

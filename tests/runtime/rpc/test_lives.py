@@ -41,6 +41,7 @@ async def later(seconds, function, *args):
     await function(*args)
 
 
+@pytest.mark.long
 async def test_a_call_to_a_member_that_left_and_froze_raises_unreachable(
     gossip_network, members, nursery
 ):
@@ -64,6 +65,7 @@ async def test_a_member_that_left_and_still_runs_finishes_a_long_call(members, n
     assert await a.ask("b", "sleep", b"30") == b"b"
 
 
+@pytest.mark.long
 async def test_keepalive_ends_a_call_over_a_cut_link(gossip_network, members):
     a, *_ = members
     await a.ask("b", "sleep")
@@ -71,6 +73,7 @@ async def test_keepalive_ends_a_call_over_a_cut_link(gossip_network, members):
         await a.ask("b", "sleep")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarted", ["caller", "server"])
 async def test_a_late_update_about_a_restart_does_not_cancel_a_call(
     gossip_network, members, restarted
@@ -151,6 +154,7 @@ async def test_a_drain_ends_when_the_reader_of_a_long_response_is_gone(gossip_ne
         assert 0.5 <= gossip_network.now - began < b.config.drain_timeout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_busy", [False, True])
 async def test_a_request_on_a_closed_connection_is_retried_on_another_member(
     gossip_network, members, nursery, is_busy
@@ -241,6 +245,7 @@ def register_stubborn(member):
             await trio.sleep(3)
 
 
+@pytest.mark.long
 async def test_a_handler_that_ignores_cancellation_keeps_only_its_own_slot(gossip_network, members):
     a, b, c = members
     register_stubborn(b)
@@ -253,6 +258,7 @@ async def test_a_handler_that_ignores_cancellation_keeps_only_its_own_slot(gossi
     assert await c.ask("b", "stubborn") == b""
 
 
+@pytest.mark.long
 async def test_a_shielded_handler_does_not_keep_a_dead_connection_open(members):
     a, b, _ = members
     register_stubborn(b)
@@ -266,6 +272,7 @@ async def test_a_shielded_handler_does_not_keep_a_dead_connection_open(members):
     assert await a.ask("b", "sleep") == b"b"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_connected", [False, True])
 async def test_a_handler_may_call_its_own_member_during_a_drain(members, nursery, is_connected):
     a, b, _ = members
@@ -281,12 +288,14 @@ async def test_a_handler_may_call_its_own_member_during_a_drain(members, nursery
     assert await a.ask("b", "outer") == b"bb"
 
 
+@pytest.mark.long
 async def test_a_stopped_member_does_not_wait_for_a_worker(gossip_network, members):
     await gossip_network.crash("a")
     with trio.fail_after(1), pytest.raises(LocalProtocolError, match="has stopped"):
         await members[0].ask_any("role=none", "sleep", wait=True)
 
 
+@pytest.mark.long
 async def test_a_caller_that_left_and_froze_loses_its_slots(gossip_network, members):
     a, b, _ = members
     await a.leave()

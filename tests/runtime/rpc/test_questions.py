@@ -113,6 +113,7 @@ async def test_ask_any_skips_busy_members_and_is_refused_when_all_are_busy(
     assert sorted(responses) == [b"b for a", b"b for a", b"c for a", b"c for a"]
 
 
+@pytest.mark.long
 async def test_ask_any_retries_after_a_crash_only_with_again_true(
     gossip_network, three_members, nursery
 ):
@@ -232,6 +233,7 @@ async def test_the_connection_limit_evicts_an_idle_caller_but_not_a_busy_caller(
         await c.ask("b", "slow")
 
 
+@pytest.mark.long
 async def test_a_crash_of_the_caller_cancels_the_handler(gossip_network, three_members, nursery):
     *_, c, notes = three_members
 

@@ -81,6 +81,7 @@ async def test_a_misbehaving_handler_fails_only_its_own_call(members, name, erro
     assert counters(b) == {"asked_raised": 1, "asked_answered": 1}
 
 
+@pytest.mark.long
 async def test_a_handler_that_raises_on_cancellation_does_not_affect_later_calls(
     gossip_network, members, nursery
 ):
@@ -250,6 +251,7 @@ async def test_bogus_responses_are_not_delivered_and_a_violation_fails_the_call(
 # -- partitions and pauses -------------------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_a_handler_is_cancelled_when_its_caller_is_partitioned(
     gossip_network, members, nursery
 ):

@@ -44,6 +44,7 @@ async def reason_of(call):
     return caught.value.reason
 
 
+@pytest.mark.long
 async def test_a_refusal_carries_its_reason(members, gossip_network, nursery):
     web, a, b = members
     serve(a, b, limit=1)
@@ -59,6 +60,7 @@ async def test_a_refusal_carries_its_reason(members, gossip_network, nursery):
     await trio.sleep(6)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wait", [False, True])
 async def test_a_member_that_is_not_ready_is_called_only_if_no_other_is(members, wait):
     web, a, b = members
@@ -79,6 +81,7 @@ async def test_a_member_that_is_not_ready_is_called_only_if_no_other_is(members,
     assert await servers() == {b"a"}
 
 
+@pytest.mark.long
 async def test_a_busy_ready_member_is_waited_for_rather_than_one_that_is_not_ready(
     members, nursery
 ):
@@ -132,6 +135,7 @@ async def test_a_waiting_call_raises_if_it_is_too_large_for_every_member(gossip_
             assert await reason_of(call) == "too large"
 
 
+@pytest.mark.long
 async def test_a_waiting_call_waits_for_a_handler(members, nursery):
     web, a, _ = members
 
@@ -156,6 +160,7 @@ async def test_a_suspect_member_is_called_if_there_is_no_other(gossip_network):
         assert await web.ask_any("role=worker", "work") == b"a"
 
 
+@pytest.mark.long
 async def test_the_keys_of_a_member_without_the_handler_go_to_the_next_owner(members):
     web, a, b = members
     assert await reason_of(web.ask_owner("key", "work")) == "no handler"
@@ -195,6 +200,7 @@ async def test_no_call_fails_while_workers_are_replaced(gossip_network, gossip_s
     assert served == {b"stays", b"w1", b"w2", b"w3"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "is_cut"), [(b"3", False), (b"60", True)])
 async def test_a_drain_waits_for_outgoing_calls_or_logs_them(members, caplog, seconds, is_cut):
     web, a, _ = members
@@ -213,6 +219,7 @@ async def test_a_drain_waits_for_outgoing_calls_or_logs_them(members, caplog, se
     assert ("cut off unfinished work (outgoing calls: 1)" in caplog.text) is is_cut
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("how", ["ask_any", "ask_any with wait", "ask_owner"])
 @pytest.mark.parametrize("stop", ["leave", "SIGTERM"])
@@ -253,6 +260,7 @@ def test_a_drain_waits_for_an_outgoing_call_that_moves_to_another_member(seed, h
     assert "cut off" not in caplog.text
 
 
+@pytest.mark.long
 async def test_a_drain_waits_for_a_call_that_its_own_member_refuses_on_the_way(
     members, gossip_network, nursery
 ):
@@ -273,6 +281,7 @@ async def test_a_drain_waits_for_a_call_that_its_own_member_refuses_on_the_way(
     assert responses == [b"b"]
 
 
+@pytest.mark.long
 async def test_a_handler_that_was_reached_at_the_second_attempt_may_leave(members, caplog):
     web, a, _ = members
     key = next(each for each in map(str, range(99)) if web.owners(each, tag=WORKER)[0].name == "b")
@@ -314,6 +323,7 @@ async def test_readiness_can_be_awaited_until_the_member_stops(gossip_network):
         await a.wait_ready()
 
 
+@pytest.mark.long
 def test_a_hung_event_loop_takes_no_calls_and_keeps_its_job_for_a_while():
     network, runs = AsyncioNetwork(0), []
 
@@ -364,6 +374,7 @@ def test_the_task_of_a_job_ends_quietly_with_its_member():
     assert steps == ["begun", "finished"]
 
 
+@pytest.mark.long
 def test_sigterm_lets_a_long_run_finish_and_flushes_what_the_cleanup_sends():
     network, steps = AsyncioNetwork(0), []
 

@@ -78,6 +78,7 @@ async def test_a_graceful_stop_loses_nothing_and_needs_no_warning(gossip_network
     assert not caplog.records
 
 
+@pytest.mark.long
 async def test_a_member_without_a_store_relies_on_one_that_stops_with_it(gossip_network, caplog):
     async with (
         gossip_network.clusters("a", store=STORE) as (a,),
@@ -104,6 +105,7 @@ async def test_an_old_file_neither_undoes_a_write_nor_a_deletion(gossip_network)
         assert shown(a) == shown(b) == {"changed": b"new"}
 
 
+@pytest.mark.long
 async def test_a_restart_with_a_current_file_fetches_nothing_and_holds_nobody(gossip_network):
     async with gossip_network.clusters("a", "b", store=STORE) as (a, _):
         fill(a, 20)

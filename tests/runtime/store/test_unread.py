@@ -67,6 +67,7 @@ async def after_a_full_stop(network, *, has_migrated=True):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_a_lone_member_waits_for_its_store_and_says_why(gossip_network, caplog):
     async with after_a_full_stop(gossip_network) as shop:
         a = await shop.start("a", store=STORE)
@@ -130,6 +131,7 @@ async def test_a_running_empty_cluster_stays_ready_and_supplies_nothing(
         assert (a.is_ready, holds) == (False, [[], []])
 
 
+@pytest.mark.long
 async def test_a_newcomer_stops_waiting_when_the_member_of_the_store_is_gone(gossip_network):
     async with after_a_full_stop(gossip_network) as shop:
         a = await shop.start("a", store=STORE, drain_timeout=0)
@@ -153,6 +155,7 @@ async def test_all_stop_waiting_when_the_store_turns_out_to_be_empty(gossip_netw
                 await member.wait_ready()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_first", [True, False])
 async def test_a_peer_that_has_read_its_own_store_supplies_the_state(gossip_network, is_first):
     async with after_a_full_stop(gossip_network, has_migrated=False) as shop:

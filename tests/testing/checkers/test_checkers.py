@@ -230,6 +230,7 @@ def test_checkers_do_not_affect_a_run():
     assert len(digests) == 1
 
 
+@pytest.mark.long
 def test_a_checker_with_nothing_to_check_is_reported_as_idle():
     story = Story(*ALL)
     story.form()
@@ -248,6 +249,7 @@ def test_every_checker_has_a_unique_name_and_a_docstring():
         )
 
 
+@pytest.mark.long
 def test_a_violation_shows_its_time_checker_and_message():
     story = Story(*ALL)
     story.form()

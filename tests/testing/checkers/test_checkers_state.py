@@ -228,6 +228,7 @@ def late_tombstone(scope: Scope, value: bytes | None) -> Findings:
     return findings
 
 
+@pytest.mark.long
 def test_a_record_older_than_an_earlier_tombstone_is_detected() -> None:
     for scope in Scope:
         assert "state-goes-forward" in rules(late_tombstone(scope, None))

@@ -84,6 +84,7 @@ async def test_a_member_keeps_its_new_port_across_later_restarts(gossip_network)
             await a.wait_member("b", state="failed")
 
 
+@pytest.mark.long
 async def test_wait_agreed_requires_current_addresses_and_incarnations(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, _, c):
         with gossip_network.cut("b", "c"), gossip_network.cut("a", "c"):

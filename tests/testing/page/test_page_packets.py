@@ -75,6 +75,7 @@ def test_a_duplicate_adds_a_journey_and_a_corrupted_packet_matches_its_send():
     assert [journey.took for journey in journeys.all] == pytest.approx([0.1, 0.3, 0.2])
 
 
+@pytest.mark.long
 def test_every_packet_of_a_simulation_has_arrived_or_was_lost():
     simulation, trace = simulated(act=lambda simulation: simulation.crash("n3"))
     journeys = [each for each in Story().read(trace).journeys if each.kind is not Kind.STREAM]

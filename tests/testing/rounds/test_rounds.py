@@ -52,6 +52,7 @@ async def test_a_small_cluster_sends_no_hints(gossip_network):
         assert counted("hint_sent", *members) == 0
 
 
+@pytest.mark.long
 async def test_a_large_cluster_without_topics_and_presence_sends_none(gossip_network, long_rounds):
     async with gossip_network.clusters(*"abc") as members:
         await trio.sleep(2 * ROUND)
@@ -112,6 +113,7 @@ async def test_too_many_changes_for_hints_cause_an_early_round(gossip_network, l
         assert len(b.presence.list("new100")) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", ["subscription", "message"])
 @pytest.mark.parametrize("homes", ["leave", "join"])
 async def test_a_new_topic_does_not_wait_when_both_homes_change(
@@ -140,6 +142,7 @@ async def test_a_new_topic_does_not_wait_when_both_homes_change(
         assert await has_arrived(messages)
 
 
+@pytest.mark.long
 async def test_a_watcher_without_an_entry_stays_up_to_date(gossip_network, long_rounds):
     async with gossip_network.clusters(*"abc") as (a, b, c):
         with b.presence.changes("new"):

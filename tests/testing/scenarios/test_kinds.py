@@ -7,6 +7,7 @@ import random
 import attrs
 import pytest
 
+from tests.tiers import first_quick
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.members import MemberState
 from trio_gossip.testing import LinkFaults, Simulation
@@ -57,7 +58,10 @@ def drawn(name: str, made: Stage) -> Step:
     return KINDS[name].draw(random.Random(f"draw {name}"), made.names, 1.0)
 
 
-@pytest.mark.parametrize("name", KINDS)
+# "meta-too-long" detects a mutant, so it has to be quick.
+@pytest.mark.parametrize(
+    "name", first_quick(12, sorted(KINDS, key=lambda name: name != "meta-too-long"))
+)
 def test_each_kind_is_applied_undone_and_leaves_the_links_as_they_were(name: str) -> None:
     made = stage(sealed=name in WITH_KEYS)
     simulation = made.simulation
@@ -180,6 +184,7 @@ def test_each_partition_kind_cuts_the_expected_links() -> None:
     assert "n03" not in deaf["n00"]
 
 
+@pytest.mark.long
 def test_each_restart_kind_starts_with_the_expected_incarnation() -> None:
     for kind, amount in (("restart", 0.0), ("restart-lost", 0.0), ("restart-back", 1000.0)):
         made = stage()

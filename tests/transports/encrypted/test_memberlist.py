@@ -206,6 +206,7 @@ def test_wrong_padding_is_dropped_and_counted(content):
     assert one.counts == {"padding": 1}
 
 
+@pytest.mark.long
 @given(st.binary(max_size=64) | st.binary(max_size=60).map(padded))
 def test_changing_the_version_byte_at_most_strips_padding(data):
     """The version byte is not authenticated. This test bounds the effect of changing it."""
@@ -214,6 +215,7 @@ def test_changing_the_version_byte_at_most_strips_padding(data):
         assert padded(packet) == data
 
 
+@pytest.mark.long
 @given(LABELS, st.binary(max_size=300), st.binary(max_size=3))
 def test_garbage_is_dropped_without_raising_and_counted_once(label, data, head):
     for junk in (data, head + data, label_header(label) + head + data):

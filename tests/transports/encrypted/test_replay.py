@@ -79,6 +79,7 @@ def test_restarted_members_accept_no_replayed_packet():
         assert play(wire, recorded()[1]) == 0
 
 
+@pytest.mark.long
 def test_replays_are_rejected_after_a_sender_is_forgotten_and_readmitted():
     wire = later()
     wire.send("b", "a", b"opens the session, if there is none")

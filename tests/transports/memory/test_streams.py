@@ -117,6 +117,7 @@ async def test_a_cut_during_a_connect_makes_it_hang():
 # -- open streams -----------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("latency", [0.0, 0.0005, (0.0, 0.02)])
 async def test_the_streams_are_half_closeable(latency):
     _, left, right = hosts(latency=latency)

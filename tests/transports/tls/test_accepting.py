@@ -80,6 +80,7 @@ async def test_the_total_handshake_limit_closes_the_oldest_handshake(monkeypatch
         assert ours._accepter._per_host == {}
 
 
+@pytest.mark.long
 async def test_unaccepted_streams_are_bounded_and_none_is_lost(monkeypatch, pair):
     monkeypatch.setattr(tls_accepting, "READY_MAX", 2)
     dialled = []

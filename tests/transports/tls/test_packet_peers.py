@@ -53,6 +53,7 @@ async def closed(stream):
             pass
 
 
+@pytest.mark.long
 @in_virtual_time
 async def test_a_connection_without_a_valid_hello_is_closed(tls_group):
     b = tls_group.member("b")
@@ -99,6 +100,7 @@ async def test_trickling_bytes_does_not_extend_the_idle_timeout(tls_group):
     assert pool(b).closed == {"idle": 1}
 
 
+@pytest.mark.long
 @in_virtual_time
 async def test_a_peer_that_does_not_read_blocks_no_other_and_is_disconnected(tls_group):
     b, c = tls_group.member("b"), tls_group.member("c")

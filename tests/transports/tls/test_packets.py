@@ -43,6 +43,7 @@ async def test_an_inbound_connection_carries_no_packets_for_another_member(tls_g
     assert pool(victim).opened == 1
 
 
+@pytest.mark.long
 async def test_a_wrong_name_at_an_address_does_not_block_packets_for_the_right_name(
     tls_group, caplog
 ):
