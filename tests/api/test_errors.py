@@ -234,6 +234,7 @@ async def test_a_second_cluster_on_one_transport_ends_with_one_error(world):
     assert await a.ping("b") + await b.ping("a") > 0
 
 
+@pytest.mark.long
 async def test_a_call_from_a_thread_is_rejected_and_the_cluster_keeps_running(world):
     a, b = await world.cluster_of("ab")
     errors = []

@@ -98,6 +98,7 @@ async def test_changes_of_the_local_member_are_events_too(world):
     assert kinds == [MemberUpdated, MemberLeft, MemberJoined]
 
 
+@pytest.mark.long
 async def test_a_killed_member_is_reported_suspected_failed_and_reaped_with_reasons(world):
     a, _, _ = await world.cluster_of("abc")
     with a.events() as events:
@@ -114,6 +115,7 @@ async def test_a_killed_member_is_reported_suspected_failed_and_reaped_with_reas
     assert a.member("c") is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("cut", "reason"), [(1.0, Reason.ANSWERED), (3.0, Reason.REFUTED)])
 async def test_a_member_that_was_only_cut_off_recovers(world, cut, reason):
     """At first only the accuser knows of the suspicion, so answering the accuser is enough."""

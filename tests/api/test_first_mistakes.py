@@ -65,6 +65,7 @@ async def test_a_join_error_reports_that_the_seeds_member_table_is_full(world):
         await c.join([seed_of("a")])
 
 
+@pytest.mark.long
 async def test_a_full_subscription_that_blocks_a_message_is_logged(world, caplog):
     a, b = await world.cluster_of("ab")
     with b.events(limit=1):

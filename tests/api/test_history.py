@@ -43,6 +43,7 @@ async def test_a_restarted_member_is_removed_from_the_gone_list(gossip_network):
         assert gone(a) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fault", "why"),
     [

@@ -43,6 +43,7 @@ async def test_members_may_have_any_names(gossip_network):
         assert "ping c" in "\n".join(gossip_network.trace.lines())
 
 
+@pytest.mark.long
 async def test_a_graceful_leave_is_acknowledged_by_all_peers(gossip_network):
     async with gossip_network.clusters(*NAMES, wire="memberlist") as clusters:
         assert await clusters[1].leave() == 4
@@ -117,6 +118,7 @@ async def test_features_unsupported_on_memberlists_wire_raise_at_the_call(gossip
             await one.send_reliable(NAMES[1], b"")
 
 
+@pytest.mark.long
 async def test_a_job_has_an_owner_that_is_alive(gossip_network):
     async with gossip_network.clusters(*NAMES[:3], wire="memberlist") as clusters:
         (owner,) = clusters[0].owners("job")

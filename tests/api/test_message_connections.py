@@ -51,6 +51,7 @@ async def test_a_message_that_races_with_an_idle_timeout_arrives_once(world, nur
     assert got == [b"%d" % step for step in range(8)]
 
 
+@pytest.mark.long
 async def test_a_connection_beyond_the_keep_limit_is_served_and_then_closed(world, monkeypatch):
     monkeypatch.setattr(receiver, "CONNECTIONS_KEPT_MAX", 1)
     a, b, c = await world.cluster_of("abc")

@@ -36,6 +36,7 @@ async def test_each_member_delivers_each_broadcast_once(nursery, faults):
     assert [Counter(each) for each in received] == [Counter()] + [once] * 7
 
 
+@pytest.mark.long
 async def test_a_broadcast_replaces_a_queued_broadcast_with_the_same_key(world):
     a, b = await world.cluster_of("ab")
     await trio.sleep(20)

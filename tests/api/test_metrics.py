@@ -83,6 +83,7 @@ async def test_a_serious_trouble_does_not_hide_another_from_the_gauges(gossip_ne
         assert not any(troubles(a).values())
 
 
+@pytest.mark.long
 async def test_metrics_follow_the_cluster(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, _):
         registry = registered(a)
@@ -147,6 +148,7 @@ async def test_a_failed_member_stays_in_the_metrics_after_it_is_reaped(gossip_ne
         assert found["gone_timestamp_seconds", 'b"1"', gone.reason, "failed"] == gone.since
 
 
+@pytest.mark.long
 async def test_two_clusters_in_one_process_do_not_hide_each_other(gossip_network):
     async with (
         gossip_network.clusters("a", "b", cluster="shop") as (a, _),

@@ -107,6 +107,7 @@ async def test_a_process_that_left_and_starts_elsewhere_is_alive_within_two_seco
     await alive_everywhere_at([a, c, again], "b", Address("10.0.7.7", 7946))
 
 
+@pytest.mark.long
 async def test_a_restart_at_a_new_address_is_reported_as_a_failure_and_a_join(world):
     a, _, _ = await world.cluster_of("abc")
     with a.events() as events:
@@ -125,6 +126,7 @@ async def test_a_restart_at_a_new_address_is_reported_as_a_failure_and_a_join(wo
     assert joined.member.life == again.local.life != event.member.life
 
 
+@pytest.mark.long
 async def test_a_cluster_converges_after_all_members_restart(world):
     await world.cluster_of("abcd")
     for name in "abcd":
@@ -155,6 +157,7 @@ async def test_a_duplicate_name_is_reported_as_a_conflict_on_both_sides(world):
     assert a.member("b").address == address_of("b")
 
 
+@pytest.mark.long
 async def test_a_duplicate_name_on_the_same_host_does_not_replace_the_first_member(world):
     a, b, _ = await world.cluster_of("abc")
     same_host = {"host": b.local.address.host, "port": 7999}

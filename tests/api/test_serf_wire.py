@@ -65,6 +65,7 @@ async def test_the_trace_describes_serf_messages(gossip_network, clusters):
         assert phrase in trace
 
 
+@pytest.mark.long
 async def test_ask_ask_all_and_ask_any_return_responses(clusters):
     for cluster in clusters[:3]:
         cluster.answers("load")(handler)
@@ -145,6 +146,7 @@ async def test_a_pending_call_raises_when_its_target_fails(gossip_network, clust
                 await clusters[0].ask(NAMES[1], "nothing")
 
 
+@pytest.mark.long
 async def test_a_cancelled_call_leaves_no_pending_state(clusters):
     with trio.move_on_after(0.5):
         await clusters[0].ask(NAMES[1], "nothing")
@@ -167,6 +169,7 @@ async def test_a_rate_limited_query_waits_and_can_be_cancelled(clusters):
     assert await clusters[0].ask(NAMES[1], "load", b"a") == b"a1"
 
 
+@pytest.mark.long
 async def test_broadcasts_over_the_rate_limit_are_rejected_until_retry_after(clusters):
     for number in range(128):
         clusters[0].broadcast(b"%d" % number)

@@ -64,6 +64,7 @@ def counter(member, name):
     return member.statistics().engine.counters.get(name, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["ask", "any", "waiting", "owner"])
 async def test_a_call_is_a_client_span_and_a_server_span(members, spans, kind):
     a = members[0]
@@ -92,6 +93,7 @@ async def test_a_call_is_a_client_span_and_a_server_span(members, spans, kind):
     assert not spans.errors()
 
 
+@pytest.mark.long
 async def test_ask_all_has_a_pair_of_spans_for_each_member(members, spans):
     with spans.span("outer"):
         async with members[0].ask_all(TAG, "work") as replies:
@@ -99,6 +101,7 @@ async def test_ask_all_has_a_pair_of_spans_for_each_member(members, spans):
     assert spans.paths() == ["outer > client work > server work > inner"] * 2
 
 
+@pytest.mark.long
 async def test_a_nested_call_continues_the_trace(members, spans):
     a, b, _ = members
     b.answers("relay")(lambda _: b.ask("c", "work"))
@@ -121,6 +124,7 @@ async def test_one_client_span_covers_refusals_and_the_wait_for_a_slot(members, 
     assert not spans.errors()
 
 
+@pytest.mark.long
 async def test_a_failed_handler_is_an_error_of_both_spans(members, spans):
     with pytest.raises(AnswerError):
         await members[0].ask("b", "fail")
@@ -132,6 +136,7 @@ class OutOfStockError(Exception):
     pass
 
 
+@pytest.mark.long
 async def test_a_declared_error_is_an_error_of_neither_span(members, spans):
     a, b, _ = members
     order = Call("order", int, int, errors=[OutOfStockError])
@@ -201,6 +206,7 @@ async def test_a_suppressed_call_does_not_get_the_context_of_a_refused_one(membe
     assert spans.paths() == ["client unknown", "server work > inner"]
 
 
+@pytest.mark.long
 async def test_a_long_field_is_dropped_and_counted(members, spans, monkeypatch):
     def inject(self, carrier, *args, **kwargs):
         carrier["baggage"] = "user=" + "x" * CONTEXT_BYTES_MAX
@@ -236,6 +242,7 @@ async def test_a_member_without_the_capability_gets_no_context(gossip_network, s
     assert spans.paths() == ["client work", "server work > inner"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("broken", ["on_start", "on_end", "inject", "extract"])
 async def test_an_error_in_opentelemetry_is_only_logged(
     members, spans, monkeypatch, caplog, broken
@@ -251,6 +258,7 @@ async def test_an_error_in_opentelemetry_is_only_logged(
     assert "OSError: broken" in caplog.text  # newer SDKs catch a processor's error themselves
 
 
+@pytest.mark.long
 async def test_uninstrument_ends_open_spans_and_starts_no_more(members, spans):
     async with trio.open_nursery() as nursery:
         nursery.start_soon(members[0].ask, "b", "sleep", b"2")
@@ -280,6 +288,7 @@ async def test_each_run_of_a_job_is_the_root_of_a_trace(members, spans):
     assert not spans.errors()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "error"), [(-1, "ValueError"), (99, "timed_out")])
 async def test_a_failed_run_has_the_error_status(members, spans, seconds, error):
     with suppress(JobFailedError):

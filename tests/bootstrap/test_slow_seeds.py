@@ -55,6 +55,7 @@ async def test_a_late_seed_lookup_does_not_rejoin_a_member_that_left(behind_slow
         assert len(seed.members()) == 1
 
 
+@pytest.mark.long
 async def test_a_refusal_by_a_seed_that_was_down_at_first_is_logged(gossip_network, caplog):
     async with open_member("b", join=["a"], cluster="bank"):
         await trio.sleep(20)

@@ -126,6 +126,7 @@ def test_a_job_that_never_closes_its_loop_waits_each_time_that_it_has_sent(layer
     assert layer.counters == {"unconfirmed": 2}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("pause", "waits"), [(0, 3), (1, 0)])
 def test_only_a_burst_that_would_overrun_the_log_waits(layer, monkeypatch, pause, waits):
     monkeypatch.setattr(BlockingCluster, "flush_topics", lambda _: ("stalled",))

@@ -157,6 +157,7 @@ def test_the_commands_in_the_pages_have_names_and_options_that_exist(monkeypatch
     assert tried > 25
 
 
+@pytest.mark.long
 async def test_the_in_memory_example_reports_a_failure_as_documented(autojump_clock):
     example = load("examples", "first_cluster")
     history = await example.main()
@@ -190,6 +191,7 @@ def test_every_public_name_is_documented(package: ModuleType):
     assert set(package.__all__) <= described
 
 
+@pytest.mark.long
 def test_architecture_md_names_every_engine_part_and_only_existing_files():
     text = (ROOT / "ARCHITECTURE.md").read_text()
     engine = ROOT / "trio_gossip" / "engine"

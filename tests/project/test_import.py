@@ -37,6 +37,7 @@ def _loaded(statement: str) -> set[str]:
     return {name.partition(".")[0] for name in done.stdout.split()}
 
 
+@pytest.mark.long
 def test_importing_the_package_loads_no_dependency_or_heavy_module() -> None:
     assert _loaded("import trio_gossip").isdisjoint({*HEAVY, "trio", "asyncio", "attrs", "cbor2"})
 

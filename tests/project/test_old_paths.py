@@ -95,6 +95,7 @@ def test_an_old_import_path_is_an_alias_of_the_current_module(old):
     assert module.__spec__.name == MOVED[old]
 
 
+@pytest.mark.long
 def test_an_old_path_works_as_the_first_import_of_a_process():
     run(
         "from trio_gossip.services.keys.report import KeyReport\n"

@@ -44,6 +44,7 @@ async def test_a_changed_host_address_is_advertised_within_ten_seconds(world):
     assert b.local.address == transport.own
 
 
+@pytest.mark.long
 async def test_a_loopback_only_host_warns_and_later_advertises_its_real_address(world, caplog):
     """At boot, a program may start before the network is up."""
     a = await world.start("a")

@@ -23,7 +23,8 @@ async def check_apart(shop, blog, plain):
             assert len({each.key[:4] for each in member.shared.items()}) <= 1, member.local.name
 
 
-@pytest.mark.history(16, quick=1)
+@pytest.mark.long
+@pytest.mark.history(16)
 async def test_two_names_do_not_meet_through_unnamed_seeds(gossip_network, gossip_seed):
     rng, network = random.Random(gossip_seed), gossip_network
 

@@ -53,6 +53,7 @@ async def test_a_loopback_address_or_host_name_logs_no_warning(host, caplog):
     assert await warnings_of(ListeningOn(host), caplog) == []
 
 
+@pytest.mark.long
 async def test_fully_encrypted_and_in_memory_transports_log_no_warning(caplog):
     sealed = EncryptedTransport(ListeningOn("192.0.2.1"), RING)
     assert await warnings_of(sealed, caplog) == []

@@ -176,6 +176,7 @@ async def test_a_name_that_cannot_be_resolved_for_a_while_stays_remembered(world
         await a.wait_member("b")
 
 
+@pytest.mark.long
 async def test_addresses_added_to_dns_later_merge_two_clusters(world):
     """Each pod saw a different half of the DNS response when it started."""
     names = use_names(gossip=["10.0.0.2"])
@@ -253,6 +254,7 @@ async def test_a_join_can_be_cancelled_while_the_resolver_hangs(world):
     assert scope.cancelled_caught
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("patience", [2.0, 0.5])
 async def test_a_name_that_was_not_resolved_in_time_stays_remembered(world, patience):
     """A slow name server must not make the member forget a seed.

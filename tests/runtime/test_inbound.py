@@ -80,6 +80,7 @@ async def test_more_than_a_hundred_members_call_one_member_at_once(gossip_networ
         assert sorted(waiting) == sorted(names[1:])
 
 
+@pytest.mark.long
 async def test_a_member_is_served_while_strangers_occupy_all_shared_connections(
     gossip_network, monkeypatch
 ):

@@ -218,6 +218,7 @@ async def test_members_that_all_join_each_other_concurrently_converge(world):
     assert [names_of(cluster) for cluster in clusters] == [list("abcdef")] * 6
 
 
+@pytest.mark.long
 async def test_a_cancelled_join_leaves_no_stream_or_exchange_open(world):
     a = await world.start("a")
     await world.cluster_of("bc")

@@ -45,6 +45,7 @@ async def test_an_ack_waiting_in_the_socket_is_read_before_the_probe_times_out(w
     assert "probe_failed" not in counters
 
 
+@pytest.mark.long
 async def test_more_packets_than_one_batch_are_drained_before_a_timer(world):
     transport = PollOnly(world.network.transport("10.0.0.1"))
     a = await world.start("a", transport=transport, probe_interval=10.0)

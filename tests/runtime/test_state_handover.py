@@ -105,6 +105,7 @@ async def test_members_that_agree_only_exchange_their_status(gossip_network, cap
     assert not warnings(caplog)
 
 
+@pytest.mark.long
 async def test_an_older_build_gets_the_keys(gossip_network, monkeypatch, caplog):
     async with gossip_network.clusters("a", "b") as (a, b):
         as_older_build(b, monkeypatch)

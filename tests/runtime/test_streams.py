@@ -46,6 +46,7 @@ async def test_a_silent_incoming_stream_is_closed_after_the_timeout(world):
     assert a.statistics().engine.counters["exchange_timed_out"] == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("chunks", "seconds"),
     [

@@ -70,6 +70,7 @@ async def test_a_process_that_may_have_published_after_a_flush_causes_a_gap(goss
             assert await read(messages, 30) == [b"1", GONE]
 
 
+@pytest.mark.long
 async def test_a_stalled_subscriber_is_reported_and_delays_only_one_flush(gossip_network):
     async with gossip_network.clusters("a", "b", "c", probe_interval=30) as (a, b, c):
         with b.subscribe("t", gaps=True) as messages, c.subscribe("t"):
@@ -86,6 +87,7 @@ async def test_a_stalled_subscriber_is_reported_and_delays_only_one_flush(gossip
             assert await a.flush_topics() == ()
 
 
+@pytest.mark.long
 async def test_a_subscriber_that_fails_during_a_flush_is_reported(gossip_network):
     async with gossip_network.clusters("a", "b", stream_timeout=100) as (a, b):
         gossip_network.isolate(b)
@@ -126,6 +128,7 @@ async def test_a_flush_waits_for_the_first_join(gossip_network):
             assert counters(b)["topic_delivered"] == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fate", ["is cut off", "returns", "ends"])
 async def test_publishing_past_a_subscriber_that_may_be_running_is_counted(
     gossip_network, fate, caplog

@@ -103,6 +103,7 @@ async def test_a_member_that_never_published_leaves_without_a_gap(gossip_network
             assert await read(messages, 15) == []
 
 
+@pytest.mark.long
 async def test_a_member_without_the_capability_gets_no_connection_until_upgraded(
     gossip_network, monkeypatch
 ):

@@ -33,6 +33,7 @@ def shake_hands(server, client):
                 side.do_handshake()
 
 
+@pytest.mark.long
 def test_trusting_an_intermediate_ca_does_not_trust_its_sibling(tmp_path):
     company = trustme.CA()
     ours, theirs = company.create_child_ca(), company.create_child_ca()

@@ -50,6 +50,7 @@ async def ask(app, path, *, headers=HERE):
     return start["status"], found, b"".join(part.get("body", b"") for part in rest).decode()
 
 
+@pytest.mark.long
 async def test_the_api_serves_members_state_explanations_and_metrics(gossip_network):
     async with gossip_network.clusters("a", "b", "c", tags={"role": "<b>"}) as (a, _, _):
         app = Guard(Site(a, "shop").app, "", 7980)
@@ -159,6 +160,7 @@ async def test_a_token_link_sets_a_cookie_and_redirects_without_the_token(gossip
         assert (await enter(7980, TOKEN, "/explain"))[2] == "./explain?name=b+c"
 
 
+@pytest.mark.long
 async def test_the_event_stream_sends_member_events_and_state_changes(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         site = Site(a, "")

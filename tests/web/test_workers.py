@@ -150,6 +150,7 @@ async def test_the_others_are_scraped_while_the_serving_process_is_frozen(
     assert f"the process that serves {http} hangs" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_worker_that_hangs_is_reported_and_gets_only_one_request(monkeypatch):
     async with worker("a") as http, AsyncExitStack() as stack:
         stream, _ = await attach(stack, http)
@@ -195,6 +196,7 @@ async def test_a_wrong_request_to_attach_is_refused(wrong):
         assert (await attach(stack, http, **wrong))[1] == 401
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("render", [lambda _: bytes(_workers.METRICS_BYTES_MAX + 1), len])
 async def test_a_worker_without_usable_metrics_keeps_running(render, monkeypatch, caplog):
     monkeypatch.setattr(_serve, "render", render)  # len raises, since a cluster has no length

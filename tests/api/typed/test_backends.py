@@ -221,6 +221,7 @@ def test_the_json_methods_refuse_a_declaration(run):
     run(scene)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gaps", [False, True])
 def test_a_bad_message_is_a_gap_and_the_subscription_goes_on(run, gaps, caplog):
     async def scene(a, b):

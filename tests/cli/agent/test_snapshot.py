@@ -61,6 +61,7 @@ async def test_members_are_found_from_a_utf_8_or_utf_16_snapshot(gossip_network,
             assert len(names_in(file)) == 42
 
 
+@pytest.mark.long
 async def test_a_different_member_at_a_saved_address_is_not_joined(gossip_network, file):
     async with gossip_network.clusters("stranger") as (stranger,):
         file.write_text(f"{HEAD}\n{stranger.local.address} a\n")
@@ -154,6 +155,7 @@ async def test_members_that_are_stopped_together_stay_in_the_file(gossip_network
             assert names_in(file) == ["a"]
 
 
+@pytest.mark.long
 async def test_live_members_displace_missing_ones_in_a_full_snapshot(
     gossip_network, file, monkeypatch
 ):
@@ -165,6 +167,7 @@ async def test_live_members_displace_missing_ones_in_a_full_snapshot(
             assert sorted(names_in(file)) == ["a", "b"]
 
 
+@pytest.mark.long
 async def test_a_failed_snapshot_write_is_logged_once_and_retried(gossip_network, tmp_path, caplog):
     file = tmp_path / "folder" / "members"
     file.parent.mkdir()

@@ -94,6 +94,7 @@ def test_a_scenario_with_faults_is_the_same_under_two_hash_seeds(tmp_path):
     assert 0 < done <= len(scenario.steps)
 
 
+@pytest.mark.long
 def test_exceeding_the_html_member_limit_during_a_run_is_an_error(file, tmp_path, monkeypatch):
     """A scenario may start additional members during the run."""
     monkeypatch.setattr("trio_gossip.testing.page.document.NODES_MAX", 4)
@@ -161,6 +162,7 @@ def test_checking_does_not_change_the_digest_and_idle_checkers_are_listed():
     assert json.loads(simulate(*SMALL, "--no-check", "--json").stdout)["violations"] is None
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("complainers")
 def test_a_violation_is_reported_with_exit_code_1():
     result = simulate(*SMALL)
@@ -173,6 +175,7 @@ def test_a_violation_is_reported_with_exit_code_1():
     assert json.loads(simulate(*SMALL, "--json").stdout)["passed"] is False
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("complainers")
 def test_a_replay_without_checks_does_not_report_a_pass(file):
     result = simulate("--replay", file, "--no-check")

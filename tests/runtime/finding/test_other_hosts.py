@@ -110,6 +110,7 @@ async def test_a_virtual_address_that_leads_home_is_tried_until_it_leads_elsewhe
     assert await until(lambda: is_whole(workers))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("port", ["", ":7946"])
 async def test_readiness_waits_while_the_name_server_is_down(site, port):
     await start_with_flag(site)
@@ -178,6 +179,7 @@ async def look_up(network, records, seed="a"):
         return [each.host for each in await resolve_service(transport, SERVICE, get_records, seed)]
 
 
+@pytest.mark.long
 async def test_srv_records_are_ordered_by_priority_and_then_by_weight(gossip_network):
     records = [(1, 100, "backup"), (0, 10, "light"), (0, 90, "heavy")]
     orders = [await look_up(gossip_network, records, str(seed)) for seed in range(200)]
@@ -203,6 +205,7 @@ async def test_a_service_that_later_leads_to_the_only_pod_is_not_silent(site):
     assert worker.member.trouble() is None
 
 
+@pytest.mark.long
 async def test_a_seed_with_the_first_port_of_this_host_is_not_silent_after_a_reload(site):
     old = await site.start(ONE, join=[f"{ONE}:7946"])
     (new,) = await site.start(ONE, join=[f"{ONE}:7946"])

@@ -19,6 +19,7 @@ def packets(site, worker, host, *, ignored_for=0.0):
     return sum(record[1] in ("send", "dial") for record in sent) + repeated
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("closed_for", [0, 3, 9.9, 20, 30])
 async def test_a_host_without_a_member_gets_few_packets(site, closed_for):
     site.network.firewall(target=ONE).end_after(closed_for)

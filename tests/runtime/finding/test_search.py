@@ -103,6 +103,7 @@ async def test_the_port_of_a_failed_member_is_left_alone_once_a_stranger_has_it(
     assert await until(lambda: not a.member._driver.engine.lost_addresses(), 10)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("other", [{"cluster": "bank"}, {"label": "staging"}])
 async def test_the_first_member_of_a_second_application_is_ready_at_once(site, other):
     await site.start(ONE, join=[ONE])
@@ -171,6 +172,7 @@ async def test_both_sides_report_a_wrong_key_until_one_has_gone(site):
     assert await until(lambda: old.trouble is None)
 
 
+@pytest.mark.long
 async def test_a_member_that_a_firewall_has_refused_is_ready_as_soon_as_it_has_joined(site):
     workers = await site.start(ONE)
     with site.network.firewall(datagrams=True):
@@ -189,6 +191,7 @@ async def test_a_refusal_ends_when_its_host_has_vanished(site):
     assert await until(lambda: wrong.member.is_ready, 120)
 
 
+@pytest.mark.long
 async def test_a_seed_that_is_too_busy_for_beacons_still_holds_a_wrong_key_back(site):
     (good,) = await site.start(ONE)
     site.network.pause(good.name).end_after(1.5)

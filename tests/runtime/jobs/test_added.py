@@ -47,6 +47,7 @@ def generator():
     yield
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "options", "error", "message"),
     [

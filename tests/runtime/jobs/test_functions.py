@@ -73,6 +73,7 @@ def test_a_function_that_returns_nothing_is_not_called_again_for_lack_of_a_loop(
     assert mails == [1]
 
 
+@pytest.mark.long
 async def test_a_function_that_uses_its_member_to_make_a_coroutine_runs_on_trio(three, caplog):
     def start():
         return nothing(three[0].shared.set("key", b"1"))
@@ -137,6 +138,7 @@ def test_ctrl_c_on_trio_keeps_a_job_until_its_thread_has_ended():
     assert steps == ["migrated", "succeeded"]
 
 
+@pytest.mark.long
 async def test_a_plain_function_runs_once_in_a_thread_with_its_context_on_trio(three):
     seen = []
 
@@ -335,6 +337,7 @@ def test_a_member_stops_although_the_thread_of_an_added_job_goes_on(kind):
     released.set()
 
 
+@pytest.mark.long
 def test_a_once_only_call_raises_at_its_timeout_although_its_thread_goes_on(stuck):
     async def main(network):
         async with network.clusters("a", "b") as members:

@@ -142,6 +142,7 @@ async def test_a_function_that_finishes_in_spite_of_its_cancellation_has_succeed
     assert three[1].jobs()[0].is_done
 
 
+@pytest.mark.long
 async def test_forgetting_a_finished_job_is_logged_and_counted(three, monkeypatch, caplog):
     monkeypatch.setattr(records, "SPARE_RECORDS_MAX", 2)
     for key in "xyz":

@@ -76,6 +76,7 @@ async def test_a_period_of_an_outage_runs_late_or_is_counted(
         assert ("missed the period of 2030-01-01 03:00:00" in caplog.text) == (not late)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("again", [False, True])
 async def test_a_period_that_a_crash_interrupts_is_repeated_only_with_again(
     gossip_network, nursery, again
@@ -146,6 +147,7 @@ async def test_members_that_share_a_real_file_merge_their_records(tmp_path):
     assert begun == ["one", "other"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [STORE, {}])
 async def test_only_the_last_member_without_a_store_warns(gossip_network, caplog, options):
     async def migrate():

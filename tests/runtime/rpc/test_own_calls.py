@@ -41,6 +41,7 @@ def calls_of(member):
 KINDS = ["by name", "any", "waiting", "owner"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", KINDS)
 async def test_its_own_calls_are_served_when_all_members_drain(members, kind):
     a, b = members
@@ -61,6 +62,7 @@ async def test_it_prefers_a_member_that_stays(members, kind):
     assert [await call() for _ in range(6)] == [b"b"] * 6
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("head_start", [1e-6, 0.1])
 async def test_a_call_from_before_the_drain_is_answered(members, nursery, kind, head_start):

@@ -41,6 +41,7 @@ def register_handlers(worker, notes):
         raise ValueError(f"no {question.payload.decode()}")
 
 
+@pytest.mark.long
 async def test_a_call_waits_for_a_slow_handler(gossip_network, three_members):
     a, *_ = three_members
     began = gossip_network.now
@@ -57,6 +58,7 @@ async def test_a_raising_or_unknown_handler_fails_only_its_own_call(three_member
     assert await a.ask("b", "slow") == b"b for a"
 
 
+@pytest.mark.long
 async def test_a_call_fails_immediately_when_the_server_crashes(
     gossip_network, three_members, nursery
 ):
@@ -94,6 +96,7 @@ async def test_cancelling_a_call_cancels_its_handler(gossip_network, three_membe
     assert notes == ["b begins 1", "b stops 1"]
 
 
+@pytest.mark.long
 async def test_ask_any_skips_busy_members_and_is_refused_when_all_are_busy(
     gossip_network, three_members, nursery
 ):
@@ -138,6 +141,7 @@ async def test_ask_any_retries_after_a_crash_only_with_again_true(
     assert responses[1:] == ["gone"]
 
 
+@pytest.mark.long
 async def test_ask_all_yields_responses_and_reports_missing_members(
     gossip_network, three_members, nursery
 ):
@@ -271,6 +275,7 @@ def counted(member, *names):
     return [member.statistics().engine.counters.get(name, 0) for name in names]
 
 
+@pytest.mark.long
 async def test_one_caller_cannot_use_the_whole_memory_budget(gossip_network, small, nursery):
     a, b, c = small
     b.answers("hold")(never)

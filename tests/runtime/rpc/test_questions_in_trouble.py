@@ -186,6 +186,7 @@ VIOLATIONS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("violation", VIOLATIONS)
 async def test_a_protocol_violation_closes_the_connection_and_is_logged(
     gossip_network, members, violation, caplog
@@ -229,6 +230,7 @@ async def test_a_caller_that_does_not_read_responses_is_disconnected(gossip_netw
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_bogus_responses_are_not_delivered_and_a_violation_fails_the_call(
     gossip_network, members, monkeypatch
 ):
@@ -274,6 +276,7 @@ async def test_a_call_survives_a_short_pause_of_the_server(gossip_network, membe
     assert counters(a) == {"ask_answered": 2}
 
 
+@pytest.mark.long
 async def test_a_call_fails_unstarted_when_a_firewall_blocks_streams(gossip_network, members):
     a, b = members
     began = gossip_network.now

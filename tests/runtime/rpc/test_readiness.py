@@ -295,6 +295,7 @@ async def test_a_handler_that_was_reached_at_the_second_attempt_may_leave(member
     assert "draining" not in caplog.text
 
 
+@pytest.mark.long
 async def test_a_call_that_waits_for_a_first_member_does_not_delay_a_drain(members, caplog):
     web, _, _ = members
     async with trio.open_nursery() as nursery:
@@ -425,6 +426,7 @@ def test_sigterm_during_a_leave_lets_the_run_finish():
     assert steps == ["begun", "finished"]
 
 
+@pytest.mark.long
 def test_the_flush_after_sigterm_ends_within_the_drain_timeout(caplog):
     network = AsyncioNetwork(0)
 

@@ -36,6 +36,7 @@ def lock(file, monkeypatch):
     monkeypatch.setattr(file, "connect", connect)
 
 
+@pytest.mark.long
 async def test_keys_and_deletions_survive_a_crash_of_all_members(gossip_network):
     async with gossip_network.clusters("a", "b", store=STORE) as (a, b):
         a.shared.set("kept", b"1")
@@ -91,6 +92,7 @@ async def test_a_member_without_a_store_relies_on_one_that_stops_with_it(gossip_
     assert not caplog.records
 
 
+@pytest.mark.long
 async def test_an_old_file_neither_undoes_a_write_nor_a_deletion(gossip_network):
     async with gossip_network.clusters("a", "b", store=STORE) as (a, b):
         for key in ("changed", "deleted"):
@@ -117,6 +119,7 @@ async def test_a_restart_with_a_current_file_fetches_nothing_and_holds_nobody(go
         assert b._driver.store.backlog.added == 0
 
 
+@pytest.mark.long
 async def test_a_seed_without_a_file_waits_for_the_keys_that_a_newcomer_brings(gossip_network):
     async with gossip_network.cluster("b", store=STORE) as b:
         fill(b, 8, 60_000)

@@ -86,6 +86,7 @@ def test_the_state_agreement_checker_is_idle_without_summaries() -> None:
     assert "state-agrees" in play(summaries=False).idle()
 
 
+@pytest.mark.long
 def test_state_that_is_not_repaired_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(State, "_gossip", lambda *_: None)
     monkeypatch.setattr(StatePlane, "explain", lambda *_: [])
@@ -95,6 +96,7 @@ def test_state_that_is_not_repaired_is_noticed(monkeypatch: pytest.MonkeyPatch) 
     assert counts.keys() == {"state-agrees"}
 
 
+@pytest.mark.long
 def test_divergence_hidden_by_a_constant_digest_is_detected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

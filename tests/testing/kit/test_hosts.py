@@ -30,6 +30,7 @@ def workers(network, host, *names, **options):
     return network.programs(main, *names, host=host)
 
 
+@pytest.mark.long
 def test_the_workers_of_a_host_share_its_ports_its_store_and_its_faults(network):
     async def test():
         async with workers(network, "web", "a", "b", store="gossip.db") as (a, b):

@@ -25,6 +25,7 @@ async def test_a_crashed_member_stops_immediately_without_leaving(gossip_network
         assert "crash" in [record[4] for record in records if record[1:3] == ("fault", "b")]
 
 
+@pytest.mark.long
 async def test_a_restarted_member_comes_back_above_its_old_incarnation(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, _):
         before = a.member("b")
@@ -61,6 +62,7 @@ async def test_a_restart_does_not_merge_two_separate_clusters(gossip_network):
         assert {each.name for each in x.members()} == {"x", "y"}
 
 
+@pytest.mark.long
 async def test_a_member_that_lost_its_incarnation_rejoins_with_a_higher_incarnation(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, _, __):
         await gossip_network.crash("b")
@@ -72,6 +74,7 @@ async def test_a_member_that_lost_its_incarnation_rejoins_with_a_higher_incarnat
         assert again.local.incarnation > 1000
 
 
+@pytest.mark.long
 async def test_a_member_keeps_its_new_port_across_later_restarts(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         await gossip_network.restart("b", port=8000)
@@ -210,6 +213,7 @@ async def test_a_paused_member_accepts_a_connection_and_responds_on_resume(gossi
         assert done[0] == pytest.approx(gossip_network.now, abs=0.1)
 
 
+@pytest.mark.long
 async def test_a_paused_member_can_be_crashed_restarted_and_shut_down(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, _):
         with gossip_network.pause("b"):

@@ -94,6 +94,7 @@ def test_milestones_are_in_chronological_order():
     ]
 
 
+@pytest.mark.long
 def test_leaves_crashes_and_restarts_appear_in_the_milestones():
     def act(simulation):
         simulation.leave("n1")
@@ -152,6 +153,7 @@ def test_a_fault_milestone_is_worded_like_its_scenario_step(names, text, wanted)
     assert milestones(story_of(trace))[-1].text == wanted
 
 
+@pytest.mark.long
 def test_the_notes_of_a_real_step_are_read():
     """The notes come from the scenario player itself, so their wording is the real one."""
     steps = (

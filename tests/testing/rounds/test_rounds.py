@@ -40,6 +40,7 @@ def counted(name, *members):
     return sum(each.statistics().engine.counters.get(name, 0) for each in members)
 
 
+@pytest.mark.long
 async def test_a_small_cluster_sends_no_hints(gossip_network):
     async with gossip_network.clusters(*"abc") as members:
         a, b, _ = members
@@ -186,6 +187,7 @@ async def test_callers_prefer_a_few_members_each_and_use_all_evenly(gossip_netwo
         assert len(callees[members[0]]) == 8
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("published", ["before", "during", "after"])
 async def test_messages_that_a_short_subscription_missed_are_counted(
     gossip_network, lost_hints, published, caplog

@@ -301,6 +301,7 @@ def only(kind: str, *names: str, seed: int = 3, **changes: float) -> Report:
     return play(scenario, checkers=())
 
 
+@pytest.mark.long
 def test_a_scenario_without_steps_reports_no_injected_faults() -> None:
     assert not play(Scenario(seed=3, nodes=6, seconds=30.0, calm=60.0), checkers=()).injected
 

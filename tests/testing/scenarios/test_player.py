@@ -76,6 +76,7 @@ def test_a_seed_replays_byte_for_byte_under_two_hash_seeds_in_two_processes() ->
     assert found == {"".join(f"{digest}\n" for digest in ours)}
 
 
+@pytest.mark.long
 def test_the_report_counts_applied_and_skipped_steps() -> None:
     crash = Step(at=1.0, kind="crash", names=("n01",))
     report = play(short(crash, Step(at=2.0, kind="pause", names=("n01",), seconds=1.0)))
@@ -149,6 +150,7 @@ def test_the_calm_phase_is_extended_up_to_a_limit_while_views_differ(monkeypatch
     assert report.node_seconds < 2 * (102.0 + scenario.patience() + 10.0)
 
 
+@pytest.mark.long
 def test_only_a_severe_step_starts_an_excused_period() -> None:
     class Excused(Checker):
         name = "excused"

@@ -28,6 +28,7 @@ FLOOD = Step(at=12.0, kind="flood", names=("n05",), amount=64.0)
 ISOLATED = Step(at=5.0, kind="isolated", names=("n11",), seconds=8.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_shrinking_keeps_only_the_steps_that_the_failure_needs(seed: int) -> None:
     scenario = large(CRASH, FLOOD, ISOLATED, seed=seed)
@@ -71,6 +72,7 @@ def test_a_failure_in_the_calm_phase_keeps_the_full_calm_phase() -> None:
     assert small.calm == small.calm_needed()
 
 
+@pytest.mark.long
 def test_shrinking_keeps_the_settings_and_faults_that_the_failure_needs() -> None:
     def fails(s: Scenario) -> bool:
         return (

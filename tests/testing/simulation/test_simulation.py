@@ -61,6 +61,7 @@ def test_run_until_stops_as_soon_as_the_condition_holds() -> None:
 # -- reproducible runs -----------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_the_run_digest_is_determined_by_the_seed() -> None:
     digests = []
     for seed in (7, 7, 8):

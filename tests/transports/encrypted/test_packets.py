@@ -282,6 +282,7 @@ def test_an_authentic_packet_with_any_counter_is_accepted_at_most_once(content, 
     assert b.open(data, A, 0.0).packets == []
 
 
+@pytest.mark.long
 def test_random_datagrams_create_no_session_state():
     b = sealer(*(bytes([number]) * 32 for number in range(1, 9)))
     rng = random.Random(7)

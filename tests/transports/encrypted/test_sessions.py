@@ -189,6 +189,7 @@ def test_a_replayed_hello_creates_no_state_and_gets_no_response():
     assert b.counts["replayed"] == 1000
 
 
+@pytest.mark.long
 def test_decryptions_and_responses_for_forged_hellos_are_rate_limited():
     b, hello = sealer(), hello_with_new_boot_id()
     rng = random.Random(1)
@@ -203,6 +204,7 @@ def test_decryptions_and_responses_for_forged_hellos_are_rate_limited():
     assert b.open(hello, A, 1.0).outgoing  # the rate limit has recovered a second later
 
 
+@pytest.mark.long
 def test_a_flood_of_hellos_does_not_block_outbound_handshakes():
     a, b = sealer(), sealer()
     [(hello, _)] = a.seal(b"x", B, 0.0)
@@ -238,6 +240,7 @@ def test_a_replayed_reset_triggers_at_most_one_hello():
 # -- no traffic amplification ----------------------------------------------------------
 
 
+@pytest.mark.long
 def test_no_response_is_longer_than_the_datagram_that_caused_it():
     wire, a, b = session()
     recording = [data for data, _, _ in wire.recorded]

@@ -191,6 +191,7 @@ async def test_plaintext_packets_carry_the_label_in_the_memberlist_format():
 # -- floods -----------------------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_junk_is_discarded_in_few_loop_iterations_and_blocks_no_receiver():
     """Junk must be discarded in few event loop iterations.
 

@@ -51,6 +51,7 @@ async def test_each_accepted_stream_has_an_ephemeral_source_port():
     assert len({source.port for source in sources} | {7946}) == 4
 
 
+@pytest.mark.long
 async def test_the_backlog_is_bounded_and_a_connect_waits_for_a_slot():
     _, left, right = hosts()
     for _ in range(256):

@@ -26,6 +26,7 @@ async def open_silent_streams(pair, count):
     return streams
 
 
+@pytest.mark.long
 async def test_silent_peers_do_not_delay_other_handshakes(pair):
     await open_silent_streams(pair, 20)
     began = trio.current_time()
@@ -210,6 +211,7 @@ async def test_closing_waits_a_second_at_most_for_a_peer_that_does_not_read(pair
 # -- replacing certificates ------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_reloaded_certificates_apply_only_to_new_connections():
     async with Pair(expired("a"), named("b")) as pair:
         with pytest.raises(DialError):

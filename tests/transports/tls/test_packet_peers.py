@@ -86,6 +86,7 @@ async def test_a_reload_drops_a_connection_that_has_not_sent_its_hello(tls_group
         assert b.receive_packets_nowait() == []
 
 
+@pytest.mark.long
 @in_virtual_time
 async def test_trickling_bytes_does_not_extend_the_idle_timeout(tls_group):
     b = tls_group.member("b")
@@ -133,6 +134,7 @@ async def test_unread_packets_are_bounded_and_none_is_lost(tls_group):
 # -- too many connections --------------------------------------------------------------
 
 
+@pytest.mark.long
 @in_virtual_time
 async def test_the_per_host_connection_limit_evicts_only_from_that_host(tls_group, monkeypatch):
     monkeypatch.setattr(table, "ACCEPTED_PER_HOST_MAX", 2)
@@ -153,6 +155,7 @@ async def test_the_per_host_connection_limit_evicts_only_from_that_host(tls_grou
     assert await received(other)
 
 
+@pytest.mark.long
 @in_virtual_time
 @pytest.mark.parametrize(("limit", "is_guest"), [("ACCEPTED_MAX", True), ("LINKS_MAX", False)])
 async def test_the_total_connection_limit_evicts_the_least_recently_used(
@@ -174,6 +177,7 @@ async def test_the_total_connection_limit_evicts_the_least_recently_used(
 # -- shutdown and internal errors ------------------------------------------------------
 
 
+@pytest.mark.long
 @in_virtual_time
 async def test_closing_ends_all_open_and_pending_connections(tls_group):
     a, b = tls_group.member("a"), tls_group.member("b")

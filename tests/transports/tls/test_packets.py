@@ -31,6 +31,7 @@ async def test_one_connection_carries_packets_both_ways(tls_group):
 # -- names ------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_an_inbound_connection_carries_no_packets_for_another_member(tls_group):
     """A member claims the listening address of another member on the same host."""
     honest = tls_group.member("honest", host="host", port=1)
@@ -135,6 +136,7 @@ async def test_a_full_send_queue_drops_the_oldest_packets(tls_group):
     assert len(await received(b, left)) == left
 
 
+@pytest.mark.long
 async def test_connects_to_a_dead_peer_back_off_until_it_connects_itself(tls_group):
     a = tls_group.member("a")
     for _ in range(600):
@@ -166,6 +168,7 @@ async def test_a_hanging_connect_times_out(tls_group):
     assert await received_payloads(b) == [b"found"]
 
 
+@pytest.mark.long
 async def test_a_broken_connection_is_reopened(tls_group):
     a, b = tls_group.member("a"), tls_group.member("b")
     for number in range(3):
@@ -181,6 +184,7 @@ async def test_a_broken_connection_is_reopened(tls_group):
 # -- old and idle connections ----------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_idle_connections_are_closed_by_the_side_that_opened_them(tls_group):
     a, b = tls_group.member("a"), tls_group.member("b")
     a.send_packet(b"1", at("b"), "b")
@@ -205,6 +209,7 @@ async def test_an_active_connection_is_replaced_only_after_its_lifetime(tls_grou
     assert pool(a).dropped == {}
 
 
+@pytest.mark.long
 async def test_an_expired_connection_flushes_its_queue_and_takes_no_new_packets(
     tls_group, monkeypatch
 ):
@@ -240,6 +245,7 @@ async def test_the_lifetime_also_applies_to_a_connection_that_is_never_idle():
     assert not busy.serves("b")
 
 
+@pytest.mark.long
 async def test_reloaded_certificates_apply_to_packet_connections_at_once(tls_group):
     a = tls_group.member("a")
     b = TLSTransport(tls_group.network.transport("b"), *contexts("b"), packets="streams")
@@ -260,6 +266,7 @@ async def test_reloaded_certificates_apply_to_packet_connections_at_once(tls_gro
 # -- routing of packets ----------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_a_packets_setting_mismatch_is_reported_on_both_sides(tls_group):
     streams = tls_group.member("a")
     async with TLSTransport(tls_group.network.transport("b"), *contexts("b")) as datagrams:
