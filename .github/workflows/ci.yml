@@ -7,19 +7,31 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-latest, macos-latest, windows-latest]
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+        with: {fetch-depth: 0} # tests extract older versions from the history
+      - uses: actions/setup-python@v7
+        with: {python-version: "${{ matrix.python }}"}
+      - run: make test
+  portable:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
         python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
-        with: {fetch-depth: 0} # tests extract older versions from the history
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with: {python-version: "${{ matrix.python }}"}
-      # The commands of `make test`, whose paths do not exist on Windows.
       - run: python -m pip install "pip>=25.1"
       - run: python -m pip install -c constraints.txt --group test -e ".[cli]"
-      - run: python -m pytest -q -n 3 --dist worksteal -m "not slow and not long and not peers"
+      # The whole suite needs Linux. `make windows` runs this selection under Wine.
+      - run: python -m pytest -q "@tests/portable.txt"
   make:
     strategy:
       fail-fast: false
@@ -28,8 +40,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: {fetch-depth: 0}
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with: {python-version: "3.13"}
       - run: make ${{ matrix.target }}

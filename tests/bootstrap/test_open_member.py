@@ -1,5 +1,7 @@
 """Starting a member with a single call, as the README does."""
 
+import sys
+
 import pytest
 import trio
 
@@ -40,7 +42,9 @@ async def test_open_member_applies_seeds_keyring_tags_and_cluster_name(tmp_path)
 @pytest.mark.parametrize("form", ["{}", " {}\n", '["{}"]'])
 async def test_a_key_given_as_the_keyring_path_is_omitted_from_the_error(form):
     key = Key(bytes(range(32))).text
-    with pytest.raises(FileNotFoundError, match=r"use Keyring\(\[key\]\)") as caught:
+    # On Windows, a name with a quote or a newline is invalid rather than missing.
+    expected = OSError if sys.platform == "win32" else FileNotFoundError
+    with pytest.raises(expected, match=r"use Keyring\(\[key\]\)") as caught:
         async with open_member("a", HERE, keyring=form.format(key)):
             raise AssertionError("the block must not be entered")
     assert key not in f"{caught.value} {caught.value!r}"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import resource
 import shutil
 import subprocess
 import sys
@@ -39,6 +38,8 @@ needs_containers = pytest.mark.skipif(
 @contextmanager
 def no_files_left() -> Iterator[None]:
     """Make every attempt to open a file descriptor in this process fail during the block."""
+    import resource  # Windows lacks it
+
     limit, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, most))
     try:

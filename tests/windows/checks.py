@@ -63,9 +63,9 @@ async def start(nursery):
             await process.wait()
 
 
-async def run(*arguments):
+async def run(*arguments, patience=PATIENCE):
     """Run Windows Python to its end, and return its exit code, output and errors."""
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(patience):
         done = await trio.run_process(
             [*WINDOWS, *arguments], capture_stdout=True, capture_stderr=True, check=False
         )
@@ -76,8 +76,8 @@ async def run(*arguments):
     )
 
 
-async def output_of(*arguments):
-    code, output, errors = await run(*arguments)
+async def output_of(*arguments, **options):
+    code, output, errors = await run(*arguments, **options)
     assert code == 0, output + errors
     return output
 
@@ -90,12 +90,23 @@ async def says(running, text):
         pass
 
 
+async def test_the_portable_tests(monkeypatch):
+    """Run the selection that the hosted workflow runs on Windows and macOS."""
+    monkeypatch.chdir(ROOT)
+    arguments = ("-q", "--tb=short", "-p", "no:cacheprovider", "@tests/portable.txt")
+    # Under Wine 8, the peer of an aborted connection reads an end of file instead of a reset.
+    arguments += ("-k", "not test_an_aborted_stream_is_reset_for_the_peer")
+    print(await output_of("-m", "pytest", *arguments, patience=4 * PATIENCE))
+
+
 async def test_the_readme_test():
     Path("test_partition.py").write_text(TEST)
     await output_of("-m", "pytest", "test_partition.py")
 
 
 async def test_the_readme_program_sees_a_crash_and_leaves_at_ctrl_c(start):
+    await command("keygen", "--out", "cluster.keys")
+    Path("cluster.keys").chmod(0o600)  # Wine shows the ACL as 0750, which Linux members refuse
     a = await start(WINDOWS, "-c", MEMBER, "a", "127.0.0.1:7001")
     await says(a, "this is a")
     b = await start(LINUX, "-c", MEMBER, "b", "127.0.0.1:7002", "127.0.0.1:7001")

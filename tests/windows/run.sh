@@ -50,7 +50,7 @@ if [ "$(cat "$windows/stamp" 2>/dev/null)" != "$stamp" ]; then
     fetch "Windows Python" micromamba create --yes --quiet --prefix "$windows" --platform win-64 \
         --root-prefix "$work/mamba" --override-channels -c conda-forge "python=$version"
     # pip evaluates markers for this system, so the dependencies that only Windows has are named.
-    fetch "the dependencies" "${install[@]}" "$wheel[types,web,testing]" cffi colorama tzdata
+    fetch "the dependencies" "${install[@]}" --group test "$wheel[cli]" cffi colorama tzdata
     # Wine 8 lacks the ioctl with which trio looks for layered network drivers,
     sed -i 's/which=WSAIoctls.SIO_BSP_HANDLE_SELECT/which=WSAIoctls.SIO_BASE_HANDLE/' \
         "$packages/trio/_core/_io_windows.py"

@@ -4,6 +4,7 @@ import os
 import random
 import sqlite3
 import stat
+import sys
 from contextlib import closing, suppress
 
 import pytest
@@ -24,7 +25,7 @@ TABLES = {name: Table(name, merge, None, None) for name, merge in (("max", max),
 
 @pytest.fixture
 def path(tmp_path):
-    return tmp_path / "a file?#%20.db"
+    return tmp_path / ("a file#%20.db" if sys.platform == "win32" else "a file?#%20.db")
 
 
 def read_all(file):
@@ -110,6 +111,7 @@ def test_any_bytes_survive_several_statements_and_pages(path, monkeypatch, needs
 
 
 @pytest.mark.parametrize("exists", [False, True])
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no file modes")
 def test_only_the_owner_can_read_the_file(path, exists):
     umask = os.umask(0)
     try:
@@ -207,6 +209,7 @@ def test_a_path_that_cannot_be_a_file_is_refused(tmp_path, place):
 
 
 @pytest.mark.parametrize("target", ["missing/gossip.db", "gossip.db", "x" * 300])
+@pytest.mark.skipif(sys.platform == "win32", reason="creating a link needs a privilege")
 def test_a_link_that_can_never_lead_to_a_file_is_refused(tmp_path, target):
     (link := tmp_path / "gossip.db").symlink_to(target)
     with pytest.raises(UnusableError):

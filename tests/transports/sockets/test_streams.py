@@ -58,6 +58,7 @@ async def test_watch_stream_sets_tcp_user_timeout(here):
 # -- dialling ---------------------------------------------------------------------------
 
 
+@needs_linux
 async def test_a_tcp_self_connect_is_refused(here, there):
     """TCP self-connects if the dialled port is free and the kernel picks it as the source port."""
 
@@ -202,11 +203,12 @@ async def test_a_connect_to_a_full_backlog_hangs(here, monkeypatch):
 
 @pytest.mark.parametrize("name", ["ECONNABORTED", "EPROTO", "EHOSTUNREACH", "EPERM"])
 async def test_a_connection_that_failed_in_the_queue_is_skipped_and_counted(here, name):
-    make_flaky(here._accepter, "_tcp", accept=[getattr(errno, name)])
+    number = getattr(errno, name)
+    make_flaky(here._accepter, "_tcp", accept=[number])
     with trio.fail_after(5):
         for stream in await connect(here, here):
             await stream.aclose()
-    assert here.statistics().accept_errors == {name: 1}
+    assert here.statistics().accept_errors == {errno.errorcode[number]: 1}  # WSA... on Windows
     assert here.statistics().streams_accepted == 1
 
 
