@@ -52,11 +52,18 @@ LINEAGE_CAPABILITY: Final = 0x800
 """The lineage in comparisons of shared keys."""
 TRACES_CAPABILITY: Final = 0x1000
 """The trace context of RPC requests. A member announces it even while it does not trace."""
+LONG_DELETIONS_CAPABILITY: Final = 0x2000
+"""Keeping the deletions of shared keys for days."""
 
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""
 
-RELEASES: Final = (("0.6", TRACES_CAPABILITY), ("0.5", HINTS_CAPABILITY), ("0.4", JOBS_CAPABILITY))
+RELEASES: Final = (
+    ("0.7", LONG_DELETIONS_CAPABILITY),
+    ("0.6", TRACES_CAPABILITY),
+    ("0.5", HINTS_CAPABILITY),
+    ("0.4", JOBS_CAPABILITY),
+)
 """The releases, newest first, each with its highest capability, which all its members announce."""
 
 
