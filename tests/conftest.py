@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import gc
 import signal
-import sys
 from pathlib import Path
 
 import pytest
@@ -91,7 +90,7 @@ def _signals_of_a_terminal() -> None:
     ``nohup make test &`` fail.
     """
     usual = {signal.SIGINT: signal.default_int_handler}
-    if sys.platform != "win32":
+    if hasattr(signal, "SIGHUP"):  # not on Windows
         usual[signal.SIGHUP] = signal.SIG_DFL
     for number, handler in usual.items():
         if signal.getsignal(number) is signal.SIG_IGN:

@@ -3,19 +3,21 @@ on: [push, pull_request]
 permissions:
   contents: read
 jobs:
-  quick:
+  linux:
     strategy:
       fail-fast: false
       matrix:
         python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v7
         with: {fetch-depth: 0} # tests extract older versions from the history
       - uses: actions/setup-python@v7
         with: {python-version: "${{ matrix.python }}"}
       - run: make test
+      # The tests that need web servers are skipped here, and run in the job `make`.
+      - run: .venv/bin/python -m pytest -q -n 3 -m "long and not slow and not peers"
   portable:
     strategy:
       fail-fast: false
