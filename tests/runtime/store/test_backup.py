@@ -8,6 +8,7 @@ import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -205,3 +206,12 @@ async def test_a_backup_in_the_kit_stays_on_the_simulated_disk(gossip_network, t
     async with gossip_network.cluster("a", store=tmp_path / "backup.db") as a:
         assert a.shared.get("key") == b"1"
     assert not files(tmp_path)
+
+
+def test_a_backup_works_while_tracing_wraps_connections(path, target, monkeypatch):
+    connect = sqlite3.connect
+    # OpenTelemetry's instrumentation returns such a proxy.
+    monkeypatch.setattr(sqlite3, "connect", lambda *a, **k: mock.Mock(wraps=connect(*a, **k)))
+    assert run("backup", path, target).exit_code == 0
+    monkeypatch.undo()
+    assert contents(target) == {("max", "flag"): b"precious"}

@@ -15,7 +15,7 @@ def _check_sqlite() -> None:
         import sqlite3
     except ImportError as error:
         raise ConfigError(f"{needs} none ({error}); install a Python with sqlite3") from None
-    with closing(sqlite3.connect(":memory:")) as database:
+    with closing(sqlite3.Connection(":memory:")) as database:
         try:
             database.execute("SELECT column1 FROM (VALUES (1), (2)), pragma_user_version").close()
         except sqlite3.OperationalError:

@@ -96,7 +96,7 @@ _WRITE: Final = """
 
 def _concatenates_bytes() -> bool:
     """Return whether this SQLite keeps zero bytes in a concatenation, which it does not promise."""
-    with closing(sqlite3.connect(":memory:")) as database:
+    with closing(sqlite3.Connection(":memory:")) as database:
         query = """SELECT CAST(group_concat(column1 || x'00ff', '') AS BLOB)
             FROM (VALUES (x'00'), ('a'))"""
         return database.execute(query).fetchall() == [(b"\0\0\xffa\0\xff",)]

@@ -254,7 +254,8 @@ class Location:
         lock_file = f"{os.path.realpath(self._path)}-lock"
         with _transactions.lock, _locked(lock_file, is_writing=is_writing):
             try:
-                database = sqlite3.connect(
+                # Not `connect`: tracing makes that return a proxy, which `backup` refuses.
+                database = sqlite3.Connection(
                     self._uri, timeout=BUSY_SECONDS, isolation_level=None, uri=True
                 )
             except sqlite3.OperationalError:  # it does not tell the system's reason
@@ -302,6 +303,6 @@ class Location:
 
     def fill(self, source: sqlite3.Connection) -> None:
         """Copy a database into this empty file, without making its writers wait for a sync."""
-        with closing(sqlite3.connect(self._uri, uri=True)) as database:
+        with closing(sqlite3.Connection(self._uri, uri=True)) as database:
             database.executescript("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")
             source.backup(database)

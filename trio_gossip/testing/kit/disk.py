@@ -37,7 +37,9 @@ class MemoryFile(Location):
         super().__init__(path)
         self._find = find or MemoryFile
         self._is_locked = is_locked
-        self.database = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
+        self.database = sqlite3.Connection(
+            ":memory:", isolation_level=None, check_same_thread=False
+        )
         weakref.finalize(self, self.database.close)
 
     def exists(self) -> bool:
