@@ -37,8 +37,8 @@ class StateHold(Feature):
 
     def update(self) -> None:
         """Set or clear the hold. The driver calls this after each turn."""
-        if self._state.lineage.since == math.inf:
-            self._state.lineage.since = self._host.engine.time
+        if self._state.catch_up.started_at == math.inf:
+            self._state.lineage.since = self._state.catch_up.started_at = self._host.engine.time
         if self._lack is not (lack := self._state.catch_up.lack):
             self._lack = lack
             if lack is not Lack.NOTHING:  # first, or the member would be ready between two holds

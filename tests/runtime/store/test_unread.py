@@ -193,3 +193,22 @@ async def test_a_running_peer_supplies_the_state(gossip_network, monkeypatch, da
         assert a.shared.get("key") == peer.shared.get("key")
         await shop.migrate(a)
         assert len(shop.migrations) == 1
+
+
+@pytest.mark.long
+async def test_a_schedule_of_an_empty_peer_does_not_end_the_wait(gossip_network):
+    async with after_a_full_stop(gossip_network) as shop:
+        peer = await shop.start("peer")
+        peer.add_every("tick", 5, trio.lowlevel.checkpoint)
+        await trio.sleep(20)
+        await shop.check_waiting(await shop.start("a", store=STORE, join="peer"))
+
+
+@pytest.mark.long
+async def test_a_member_that_has_long_run_alone_stays_ready(gossip_network):
+    async with after_a_full_stop(gossip_network) as shop:
+        lone = await shop.start("lone")
+        await trio.sleep(YOUNG_SECONDS + 1)
+        a = await shop.start("a", store=STORE, join="lone")
+        await trio.sleep(2)
+        assert (lone.is_ready, a.is_ready) == (True, False)

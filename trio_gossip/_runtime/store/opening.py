@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import asynccontextmanager
+from os import fspath
 from typing import TYPE_CHECKING
 
 from trio_gossip._model.errors import ConfigError
@@ -41,6 +42,7 @@ async def open_store(
     """
     _check_wire(host.config)
     keeper = Keeper(host, readiness, path if isinstance(path, Location) else Location(path))
+    state.lineage.path = fspath(path)
     shared = SharedKeys(host, state, keeper)
     add_job_records(host, jobs, keeper)
     draining.add_output("unsaved changes", keeper.count, keeper.flush)

@@ -45,8 +45,8 @@ class Records:
         return self.held.get(name, NO_RECORD)
 
     def has_history(self) -> bool:
-        """Return whether any once-only job has finished, or any schedule has begun."""
-        return any(each.is_done or each.mark.serial for each in self.held.values())
+        """Return whether any once-only job has finished. Even an empty cluster has schedules."""
+        return any(each.is_done for each in self.held.values())
 
     def merge(self, name: bytes, record: Record) -> Record:
         """Merge a copy into a job's record, and return the result."""
