@@ -13,7 +13,10 @@ from trio_gossip._model.errors import (
     JoinError,
     LocalProtocolError,
     NameTakenError,
+    PeerUnreachableError,
+    RemoteProtocolError,
 )
+from trio_gossip._model.failures import DialFailure
 from trio_gossip._model.refusals import is_final
 from trio_gossip._util.logs import get_logger
 
@@ -29,6 +32,11 @@ JOIN_SECONDS: Final = 1.8
 """Maximum time in seconds that startup waits for the seeds and their DNS lookups. The join then
 continues in the background. Celery kills a worker that takes four seconds to start.
 """
+
+
+def _is_absence(error: Exception) -> bool:
+    """Return whether a join failed only because it found no process to talk to."""
+    return isinstance(error, PeerUnreachableError) and error.failure in (None, DialFailure.REFUSED)
 
 
 async def first_join(
@@ -58,19 +66,21 @@ async def first_join(
             reasons = error.exceptions if isinstance(error, JoinError) else (error,)
             # A seed that can never be valid has been logged, and need not stop the others.
             valid = [each for each in reasons if not isinstance(each, LocalProtocolError)]
-            if valid and not any(map(is_final, valid)):
-                logger.warning("%s; retrying in the background", error)
-            else:
+            if not valid or any(map(is_final, valid)):
                 refused(error)
+            elif not (joiner.finder.finding.silence.are_all_here and all(map(_is_absence, valid))):
+                logger.warning("%s; retrying in the background", error)
 
     async def join_neighbours() -> None:
         with suppress(LocalProtocolError):  # the member has stopped
             result = await joiner.join_neighbours()
-            if result is not None and isinstance(result.error, NameTakenError):
-                refused(JoinError(str(result.error), [result.error]))
-            elif result is not None and len(member.members()) == 1:
+            error = None if result is None else result.error
+            is_leaving = isinstance(error, RemoteProtocolError) and error.reason == "leaving"
+            if isinstance(error, NameTakenError):
+                refused(JoinError(str(error), [error]))
+            elif error is not None and not is_leaving and len(member.members()) == 1:
                 text = "found no other member of this cluster on this host: %s"
-                neighbours_logger.warning(text, result.error)
+                neighbours_logger.warning(text, error)
 
     async def join() -> None:
         async with joiner.finder.joining(), trio.open_nursery() as nursery:

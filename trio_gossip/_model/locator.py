@@ -71,6 +71,10 @@ class Locator(Protocol):
         """Return whether this member listens on an IP address."""
         ...
 
+    def is_local(self, host: str) -> bool:
+        """Return whether an IP address belongs to this host, whatever the bind address."""
+        ...
+
     def find_other_users(self, ports: Collection[int]) -> dict[int, str]:
         """Return the other users whose processes have these ports of this host, where known."""
         ...

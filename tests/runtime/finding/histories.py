@@ -10,7 +10,7 @@ checks what must hold during the fault, and ends it. Then each application has t
 ``early``      A member is not ready before it has the state,
 ``stuck``      but becomes ready in bounded time, or says why not.
 ``silent``     A member that has reached no other host of its seeds says so,
-``noisy``      but a healthy cluster logs no warning.
+``noisy``      but logs no warning that the faults do not explain.
 =============  ======================================================================
 
 ``python -m tests.runtime.finding.histories FIRST COUNT`` counts the broken promises of many seeds.
@@ -19,7 +19,7 @@ checks what must hold during the fault, and ends it. Then each application has t
 import logging
 import random
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import ExitStack
 
 import trio
@@ -37,6 +37,28 @@ SCENES = (
 )
 WORKERS_MAX = 3
 """Maximum number of workers of one application on one host, except during a reload."""
+
+NO_SEED = ("seeds could be joined", "no other host is known", "has ever been found at")
+NO_NETWORK = (*NO_SEED, "has responded yet", "declared this member failed", "may be isolated")
+OTHER_KEY = ("not on our keyring", "does not know our key")
+EXPLAINS = {
+    "pause": ("has responded yet", *OTHER_KEY),  # a silent process is dialled, whoever it is
+    "paused_stranger": OTHER_KEY,
+    "no_beacons": (*OTHER_KEY, "to another one"),
+    "partition": NO_NETWORK,
+    "late_firewall": NO_NETWORK,
+    "closed_firewall": NO_NETWORK,
+    "late_name": (*NO_SEED, "unknown host"),
+    "wrong_key": (
+        *(*NO_NETWORK, *OTHER_KEY, "does not encrypt", "has no keys or label"),
+        *("cannot join this member", "cannot be joined", "refused this host have gone"),
+    ),
+    "locked_store": ("has locked it",),
+}
+"""Words of the warnings that each scene's fault explains. The other scenes explain none."""
+
+AFTERMATH_SECONDS = 15.0
+"""A fault also explains warnings in the scenes that begin this soon after its own has ended."""
 
 
 class BrokenPromiseError(AssertionError):
@@ -58,6 +80,9 @@ class History:
         self.story = [f"{self.layout}, keys: {self.has_keys}, store: {self.has_store}"]
         self.stored = set()
         """The applications and hosts whose store has the flag."""
+        self.excuses = defaultdict(set)
+        """Words of the warnings that the absence of others explains, by the worker's name."""
+        self.fault_ends = {}
         self.seeds = list(SEED_HOSTS) if self.layout == "addresses" else ["seeds.example"]
         self.network.set_name("seeds.example", *SEED_HOSTS, delay=rng.choice([0.001, 0.05]))
         for number, host in enumerate(HOSTS):
@@ -95,6 +120,7 @@ class History:
         workers = self.site.launch(host, number, cluster=app, **options)
         self.note(f"  start {workers}")
         self.update_service()
+        self.excuse_empty_seeds()
         return workers
 
     async def opened(self, workers):
@@ -117,8 +143,17 @@ class History:
 
     async def stop(self, workers, *, is_crash=False):
         self.note(f"  {'kill' if is_crash else 'stop'} {workers}")
+        for each in workers:
+            if not {*self.holders(each.cluster, each.host)} - {*workers}:
+                self.excuses[each.name].add("the shared keys")
         await self.site.stop(workers, is_crash=is_crash)
         self.update_service()
+        self.excuse_empty_seeds()
+
+    def excuse_empty_seeds(self):
+        for each in self.site.workers:
+            if not all(self.of(each.cluster, [host]) for host in SEED_HOSTS):
+                self.excuses[each.name].update(NO_SEED)
 
     async def clear(self, app, host):
         """Stop an application on a host, as before a new pod or a reboot."""
@@ -275,6 +310,18 @@ class History:
             strangers = {name for name in names if not name.startswith(worker.cluster)}
             check("mixed", not strangers, f"{worker} lists {strangers}")
 
+    def check_warnings(self, since):
+        """Check that a fault explains each warning since the last check, and forget them."""
+        if not all(each.has_beacons for each in self.site.workers):
+            self.fault_ends["no_beacons"] = trio.current_time()
+        scenes = [each for each, end in self.fault_ends.items() if since < end + AFTERMATH_SECONDS]
+        explained = {words for each in scenes for words in EXPLAINS.get(each, ())}
+        for name, texts in self.site.warnings.items():
+            for text in texts:
+                is_explained = any(words in text for words in explained | self.excuses[name])
+                check("noisy", is_explained, f"{name} has logged: {text}")
+        self.site.warnings.clear()
+
     def describe_split(self):
         """Return how an application that has a seed fails to be one cluster, or None."""
         self.check_apart()
@@ -304,8 +351,10 @@ class History:
         for host in self.rng.sample(HOSTS, 2):
             await self.start("shop", host)
         await self.start(self.apps[-1], self.rng.choice(HOSTS))
+        await self.settle()
+        self.check_warnings(0.0)
         for step in range(steps):
-            await self.settle()
+            began = trio.current_time()
             await self.write_flags()
             app, host = self.rng.choice(self.apps), self.rng.choice(HOSTS)
             await self.stop(self.of(app, [host])[WORKERS_MAX - 1 :])
@@ -314,7 +363,9 @@ class History:
             )
             self.note(f"{scene} of {app} on {host}")
             await getattr(self, scene)(app, host)
-        await self.settle()
+            await self.settle()
+            self.fault_ends[scene] = trio.current_time()
+            self.check_warnings(began)
 
 
 def is_misdirected(text):
@@ -350,7 +401,7 @@ def main(first, count):
         except BrokenPromiseError as error:
             outcomes[error.promise] += 1
             last = [line for line in error.__notes__[0].splitlines() if " of " in line][-1:]
-            print(f"seed {seed}: {error.promise}", *last, flush=True)
+            print(f"seed {seed}: {error}", *last, flush=True)
         else:
             outcomes["kept"] += 1
     print(dict(outcomes))

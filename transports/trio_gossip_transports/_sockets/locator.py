@@ -76,6 +76,10 @@ class SocketLocator:
         here = self._transport.local_address
         return is_local(host) if here.is_wildcard else host == here.host
 
+    def is_local(self, host: str) -> bool:
+        """Return whether an IP address belongs to this host, whatever the bind address."""
+        return is_local(host)
+
     def find_other_users(self, ports: Collection[int]) -> dict[int, str]:
         """Return the ids of the other users whose processes have these UDP ports, on Linux."""
         found: dict[int, str] = {}

@@ -89,7 +89,11 @@ class Finder(Feature):
     ) -> None:
         self._host, self._readiness, self._draining, self._visit = host, readiness, draining, visit
         self._is_native, locator = host.config.wire == "native", host.transport.locator
-        self.peers = Peers(host.engine, locator.is_own if locator else lambda _: False)
+        self.peers = Peers(
+            host.engine,
+            locator.is_own if locator else lambda _: False,
+            locator.is_local if locator else lambda _: False,
+        )
         self.finding = Finding(
             self.peers, host.config, can_search=self._is_native and bool(locator)
         )
@@ -211,6 +215,8 @@ class Finder(Feature):
 
     def record_dial(self, target: Address, error: Exception | None) -> None:
         """Record the outcome of a join through a seed with a port."""
+        if error is None:
+            self.finding.silence.record_member(target.host)
         if self._is_native:
             place, is_named = self.finding.place(*target), self.peers.is_named
             place.is_unsure = False
@@ -270,6 +276,8 @@ class Finder(Feature):
             place.is_busy = False
         if errors:
             raise errors[0]
+        if place.name or search.has_joined:  # the member may advertise another address
+            self.finding.silence.record_member(place.host)
         if place.is_seed and search.has_led_home:
             self.finding.silence.account_for(Address(place.host, place.port or 0))
         return search

@@ -94,7 +94,9 @@ class _PushPullSession(Session):
             )
             if mismatch is not None:
                 self._context.counters.increment("refused_cluster")
-                self._context.outbox.remark("cluster", f"{exchange.address}: {mismatch}")
+                # Members retry the address of a killed peer, where its successor may be starting.
+                if peer.joining or frame.cluster != self._context.cluster:
+                    self._context.outbox.remark("cluster", f"{exchange.address}: {mismatch}")
                 self._refuse(exchange, RefusalReason.NOT_ADMITTED, mismatch)
                 return
             record = self._reader.find(peer.source)

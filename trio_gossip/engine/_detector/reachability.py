@@ -60,8 +60,10 @@ CALLERS_MAX: Final = 8
 oldest is forgotten first.
 """
 
-TRY_SECONDS: Final = 1.0
-"""Seconds that an intermediary has for a dial-back."""
+TRY_SECONDS: Final = 5.0
+"""Maximum seconds that an intermediary has for a dial-back, whose stream needs several round trips.
+It has less if the next check comes sooner.
+"""
 
 TRIALS_MAX: Final = 32
 """Maximum number of dial-backs that a member runs concurrently for others. Further requests are
@@ -169,15 +171,16 @@ class Reach:
         if not wanted:
             self._since = context.now  # With no peers, a lack of inbound traffic means nothing.
         self._end_round()
-        if not is_reachable:
-            intermediaries = self._pick_remote(WITNESSES) or context.peers(WITNESSES)
-            for _ in self._round.ping_indirect(intermediaries, TRY_SECONDS, piggyback=False):
-                context.counters.increment("reach_asked")
         pause = (
             self._pause
             if is_reachable or self._last_result is before
             else min(self._pause, RECHECK_SECONDS)
         )
+        if not is_reachable:
+            intermediaries = self._pick_remote(WITNESSES) or context.peers(WITNESSES)
+            seconds = min(pause, TRY_SECONDS)
+            for _ in self._round.ping_indirect(intermediaries, seconds, piggyback=False):
+                context.counters.increment("reach_asked")
         context.timers.set(("reach", 0), context.now + pause)
         self._pause = (
             CHECK_INTERVAL_MAX if is_reachable else min(2 * self._pause, CHECK_INTERVAL_MAX)

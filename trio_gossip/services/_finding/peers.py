@@ -42,13 +42,16 @@ class Peers:
     Args:
         table: The engine.
         listens_on: Returns whether this member listens on an address.
+        is_local: Returns whether an address belongs to this host, whatever the bind address.
 
     Attributes:
         remote: The names of the active members on other hosts.
     """
 
-    def __init__(self, table: Table, listens_on: Callable[[str], bool]) -> None:
-        self.table, self._listens_on = table, listens_on
+    def __init__(
+        self, table: Table, listens_on: Callable[[str], bool], is_local: Callable[[str], bool]
+    ) -> None:
+        self.table, self._listens_on, self.is_local = table, listens_on, is_local
         self.remote: set[str] = set()
         self._own: dict[str, bool] = {}
         self._tokens: tuple[int, dict[bytes, str]] = (-1, {})

@@ -138,6 +138,10 @@ class HostWire(Wire):
         here = self._local
         return self._routes.is_own(self._host, host) if here.is_wildcard else host == here.host
 
+    def is_local(self, host: str) -> bool:
+        """Return whether an IP address belongs to this host, whatever the bind address."""
+        return self._routes.is_own(self._host, host)
+
     def find_other_users(self, ports: Collection[int]) -> dict[int, str]:
         """Return nothing: a simulated host has one user."""
         return {}
