@@ -144,6 +144,9 @@ async def hosts_stay_apart(network):
         await network.run_for(15)
         await site.stop(good)
         await network.run_for(5)
+        for host in HOSTS[:2]:
+            await site.start(host, cluster="blog", join=HOSTS)
+        await network.run_for(80)
 
 
 async def a_member_on_loopback_has_a_remote_seed():

@@ -316,6 +316,10 @@ class History:
             self.fault_ends["no_beacons"] = trio.current_time()
         scenes = [each for each, end in self.fault_ends.items() if since < end + AFTERMATH_SECONDS]
         explained = {words for each in scenes for words in EXPLAINS.get(each, ())}
+        if self.layout == "virtual address":
+            # A known limit: a query and its dial can reach two hosts whose workers have different
+            # ports. Twice in a row, that looks just like a firewall that rejects TCP.
+            explained |= {": refused); check the keys", "refuses this one any more"}
         for name, texts in self.site.warnings.items():
             for text in texts:
                 is_explained = any(words in text for words in explained | self.excuses[name])
