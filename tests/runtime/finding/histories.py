@@ -41,10 +41,12 @@ WORKERS_MAX = 3
 NO_SEED = ("seeds could be joined", "no other host is known", "has ever been found at")
 NO_NETWORK = (*NO_SEED, "has responded yet", "declared this member failed", "may be isolated")
 OTHER_KEY = ("not on our keyring", "does not know our key")
+STRANGER = (*OTHER_KEY, "to another one")
 EXPLAINS = {
-    "pause": ("has responded yet", *OTHER_KEY),  # a silent process is dialled, whoever it is
-    "paused_stranger": OTHER_KEY,
-    "no_beacons": (*OTHER_KEY, "to another one"),
+    "crash": STRANGER,  # the other application may take the port, which the survivors retry
+    "pause": ("has responded yet", *STRANGER),  # a silent process is dialled, whoever it is
+    "paused_stranger": STRANGER,
+    "no_beacons": STRANGER,
     "partition": NO_NETWORK,
     "late_firewall": NO_NETWORK,
     "closed_firewall": NO_NETWORK,
@@ -319,7 +321,11 @@ class History:
         if self.layout == "virtual address":
             # A known limit: a query and its dial can reach two hosts whose workers have different
             # ports. Twice in a row, that looks just like a firewall that rejects TCP.
-            explained |= {": refused); check the keys", "refuses this one any more"}
+            explained |= {
+                ": refused); check the keys",
+                "refuses this one any more",
+                "cannot join this",
+            }
         for name, texts in self.site.warnings.items():
             for text in texts:
                 is_explained = any(words in text for words in explained | self.excuses[name])
