@@ -54,8 +54,8 @@ def test_a_deleted_key_reappears_only_after_its_tombstone_is_collected(further, 
     deliver_updates(a, away)
     set_and_delete(a, "k" + further)
     assert a.collect(now_ms=NOW + 999) == 0
-    a.collect(now_ms=NOW + HOUR)
-    compare(away, a, now_ms=NOW + HOUR)
+    a.collect(now_ms=NOW + 241 * HOUR)
+    compare(away, a, now_ms=NOW + 241 * HOUR)
     assert shown(a) == shown(away) == expected
 
 
