@@ -158,7 +158,7 @@ with trio_gossip.start_member(env=True) as member: print(member.config.cluster)
 
 def overruled(caplog, **explicit):
     """Return what the warnings of a call name. The member is not started."""
-    open_member(env=True, **explicit)
+    open_member.__wrapped__(env=True, **explicit)  # the first step of entering the block
     assert ONE.text[:20] not in caplog.text
     return [line.partition(" is ignored")[0] for line in caplog.messages]
 
