@@ -25,7 +25,7 @@ MINUTES ?= 10
 
 help:
 	@echo "make demo       run three local agents through a crash, a restart and a leave"
-	@echo "make test       run the quick tests (about 2 minutes on two cores)"
+	@echo "make test       run the quick tests"
 	@echo "make test-long  run the tests marked long, including real web servers (about 14 minutes)"
 	@echo "make test-all   run the quick and the long tests together"
 	@echo "make peers      test against Go members and Prometheus, installing them if needed (Debian)"
