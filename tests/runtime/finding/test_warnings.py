@@ -75,6 +75,19 @@ async def test_the_successor_of_a_killed_worker_does_not_warn_of_its_own_cluster
     assert site.warnings[new.name] == []
 
 
+@pytest.mark.parametrize("writes_later", [False, True])
+async def test_the_last_member_warns_only_of_keys_that_no_store_has(site, writes_later):
+    (stored,) = await site.start(ONE, store="gossip.db")
+    (last,) = await site.start(TWO, join=[ONE])
+    last.member.shared.set("flag", b"1")
+    assert await until(lambda: stored.member.shared.get("flag"))
+    await site.stop([stored])
+    if writes_later:
+        last.member.shared.set("flag", b"2")
+    await site.stop([last])
+    assert any("be lost" in text for text in site.warnings[last.name]) == writes_later
+
+
 async def test_a_search_of_the_own_host_without_an_error_is_not_logged(site, monkeypatch):
     async def join_neighbours(self):
         await trio.lowlevel.checkpoint()
