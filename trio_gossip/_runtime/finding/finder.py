@@ -215,8 +215,6 @@ class Finder(Feature):
 
     def record_dial(self, target: Address, error: Exception | None) -> None:
         """Record the outcome of a join through a seed with a port."""
-        if error is None:
-            self.finding.silence.record_member(target.host)
         if self._is_native:
             place, is_named = self.finding.place(*target), self.peers.is_named
             place.is_unsure = False
@@ -276,7 +274,7 @@ class Finder(Feature):
             place.is_busy = False
         if errors:
             raise errors[0]
-        if place.name or search.has_joined:  # the member may advertise another address
+        if place.name:  # the member may advertise another address
             self.finding.silence.record_member(place.host)
         if place.is_seed and search.has_led_home:
             self.finding.silence.account_for(Address(place.host, place.port or 0))

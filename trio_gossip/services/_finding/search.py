@@ -77,8 +77,7 @@ class Search:
         return is_ours and peers.name_of(beacon) != peers.table.local.name
 
     @property
-    def has_joined(self) -> bool:
-        """Return whether a dial has succeeded."""
+    def _has_joined(self) -> bool:
         return any(each.joined for each in self._results)
 
     @property
@@ -90,7 +89,7 @@ class Search:
     def has_led_home(self) -> bool:
         """Return whether an address of no interface here has led to this member's own host."""
         peers, beacons = self._peers, self.survey.beacons.values()
-        is_home = self.has_joined or any(map(peers.name_of, beacons))
+        is_home = self._has_joined or any(map(peers.name_of, beacons))
         return is_home and not (peers.remote or peers.is_own(self._place.host))
 
     @property
@@ -100,7 +99,7 @@ class Search:
         It may have ended in between, or a virtual address has led to two different hosts.
         """
         failures = [getattr(each.error, "failure", None) for each in self._results]
-        return DialFailure.REFUSED in failures and not self.has_joined
+        return DialFailure.REFUSED in failures and not self._has_joined
 
     def advance(self, now: float) -> list[int]:
         """Go on as far as possible, and return the ports to dial."""
@@ -159,12 +158,12 @@ class Search:
         name = self._peers.name_of(beacon)
         if name == self._peers.table.local.name:
             self._own_port = port
-        elif name is not None and (self.has_joined or not self._is_join):
+        elif name is not None and (self._has_joined or not self._is_join):
             self._record_joined(port, beacon, now)
         elif sum(not each.joined for each in self._results) >= DIALS_MAX:
             place.unanswered.add(port)
         else:  # a member without a name adopts the first, which rules out all others
-            return beacon.kinship is Kinship.SAME or self._peers.is_named or not self.has_joined
+            return beacon.kinship is Kinship.SAME or self._peers.is_named or not self._has_joined
         return False
 
     def _wants_silent(self, port: int) -> bool:
