@@ -326,6 +326,9 @@ class History:
                 "refuses this one any more",
                 "cannot join this",
             }
+        if self.layout == "vpn":
+            # A new member advertises an unreachable address at first, where a handover may dial it.
+            explained.add("before its next runner confirmed")
         for name, texts in self.site.warnings.items():
             for text in texts:
                 is_explained = any(words in text for words in explained | self.excuses[name])
