@@ -229,7 +229,6 @@ def test_a_damaged_store_stops_the_start_of_a_program_and_of_an_agent(path):
 
 WITHOUT_SQLITE = """
 import sqlite3, sys
-from functools import partial
 from tests.cli.processes import refusal
 from trio_gossip import ConfigError, start_member
 from trio_gossip.testing import GossipNetwork
@@ -240,7 +239,7 @@ store, version = sys.argv[1:]
 if version == "none":
     sys.modules["sqlite3"] = None
 else:
-    sqlite3.connect, sqlite3.sqlite_version = partial(sqlite3.connect, factory=Old), version
+    sqlite3.Connection, sqlite3.sqlite_version = Old, version
 print(refusal("agent", "--bind", "127.0.0.1:0", "--check-config", "--store", store), end="")
 print(refusal("backup", store, store + "2"), end="")
 async def in_kit():
