@@ -15,8 +15,8 @@ from trio_gossip._bootstrap.arguments import as_config_error
 from trio_gossip._bootstrap.ports import listen, may_be_seed
 from trio_gossip._bootstrap.security import Security, SecuritySettings
 from trio_gossip._model.addresses import parse_address
+from trio_gossip._process.fork import loading
 from trio_gossip._runtime.stand_in import TEST_MACHINE
-from trio_gossip._util.fork import loading
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Sequence

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from trio_gossip._process.fork import loading
 from trio_gossip._runtime.exceptions import raise_unwrapped
-from trio_gossip._util.fork import loading
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator

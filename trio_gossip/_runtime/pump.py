@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from trio_gossip._runtime.poller import current_poller
+from trio_gossip._process.poller import current_poller
 from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec.messages import ServiceRequest
 from trio_gossip.services._rpc.channel import encode_life

@@ -13,10 +13,10 @@ import trio
 from trio_gossip._api.cluster import Cluster
 from trio_gossip._model.addresses import Address, parse_address
 from trio_gossip._model.errors import ConfigError
+from trio_gossip._process.fork import close_in_children
 from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip._runtime.exposure import is_reachable
 from trio_gossip._util.binding import allow_rebinding, is_in_use, share_port, take_connections
-from trio_gossip._util.fork import close_in_children
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.variables import WHOLE_PLACEHOLDER, checked_variable, unquoted
 from trio_gossip.web._app import Site

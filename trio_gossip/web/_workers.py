@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import attrs
 import trio
 
-from trio_gossip._util.fork import close_in_children
+from trio_gossip._process.fork import close_in_children
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.throttle import LogThrottle
 from trio_gossip.web._http import LOG_INTERVAL_SECONDS

@@ -31,7 +31,7 @@ import asyncio, atexit, ctypes, os, signal, sys, threading, time
 from contextlib import suppress
 from functools import partial
 from trio_gossip import Config, open_member, start_member
-from trio_gossip._bootstrap import signals
+from trio_gossip._process import signals
 
 signal.alarm(50)
 name, seed = sys.argv[1:]

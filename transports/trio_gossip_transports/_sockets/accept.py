@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from trio_gossip._util.fork import close_in_children
+from trio_gossip._process.fork import close_in_children
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.throttle import LogThrottle
 from trio_gossip_transports._sockets.addresses import address_of

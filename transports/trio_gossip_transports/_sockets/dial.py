@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from trio_gossip._model.addresses import Address, canonical_host
-from trio_gossip._util.fork import close_in_children
+from trio_gossip._process.fork import close_in_children
 from trio_gossip_transports._sockets.addresses import look_up, parse_literal
 from trio_gossip_transports._sockets.bind import is_vacant
 from trio_gossip_transports._sockets.open_files import keep_files_available

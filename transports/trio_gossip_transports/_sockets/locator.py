@@ -15,7 +15,7 @@ import trio
 from trio_gossip._model.addresses import Address, is_ip
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.locator import ServiceRecord
-from trio_gossip._util.fork import close_in_children, loading
+from trio_gossip._process.fork import close_in_children, loading
 from trio_gossip._util.run_mark import find_test_run
 from trio_gossip_transports._sockets.accept import Accepter
 from trio_gossip_transports._sockets.advertise import is_local

@@ -17,8 +17,8 @@ import trio
 
 from trio_gossip._model.addresses import PORT_DEFAULT, Address, canonical_host
 from trio_gossip._model.locator import QUERY_PREFIX, Locator
+from trio_gossip._process.fork import close_in_children
 from trio_gossip._util.exports import exported_from
-from trio_gossip._util.fork import close_in_children
 from trio_gossip.transport import Packet, Refused, Transport
 from trio_gossip_transports._sockets.accept import Accepter
 from trio_gossip_transports._sockets.addresses import AddressBook, address_of, parse_literal

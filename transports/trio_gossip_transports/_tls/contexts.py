@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 from typing import TYPE_CHECKING
 
-from trio_gossip._util.fork import loading
+from trio_gossip._process.fork import loading
 
 if TYPE_CHECKING:
     from os import PathLike

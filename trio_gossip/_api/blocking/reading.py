@@ -9,9 +9,9 @@ from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar, cast
 
-from trio_gossip._api.blocking.program_end import PROGRAM
 from trio_gossip._model.errors import GossipError, LocalProtocolError
 from trio_gossip._model.events import Event
+from trio_gossip._process.program_end import PROGRAM
 from trio_gossip._util.exports import named_in_errors
 from trio_gossip._util.real_clock import monotonic
 

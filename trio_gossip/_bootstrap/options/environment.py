@@ -11,7 +11,7 @@ from trio_gossip._bootstrap.options.settings import SETTINGS
 from trio_gossip._bootstrap.options.table import BY_NAME, OPTIONS
 from trio_gossip._model.addresses import Address, split_seeds
 from trio_gossip._model.errors import ConfigError
-from trio_gossip._util.fork import loading
+from trio_gossip._process.fork import loading
 from trio_gossip._util.text import in_one_line, visible
 from trio_gossip._util.variables import checked_variable, unquoted
 

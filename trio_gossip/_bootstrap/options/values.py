@@ -18,7 +18,7 @@ from trio_gossip._model.config.validation import PACKET_BYTES_MIN
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.members import Versions
 from trio_gossip._model.seeds import parse_seed
-from trio_gossip._util.fork import loading
+from trio_gossip._process.fork import loading
 from trio_gossip._util.text import describe_os_error
 from trio_gossip._util.variables import QUOTED, unquoted
 from trio_gossip.codec import DecodeError

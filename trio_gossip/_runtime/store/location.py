@@ -24,8 +24,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.errors import ConfigError
+from trio_gossip._process.fork import call_in_children, register_fork_hooks
 from trio_gossip._util.atomic_file import create_private, replacing
-from trio_gossip._util.fork import call_in_children
 from trio_gossip._util.text import describe_os_error
 
 if sys.platform != "win32":
@@ -80,8 +80,7 @@ class _Transactions:
 
 _transactions: Final = _Transactions()
 call_in_children(_transactions.in_child)
-if hasattr(os, "register_at_fork"):  # not on Windows, which has no fork
-    os.register_at_fork(before=_transactions.before_fork, after_in_parent=_transactions.after_fork)
+register_fork_hooks(before=_transactions.before_fork, after_in_parent=_transactions.after_fork)
 
 
 class UnusableError(Exception):

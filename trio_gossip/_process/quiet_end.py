@@ -1,4 +1,4 @@
-"""The end of a job's offer because its member has stopped, which nobody should report."""
+"""The end of a job's offer because its member has stopped, which Python should not print."""
 
 from __future__ import annotations
 
@@ -24,13 +24,11 @@ class _TaskEndedError(_OfferEndedError, asyncio.CancelledError):
 
 def end_of_task(error: ClusterStoppedError) -> ClusterStoppedError:
     """Return the error that ends an offer in the current asyncio task."""
-    _hide_from_sentry()
     return _TaskEndedError(str(error))
 
 
 def end_of_thread(error: ClusterStoppedError) -> ClusterStoppedError:
     """Return the error that ends an offer in the current thread, which will not print it."""
-    _hide_from_sentry()
     me: Any = threading.current_thread()
     report = getattr(me, "_invoke_excepthook", None)
 
@@ -40,18 +38,3 @@ def end_of_thread(error: ClusterStoppedError) -> ClusterStoppedError:
 
     me._invoke_excepthook = report_others  # unlike threading.excepthook, this is for one thread
     return _OfferEndedError(str(error))
-
-
-def _hide_from_sentry() -> None:
-    """Filter the error in Sentry's scope of this task or thread.
-
-    Sentry reports any :exc:`Exception` that ends one. The error has to be an ``Exception``, so that
-    ``except ClusterStoppedError`` catches it.
-    """
-    get_scope = getattr(sys.modules.get("sentry_sdk"), "get_isolation_scope", None)
-    if get_scope is not None:
-        get_scope().add_error_processor(_drop, _OfferEndedError)
-
-
-def _drop(_event: object, _error: object) -> None:
-    return None

@@ -106,8 +106,13 @@ def _clean_up() -> None:
         _marker[0] = 1
 
 
-if hasattr(os, "register_at_fork"):  # not on Windows, which has no fork
-    os.register_at_fork(after_in_child=_clean_up)
-    os.register_at_fork(
-        before=loading.acquire, after_in_parent=loading.release, after_in_child=loading.release
-    )
+def register_fork_hooks(**hooks: Callable[[], object]) -> None:
+    """Call :func:`os.register_at_fork`, except on Windows, which has no fork."""
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(**hooks)
+
+
+register_fork_hooks(after_in_child=_clean_up)
+register_fork_hooks(
+    before=loading.acquire, after_in_parent=loading.release, after_in_child=loading.release
+)

@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from trio_gossip._runtime.loop_lag import current_meter
 from trio_gossip._util.real_clock import RealClock, monotonic
 
 if TYPE_CHECKING:
@@ -44,7 +43,8 @@ class Poller(RealClock):
     _next_deadline: Callable[[], float]
     _trio_descriptor: int
 
-    def __init__(self) -> None:
+    def __init__(self, find_meter: Callable[[], trio.abc.Instrument | None]) -> None:
+        self._find_meter = find_meter
         self._readers: dict[int, Callable[[], bool]] = {}
         self._poll: _Epoll | None = None
 
@@ -103,7 +103,7 @@ class Poller(RealClock):
         readers, now = self._readers, monotonic()
         if len(readers) < 2:  # the mailbox alone is not worth a second poll
             return deadline - now
-        meter, busy = current_meter(), 0.0
+        meter, busy = self._find_meter(), 0.0
         while self._poll is not None and now < deadline and busy < BUSY_SECONDS:
             timeout = min(deadline - now, SLEEP_SECONDS_MAX)
             if meter is not None:

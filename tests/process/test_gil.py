@@ -11,8 +11,8 @@ import trio
 import trio.testing
 
 from trio_gossip import Config, start_member
-from trio_gossip._api.blocking import gil
-from trio_gossip._api.blocking.gil import CALM_SECONDS, SHORT_INTERVAL, GilWatch
+from trio_gossip._process import gil
+from trio_gossip._process.gil import CALM_SECONDS, SHORT_INTERVAL, GilWatch
 
 DEFAULT = 0.005
 

@@ -17,9 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from trio_gossip._util.coroutine_proxy import CoroutineProxy
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
-
-    from trio_gossip._runtime.jobs.run import JobRun
+    from collections.abc import Callable, Coroutine
 
 Result = TypeVar("Result")
 
@@ -30,18 +28,19 @@ RECANCEL_SECONDS: Final = 1.0
 class Recancelled(CoroutineProxy[Result]):
     """A job's function in the current asyncio task."""
 
-    def __init__(self, coroutine: Coroutine[Any, Any, Result], run: JobRun) -> None:
+    def __init__(
+        self, coroutine: Coroutine[Any, Any, Result], is_stopping: Callable[[], bool]
+    ) -> None:
         super().__init__(coroutine)
         task = asyncio.current_task()
         assert task is not None, "the function has a task of its own"
-        self._task, self._run = task, run
+        self._task, self._is_stopping = task, is_stopping
         self._delivered: weakref.ref[BaseException] | None = None
         self._is_repeat = False
-        run._cancel_again = self._cancel_from_thread
 
     def throw(self, error: BaseException, *_: object) -> Any:
         """Raise an error in the function, and keep track of a cancellation of the run."""
-        is_stop = isinstance(error, asyncio.CancelledError) and self._run._stopping.is_set()
+        is_stop = isinstance(error, asyncio.CancelledError) and self._is_stopping()
         if not is_stop or self._delivered is not None:
             return self._coroutine.throw(error)
         awaited = self._deliver(error.args)
@@ -76,6 +75,7 @@ class Recancelled(CoroutineProxy[Result]):
         self._delivered, self._is_repeat = None, True
         self._task.cancel()
 
-    def _cancel_from_thread(self) -> None:
+    def cancel_from_thread(self) -> None:
+        """Cancel the function again, even if it is cleaning up."""
         with suppress(RuntimeError):  # the loop is closed
             self._task.get_loop().call_soon_threadsafe(self._cancel)

@@ -9,7 +9,8 @@ from contextlib import ExitStack, asynccontextmanager
 import pytest
 import trio
 
-from trio_gossip._runtime.poller import Poller
+from trio_gossip._process.poller import Poller
+from trio_gossip._runtime.loop_lag import current_meter
 from trio_gossip._runtime.pump import PROTOCOL_ERROR, READ_BYTES, Pump
 from trio_gossip.codec import DecodeError
 from trio_gossip.transport import send_nowait
@@ -32,7 +33,7 @@ def run(test):
         with trio.fail_after(30):
             await test(poller, pair)
 
-    poller = Poller()
+    poller = Poller(current_meter)
     with ExitStack() as stack:
         stack.callback(poller.close)
         trio.run(main, poller, stack, clock=poller)

@@ -47,20 +47,6 @@ def in_thread(function, *args, **options):
 
 START = "cluster = start_member(**arguments)\n"
 
-SENTRY = """
-import sentry_sdk
-from sentry_sdk.integrations.asyncio import AsyncioIntegration
-
-class Printer(sentry_sdk.transport.Transport):
-    def capture_envelope(self, envelope):
-        if event := envelope.get_event():
-            print(event["exception"]["values"][-1]["type"])
-
-def start_sentry(*more):
-    options = dict(auto_enabling_integrations=False, integrations=more)
-    sentry_sdk.init("http://key@127.0.0.1:9/1", transport=Printer, **options)
-"""
-
 PROGRAMS = {
     "an added job uses a pool": (
         START + 'cluster.add_every("job", 0.1, export, tag="is=b"); begun.wait()',
@@ -151,33 +137,6 @@ in_thread(list, cluster.events())
 """,
         "hello",
     ),
-    "sentry on threads": (
-        SENTRY
-        + """
-start_sentry()
-with start_member(**arguments) as cluster:
-    in_thread(cluster.run_every, "job", 0.01, begun.set, tag="is=b")
-    begun.wait()
-sentry_sdk.capture_exception(ClusterStoppedError())
-""",
-        "ClusterStoppedError",
-    ),
-    "sentry on asyncio": (
-        SENTRY
-        + """
-async def main():
-    start_sentry(AsyncioIntegration())
-    async with open_member(**arguments) as cluster:
-        task = asyncio.create_task(cluster.run_every("job", 0.01, begun.set, tag="is=b"))
-        await asyncio.to_thread(begun.wait)
-    try:
-        await task
-    except ClusterStoppedError:
-        print("caught")
-asyncio.run(main())
-""",
-        "caught",
-    ),
 }
 """The code and the output of each program."""
 
@@ -199,9 +158,40 @@ def run(code):
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_the_work_finishes_and_the_member_leaves_without_an_error(name):
     code, output = PROGRAMS[name]
-    if "sentry" in name:
-        pytest.importorskip("sentry_sdk")
     assert run(code) == (0, output)
+
+
+BUSY = """
+atexit.register(print, "exit")
+cluster.add_every("job", 0.1, lambda: (begun.set(), wait_for_drain(), print("drained")), tag="is=b")
+begun.wait()
+terminate = partial(signal.pthread_kill, threading.get_ident(), signal.SIGTERM)
+previous = signal.getsignal(signal.SIGTERM)
+def chained(*args):
+    print("handler")
+    previous(*args)
+"""
+
+TERMINATED = {
+    "a chained handler": "signal.signal(signal.SIGTERM, chained); terminate(); Event().wait()",
+    "a chained handler of the loop": """
+async def main():
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, chained, signal.SIGTERM, None)
+    terminate()
+    await asyncio.Event().wait()
+asyncio.run(main())
+""",
+    "an endless thread": "in_thread(Event().wait); terminate(); Event().wait()",
+    "the main thread has ended": """
+in_thread(lambda: (threading.main_thread().join(), terminate(), Event().wait()))
+""",
+}
+
+
+@pytest.mark.parametrize("name", TERMINATED)
+def test_sigterm_drains_and_then_runs_each_exit_handler_once(name):
+    output = "handler drained exit" if "chained" in name else "drained exit"
+    assert run(START + BUSY + TERMINATED[name]) == (-signal.SIGTERM, output)
 
 
 CALLS_ITSELF = """

@@ -12,24 +12,30 @@ job. Such a thread would keep the process alive for ever, so it gets :exc:`Syste
 
 from __future__ import annotations
 
+import atexit
 import math
+import os
 import sys
 import threading
 from contextlib import contextmanager, suppress
 from importlib import import_module
+from multiprocessing.util import Finalize, register_after_fork
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
-from trio_gossip._util.fork import call_in_children
+from trio_gossip._process.fork import call_in_children
 from trio_gossip._util.real_clock import monotonic
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Generator
+    from collections.abc import Callable, Collection, Generator
     from concurrent.futures import Future
 
 R = TypeVar("R")
 
 FOLLOW_SECONDS: Final = 1.0
 """Seconds after which a thread that waits for a member no longer keeps the program running."""
+
+_EXIT_PRIORITY: Final = 100
+"""Priority among multiprocessing's exit handlers. It joins child processes later, at 0."""
 
 _POLL_SECONDS: Final = 0.02
 """Interval at which threads are checked once the main thread has ended. Python has no event for
@@ -44,6 +50,26 @@ _POOLS: Final = {
     "concurrent.futures.process": "_threads_wakeups",
 }
 """The modules of Python's pools, each with the attribute that lists its threads."""
+
+
+class ExitHandler:
+    """An exit handler that, unlike those of ``atexit``, works in multiprocessing's children."""
+
+    def __init__(self, callback: Callable[[], None]) -> None:
+        self._callback: Callable[[], None] | None = callback
+        self._pid = os.getpid()
+        self._register()
+        # A child of forkserver clears its exit handlers after it has imported its target's module.
+        register_after_fork(self, ExitHandler._register)
+
+    def _register(self) -> None:
+        if self._callback is not None and self._pid == os.getpid():
+            self._finalizer = Finalize(None, self._callback, exitpriority=_EXIT_PRIORITY)
+
+    def cancel(self) -> None:
+        """Remove the handler."""
+        self._callback = None
+        self._finalizer.cancel()
 
 
 class _Member(Protocol):
@@ -80,7 +106,7 @@ class Program:
             try:
                 for name in _POOLS:  # they register their hooks on import, and the newest is first
                     import_module(name)
-                threading._register_atexit(self._at_end_of_main)  # type: ignore[attr-defined]  # pyright: ignore[reportUnknownMemberType, reportAttributeAccessIssue]
+                getattr(threading, "_register_atexit", atexit.register)(self._at_end_of_main)
             except RuntimeError:
                 self.is_ending = True
         if self.is_ending:

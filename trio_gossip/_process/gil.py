@@ -20,8 +20,7 @@ from weakref import WeakSet
 
 import trio
 
-from trio_gossip._runtime.watchdog import poll_in_task
-from trio_gossip._util.fork import call_in_children
+from trio_gossip._process.fork import call_in_children
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.real_clock import monotonic, unpatched_time
 
@@ -84,9 +83,10 @@ class GilWatch:
 
     async def poll(self, condition: Callable[[], bool]) -> None:
         """Evaluate a condition once a second in the watch's thread, and return when it is true."""
-        if not self._thread.is_alive():
-            await poll_in_task(condition)
-            return
+        while not self._thread.is_alive():
+            await trio.sleep(CHECK_SECONDS)
+            if condition():
+                return
         token, holds = trio.lowlevel.current_trio_token(), trio.Event()
         self._conditions[condition] = partial(token.run_sync_soon, holds.set)
         try:

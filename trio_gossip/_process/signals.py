@@ -31,8 +31,8 @@ import attrs
 import trio
 
 from trio_gossip._model.errors import ClusterStoppedError
-from trio_gossip._runtime.stand_in import TEST_MACHINE
-from trio_gossip._util.fork import notice_fork
+from trio_gossip._process.fork import notice_fork, register_fork_hooks
+from trio_gossip._process.libraries import find_asyncio_loop
 from trio_gossip._util.real_clock import monotonic
 
 if TYPE_CHECKING:
@@ -54,6 +54,8 @@ supervisor that signals both a process and its group.
 _INTERRUPTING: Final = frozenset({"_signal", "asyncio.runners", "trio._core._ki"})
 """Modules whose SIGINT handlers are known to interrupt the program."""
 
+_run_exit_handlers: Final[Callable[[], object]] = getattr(atexit, "_run_exitfuncs", bool)
+
 
 @attrs.define(eq=False)
 class Block:
@@ -69,18 +71,18 @@ class Block:
 
 
 @asynccontextmanager
-async def leave_at_sigterm() -> AsyncGenerator[Block]:
+async def leave_at_sigterm(*, is_simulated: bool) -> AsyncGenerator[Block]:
     """Make SIGTERM cancel the yielded block's scope, and then terminate the program.
 
     The caller must enter the scope. This does nothing if the program has its own handler or ignores
     the signal, or outside the main thread, which is the only thread that can install handlers. A
-    handler that the program installs later replaces this handler.
+    handler that the program installs later replaces this handler, and may call it.
 
     Raises:
         KeyboardInterrupt: SIGTERM was received, and the blocks of all members have ended.
     """
     block = Block()
-    handler = _Handler() if TEST_MACHINE.get() else _find_handler()
+    handler = _Handler() if is_simulated else _find_handler()
     handler.token = trio.lowlevel.current_trio_token()
     handler.blocks.append(block)
     try:
@@ -142,9 +144,7 @@ def waking_at_sigterm(
     if not (isinstance(handler, _Handler) and is_main):
         yield
         return
-    with suppress(NotImplementedError):  # on Windows
-        loop.add_signal_handler(signal.SIGTERM, int)  # installs the loop's wakeup descriptor
-    signal.signal(signal.SIGTERM, handler)
+    handler.install(loop)
     handler.loop_blocks += 1
     try:
         yield
@@ -206,6 +206,13 @@ class _Handler:
         """Return whether SIGTERM has arrived."""
         return self._called_at < math.inf
 
+    def install(self, loop: AbstractEventLoop | None) -> None:
+        """Replace the handler of the process, and that of ``loop``."""
+        if loop is not None:
+            with suppress(NotImplementedError):  # on Windows
+                loop.add_signal_handler(signal.SIGTERM, int)  # installs its wakeup descriptor
+        signal.signal(signal.SIGTERM, self)
+
     def release(self) -> None:
         """Restore the default action, unless a member is left or the process is terminating."""
         if not (self.was_called or self.has_members()) and signal.getsignal(signal.SIGTERM) is self:
@@ -227,6 +234,10 @@ class _Handler:
         if self.was_called or not self.has_members():
             _end()
         self._called_at = monotonic()
+        if signal.getsignal(signal.SIGTERM) is not self:
+            # The program's handler has passed the signal on. The second stage starts with another
+            # SIGTERM, which has to arrive here and must not run that handler again.
+            self.install(find_asyncio_loop())
         self._previous_excepthook, sys.excepthook = sys.excepthook, self._excepthook
         for name in ("click.globals", "typer._click.globals"):
             get_context = getattr(sys.modules.get(name), "get_current_context", None)
@@ -275,6 +286,9 @@ class _Handler:
         processes = sys.modules.get("multiprocessing.util")
         is_exiting = processes is not None and processes.is_exiting()
         if is_exiting or getattr(threading, "_SHUTTING_DOWN", False) or _is_pool_worker():
+            # Python starts the exit handlers only when the main thread is the last to wait for.
+            if sum(not each.daemon for each in threading.enumerate()) > 1:
+                self._run_exit_handlers_early()
             self.end_all()
         interrupt = signal.getsignal(signal.SIGINT)
         members = tuple(self.threads)
@@ -307,6 +321,7 @@ class _Handler:
     ) -> None:
         """Terminate by SIGTERM if the exception is the interrupt; otherwise print the exception."""
         if _is_interrupt(error):
+            self._run_exit_handlers_early()
             self.end_all()
         self._previous_excepthook(kind, error, trace)
 
@@ -321,8 +336,17 @@ class _Handler:
     def _end_at_exit(self, pid: int) -> None:
         atexit.unregister(self._end_at_exit)
         if pid == os.getpid():
-            atexit._run_exitfuncs()  # pyright: ignore[reportPrivateUsage] - the older ones
+            _run_exit_handlers()  # the older ones
             self.end_all()
+
+    def _run_exit_handlers_early(self) -> None:
+        """Run the exit handlers without waiting for threads and children, which got no signal."""
+        if (processes := sys.modules.get("multiprocessing.util")) is not None:
+            if processes.process.parent_process() is not None:  # the handlers may be the parent's
+                return
+            atexit.unregister(getattr(processes, "_exit_function", bool))
+        atexit.unregister(self._end_at_exit)
+        _run_exit_handlers()
 
     def _end_child(self) -> None:
         if _is_interrupt(sys.exc_info()[1]):
@@ -350,9 +374,7 @@ def _is_pool_worker() -> bool:
 
 def _raise_interrupt() -> None:
     """Raise KeyboardInterrupt in the main thread; under asyncio, between two steps of tasks."""
-    asyncio = sys.modules.get("asyncio")
-    loop = None if asyncio is None else asyncio._get_running_loop()
-    if loop is None:
+    if (loop := find_asyncio_loop()) is None:
         raise KeyboardInterrupt
     loop.call_soon_threadsafe(signal.default_int_handler, signal.SIGINT, None)
 
@@ -374,5 +396,4 @@ def _forget_in_child() -> None:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
 
-if hasattr(os, "register_at_fork"):  # not on Windows, which has no fork
-    os.register_at_fork(after_in_child=_forget_in_child)
+register_fork_hooks(after_in_child=_forget_in_child)

@@ -1,0 +1,47 @@
+"""All that reaches into the process which hosts a member.
+
+Code belongs here if it handles signals, exits or forks, changes the interpreter's settings, reads
+frames, or uses a private name of Python or of another library. Each use needs a promise of the
+manual, and does without a private name that is missing. The promises are in
+``docs/shutdown_rules.rst``, unless another page is named.
+
+``signals``
+    * A SIGTERM handler, and the module of the SIGINT handler: SIGTERM drains, then acts as Ctrl-C.
+    * ``PyOS_getsig``: a server's own handler runs instead, also one that is written in C.
+    * ``sys.excepthook``, click's context, multiprocessing's finalizers, and
+      ``threading._SHUTTING_DOWN``: the process ends by the signal, without a traceback.
+    * ``atexit._run_exitfuncs`` and multiprocessing's ``_exit_function``: exit handlers run first.
+    * ``Process._target``: a pool's worker does not pass the interrupt to its parent.
+``program_end``
+    * A finalizer of multiprocessing: a member leaves at exit, also in a child process.
+    * ``threading._register_atexit``: calls and jobs finish while thread pools still work.
+    * The pools' tables of threads, and the top frame of each: a program that is still working in a
+      pool has not ended.
+``libraries``
+    * Celery's shutdown signal: a worker's member leaves at exit.
+    * The name of anyio's backend: a cancelled block is shielded while it drains (``shutdown.rst``).
+``fork``
+    * Hooks for ``fork()``: a child does not hold its parent's ports or store.
+    * Trio's thread cache: a worker that uWSGI has forked can start a member (``frameworks.rst``).
+``gil``
+    * The switch interval: threads that compute do not get the member declared failed.
+``quiet_end``
+    * ``Thread._invoke_excepthook``: a thread that offers a job ends with its member, without a
+      traceback (``job_rules.rst``).
+``recancel``
+    * A weak reference to the cancellation, and ``_asyncio_future_blocking``: a function that
+      swallows its cancellation is cancelled again (``job_rules.rst``).
+``job_frames``
+    * The frames of a ``SystemExit``: a signal handler's exit ends the program, whereas a job's own
+      exit ends only its run (``jobs.rst``).
+    * Bytecode and error texts: a function that needs the loop only to make the awaitable that it
+      returns still works (``job_rules.rst``).
+``django_connections``
+    * Django's connections of a thread: jobs and handlers release them (``frameworks.rst``).
+``poller``
+    * Three attributes of trio's run loop: the measured speed of calls on asyncio and threads.
+
+``tests/project/test_layout.py`` keeps such code out of the rest of the library. It exempts the
+command line, which owns its process, and the test kit. Two changes use only public names and stay
+with their only users: the transports' limit of open files, and the adapters' shutdown hooks.
+"""
