@@ -7,10 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry import context, propagate, trace
-from opentelemetry.context import (
-    _SUPPRESS_INSTRUMENTATION_KEY,  # pyright: ignore[reportPrivateUsage] - it has no public name
-    Context,
-)
+from opentelemetry.context import Context
 from opentelemetry.trace import SpanKind, StatusCode
 
 from trio_gossip._model.errors import AnswerError
@@ -132,8 +129,6 @@ class _Tracer:
         return partial(context.attach, context.get_current())
 
     def start_client(self, name: str) -> _Span:
-        if context.get_value(_SUPPRESS_INSTRUMENTATION_KEY):
-            return _Span(trace.INVALID_SPAN, Context(), SpanKind.CLIENT)
         return self._start(name, context.get_current(), SpanKind.CLIENT, {})
 
     def start_server(self, name: str, local: Member, caller: str, fields: dict[str, str]) -> _Span:
@@ -142,6 +137,9 @@ class _Tracer:
             parent = propagate.extract(fields, parent)
         attributes = {**_describe_server(local), "trio_gossip.caller": caller}
         return self._start(name, parent, SpanKind.SERVER, attributes)
+
+    def no_span(self) -> _Span:
+        return _Span(trace.INVALID_SPAN, Context(), SpanKind.INTERNAL)
 
     def start_job(self, key: str, member: str, period: float | None) -> _Span:
         attributes: dict[str, Any] = {"trio_gossip.job.key": key, "trio_gossip.member": member}

@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 import trio
-from opentelemetry import baggage, context, propagate
+from opentelemetry import baggage, propagate
 from opentelemetry.baggage.propagation import W3CBaggagePropagator
 from opentelemetry.sdk.trace import SpanProcessor
 from opentelemetry.trace import SpanKind, StatusCode
@@ -196,14 +196,13 @@ async def test_interleaved_requests_of_any_size_keep_their_own_contexts(members,
     assert spans.paths() == ["client work > server work > inner"] * len(sizes)
 
 
-async def test_a_suppressed_call_does_not_get_the_context_of_a_refused_one(members, spans):
+async def test_a_call_does_not_get_the_context_of_a_refused_one(members, spans, monkeypatch):
     a = members[0]
     with with_baggage("user", "ann"), pytest.raises(QuestionRefusedError):
         await a.ask("b", "unknown")
-    token = context.attach(context.set_value(context._SUPPRESS_INSTRUMENTATION_KEY, True))
+    monkeypatch.setattr("opentelemetry.propagate.inject", lambda *_: None)
     assert await a.ask("b", "work") == b"None"
-    context.detach(token)
-    assert spans.paths() == ["client unknown", "server work > inner"]
+    assert spans.paths() == ["client unknown", "client work", "server work > inner"]
 
 
 @pytest.mark.long
@@ -298,7 +297,7 @@ async def test_a_failed_run_has_the_error_status(members, spans, seconds, error)
 
 async def test_a_run_that_is_stopped_has_no_error(gossip_network, spans):
     async with gossip_network.clusters("a") as (a,):
-        a.add_singleton("lead", trio.sleep_forever)
+        a.add_every("lead", 20, trio.sleep_forever)
         await trio.sleep(30)
     (run,) = spans.of(SpanKind.INTERNAL)
     assert run.attributes["trio_gossip.job.outcome"] == "interrupted"

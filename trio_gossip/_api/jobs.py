@@ -88,7 +88,7 @@ class JobsMixin(OwnersMixin):
 
         The arguments are those of :meth:`run_while_owner`. If the function raises, the next member
         takes over, and this one offers the job again after a pause that grows from a second to a
-        minute.
+        minute. If it returns, the job ends on all members, with a warning.
         """
         maker = self._maker(key, tag, majority_of, voters, sticky, is_added=True)
         return self._add(maker.singleton(), function, args)

@@ -49,6 +49,10 @@ class Tracer(Protocol):
         """Start the span of an incoming call, as a child of the span in ``fields``."""
         ...
 
+    def no_span(self) -> Span:
+        """Return a span that records nothing, and in which each new span starts a trace."""
+        ...
+
     def start_job(self, key: str, member: str, period: float | None) -> Span:
         """Start the span of a job's run, as the root of a trace."""
         ...

@@ -144,5 +144,5 @@ def test_jobs_on_threads(spans):
         assert trace.get_current_span() is outer
         a.add_singleton("added", lambda: (work(spans), done.set()))
         assert done.wait(PATIENCE)
-    assert spans.paths() == ["job added > inner", "job here > inner", "outer"]
+    assert spans.paths() == ["inner", "job here > inner", "outer"]
     assert not spans.errors()

@@ -39,6 +39,36 @@ async def test_a_removed_job_can_be_added_again_at_once(three):
     assert runs == [1, 2, 1, 2]
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(("seconds", "warnings"), [(1, 1), (99, 0)])
+async def test_a_singleton_warns_if_it_returns(three, caplog, seconds, warnings):
+    handle = three[0].add_singleton("job", lambda: trio.sleep(seconds))  # noqa: ASYNC105 - awaited
+    await trio.sleep(3)
+    handle.remove()
+    await trio.sleep(1)
+    assert caplog.text.count("the singleton job 'job' has returned") == warnings
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("leaves_after", "count"), [(0.5, 2), (1.1, 2), (3, 1)])
+async def test_a_run_that_raises_as_its_member_leaves_is_repeated(three, leaves_after, count):
+    runs, began = [], trio.Event()
+
+    async def dump():
+        runs.append(1)
+        began.set()
+        await trio.sleep(1)
+        raise ChildProcessError
+
+    for each in three:
+        each.add_every("job", 30, dump, again=True)
+    await began.wait()
+    await trio.sleep(leaves_after)
+    await three[0].leave()
+    await trio.sleep(10)
+    assert len(runs) == count
+
+
 async def needs_two(one, two):
     pass
 

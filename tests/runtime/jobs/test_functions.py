@@ -15,8 +15,7 @@ import trio
 import trio.testing
 
 from tests.runtime.jobs.test_hosted import HERE, PATIENCE, play
-from trio_gossip import JobFailedError, current_job, open_member, start_member
-from trio_gossip._runtime.jobs.function import _seems_async
+from trio_gossip import Call, JobFailedError, current_job, open_member, start_member
 from trio_gossip.testing.kit.loop import VirtualLoop
 
 TENANT = ContextVar("tenant")
@@ -38,39 +37,62 @@ class Callable:
         pass
 
 
-def test_what_counts_as_async():
+def test_only_an_async_def_needs_no_thread(monkeypatch):
+    monkeypatch.setattr("trio_gossip._runtime.jobs.function.Threads.call", call := AsyncMock())
     thing = Callable()
-    assert all(map(_seems_async, [nothing, partial(nothing, 1), thing, thing.method, AsyncMock()]))
-    assert _seems_async(wraps(nothing)(lambda: None))
-    assert all(
-        map(_seems_async, [lambda: nothing(1), lambda: thing.method(), lambda: asyncio.gather()])
-    )
-    plain = [print, Callable, lambda: print(1), lambda: asyncio.run(nothing())]
-    plain += [wraps(nothing)(lambda: asyncio.run(nothing())), lambda: trio.from_thread.run_sync(id)]
-    plain += [lambda: asyncio.run_coroutine_threadsafe(nothing(), thing).result()]
-    plain += [lambda: run_sync(nothing()), wraps(nothing)(lambda: run_sync(nothing()))]
-    assert not any(map(_seems_async, plain))
+    in_loop = [nothing, partial(nothing, 1), thing, partial(thing), thing.method, AsyncMock()]
+    plain = [Callable, lambda: nothing(1), wraps(nothing)(lambda: None)]
+
+    async def main(network):
+        async with network.clusters("a") as (a,):
+            for number, function in enumerate(in_loop + plain):
+                call.reset_mock()
+                await a.run_once(str(number), function, attempts=1)
+                assert call.called == (function in plain)
+
+    play(main)
 
 
-@pytest.mark.parametrize("returns_zero", [False, True])
-def test_a_function_that_returns_nothing_is_not_called_again_for_lack_of_a_loop(returns_zero):
+def send(mails):
+    mails.append(1)
+    asyncio.get_running_loop()
+    return len(mails)
+
+
+@pytest.mark.parametrize("function", [send, lambda mails: str(send(mails))])
+def test_a_function_that_lacks_the_loop_amid_its_work_is_called_once(function):
     mails = []
-
-    def report():
-        mails.append(1)
-        asyncio.get_running_loop()
-
-    def command():
-        report()
-        return 0
 
     async def main(network):
         async with network.clusters("a") as (a,):
             with pytest.raises(JobFailedError, match="no running event loop"):
-                await a.run_once("job", command if returns_zero else report, attempts=1)
+                await a.run_once("job", function, mails, attempts=1)
 
     play(main)
     assert mails == [1]
+
+
+@pytest.mark.parametrize("function", [lambda: nothing(1), lambda: generator()])
+def test_a_blocking_call_does_not_record_work_that_was_only_returned(function):
+    with start_member("a", HERE) as member, pytest.raises(JobFailedError, match="TypeError"):
+        member.run_once("job", function, attempts=1)
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are lazy from Python 3.14")
+def test_annotations_may_name_what_only_type_checkers_import():
+    class RefusedError(Exception):
+        def __init__(self, order: Order, data: bytes):  # noqa: F821
+            self.data = data
+
+    def refuse(order: Order):  # noqa: F821
+        raise RefusedError(order, b"data")
+
+    with start_member("a", HERE) as member:
+        member.add_cron("job", "@yearly", refuse, 1)
+        member.answers(call := Call("refuse", int, int, errors=[RefusedError]))(refuse)
+        with pytest.raises(RefusedError) as caught:
+            member.ask("a", call, 1)
+    assert caught.value.data == b"data"
 
 
 @pytest.mark.long
@@ -115,7 +137,7 @@ def test_ctrl_c_on_trio_keeps_a_job_until_its_thread_has_ended():
 
     def migrate():
         signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
-        assert current_job()._stopping.wait(PATIENCE)
+        assert current_job()._run.stopping.wait(PATIENCE)
         trio.from_thread.run(wait_until_idle, trio_token=token)
         steps.append("migrated")
 
@@ -281,13 +303,11 @@ def stuck(monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_plain", [False, True])
-def test_threads_that_outlast_their_timeout_are_logged_and_do_not_pile_up(stuck, is_plain, caplog):
+def test_threads_that_outlast_their_timeout_are_logged_and_do_not_pile_up(stuck, caplog):
     async def main(network):
         async with network.clusters("a", "b", job_patience=5) as members:
             for each in members:
-                call = [stuck] if is_plain else [asyncio.to_thread, stuck]
-                each.add_every("job", 1, *call, each.local.name, timeout=0.5)
+                each.add_every("job", 1, stuck, each.local.name, timeout=0.5)
             for count in (1, 2):
                 while len(stuck.began) < count:
                     await asyncio.sleep(0.1)
@@ -311,7 +331,7 @@ def test_a_singleton_waits_quietly_for_the_run_of_the_periodic_job_that_it_repla
             while not stuck.began:
                 await asyncio.sleep(0.1)
             handle.remove()
-            a.add_singleton("job", lambda: asyncio.sleep(0, began.set()))
+            a.add_singleton("job", AsyncMock(side_effect=began.set))
             await asyncio.sleep(1)
             assert not began.is_set()
             stuck.released.set()

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from trio_gossip._api.typed.declarations import Call
 from trio_gossip._model.errors import AnswerError
 from trio_gossip._runtime.callbacks import call_async
+from trio_gossip._util.signatures import signature_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -78,7 +79,7 @@ def _check_handler(call: Call[Any, Any], function: Any, *, is_async: bool) -> No
     if is_async and is_plain and inner.__name__ != "<lambda>":
         raise TypeError(f"{what} must be an async function")
     try:
-        signature = inspect.signature(function, follow_wrapped=False)
+        signature = signature_of(function, follow_wrapped=False)
     except ValueError:  # a built-in function
         return
     try:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import sys
 from contextlib import suppress
 from types import MemberDescriptorType, SimpleNamespace
@@ -11,14 +10,15 @@ from typing import Any, Final, get_type_hints
 from trio_gossip._api.typed.conversion import Codec
 from trio_gossip._api.typed.round_trip import is_equal, is_record
 from trio_gossip._util.json_values import dump_json, load_json
+from trio_gossip._util.signatures import annotations_of, signature_of
 
 _OS_FIELDS: Final = ("errno", "strerror", "filename", "filename2")
 
 
 def _annotations(annotated: Any) -> dict[str, Any]:
     """Return the annotations of a class or a function, which may be text."""
-    with suppress(NameError, TypeError):
-        return inspect.get_annotations(annotated)
+    with suppress(TypeError):
+        return annotations_of(annotated)
     return {}
 
 
@@ -46,7 +46,7 @@ class ErrorCodec:
 
     def _inspect(self, kind: Any) -> None:
         """Find the types and defaults of a plain class's attributes in its annotations."""
-        for name, each in inspect.signature(kind.__init__).parameters.items():
+        for name, each in signature_of(kind.__init__).parameters.items():
             is_free = name in self._slots or not hasattr(self.kind, name)
             if each.default is not each.empty and (is_free or kind is self.kind):
                 self._defaults[name] = each.default

@@ -115,4 +115,9 @@ class AddedJobs:
                 with self._jobs.resting(spec):
                     await trio.sleep(retry_pause(failures))
             else:
+                logger.warning(
+                    "the singleton job %r has returned, so no member runs it while this one stays;"
+                    " give its function a loop, or use run_once",
+                    spec.key,
+                )
                 return

@@ -1,7 +1,5 @@
 """The calls that offer jobs on this member. Each runs its function when its duty says so."""
 
-# pyright: reportPrivateUsage=false
-
 from __future__ import annotations
 
 import math
@@ -15,7 +13,7 @@ from trio_gossip._model.errors import JobFailedError
 from trio_gossip._runtime.jobs.function import Threads, in_this_run
 from trio_gossip._runtime.jobs.pace import MANY_JOBS, PLACES_MAX, Place
 from trio_gossip._runtime.jobs.reports import Reports, describe_result, logging_mistakes
-from trio_gossip._runtime.jobs.run import JobRun, as_current
+from trio_gossip._runtime.jobs.run import RunState, as_current
 from trio_gossip._runtime.tracing import TRACING
 from trio_gossip._util.logs import get_logger
 from trio_gossip.services._jobs.board import Board
@@ -39,6 +37,11 @@ REPLACE_SECONDS: Final = 0.25
 then raises an error.
 """
 
+SIGNAL_SECONDS: Final = 0.5
+"""Seconds for which a run with ``again`` that has raised waits to see whether its member leaves. A
+signal to all processes of a service can end the run's subprocess before the member handles it.
+"""
+
 THREAD_SECONDS: Final = 0.5
 """Seconds that a run's thread has to end after its timeout. It is then logged as still running."""
 
@@ -54,12 +57,13 @@ class JobCalls(ABC):
     """
 
     _has_tokens = True
+    _is_leaving = False
 
     def __init__(self, host: Host, wall: Callable[[], float]) -> None:
         self._host, self._wall = host, wall
         self.board = Board(host.config.name, host.config.floor_silent, self._wall_us, self._notify)
         self.reports = Reports(host, self.wake)
-        self.runs: dict[Job, JobRun] = {}
+        self.runs: dict[Job, RunState] = {}
         self.schedules: dict[Job, Duty] = {}
         self.threads = Threads()
         self.save: Callable[[], Awaitable[object]] | None = None
@@ -159,7 +163,7 @@ class JobCalls(ABC):
                     await self._next_change(job).wait()
             await self._host.check_running()
             run = self.runs.get(job)
-            if waiting.cancelled_caught and not (run and run._stopping.is_set()):
+            if waiting.cancelled_caught and not (run and run.stopping.is_set()):
                 return
 
     def _release_if_idle(self, job: Job) -> None:
@@ -187,41 +191,44 @@ class JobCalls(ABC):
                 return duty.abandon()
         place.leave()
         period = None if duty.period is None else duty.period / 1e6
-        run = self.runs[job] = JobRun(spec, job if self._has_tokens else None, period)
+        run = self.runs[job] = RunState(spec, job if self._has_tokens else None, period)
         outcome, failure, result = Outcome.INTERRUPTED, NO_FAILURE, None
         duty.begin(trio.current_time())
         if spec.schedule:
             host.bump("job_period")
         if (tracer := TRACING.tracer) is not None:
-            run._span = tracer.start_job(spec.key, host.config.name, period)
+            start = partial(tracer.start_job, spec.key, host.config.name, period)
+            run.span = tracer.no_span() if spec.is_singleton else start()
         watch = partial(self._watch, duty, run)
         try:
-            with run._scope, as_current(run):
-                value = await run._call(function, partial(self._insist, job, run), watch)
+            with run.scope, as_current(run):
+                value = await run.call(function, partial(self._insist, job, run), watch)
                 result = value if spec.is_singleton else None
         except Exception as error:
             failure, result = Failure.of(error), error
             self._log_error(spec)
-            if spec.is_singleton or not run._scope.cancel_called:
+            if spec.again and not (run.scope.cancel_called or self._is_leaving):
+                await trio.sleep(SIGNAL_SECONDS)
+            if spec.is_singleton or not (run.scope.cancel_called or self._is_leaving):
                 outcome = Outcome.RAISED
             if spec.is_singleton:
                 raise
         finally:
-            run._end()
+            run.end()
             del self.runs[job]
-            if run._is_finished:
+            if run.is_finished:
                 outcome = Outcome.SUCCEEDED
-            elif run._has_timed_out:
+            elif run.has_timed_out:
                 outcome = Outcome.TIMED_OUT
-            if run._span is not None:
-                run._span.end(outcome.name.lower(), result if failure != NO_FAILURE else None)
+            if run.span is not None:
+                run.span.end(outcome.name.lower(), result if failure != NO_FAILURE else None)
             duty.end(trio.current_time(), outcome, failure)
-            if run._thread is not None and not (run._thread.done() or host.stopped):
-                self._leave_thread(job.name, run._thread)
+            if run.thread is not None and not (run.thread.done() or host.stopped):
+                self._leave_thread(job.name, run.thread)
             self.signal(job)
         if isinstance(duty, SingletonDuty):
-            duty.may_be_final = not (run._checks_owners or run._scope.cancel_called)
-            if run._defers_to_owner:
+            duty.may_be_final = not (run.checks_owners or run.scope.cancel_called)
+            if run.defers_to_owner:
                 self.board.pass_on(job, to_owner=True)
         return result
 
@@ -248,13 +255,13 @@ class JobCalls(ABC):
             text = "the job %r raised an error and no longer runs on this member"
         logger.error(text, spec.key, exc_info=True)  # noqa: LOG014 - called by the handler
 
-    async def _watch(self, duty: Duty, run: JobRun) -> None:
+    async def _watch(self, duty: Duty, run: RunState) -> None:
         """Apply a run's timeout, and let its duty check on it."""
         timeout = duty.spec.timeout or math.inf
         deadline = trio.current_time() + timeout
         while True:
             now = trio.current_time()
-            if now >= deadline and not run._stopping.is_set():
+            if now >= deadline and not run.stopping.is_set():
                 self._time_out(duty, run, timeout)
                 await trio.sleep(THREAD_SECONDS)
                 self._check_thread(duty, run)
@@ -264,44 +271,44 @@ class JobCalls(ABC):
                 return
             await trio.sleep_until(until)
 
-    def _time_out(self, duty: Duty, run: JobRun, timeout: float) -> None:
-        run._has_timed_out = True
-        run._stop()
+    def _time_out(self, duty: Duty, run: RunState, timeout: float) -> None:
+        run.has_timed_out = True
+        run.stop()
         self.reports.timed_out(run.key, timeout)
         self.board.insist(duty.job, is_working=False)
         duty.time_out(trio.current_time())
         if isinstance(duty, OnceDuty):
             duty.check_limits(trio.current_time())
 
-    def _check_thread(self, duty: Duty, run: JobRun) -> None:
+    def _check_thread(self, duty: Duty, run: RunState) -> None:
         """Report a thread that has outlasted its timeout. A call that has failed does not wait."""
-        if run._thread is not None:
+        if run.thread is not None:
             self.reports.thread_left(run.key)
             if isinstance(duty, OnceDuty) and duty.has_failed:
-                run._thread_scope.cancel()
+                run.thread_scope.cancel()
 
-    async def _insist(self, job: Job, run: JobRun) -> None:
+    async def _insist(self, job: Job, run: RunState) -> None:
         """Warn of a run that does not stop when told to, and cancel it again."""
         while True:
             await trio.sleep(max(self._host.config.job_patience, 1.0))
             self.reports.stuck(run.key)
-            run._cancel_again()
+            run.cancel_again()
             has_successor = job.spec.is_once or self.board.rivals.successors(job)
-            if run._has_timed_out and run._thread is not None and has_successor:
-                run._thread_scope.cancel()
+            if run.has_timed_out and run.thread is not None and has_successor:
+                run.thread_scope.cancel()
 
     def insist_on_runs(self) -> None:
         """Keep the scheduled and once-only runs that are at work, while the event loop hangs."""
         for job, run in self.runs.items():
-            is_working = run._has_started and not (run._is_singleton or run._has_timed_out)
+            is_working = run.has_started and not (run.is_singleton or run.has_timed_out)
             self.board.insist(job, is_working=is_working)
 
     def stop(self, job: Job) -> None:
         """Tell a job's current run to stop."""
         run = self.runs.get(job)
-        if run is not None and not run._scope.cancel_called:
+        if run is not None and not run.scope.cancel_called:
             self._host.bump("job_stopped")
-            run._stop()
+            run.stop()
 
     def _notify(self, job: Job) -> None:
         is_over = job.spec.is_once and self.board.records[job.name].is_done
@@ -318,11 +325,11 @@ class JobCalls(ABC):
         """Stop waiting for the threads of the jobs that the member owns."""
         for job, run in self.runs.items():
             if job.spec.is_added:
-                run._thread_scope.cancel()
+                run.thread_scope.cancel()
 
     def end(self) -> None:
         """Stop all runs and wake all calls, because the cluster has stopped."""
         for run in self.runs.values():
-            run._stop()
-            run._thread_scope.cancel()
+            run.stop()
+            run.thread_scope.cancel()
         self.wake_calls()

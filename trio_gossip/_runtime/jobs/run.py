@@ -1,7 +1,5 @@
 """One call of a job's function: :class:`JobRun` and :func:`current_job`."""
 
-# pyright: reportPrivateUsage=false
-
 from __future__ import annotations
 
 import threading
@@ -28,7 +26,7 @@ Result = TypeVar("Result")
 
 _Helper: TypeAlias = Callable[[], Awaitable[None]]
 
-CURRENT_JOB: Final[ContextVar[JobRun]] = ContextVar("job")
+CURRENT_JOB: Final[ContextVar[RunState]] = ContextVar("job")
 
 
 @exported_from("trio_gossip")
@@ -44,31 +42,8 @@ class JobRun:
             Otherwise None.
     """
 
-    def __init__(self, spec: JobSpec, job: Job | None, period: float | None = None) -> None:
-        self.key = spec.key
-        self.period = period
-        self._job = job
-        self._token = 0
-        self._span: Span | None = None
-        self._stopping = threading.Event()
-        self._is_singleton = spec.is_singleton
-        self._saw_stop = self._is_finished = self._has_timed_out = self._has_started = False
-        self._outlives_exit = spec.is_added or not spec.is_singleton
-        self._thread: Future[Any] | None = None
-        """The end of the thread that the run waits for after its cancellation."""
-        self._cause: str | None = None
-        """The text of the run's cancellation: empty if there is none, and None if unknown."""
-        self._received: set[str] = set()
-        """The texts of the cancellations in the function that may have been the run's."""
-        self._checks_owners = self._defers_to_owner = False
-        self._may_defer = bool(
-            job and job.is_substitute and spec.is_singleton and not spec.is_sticky
-        )
-        self._cancel_again: Callable[[], object] = bool
-        """Repeats the cancellation on asyncio. Trio does that by itself."""
-        self._scope = trio.CancelScope()
-        self._thread_scope = trio.CancelScope(shield=True)
-        """Shields the wait for a thread; cancelled when the cluster stops, or after a timeout."""
+    def __init__(self, run: RunState, period: float | None) -> None:
+        self.key, self.period, self._run = run.key, period, run
 
     @property
     def token(self) -> int:
@@ -77,9 +52,9 @@ class JobRun:
         Pass the token to a resource that rejects tokens below the highest that it has seen. It is 0
         with the memberlist and Serf wire protocols.
         """
-        if (job := self._job) is not None:
-            self._token, self._job = job.use_token(), None
-        return self._token
+        if (job := self._run.job) is not None:
+            self._run.token, self._run.job = job.use_token(), None
+        return self._run.token
 
     @property
     def is_stopping(self) -> bool:
@@ -88,17 +63,45 @@ class JobRun:
 
     def wait(self, seconds: float) -> bool:
         """Block this thread for up to ``seconds``; return True as soon as the run should stop."""
-        self._saw_stop |= self._stopping.wait(seconds)
-        return self._saw_stop
+        self._run.saw_stop |= self._run.stopping.wait(seconds)
+        return self._run.saw_stop
+
+
+class RunState:
+    """The member's side of a run. The function sees only :attr:`public`."""
+
+    def __init__(self, spec: JobSpec, job: Job | None, period: float | None = None) -> None:
+        self.key = spec.key
+        self.public = JobRun(self, period)
+        self.job = job
+        self.token = 0
+        self.span: Span | None = None
+        self.stopping = threading.Event()
+        self.is_singleton = spec.is_singleton
+        self.saw_stop = self.is_finished = self.has_timed_out = self.has_started = False
+        self.outlives_exit = spec.is_added or not spec.is_singleton
+        self.thread: Future[Any] | None = None
+        """The end of the thread that the run waits for after its cancellation."""
+        self.cause: str | None = None
+        """The text of the run's cancellation: empty if there is none, and None if unknown."""
+        self.received: set[str] = set()
+        """The texts of the cancellations in the function that may have been the run's."""
+        self.checks_owners = self.defers_to_owner = False
+        self._may_defer = bool(
+            job and job.is_substitute and spec.is_singleton and not spec.is_sticky
+        )
+        self.cancel_again: Callable[[], object] = bool
+        """Repeats the cancellation on asyncio. Trio does that by itself."""
+        self.scope = trio.CancelScope()
+        self.thread_scope = trio.CancelScope(shield=True)
+        """Shields the wait for a thread; cancelled when the cluster stops, or after a timeout."""
 
     @property
-    def _has_given_up(self) -> bool:
-        """Return whether the function, if it returns now, has stopped early instead of
-        finishing.
-        """
-        return self._saw_stop or self._defers_to_owner
+    def has_given_up(self) -> bool:
+        """Return whether a return of the function now means that it has stopped early."""
+        return self.saw_stop or self.defers_to_owner
 
-    async def _call(
+    async def call(
         self, function: Callable[[], Awaitable[Result]], insist: _Helper, watch: _Helper
     ) -> Result:
         """Call the function, and signal its threads as soon as it is cancelled for any reason.
@@ -120,10 +123,8 @@ class JobRun:
             nursery.start_soon(_run_in, scopes[1], watch)
             try:
                 outcome.append(await _Watched(call(), self))
-                was_cancelled = (
-                    self._received if self._cause is None else self._cause in self._received
-                )
-                self._is_finished = not (self._has_given_up or was_cancelled)
+                was_cancelled = self.received if self.cause is None else self.cause in self.received
+                self.is_finished = not (self.has_given_up or was_cancelled)
             except BaseException as error:  # raised below, or the nursery would wrap it in a group
                 errors.append(error)
             for scope in (*scopes, nursery.cancel_scope):
@@ -134,29 +135,29 @@ class JobRun:
 
     async def _signal_when_cancelled(self, scope: trio.CancelScope, insist: _Helper) -> None:
         def abort(_: object) -> trio.lowlevel.Abort:
-            self._stopping.set()  # before any task receives the cancellation
-            self._cause = None
+            self.stopping.set()  # before any task receives the cancellation
+            self.cause = None
             return trio.lowlevel.Abort.SUCCEEDED
 
-        self._cause = ""
+        self.cause = ""
         try:
             await trio.lowlevel.wait_task_rescheduled(abort)
         except trio.Cancelled as error:  # the function's own outcome is what counts
-            self._cause = str(error)
+            self.cause = str(error)
         if not scope.cancel_called:
             await _run_in(scope, insist)
 
-    def _record_owner_check(self, *, is_elsewhere: bool) -> None:
-        self._checks_owners, self._defers_to_owner = True, self._may_defer and is_elsewhere
+    def record_owner_check(self, *, is_elsewhere: bool) -> None:
+        self.checks_owners, self.defers_to_owner = True, self._may_defer and is_elsewhere
 
-    def _stop(self) -> None:
-        self._stopping.set()
-        self._scope.cancel()
+    def stop(self) -> None:
+        self.stopping.set()
+        self.scope.cancel()
 
-    def _end(self) -> None:
+    def end(self) -> None:
         """Freeze the token, so that a thread that outlives the run cannot read a later token."""
-        if (job := self._job) is not None:
-            self._token, self._job = job.token, None
+        if (job := self.job) is not None:
+            self.token, self.job = job.token, None
 
 
 async def _run_in(scope: trio.CancelScope, helper: _Helper) -> None:
@@ -167,15 +168,15 @@ async def _run_in(scope: trio.CancelScope, helper: _Helper) -> None:
 class _Watched(CoroutineProxy[Result]):
     """A job's function under trio. A return after a cancellation is not a success."""
 
-    def __init__(self, coroutine: Coroutine[Any, Any, Result], run: JobRun) -> None:
+    def __init__(self, coroutine: Coroutine[Any, Any, Result], run: RunState) -> None:
         super().__init__(coroutine)
         self._run = run
 
     def send(self, value: Any) -> Any:
         """Resume the function. Trio sends it an ``outcome.Error`` to raise an exception."""
         run, error = self._run, getattr(value, "error", None)
-        if isinstance(error, trio.Cancelled) and run._cause in (None, str(error)):
-            run._received.add(str(error))
+        if isinstance(error, trio.Cancelled) and run.cause in (None, str(error)):
+            run.received.add(str(error))
         return self._coroutine.send(value)
 
 
@@ -189,7 +190,7 @@ def current_job() -> JobRun:
         LocalProtocolError: The caller is not inside a job.
     """
     try:
-        return CURRENT_JOB.get()
+        return CURRENT_JOB.get().public
     except LookupError:
         text = "current_job() was called outside the function of a job"
         raise LocalProtocolError(text) from None
@@ -205,14 +206,14 @@ def record_owner_check(key: str, owners: Sequence[Member], local_name: str) -> N
     run = CURRENT_JOB.get(None)
     if run is not None and run.key == key:
         is_elsewhere = len(owners) == 1 and owners[0].name != local_name
-        run._record_owner_check(is_elsewhere=is_elsewhere)
+        run.record_owner_check(is_elsewhere=is_elsewhere)
 
 
 @contextmanager
-def as_current(run: JobRun) -> Generator[None, None, None]:
+def as_current(run: RunState) -> Generator[None, None, None]:
     """Make :func:`current_job` return this run within the block, and its span the current one."""
     before = CURRENT_JOB.set(run)
-    detach = None if run._span is None else run._span.attach()
+    detach = None if run.span is None else run.span.attach()
     try:
         yield
     finally:

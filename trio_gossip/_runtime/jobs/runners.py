@@ -226,6 +226,7 @@ class Runners(JobCalls, Feature):
     def _readiness_changed(self) -> None:
         """Start jobs only while ready, and give them up when leaving, refused or hung."""
         readiness = self._readiness
+        self._is_leaving = Hold.LEAVING in readiness
         if Hold.HUNG in readiness:
             self.insist_on_runs()
         self.board.set_readiness(

@@ -1,0 +1,37 @@
+"""Django's connection pool, with a real PostgreSQL."""
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from functools import partial
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+
+pytestmark = [pytest.mark.long, pytest.mark.sockets]
+
+
+@pytest.fixture
+def postgresql():
+    """Start a server, and yield the folder of its socket."""
+    control = next(Path("/usr/lib/postgresql").glob("*/bin/pg_ctl"), None)
+    if not (control and find_spec("django") and find_spec("psycopg_pool")):
+        pytest.skip("needs PostgreSQL, Django and psycopg[pool]")
+    # Another user must be able to reach the folder, and a socket's path must be short.
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        run = partial(subprocess.run, cwd=folder, check=True, timeout=90)
+        if os.getuid() == 0:  # PostgreSQL refuses to run as root
+            shutil.chown(folder, "nobody")
+            run = partial(run, user="nobody")
+        run([control, "init", "-D", "data", "-o", "-N -A trust -U shop --no-locale -E UTF8"])
+        run([control, "start", "-D", "data", "-l", "log", "-o", f"-F -k {folder} -h ''"])
+        yield folder
+        run([control, "stop", "-D", "data", "-m", "immediate"])
+
+
+def test_jobs_and_handlers_release_the_connections_that_they_open(postgresql):
+    program = Path(__file__).with_name("django_jobs.py")
+    subprocess.run([sys.executable, "-P", program, postgresql], check=True, timeout=90)
