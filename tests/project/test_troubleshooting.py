@@ -70,6 +70,7 @@ async def jobs_are_mistaken(network):
         await until_stopped(a.run_cron, "report", "0 24 * * *", fail)
         await until_stopped(a.run_once, "migration", fail, attempts=1)
         a.add_singleton("poller", fail)
+        a.add_singleton("orders", trio.lowlevel.checkpoint)
         a.add_every("report", 10, fail, tag="role=worker")
         with patch("trio_gossip._runtime.jobs.calls.MANY_JOBS", 1):
             await network.run_for(35)
@@ -113,6 +114,16 @@ async def the_last_member_stops(network):
             nursery.start_soon(until_stopped, network.cluster_of("a").ask, "b", "slow")
             await network.run_for(1)
             await b.leave()
+
+
+async def a_migration_may_run_twice(network):
+    async with network.clusters("a", "b") as (a, b):
+        network.start_soon(a, a.run_once, "migration", trio.sleep_forever)
+        await network.run_for(10)
+        await network.crash(a)
+        with suppress(JoinError):
+            await b.join(["nowhere"])
+        await b.run_once("migration", trio.lowlevel.checkpoint)
 
 
 async def a_store_is_locked(network):
@@ -174,7 +185,7 @@ def without_numbers(text):
 
 def test_the_page_quotes_real_log_lines(caplog):
     scenes = jobs_go_wrong, members_go_away, the_last_member_stops, hosts_stay_apart
-    for scene in (*scenes, jobs_are_mistaken, a_store_is_locked):
+    for scene in (*scenes, jobs_are_mistaken, a_migration_may_run_twice, a_store_is_locked):
         (network := GossipNetwork()).run(scene, network)
     for scene in (a_loop_hangs, a_seed_is_silent):
         (network := AsyncioNetwork()).run(scene, network)

@@ -29,6 +29,9 @@ class Observer:
     def rescheduled(self, key, old_due, new_due, skipped):
         pass
 
+    def attempting(self, key, *, follows_lost_run):
+        pass
+
     def set_back(self, key, position, now):
         self.set_backs += 1
 

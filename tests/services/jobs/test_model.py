@@ -38,6 +38,18 @@ def test_members_that_start_together_use_no_relay_on_a_healthy_network():
     assert not any(peer.is_relayed for peer in peers)
 
 
+@pytest.mark.parametrize(("seed", "seconds"), [(0, 5), (4, 20), (8, 100)])
+def test_a_job_leaves_a_member_that_needs_relays_once_and_returns_afterwards(seed, seconds):
+    history = History(seed, Build(CurrentProgram), None)
+    history.world.loss, work = 0.0, history.works[0]
+    history.world.run_for(25)
+    history.detour(owner := history.runner(work), seconds)
+    assert history.runner(work) != owner
+    history.calm()
+    assert dict(history.ledger.faults) == {}
+    assert [run.process.name == owner for run in history.ledger.runs[work]] == [True, False, True]
+
+
 def test_the_model_finds_the_faults_of_the_last_release(released):
     found = {kind for seed in range(3) for kind in History(seed, released, released).play().faults}
     assert found >= {"two runners", "period lost silently", "once-only job ran again"}

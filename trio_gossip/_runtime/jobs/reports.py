@@ -46,6 +46,7 @@ class Reports:
 
     def __init__(self, host: Host, wake: Callable[[], None]) -> None:
         self._host, self._wake = host, wake
+        self.silent_seeds: Callable[[], list[str]] = list
         self._unlogged: dict[str, _Missed | None] = {}
 
     def wake(self) -> None:
@@ -83,6 +84,14 @@ class Reports:
         """Warn of a run that has lasted longer than its period."""
         text = f"a run of the job {key!r} has outlasted its period of {seconds:g} s"
         self._warn("job_overran", key, f"{text}, and delays the next; timeout= would stop it")
+
+    def attempting(self, key: str, *, follows_lost_run: bool) -> None:
+        """Warn of a once-only job that starts here, if it may be running elsewhere too."""
+        text = f"the once-only job {key!r} starts although"
+        if follows_lost_run:
+            self._warn("job_after_lost_run", key, f"{text} an earlier run may still go on")
+        if seeds := ", ".join(self.silent_seeds()):
+            self._warn("job_without_seed", key, f"{text} no seed has responded: {seeds}")
 
     def timed_out(self, key: str, seconds: float) -> None:
         """Warn of a run that is stopped because of its timeout."""

@@ -59,6 +59,10 @@ class Observer(Protocol):
         """Report a change of a schedule, and a time of the new one that had already passed."""
         ...
 
+    def attempting(self, key: str, *, follows_lost_run: bool) -> None:
+        """Report the start of a once-only job, and whether the end of its last run is unknown."""
+        ...
+
     def set_back(self, key: str, position: int, now: int) -> None:
         """Report that a schedule was ahead of the local clock."""
         ...
@@ -307,6 +311,13 @@ class OnceDuty(Duty):
         self._serial = self._board.next_serial()
         start = Start(self._serial, self._board.wall_us())
         self._write(Record(start=start, result=result), is_awaited=True)
+
+    def begin(self, now: float) -> None:
+        """See :class:`Duty`. Only the result of a lost run has no duration."""
+        super().begin(now)
+        last = self._record.result
+        is_lost = last.outcome is Outcome.INTERRUPTED and not last.duration
+        self._observer.attempting(self.spec.key, follows_lost_run=is_lost)
 
     def end(self, now: float, outcome: Outcome, failure: Failure = NO_FAILURE) -> None:
         """See :class:`Duty`."""

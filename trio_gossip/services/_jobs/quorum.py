@@ -104,15 +104,11 @@ class Quorum:
 
         return [job for job in jobs if job.recorded <= of_recent and is_enough(job)]
 
-    def is_mute(self, now: float) -> bool:
-        """Return whether most alive peers do not respond to our requests."""
+    def reach(self, now: float) -> tuple[bool, bool]:
+        """Return whether most alive peers do not respond, and whether most need a relay."""
         peers = [p for p in self._tables.peers.values() if _is_alive(p) and not p.is_legacy]
-        return 2 * sum(now >= peer.asked_at + MUTE_SECONDS for peer in peers) > len(peers)
-
-    def is_remote(self) -> bool:
-        """Return whether most alive peers respond only through other members."""
-        peers = [p for p in self._tables.peers.values() if _is_alive(p) and not p.is_legacy]
-        return 2 * sum(peer.is_relayed for peer in peers) > len(peers)
+        silent = sum(now >= peer.asked_at + MUTE_SECONDS for peer in peers)
+        return 2 * silent > len(peers), 2 * sum(peer.is_relayed for peer in peers) > len(peers)
 
 
 def _is_alive(peer: Peer) -> bool:

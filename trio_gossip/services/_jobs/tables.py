@@ -89,7 +89,7 @@ class Peer:
         owed: The version at which each record was queued for the peer, oldest first.
         wanted: The version of the last record that was queued for it.
         asked_at: The time of the first request that it has not responded to.
-        is_relayed: Whether its last response came through another member.
+        is_relayed: Whether it has lately had to respond through another member.
         leased_until: Set once the peer is removed. Its leased claims are honoured until this time.
     """
 

@@ -49,6 +49,9 @@ class CurrentProgram(Program):
     def rescheduled(self, key, old_due, new_due, skipped):
         pass
 
+    def attempting(self, key, *, follows_lost_run):
+        pass
+
     def set_back(self, key, position, now):
         pass
 

@@ -26,6 +26,9 @@ PERIOD = 10
 RUNNER_SECONDS = 25.0
 """Seconds after the end of a fault by which every job has a runner, and has run a period."""
 
+CALM_SECONDS = 45.0
+"""Seconds after the last lost packet by which every member offers its jobs again."""
+
 STANDBY_SECONDS = 3.0
 """Seconds for which a paused standby may hold up a period."""
 
@@ -94,7 +97,16 @@ class History:
         for work in self.works:
             if work.period_us and self.upgraded_at < end:  # the release reports no missed period
                 ledger.check_periods(work, self.upgraded_at + PERIOD, end)
+        self.calm()
         return ledger
+
+    def calm(self):
+        """End the loss of packets too, and check the offers."""
+        self.world.loss = 0.0
+        self.world.run_for(CALM_SECONDS)
+        for process in map(self.world.processes.get, WORKERS):
+            if process.program.is_current:
+                self.ledger.check_offers(self.works, process)
 
     # -- processes ------------------------------------------------------------------------
 
@@ -247,6 +259,13 @@ class History:
         self._set_links(self.rng.choice([links, back, links + back]))
         seconds = self.rng.uniform(1, 40)
         self.ledger.splits.append((self.world.now, self.world.now + seconds))
+        self.world.run_for(seconds)
+        self._set_links()
+
+    def detour(self, name, seconds):
+        """Let a worker reach the other members only through one agent."""
+        self._set_links({(name, other) for other in (*AGENTS[1:], *WORKERS)})
+        self.add_once()  # a member at rest sends nothing, and would not notice
         self.world.run_for(seconds)
         self._set_links()
 

@@ -10,6 +10,7 @@ from tests.services.jobs.model.world import EPOCH
 FAULTS = (
     "two runners",
     "no runner",
+    "job not offered",
     "period ran twice",
     "period lost silently",
     "period held up by a standby",
@@ -166,6 +167,12 @@ class Ledger:
                 self.fault("no runner", work.key)
             elif not active[-1].process.is_old and active[-1].token < max(_tokens(runs) or [0]):
                 self.fault("token outdated", f"{work.key} on {active[-1].process.name}")
+
+    def check_offers(self, works, process):
+        """Check that a healthy member on a calm network offers each of its jobs."""
+        for work in works:
+            if not process.program.duties[work].job.offered:
+                self.fault("job not offered", f"{work.key} on {process.name}")
 
     def check_on_time(self, work, start, end, seconds):
         """Check that each period that was due in an interval began within some seconds."""
