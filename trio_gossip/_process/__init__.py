@@ -21,7 +21,7 @@ manual, and does without a private name that is missing. The promises are in
     * Celery's shutdown signal: a worker's member leaves at exit.
     * The name of anyio's backend: a cancelled block is shielded while it drains (``shutdown.rst``).
 ``fork``
-    * Hooks for ``fork()``: a child does not hold its parent's ports or store.
+    * Fork hooks: a child does not hold its parent's ports or store, nor reuse its nonces.
     * Trio's thread cache: a worker that uWSGI has forked can start a member (``frameworks.rst``).
 ``gil``
     * The switch interval: threads that compute do not get the member declared failed.

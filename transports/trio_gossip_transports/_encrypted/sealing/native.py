@@ -19,6 +19,7 @@ from weakref import WeakSet
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from trio_gossip._process.fork import register_fork_hooks
 from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip_transports._encrypted.sealing.base import Opened, Trouble
 from trio_gossip_transports._encrypted.sealing.receivers import NONCE_BYTES, Receivers
@@ -368,5 +369,4 @@ def _after_fork() -> None:
         sealer.after_fork()
 
 
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(after_in_child=_after_fork)
+register_fork_hooks(after_in_child=_after_fork)
