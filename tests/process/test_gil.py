@@ -155,10 +155,12 @@ def test_a_resting_watch_notices_when_threads_start_to_compute(monkeypatch):
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
+@pytest.mark.sockets
+@pytest.mark.long
 def test_a_forked_child_gets_the_default_interval_back():
-    watch = GilWatch()
-    watch.check(0, seconds=3, used=0.3)
-    if not (child := os.fork()):
-        os._exit(not has_interval(DEFAULT))
-    assert os.waitpid(child, 0)[1] == 0
-    assert has_interval(SHORT_INTERVAL)
+    with start_member("a", "127.0.0.1:0", leave_linger=0) as cluster:
+        cluster._thread.watch.check(gil.monotonic(), seconds=3, used=0.3)
+        if not (child := os.fork()):
+            os._exit(not has_interval(DEFAULT))
+        assert os.waitpid(child, 0)[1] == 0
+        assert has_interval(SHORT_INTERVAL)

@@ -181,9 +181,19 @@ async def main():
     await asyncio.Event().wait()
 asyncio.run(main())
 """,
+    "a chained handler that exits": """
+signal.signal(signal.SIGTERM, lambda *args: (chained(*args), sys.exit()))
+terminate(); Event().wait()
+""",
     "an endless thread": "in_thread(Event().wait); terminate(); Event().wait()",
     "the main thread has ended": """
-in_thread(lambda: (threading.main_thread().join(), terminate(), Event().wait()))
+def go_on():
+    threading.main_thread().join()
+    while not previous.was_called:  # Python misses a signal that arrives just before it blocks
+        terminate()
+        time.sleep(0.05)
+    Event().wait()
+in_thread(go_on)
 """,
 }
 
@@ -192,6 +202,20 @@ in_thread(lambda: (threading.main_thread().join(), terminate(), Event().wait()))
 def test_sigterm_drains_and_then_runs_each_exit_handler_once(name):
     output = "handler drained exit" if "chained" in name else "drained exit"
     assert run(START + BUSY + TERMINATED[name]) == (-signal.SIGTERM, output)
+
+
+WITHOUT_INTERNALS = """
+import concurrent.futures.process, concurrent.futures.thread, ctypes
+del ctypes.pythonapi, sys._current_frames, threading._register_atexit
+"""
+
+
+@pytest.mark.parametrize(
+    ("end", "code"), [("", 0), ("terminate(); Event().wait()", -signal.SIGTERM)]
+)
+def test_a_member_drains_and_leaves_without_pythons_private_names(end, code):
+    status, output = run(WITHOUT_INTERNALS + START + BUSY + end)
+    assert (status, sorted(output.split())) == (code, ["drained", "exit"])
 
 
 CALLS_ITSELF = """

@@ -33,7 +33,7 @@ manual, and does without a private name that is missing. The promises are in
       swallows its cancellation is cancelled again (``job_rules.rst``).
 ``job_frames``
     * The frames of a ``SystemExit``: a signal handler's exit ends the program, whereas a job's own
-      exit ends only its run (``jobs.rst``).
+      exit ends only its run.
     * Bytecode and error texts: a function that needs the loop only to make the awaitable that it
       returns still works (``job_rules.rst``).
 ``django_connections``

@@ -10,7 +10,6 @@ at the child's first use of a member, when :func:`notice_fork` sees a new proces
 
 from __future__ import annotations
 
-import mmap
 import os
 import sys
 import threading
@@ -38,31 +37,6 @@ _callbacks: Final[list[Callable[[], None]]] = []
 _noticing: Final = threading.RLock()
 _pid = getpid()
 
-_MADV_WIPEONFORK: Final = 18
-
-
-def _open_fork_marker() -> mmap.mmap | None:
-    """Return memory that the kernel zeroes in each child, or None if this system has none."""
-    if sys.platform != "linux":
-        return None
-    page = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE)
-
-    def accepts(advice: int) -> bool:
-        try:
-            page.madvise(advice)
-        except OSError:
-            return False
-        return True
-
-    # An emulator may accept all advice, even invalid advice, and follow none of it.
-    if accepts(-1) or not accepts(_MADV_WIPEONFORK):
-        return None
-    page[0] = 1
-    return page
-
-
-_marker: Final = _open_fork_marker()
-
 
 def close_in_children(*sockets: Socket) -> None:
     """Have each forked child close its copies of these sockets.
@@ -79,11 +53,8 @@ def call_in_children(callback: Callable[[], None]) -> None:
 
 
 def notice_fork() -> None:
-    """Clean up if this process was forked without Python's hooks.
-
-    In the usual case, this costs one read from memory on Linux, and ``getpid()`` elsewhere.
-    """
-    if (_marker is None or not _marker[0]) and _pid != getpid():
+    """Clean up if this process was forked without Python's hooks."""
+    if _pid != getpid():
         with _noticing:
             if _pid != getpid():
                 # Trio's own hook has not run either: it would give work to the parent's threads.
@@ -102,8 +73,6 @@ def _clean_up() -> None:
     for callback in _callbacks:
         callback()
     _pid = getpid()
-    if _marker is not None:
-        _marker[0] = 1
 
 
 def register_fork_hooks(**hooks: Callable[[], object]) -> None:

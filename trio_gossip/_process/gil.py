@@ -16,11 +16,9 @@ import threading
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
-from weakref import WeakSet
 
 import trio
 
-from trio_gossip._process.fork import call_in_children
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.real_clock import monotonic, unpatched_time
 
@@ -60,7 +58,6 @@ class GilWatch:
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._guard, name="trio-gossip-watch", daemon=True)
         self._conditions: dict[Callable[[], bool], Callable[[], None]] = {}
-        _watches.add(self)
 
     async def run(self) -> None:
         """Check the current thread until cancelled."""
@@ -163,18 +160,6 @@ class GilWatch:
             self._restore_at = math.inf
             if _has_interval(SHORT_INTERVAL):
                 sys.setswitchinterval(_DEFAULT_INTERVAL)
-
-
-_watches: Final[WeakSet[GilWatch]] = WeakSet()
-
-
-def _restore_in_child() -> None:
-    """Restore the interval, since a forked child lacks the threads that would do so."""
-    for watch in _watches:
-        watch.restore()
-
-
-call_in_children(_restore_in_child)
 
 
 def _has_interval(seconds: float) -> bool:

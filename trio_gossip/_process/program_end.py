@@ -220,8 +220,7 @@ def _is_in_pool(thread: threading.Thread) -> bool:
 
 def _is_idle(thread: threading.Thread) -> bool:
     """Return whether a pool's thread runs no function of the program."""
-    frames: dict[Any, Any] = sys._current_frames()  # pyright: ignore[reportPrivateUsage] - documented
-    frame = frames.get(thread.ident)
+    frame = getattr(sys, "_current_frames", dict[int, Any])().get(thread.ident or 0)
     is_worker = thread in getattr(sys.modules["concurrent.futures.thread"], "_threads_queues", ())
     return not is_worker or frame is None or frame.f_code.co_name == "_worker"
 

@@ -286,8 +286,8 @@ class _Handler:
         processes = sys.modules.get("multiprocessing.util")
         is_exiting = processes is not None and processes.is_exiting()
         if is_exiting or getattr(threading, "_SHUTTING_DOWN", False) or _is_pool_worker():
-            # Python starts the exit handlers only when the main thread is the last to wait for.
-            if sum(not each.daemon for each in threading.enumerate()) > 1:
+            # Python starts the exit handlers only when these have ended, including the main thread.
+            if any(not each.daemon and each.is_alive() for each in threading.enumerate()):
                 self._run_exit_handlers_early()
             self.end_all()
         interrupt = signal.getsignal(signal.SIGINT)
@@ -297,10 +297,10 @@ class _Handler:
             # The program is stopping by itself. Cut short neither the drains nor what follows them.
             atexit.register(self._end_at_exit, os.getpid())
             self._resume_after([each.ended for each in members], OWN_HANDLER_SECONDS)
-        elif (
-            not callable(interrupt) or self._has_sent_sigint
-        ):  # a shell's background jobs ignore SIGINT
-            _raise_interrupt()
+        elif not callable(interrupt) or self._has_sent_sigint:  # a background job ignores SIGINT
+            if (loop := find_asyncio_loop()) is None:
+                raise KeyboardInterrupt
+            loop.call_soon_threadsafe(signal.default_int_handler, signal.SIGINT, None)  # in no task
         elif getattr(getattr(interrupt, "func", interrupt), "__module__", "") in _INTERRUPTING:
             interrupt(signal.SIGINT, frame)  # under asyncio it cancels the main task
         else:
@@ -370,13 +370,6 @@ def _is_pool_worker() -> bool:
     processes = sys.modules.get("multiprocessing.process")
     target = processes and getattr(processes.current_process(), "_target", None)
     return getattr(target, "__name__", "") == "_process_worker"
-
-
-def _raise_interrupt() -> None:
-    """Raise KeyboardInterrupt in the main thread; under asyncio, between two steps of tasks."""
-    if (loop := find_asyncio_loop()) is None:
-        raise KeyboardInterrupt
-    loop.call_soon_threadsafe(signal.default_int_handler, signal.SIGINT, None)
 
 
 def _is_interrupt(error: BaseException | None) -> bool:
