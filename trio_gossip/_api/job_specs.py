@@ -14,7 +14,6 @@ from trio_gossip.services._jobs.job import JobSpec
 from trio_gossip.services._jobs.schedule import PERIOD_MAX, PERIOD_MIN, Every
 
 if TYPE_CHECKING:
-    from trio_gossip.services._jobs.job import Tag
     from trio_gossip.services._jobs.schedule import Schedule
 
 logger = get_logger("trio_gossip.jobs")
@@ -26,14 +25,7 @@ _SECONDS_MAX: Final = 1e12
 class SpecMaker:
     """The options that all kinds of job have. Each method adds those of one kind."""
 
-    def __init__(
-        self,
-        wire: str,
-        key: str,
-        options: tuple[Tag, int | None, Tag, bool],
-        *,
-        is_added: bool,
-    ) -> None:
+    def __init__(self, wire: str, key: str, *options: Any, is_added: bool) -> None:
         tag, majority_of, voters, sticky = options
         if majority_of is not None and majority_of < 1:
             raise LocalProtocolError(f"majority_of={majority_of} must be at least 1")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple, cast
 
 from trio_gossip._api.job_specs import SpecMaker
 from trio_gossip._api.owners import OwnersMixin
-from trio_gossip._runtime.jobs.function import JobFunction
+from trio_gossip._runtime.jobs.function import JobFunction, await_outcome
 from trio_gossip._runtime.jobs.reports import logging_mistakes
 from trio_gossip._runtime.jobs.status import JobStatus, status_of, statuses
 
@@ -272,23 +272,21 @@ class JobsMixin(OwnersMixin):
                 or this member offers the key as another kind of job.
         """
         with logging_mistakes(key):
-            maker = self._maker(key, tag, majority_of, voters, False)
-            spec = maker.once(attempts, timeout)
+            spec = self._maker(key, tag, majority_of, voters, False).once(attempts, timeout)
             bound = self._bind(function, args)
             bound.check_arguments()
         await self._driver.jobs.serve(spec, bound)
 
     def _maker(self, key: str, *options: Any, is_added: bool = False) -> SpecMaker:
-        tag, majority_of, voters, sticky = options
+        tag, _, voters, _ = options
         for each in (tag, voters):
             self._owners(key, 1, each)  # raises for a bad key or tag
-        wire = self._driver.config.wire
-        return SpecMaker(wire, key, (tag, majority_of, voters, sticky), is_added=is_added)
+        return SpecMaker(self._driver.config.wire, key, *options, is_added=is_added)
 
     def _bind(self, function: Callable[..., object], args: tuple[object, ...]) -> JobFunction:
         if isinstance(function, JobFunction):  # from a proxy, with its own event loop
             return function
-        return JobFunction(function, args, self._driver.jobs.threads)
+        return JobFunction(function, args, self._driver.jobs.threads, await_outcome)
 
     def _add(self, spec: JobSpec, function: Callable[..., object], args: Any) -> JobHandle:
         bound = self._bind(function, args)

@@ -18,13 +18,8 @@ class _OfferEndedError(ClusterStoppedError):
     """
 
 
-class _TaskEndedError(_OfferEndedError, asyncio.CancelledError):
+class TaskEndedError(_OfferEndedError, asyncio.CancelledError):
     """The end of an offer in a task, which then counts as cancelled."""
-
-
-def end_of_task(error: ClusterStoppedError) -> ClusterStoppedError:
-    """Return the error that ends an offer in the current asyncio task."""
-    return _TaskEndedError(str(error))
 
 
 def end_of_thread(error: ClusterStoppedError) -> ClusterStoppedError:

@@ -198,7 +198,7 @@ async def test_a_job_that_finishes_before_its_cancellation_arrives_is_not_repeat
         if len(runs) == 1:
             b.update_tags({"role": None})
             # Block the loop, so that the job finishes before its cancellation arrives.
-            assert runs[0]._stopping.wait(SOON), "the job must get its stop signal"
+            assert runs[0]._run.stopping.wait(SOON), "the job must get its stop signal"
             b.update_tags({"role": "worker"})
         return len(runs)
 

@@ -11,9 +11,7 @@ from trio_gossip._model.errors import ClusterStoppedError, LocalProtocolError
 from trio_gossip._util.exports import exported_from
 from trio_gossip._util.logs import get_logger
 from trio_gossip.services._jobs.duty import RECOVERED_SECONDS, retry_pause
-from trio_gossip.services._jobs.job import tag_text
 from trio_gossip.services._jobs.tables import ROWS_MAX
-from trio_gossip.services._jobs.wire import job_name
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -61,7 +59,7 @@ class AddedJobs:
         Raises:
             LocalProtocolError: The member has stopped, has the job already, or has too many.
         """
-        host, name = self._host, job_name(spec.key, tag_text(spec.tag))
+        host, name = self._host, spec.name
         host.own_thread.check()
         if host.stopped:
             raise ClusterStoppedError
@@ -95,7 +93,9 @@ class AddedJobs:
         try:
             await trio.sleep_forever()
         finally:
-            (self._jobs.ranked or self._jobs).abandon_added_threads()
+            for job, run in (self._jobs.ranked or self._jobs).runs.items():
+                if job.spec.is_added:
+                    run.thread_scope.cancel()
 
     async def _serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> None:
         """Make the call, and make it again after a pause for as long as it raises."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from abc import ABC, abstractmethod
+from collections import defaultdict
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -18,10 +19,8 @@ from trio_gossip._runtime.tracing import TRACING
 from trio_gossip._util.logs import get_logger
 from trio_gossip.services._jobs.board import Board
 from trio_gossip.services._jobs.duty import Duty, OnceDuty, SingletonDuty
-from trio_gossip.services._jobs.job import tag_text
 from trio_gossip.services._jobs.periodic import PeriodicDuty
 from trio_gossip.services._jobs.record import NO_FAILURE, TIME_MAX, Failure, Outcome
-from trio_gossip.services._jobs.wire import job_name
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -67,7 +66,7 @@ class JobCalls(ABC):
         self.schedules: dict[Job, Duty] = {}
         self.threads = Threads()
         self.save: Callable[[], Awaitable[object]] | None = None
-        self._changed: dict[Job, trio.Event] = {}
+        self._changed: dict[Job, trio.Event] = defaultdict(trio.Event)
         self._lines = {
             kind: trio.Semaphore(PLACES_MAX) for kind in (PeriodicDuty, OnceDuty, SingletonDuty)
         }
@@ -92,16 +91,11 @@ class JobCalls(ABC):
     def _is_crowded(self) -> bool:
         return len(self.board.jobs) > PLACES_MAX
 
-    async def _enter(self) -> None:
+    async def enter(self) -> None:
         """Let the member do its other work between new calls, if it has many jobs."""
         if self._is_crowded:
             await self._entrance.acquire()
             self._entrance.release()
-
-    async def wait_for_offers(self) -> None:
-        """Wait until the calls that have begun have offered their jobs."""
-        await self._enter()
-        await trio.lowlevel.checkpoint()  # those of the same pass may come later
 
     async def _serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> Any:
         """Offer a job, and run it whenever it is due here, until the call is over."""
@@ -114,14 +108,18 @@ class JobCalls(ABC):
             self.schedules[job] = duty
         if len(self.board.jobs) > MANY_JOBS and not self._had_many:
             self._had_many = True
-            self.reports.many(MANY_JOBS)
+            logger.warning(
+                "this member has more than %d jobs, so it may stall for a second, and runs that are"
+                " due together start late; use one job that loops over the work",
+                MANY_JOBS,
+            )
         try:
             while not duty.is_over:
                 await trio.lowlevel.checkpoint_if_cancelled()
                 if self._is_crowded and not job.is_busy:
                     await place.take()
                 await self._host.check_running()
-                changed = self._next_change(job)
+                changed = self._changed[job]
                 seconds = duty.advance(trio.current_time())
                 if duty.is_due:
                     result = await self._run(duty, function, place)
@@ -154,13 +152,12 @@ class JobCalls(ABC):
 
     async def _wait_for_cancelled_call(self, spec: JobSpec) -> None:
         """Wait until a cancelled call of the job has ended, so that a program can replace it."""
-        name = job_name(spec.key, tag_text(spec.tag))
-        while (job := self.board.jobs.get(name)) is not None and job.calls:
+        while (job := self.board.jobs.get(spec.name)) is not None and job.calls:
             if not (spec.schedule or job.spec.schedule):  # such calls can share the job
                 return
             with trio.move_on_after(REPLACE_SECONDS) as waiting:
                 while job.calls and not self._host.stopped:
-                    await self._next_change(job).wait()
+                    await self._changed[job].wait()
             await self._host.check_running()
             run = self.runs.get(job)
             if waiting.cancelled_caught and not (run and run.stopping.is_set()):
@@ -169,11 +166,6 @@ class JobCalls(ABC):
     def _release_if_idle(self, job: Job) -> None:
         if job.is_running and not job.is_busy and (job.is_stopping or not job.calls):
             self._release(job)
-
-    def _next_change(self, job: Job) -> trio.Event:
-        if job not in self._changed:
-            self._changed[job] = trio.Event()
-        return self._changed[job]
 
     def signal(self, job: Job) -> None:
         """Make a job's calls look at it again."""
@@ -262,26 +254,23 @@ class JobCalls(ABC):
         while True:
             now = trio.current_time()
             if now >= deadline and not run.stopping.is_set():
-                self._time_out(duty, run, timeout)
-                await trio.sleep(THREAD_SECONDS)
-                self._check_thread(duty, run)
+                await self._time_out(duty, run, timeout)
             deadline = deadline if now < deadline else math.inf
             now = trio.current_time()
             if (until := min(now + max(duty.watch(now), 1e-6), deadline)) == math.inf:
                 return
             await trio.sleep_until(until)
 
-    def _time_out(self, duty: Duty, run: RunState, timeout: float) -> None:
+    async def _time_out(self, duty: Duty, run: RunState, seconds: float) -> None:
+        """Stop a run, and report a thread that goes on. A call that has failed does not wait."""
         run.has_timed_out = True
         run.stop()
-        self.reports.timed_out(run.key, timeout)
+        self.reports.timed_out(run.key, seconds)
         self.board.insist(duty.job, is_working=False)
         duty.time_out(trio.current_time())
         if isinstance(duty, OnceDuty):
             duty.check_limits(trio.current_time())
-
-    def _check_thread(self, duty: Duty, run: RunState) -> None:
-        """Report a thread that has outlasted its timeout. A call that has failed does not wait."""
+        await trio.sleep(THREAD_SECONDS)
         if run.thread is not None:
             self.reports.thread_left(run.key)
             if isinstance(duty, OnceDuty) and duty.has_failed:
@@ -296,12 +285,6 @@ class JobCalls(ABC):
             has_successor = job.spec.is_once or self.board.rivals.successors(job)
             if run.has_timed_out and run.thread is not None and has_successor:
                 run.thread_scope.cancel()
-
-    def insist_on_runs(self) -> None:
-        """Keep the scheduled and once-only runs that are at work, while the event loop hangs."""
-        for job, run in self.runs.items():
-            is_working = run.has_started and not (run.is_singleton or run.has_timed_out)
-            self.board.insist(job, is_working=is_working)
 
     def stop(self, job: Job) -> None:
         """Tell a job's current run to stop."""
@@ -320,12 +303,6 @@ class JobCalls(ABC):
         """Make all calls look at their jobs and at the wall clock again."""
         for job in list(self._changed):
             self.signal(job)
-
-    def abandon_added_threads(self) -> None:
-        """Stop waiting for the threads of the jobs that the member owns."""
-        for job, run in self.runs.items():
-            if job.spec.is_added:
-                run.thread_scope.cancel()
 
     def end(self) -> None:
         """Stop all runs and wake all calls, because the cluster has stopped."""

@@ -55,7 +55,8 @@ class JobCommands:
         """Return the name of a known job. The tag may be left out if the key has only one."""
         for _ in range(2):  # so the task of a job that was just added has begun, in any order
             await trio.lowlevel.checkpoint()
-        await self._jobs.wait_for_offers()
+        await self._jobs.enter()  # behind the calls that have begun to offer their jobs
+        await trio.lowlevel.checkpoint()  # those of the same pass may come later
         await self._host.check_running()
         if self._jobs.ranked:
             raise LocalProtocolError(f"wire={self._host.config.wire!r} keeps no records of jobs")

@@ -58,7 +58,7 @@ def translate(expression: str) -> tuple[list[str], str | None]:
         weekday = re.sub(r"(?<![/#\d])\d+", _from_sunday, weekday)
     if has_year:  # their week ends on Saturday, so "MON/2" does not reach Sunday
         weekday = re.sub(r"(?<![^,])(\w+)/", r"\1-6/", weekday)
-    weekday = re.sub("|".join(f"{name}(?=L)" for name in _DAYS), _number_of_day, weekday)
+    weekday = re.sub(f"({'|'.join(_DAYS)})(?=L)", lambda name: str(_NUMBERS[name[0]]), weekday)
     day, weekday = ("*" if each == "?" else each for each in (day, weekday))
     fields = [*times, day, month, weekday]
     return [
@@ -71,10 +71,6 @@ def _from_sunday(match: re.Match[str]) -> str:
     if not 1 <= int(match[0]) <= len(_DAYS):
         raise ValueError("with a year, the days of the week are 1 for Sunday to 7")
     return str(int(match[0]) - 1)
-
-
-def _number_of_day(match: re.Match[str]) -> str:
-    return str(_DAYS.index(match[0]))
 
 
 def _unwrapped(term: str, index: int) -> str:

@@ -117,9 +117,8 @@ class JobFunction:
         function: The function.
         args: Its arguments.
         threads: Runs it if it is a plain function.
-        in_loop: Runs it otherwise. By default, that is the member's own trio run.
+        in_loop: Runs it otherwise. None if the program has no event loop.
         context: The context variables for a thread. By default, those of the calling task.
-        has_loop: If False, the program has no event loop, so the function counts as plain.
     """
 
     def __init__(
@@ -127,21 +126,18 @@ class JobFunction:
         function: Any,
         args: tuple[Any, ...],
         threads: Threads,
-        in_loop: InLoop | None = None,
+        in_loop: InLoop | None,
         context: Context | None = None,
-        *,
-        has_loop: bool = True,
     ) -> None:
         if not callable(function):
             text = f"expected an async function or a plain one, not {type(function).__name__}"
             raise TypeError(f"{text}; pass the function itself, without calling it")
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"{_name(function)} is a generator, so calling it would do nothing")
-        self._function, self._has_loop = partial(function, *args), has_loop
+        self._function = partial(function, *args)
         forms = self._function, type(self._function.func).__call__
-        self._is_async = has_loop and any(map(inspect.iscoroutinefunction, forms))
-        self._threads, self._in_loop = threads, in_loop or await_outcome
-        self._context = context
+        self._is_async = any(map(inspect.iscoroutinefunction, forms))
+        self._threads, self._in_loop, self._context = threads, in_loop, context
 
     def check_arguments(self) -> None:
         """Raise TypeError if the function cannot be called with its arguments."""
@@ -157,12 +153,15 @@ class JobFunction:
 
     async def __call__(self) -> Any:
         """Call the function for the current run."""
+        in_thread = partial(self._threads.call, CURRENT_JOB.get(), self._call_in_thread)
+        if self._in_loop is None:
+            return await in_thread()
         if self._is_async:
             return await self._in_loop(self._function)
         try:
-            result = await self._threads.call(CURRENT_JOB.get(), self._call_in_thread)
+            result = await in_thread()
         except RuntimeError as error:
-            if not (self._has_loop and needs_loop_for_result(self._function.func, error)):
+            if not needs_loop_for_result(self._function.func, error):
                 raise
             logger.warning(
                 "the function of the job %r has failed in a thread (%s), so it is called again, and"
@@ -176,18 +175,17 @@ class JobFunction:
 
     def _call_in_thread(self) -> Any:
         with in_context(self._context):
-            return call_plain(self._function, has_loop=self._has_loop)
+            return self.call_plain()
 
-
-def call_plain(function: Callable[[], Any], *, has_loop: bool) -> Any:
-    """Call a plain function for the current run, in this thread."""
-    with releasing_connections(), _running():
-        result = _check_result(function())
-        if hasattr(result, "__await__") and not has_loop:
-            if inspect.iscoroutine(result):
-                result.close()
-            raise TypeError("a blocking member has no event loop to await the function's result")
-        return result
+    def call_plain(self) -> Any:
+        """Call a plain function for the current run, in this thread."""
+        with releasing_connections(), _running():
+            result = _check_result(self._function())
+            if hasattr(result, "__await__") and self._in_loop is None:
+                if inspect.iscoroutine(result):
+                    result.close()
+                raise TypeError("a blocking member has no event loop to await the result")
+            return result
 
 
 @contextmanager

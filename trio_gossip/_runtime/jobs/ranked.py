@@ -11,8 +11,6 @@ import attrs
 import trio
 
 from trio_gossip._runtime.jobs.calls import JobCalls
-from trio_gossip.services._jobs.job import tag_text
-from trio_gossip.services._jobs.wire import job_name
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -37,14 +35,13 @@ class RankedCalls(JobCalls):
 
     async def serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> Any:
         """Run a job whenever this member owns its key."""
-        name = job_name(spec.key, tag_text(spec.tag))
         while True:
             await self._host.check_running()
             with self._ownership.until_owner_changes(spec) as is_ours:
                 if not is_ours:
                     await trio.sleep_forever()
-                if name not in self.board.jobs:  # other owners may have run the periods since
-                    self.board.records.forget(name)
+                if spec.name not in self.board.jobs:  # other owners may have run the periods since
+                    self.board.records.forget(spec.name)
                 me, now = self._host.engine.local, trio.current_time()
                 self.board.set_members([me], lambda _: True, now, is_isolated=False)
                 return await self._serve(attrs.evolve(spec, majority_of=0), function)

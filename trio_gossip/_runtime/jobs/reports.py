@@ -45,13 +45,9 @@ class Reports:
     """The observer of a member's duties; see :class:`~trio_gossip.services._jobs.duty.Observer`."""
 
     def __init__(self, host: Host, wake: Callable[[], None]) -> None:
-        self._host, self._wake = host, wake
+        self._host, self.wake = host, wake
         self.silent_seeds: Callable[[], list[str]] = list
         self._unlogged: dict[str, _Missed | None] = {}
-
-    def wake(self) -> None:
-        """Schedule the board's next decision."""
-        self._wake()
 
     def missed(self, key: str, count: int, first: int, last: int, cause: str) -> None:
         """Count and log periods that will never run to their end."""
@@ -134,14 +130,6 @@ class Reports:
             " run twice"
         )
         self._warn("job_set_back", key, text)
-
-    def many(self, count: int) -> None:
-        """Warn that the member has more jobs than it can serve promptly."""
-        logger.warning(
-            "this member has more than %d jobs, so it may stall for a second, and runs that are due"
-            " together start late; use one job that loops over the work",
-            count,
-        )
 
     def displaced(self, job: Job) -> None:
         """Warn of a singleton job whose return this member no longer remembers."""

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import trio
 
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from trio_gossip._model.members import Member
     from trio_gossip._runtime.tracing import Span
     from trio_gossip.services._jobs.job import Job, JobSpec
-
-Result = TypeVar("Result")
 
 _Helper: TypeAlias = Callable[[], Awaitable[None]]
 
@@ -87,7 +85,7 @@ class RunState:
         self.received: set[str] = set()
         """The texts of the cancellations in the function that may have been the run's."""
         self.checks_owners = self.defers_to_owner = False
-        self._may_defer = bool(
+        self.may_defer = bool(
             job and job.is_substitute and spec.is_singleton and not spec.is_sticky
         )
         self.cancel_again: Callable[[], object] = bool
@@ -101,28 +99,22 @@ class RunState:
         """Return whether a return of the function now means that it has stopped early."""
         return self.saw_stop or self.defers_to_owner
 
-    async def call(
-        self, function: Callable[[], Awaitable[Result]], insist: _Helper, watch: _Helper
-    ) -> Result:
+    async def call(self, function: Callable[[], Any], insist: _Helper, watch: _Helper) -> Any:
         """Call the function, and signal its threads as soon as it is cancelled for any reason.
 
         Args:
-            function: The function.
+            function: The async function.
             insist: Runs from the cancellation until the function ends.
             watch: Runs until the function ends, or returns earlier.
         """
-        outcome: list[Result] = []
+        outcome: list[Any] = []
         errors: list[BaseException] = []
         scopes = trio.CancelScope(shield=True), trio.CancelScope(shield=True)
-
-        async def call() -> Result:
-            return await function()
-
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._signal_when_cancelled, scopes[0], insist)
             nursery.start_soon(_run_in, scopes[1], watch)
             try:
-                outcome.append(await _Watched(call(), self))
+                outcome.append(await _Watched(function(), self))
                 was_cancelled = self.received if self.cause is None else self.cause in self.received
                 self.is_finished = not (self.has_given_up or was_cancelled)
             except BaseException as error:  # raised below, or the nursery would wrap it in a group
@@ -147,9 +139,6 @@ class RunState:
         if not scope.cancel_called:
             await _run_in(scope, insist)
 
-    def record_owner_check(self, *, is_elsewhere: bool) -> None:
-        self.checks_owners, self.defers_to_owner = True, self._may_defer and is_elsewhere
-
     def stop(self) -> None:
         self.stopping.set()
         self.scope.cancel()
@@ -165,10 +154,10 @@ async def _run_in(scope: trio.CancelScope, helper: _Helper) -> None:
         await helper()
 
 
-class _Watched(CoroutineProxy[Result]):
+class _Watched(CoroutineProxy[Any]):
     """A job's function under trio. A return after a cancellation is not a success."""
 
-    def __init__(self, coroutine: Coroutine[Any, Any, Result], run: RunState) -> None:
+    def __init__(self, coroutine: Coroutine[Any, Any, Any], run: RunState) -> None:
         super().__init__(coroutine)
         self._run = run
 
@@ -206,7 +195,7 @@ def record_owner_check(key: str, owners: Sequence[Member], local_name: str) -> N
     run = CURRENT_JOB.get(None)
     if run is not None and run.key == key:
         is_elsewhere = len(owners) == 1 and owners[0].name != local_name
-        run.record_owner_check(is_elsewhere=is_elsewhere)
+        run.checks_owners, run.defers_to_owner = True, run.may_defer and is_elsewhere
 
 
 @contextmanager

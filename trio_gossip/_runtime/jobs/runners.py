@@ -21,10 +21,9 @@ from trio_gossip._runtime.jobs.writes import SUCCESSORS, HandoverWrites
 from trio_gossip._runtime.readiness import Hold, Readiness
 from trio_gossip.codec._services import JOBS_SERVICE
 from trio_gossip.engine.outputs import Remark
-from trio_gossip.services._jobs.job import tag_text
 from trio_gossip.services._jobs.service import Jobs
 from trio_gossip.services._jobs.tables import ROWS_MAX
-from trio_gossip.services._jobs.wire import PRESENT, job_name
+from trio_gossip.services._jobs.wire import PRESENT
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Generator
@@ -81,7 +80,7 @@ class Runners(JobCalls, Feature):
         """Offer a job, and run it whenever it is due on this member, until the call is over."""
         if self.ranked:
             return await self.ranked.serve(spec, function)
-        await self._enter()
+        await self.enter()
         await self._host.check_running()
         self._ownership.check_size(spec)
         if (spec.tag or spec.majority_of) and not self._is_watching:
@@ -90,7 +89,7 @@ class Runners(JobCalls, Feature):
         if spec.schedule and self.save is None and len(self._precious) < ROWS_MAX:
             first = spec.schedule.after(self.board.wall_us())
             if spec.catch_up or spec.schedule.after(first) - first >= 1e6 * RARE_SECONDS:
-                self._precious[job_name(spec.key, tag_text(spec.tag))] = spec.key
+                self._precious[spec.name] = spec.key
         result = await self._serve(spec, function)
         if spec.is_once and Hold.LEAVING not in self._readiness:
             await self._readiness.wait()  # a new member may still lack what the function wrote
@@ -99,7 +98,7 @@ class Runners(JobCalls, Feature):
     @contextmanager
     def resting(self, spec: JobSpec) -> Generator[None]:
         """Keep a job between two calls without running it, or it would be listed as removed."""
-        board, name = self.board, job_name(spec.key, tag_text(spec.tag))
+        board, name = self.board, spec.name
         job = board.jobs.get(name)
         if self.ranked or (job.calls if job else len(board.jobs) >= ROWS_MAX):
             yield
@@ -227,8 +226,10 @@ class Runners(JobCalls, Feature):
         """Start jobs only while ready, and give them up when leaving, refused or hung."""
         readiness = self._readiness
         self._is_leaving = Hold.LEAVING in readiness
-        if Hold.HUNG in readiness:
-            self.insist_on_runs()
+        if Hold.HUNG in readiness:  # keep the scheduled and once-only runs that are at work
+            for job, run in self.runs.items():
+                is_working = run.has_started and not (run.is_singleton or run.has_timed_out)
+                self.board.insist(job, is_working=is_working)
         self.board.set_readiness(
             is_ready=readiness.is_ready,
             is_open=Hold.LEAVING not in readiness and Hold.REFUSED not in readiness,

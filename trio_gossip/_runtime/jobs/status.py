@@ -81,11 +81,8 @@ def statuses(board: Board, config: Config) -> list[JobStatus]:
         status = status_of(board, config, name)
         ended = (status.last_start or 0.0) + (status.last_duration or 0.0)
         is_recent = now - (status.next_due or ended) < config.gone_time
-        if (
-            status.is_wanted
-            or status.is_done
-            or (is_recent and (status.failures or status.overdue_seconds))
-        ):
+        is_in_trouble = is_recent and (status.failures or status.overdue_seconds)
+        if status.is_wanted or status.is_done or is_in_trouble:
             found.append(status)
     return found
 

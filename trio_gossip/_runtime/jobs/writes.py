@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import repeat
 from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
 
 import trio
 
@@ -44,7 +45,7 @@ class HandoverWrites:
         self._driver = driver
         self._limiter = trio.CapacityLimiter(FLUSHES_MAX)
         self._exchanges = 0
-        self._flushes: dict[str, _Flush] = {}
+        self._flushes = WeakValueDictionary[str, _Flush]()  # kept by the tasks that wait
 
     def is_needed(self) -> bool:
         """Return whether state has changed recently, on this member or on the previous runner."""
@@ -68,18 +69,12 @@ class HandoverWrites:
     async def _flush_to(self, name: str, after: int, flushed: set[str]) -> None:
         """Wait for a successful exchange with a member that started after exchange ``after``."""
         flush = self._flushes.setdefault(name, _Flush())
-        flush.users += 1
-        try:
-            async with flush.lock:
-                if flush.confirmed <= after:
-                    number = self._exchanges = self._exchanges + 1
-                    pauses = repeat(_RETRY_SECONDS)
-                    if await hand_writes_to(self._driver, name, pauses, self._limiter):
-                        flush.confirmed = number
-        finally:
-            flush.users -= 1
-            if not flush.users:
-                del self._flushes[name]
+        async with flush.lock:
+            if flush.confirmed <= after:
+                number = self._exchanges = self._exchanges + 1
+                pauses = repeat(_RETRY_SECONDS)
+                if await hand_writes_to(self._driver, name, pauses, self._limiter):
+                    flush.confirmed = number
         flushed.add(name)
 
 
@@ -88,4 +83,4 @@ class _Flush:
 
     def __init__(self) -> None:
         self.lock = trio.Lock()
-        self.users = self.confirmed = 0
+        self.confirmed = 0
