@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from trio_gossip._api.typed.declarations import Call
 from trio_gossip._model.errors import AnswerError
 from trio_gossip._runtime.callbacks import call_async
+from trio_gossip._runtime.rpc.context import InvalidRequestError
 from trio_gossip._util.signatures import signature_of
 
 if TYPE_CHECKING:
@@ -46,24 +47,31 @@ def as_handler(call: Call[Any, Any], function: Any, *, is_async: bool) -> Callab
     _check_handler(call, function, is_async=is_async)
 
     def in_thread(question: Question) -> bytes:
-        request = call._request.load(question.payload)
+        request = _load_request(call, question)
         try:
             response = function(request)
         except Exception as error:
             call._raise_if_declared(error)
             raise
-        return call._response.dump(response)
+        return call._response.dump_result(response)
 
     async def in_task(question: Question) -> bytes:
-        request = call._request.load(question.payload)
+        request = _load_request(call, question)
         try:
             response = await call_async(function, request)
         except Exception as error:
             call._raise_if_declared(error)
             raise
-        return call._response.dump(response)
+        return call._response.dump_result(response)
 
     return in_task if is_async else in_thread
+
+
+def _load_request(call: Call[Any, Any], question: Question) -> Any:
+    try:
+        return call._request.load(question.payload)
+    except ValueError as error:
+        raise InvalidRequestError(str(error)) from None
 
 
 def _check_handler(call: Call[Any, Any], function: Any, *, is_async: bool) -> None:

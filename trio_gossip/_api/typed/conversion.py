@@ -5,11 +5,15 @@ The declared type alone decides which classes are created. A payload never names
 
 from __future__ import annotations
 
+import json
 import re
+from contextlib import suppress
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
+from trio_gossip._api.typed.deferred import complete
 from trio_gossip._api.typed.round_trip import (
     HIDDEN_SECRET,
     find_change,
@@ -18,6 +22,8 @@ from trio_gossip._api.typed.round_trip import (
     is_record,
     union_classes,
 )
+from trio_gossip._api.typed.shapes import is_unchanged, schema_types
+from trio_gossip._api.typed.unset import apply_marks, attach, detach, find_marks
 from trio_gossip._util.text import in_one_line
 
 if TYPE_CHECKING:
@@ -27,6 +33,7 @@ PROBLEMS_NAMED: Final = 5
 """Maximum number of fields that an error names for one payload. The others are only counted."""
 
 _PROBLEM_CHARACTERS: Final = 300
+_DEFERRED: Final = frozenset(["generator", "table"])
 
 
 class Codec:
@@ -49,8 +56,9 @@ class Codec:
         if isinstance(kind, str):
             raise TypeError(f"{what} needs the type itself, not its name {kind!r}")
         try:
-            functions = _with_pydantic(kind)
-            self.dump_unchecked, self._load = functions or _with_msgspec(kind)
+            self._pydantic = found = _with_pydantic(kind)
+            functions = (found.dump, found.load) if found else _with_msgspec(kind)
+            self.dump_unchecked, self._load_json = functions
         except ModuleNotFoundError as error:
             text = f'a declaration needs {error.name}: install it, or the extra "types"'
             raise ModuleNotFoundError(text, name=error.name) from None
@@ -58,25 +66,64 @@ class Codec:
             # msgspec raises the last for attrs features that it lacks, such as ``takes_self``.
             raise TypeError(f"{what} cannot have the type {kind!r}: {error}") from None
         self._choices = union_classes(kind)
-        self._writes_subclasses = functions is None
+
+    def dump_result(self, value: object) -> bytes:
+        """Encode what a handler returns, which may be a dict or an ORM's row for a model."""
+        try:
+            converted = self._pydantic.convert(value) if self._pydantic else value
+        except Exception as error:
+            raise self._misfit(error) from None
+        return self.dump(converted)
 
     def dump(self, value: object) -> bytes:
         """Encode a value. Raise TypeError if it is not of this type, or would not arrive as it."""
         if not isinstance(value, self._class):
             expected, found = self._class.__name__, type(value).__name__
             raise TypeError(f"{self.what} must be {expected}, not {found}")
+        types = self._pydantic.types if self._pydantic else set[str]()
         try:
+            value = complete(value, validate=False) if types & _DEFERRED else value
             data = self.dump_unchecked(value)
-            read = self._load(data)
+            marks = "default" in types and "model" in types and find_marks(value, omit=False)
         except Exception as error:
-            raise TypeError(f"{self.what} does not fit its type: {_describe(error)}") from None
-        if is_equal(value, read) and HIDDEN_SECRET not in data:
-            return data
-        change = find_change(value, read, self._choices, data, exact=False)
-        if change := change or self._find_drift(read, data):
-            raise TypeError(f"{self.what} cannot be sent: {change}")
-        # The further fields of a subclass may be private.
-        return self.dump_unchecked(read) if self._writes_subclasses else data
+            raise self._misfit(error) from None
+        try:
+            read = self._load_json(data)
+        except Exception as error:
+            if marked := self._omit_defaults(value, data, error):
+                return marked
+            raise self._misfit(error) from None
+        if not is_unchanged(value, read) or (b"*" in data and HIDDEN_SECRET in data):
+            if "default" in types and (marked := self._omit_defaults(value, data, read)):
+                return marked
+            change = find_change(value, read, self._choices, data, exact=False)
+            if change := change or self._find_drift(read, data):
+                raise TypeError(f"{self.what} cannot be sent: {change}")
+            if not self._pydantic:  # the further fields of a subclass may be private
+                return self.dump_unchecked(read)
+        return attach(data, marks, omit=False)
+
+    def _misfit(self, error: Exception) -> TypeError:
+        return TypeError(f"{self.what} does not fit its type: {_describe(error)}")
+
+    def _omit_defaults(self, value: object, data: bytes, outcome: object) -> bytes | None:
+        """Mark the defaults as not to be validated, if that mends the outcome of reading them."""
+        with suppress(Exception):
+            marked = attach(data, find_marks(value, omit=True), omit=True)
+            if not self._pydantic or is_equal(read := self._load(marked), outcome):
+                return None
+            again = self._load(self.dump_unchecked(read) + marked[len(data) :])
+            change = find_change(value, read, self._choices, data, exact=False)
+            if not (change or find_change(read, again, self._choices, data, exact=True)):
+                return marked
+        return None
+
+    def _load(self, data: bytes) -> Any:
+        body, marks = detach(data)
+        value = self._load_json(body)
+        if marks:
+            apply_marks(value, marks)
+        return value
 
     def _find_drift(self, read: object, data: bytes) -> str:
         """Describe how reading would change a value that has been read and normalized once."""
@@ -107,7 +154,7 @@ def _without_parameters(kind: Any) -> Any:
     return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
 
 
-def _with_pydantic(kind: Any) -> _Functions | None:
+def _with_pydantic(kind: Any) -> _Pydantic | None:
     """Return the functions for a type, or None if pydantic does not know it."""
     import pydantic
 
@@ -117,15 +164,48 @@ def _with_pydantic(kind: Any) -> _Functions | None:
         return None
     except pydantic.PydanticUserError as error:
         raise TypeError(error.message) from None
+    return _Pydantic(adapter)
 
-    # Names, not aliases, are written: a serialization alias would not be read back.
-    def dump(value: object) -> bytes:
-        return adapter.serializer.to_json(value, by_alias=False, round_trip=True, warnings="error")
 
-    def load(data: bytes) -> Any:
-        return adapter.validator.validate_json(data, by_alias=True, by_name=True)
+class _Pydantic:
+    """The calls to pydantic for one type."""
 
-    return dump, load
+    def __init__(self, adapter: Any) -> None:
+        self._adapter = adapter
+
+    @cached_property
+    def types(self) -> set[str]:
+        """The types in the schema, which may be incomplete until its first use."""
+        return set(schema_types(dict(self._adapter.core_schema)))
+
+    def convert(self, value: object) -> object:
+        """Validate a result, as FastAPI does."""
+        # Outside a record, a type such as Base64Str would decode a value that is decoded already.
+        if self.types & {"function-after", "json"} and not self.types & {"model", "dataclass"}:
+            return value
+        return self._adapter.validator.validate_python(value, from_attributes=True, by_name=True)
+
+    def dump(self, value: object) -> bytes:
+        """Write names, not aliases: a serialization alias would not be read back."""
+        write: Callable[..., bytes] = self._adapter.serializer.to_json
+        if not self.types & _DEFERRED:
+            try:
+                return write(value, by_alias=False, round_trip=True, warnings="error")
+            except ValueError:  # only a default may be of another type than its field
+                write(value, round_trip=True, warnings="error", exclude_defaults=True)
+                if "default" not in self.types:
+                    raise
+        return write(value, by_alias=False, round_trip=True, warnings=False)
+
+    def load(self, data: bytes) -> Any:
+        """Validate JSON."""
+        validator = self._adapter.validator
+        if "generator" in self.types:  # validate_json takes text for an Iterable
+            with suppress(ValueError):  # a strict type accepts only JSON
+                value = validator.validate_python(json.loads(data), by_alias=True, by_name=True)
+                return complete(value, validate=True)
+        value = validator.validate_json(data, by_alias=True, by_name=True)
+        return complete(value, validate=True) if self.types & _DEFERRED else value
 
 
 def _with_msgspec(kind: Any) -> _Functions:
@@ -155,7 +235,7 @@ def _with_msgspec(kind: Any) -> _Functions:
         codec = next((models[each] for each in type(value).__mro__ if each in models), None)
         if codec is None:
             raise TypeError(f"{type(value).__name__} is not part of the type")
-        return msgspec.Raw(codec.dump(value))
+        return msgspec.Raw(codec.dump(value).rstrip())
 
     def load_model(model: type, value: object) -> object:
         return models[model].load(msgspec.json.encode(value))

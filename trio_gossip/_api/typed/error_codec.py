@@ -80,7 +80,19 @@ class ErrorCodec:
                 fields[name] = self._dump_arg(value)
                 if self._find_codec(name) is not None:
                     parts.setdefault("untyped", []).append(name)
-        return dump_json(parts)
+        data = dump_json(parts)
+        return data if self._can_rebuild(error, data) else b"{}"
+
+    def _can_rebuild(self, error: Exception, data: bytes) -> bool:
+        """Return whether an error keeps its message, if some attribute travels only as text."""
+        with suppress(Exception):
+            self._any.dump_unchecked(vars(error))
+            return True
+        with suppress(Exception):
+            rebuilt = self.load(data)
+            BaseException.__init__(rebuilt, *error.args)
+            return str(rebuilt) == self.kind.__str__(error)
+        return False
 
     def _find_codec(self, name: str) -> Codec | None:
         return self._attributes.get(name) or self._attributes.get(name.removeprefix("_"))
@@ -116,7 +128,7 @@ class ErrorCodec:
             case {"args": list(), "fields": dict()} as found:  # pyright: ignore[reportUnknownVariableType]
                 parts: dict[str, Any] = found  # pyright: ignore[reportUnknownVariableType]
             case _:
-                raise ValueError(f"{self._what} is malformed")
+                raise ValueError(f"{self._what} cannot be rebuilt")
         error: Exception
         if self._record is not None:
             error = self._record.load(dump_json(parts["fields"]))
@@ -133,4 +145,8 @@ class ErrorCodec:
                 elif value is not None or name in self._slots:  # OSError would print a None
                     object.__setattr__(error, name, value)
         BaseException.__init__(error, *parts["args"])
+        try:
+            str(error)
+        except Exception:
+            raise ValueError(f"{self._what} cannot be rebuilt") from None
         return error
