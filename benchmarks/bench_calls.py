@@ -8,7 +8,8 @@ trio-gossip runs ask and ask_any on trio, asyncio and threads, without
 encryption and with a keyring ("+keys"). grpc.aio uses a unary method without
 protobuf. ZeroMQ uses a DEALER and a ROUTER under asyncio. Without keys,
 trio-gossip also echoes a small pydantic model ("typed") and the same fields
-with ask_json.
+with ask_json. The row "timeout" is the typed call with a timeout, and the row
+"deadline" is grpc.aio with one.
 
 All processes stay alive, and the contenders alternate in short rounds, so a
 change of load affects all of them alike. Each ratio is the median of the
@@ -58,7 +59,7 @@ class Move(pydantic.BaseModel):
 FIELDS = {"room": "lobby", "player": 17, "word": "gossip", "squares": [3, 4, 5, 6, 7, 8]}
 MODEL = Move(**FIELDS)
 TYPED = Call("typed", Move, Move)
-ECHOES = {"ask_json": FIELDS, "typed": MODEL}
+ECHOES = {"ask_json": FIELDS, "typed": MODEL, "timeout": MODEL}
 
 
 # -- client and server processes --------------------------------------------------------
@@ -144,6 +145,7 @@ def calls_of(cluster):
         "ask_any": partial(cluster.ask_any, "role=echo", "echo", PAYLOAD),
         "ask_json": partial(cluster.ask_json, "server", "json", FIELDS),
         "typed": partial(cluster.ask, "server", TYPED, MODEL),
+        "timeout": partial(cluster.ask, "server", TYPED, MODEL, timeout=30),
     }
 
 
@@ -188,7 +190,8 @@ async def with_grpc(address):
     if address:
         options = [("grpc.enable_http_proxy", 0)]
         async with grpc.aio.insecure_channel(address, options=options) as channel:
-            await drive_asyncio({"ask": partial(channel.unary_unary("/bench/echo"), PAYLOAD)})
+            ask = partial(channel.unary_unary("/bench/echo"), PAYLOAD)
+            await drive_asyncio({"ask": ask, "deadline": partial(ask, timeout=30)})
         return
     server, methods = grpc.aio.server(), {"echo": grpc.unary_unary_rpc_method_handler(echo)}
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("bench", methods)])
@@ -293,6 +296,8 @@ def targets():
             yield "rate", (f"{loop}+keys", method), (loop, method), 1 / 1.3
     for loop in ("trio", "asyncio", "threads"):
         yield "latency", (loop, "typed"), (loop, "ask_json"), 1.15
+        yield "cpu", (loop, "timeout"), (loop, "typed"), 1.1
+    yield "latency", ("asyncio", "timeout"), ("grpc.aio", "deadline"), 0.65
 
 
 def print_results(rows):
@@ -302,7 +307,7 @@ def print_results(rows):
     )
     for (kind, method), row in rows.items():
         cpu, cpu_many = (statistics.median(row[each]) for each in ("cpu", "cpu_many"))
-        label = kind if kind in PEERS else f"{kind} {method}"
+        label = kind if kind in PEERS and method == "ask" else f"{kind} {method}"
         latency, rate = spread(row["latency"]), spread(row["rate"])
         print(f"{label:21}{latency:>24}{cpu:8.0f}{rate:>30}{cpu_many:8.0f}")
     print()
@@ -311,7 +316,7 @@ def print_results(rows):
             ratios = [a / b for a, b in zip(rows[ours][figure], rows[other][figure], strict=True)]
             ratio = statistics.median(ratios)
             word, is_met = (
-                ("most", ratio <= bound) if figure == "latency" else ("least", ratio >= bound)
+                ("most", ratio <= bound) if figure != "rate" else ("least", ratio >= bound)
             )
             label = f"{figure} of {' '.join(ours)} / {other[other[0] == ours[0]]}"
             verdict = "ok" if is_met else "MISSED"
@@ -330,7 +335,8 @@ def compare(kinds, rounds, seconds):
             pairs[kind] = Pair(kind, stack)
             pairs[kind].measure("ask", CONCURRENCY, seconds / 2)  # warm-up
             values = () if kind.endswith("+keys") else ECHOES
-            for method in ("ask",) if kind in PEERS else ("ask", "ask_any", *values):
+            theirs = ("ask", "deadline") if kind == "grpc.aio" else ("ask",)
+            for method in theirs if kind in PEERS else ("ask", "ask_any", *values):
                 rows[kind, method] = defaultdict(list)
         for number in range(rounds):
             for kind, method in reversed(rows) if number % 2 else rows:

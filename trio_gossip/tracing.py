@@ -10,7 +10,7 @@ from opentelemetry import context, propagate, trace
 from opentelemetry.context import Context
 from opentelemetry.trace import SpanKind, StatusCode
 
-from trio_gossip._model.errors import AnswerError
+from trio_gossip._model.errors import AnswerError, CallTimeoutError
 from trio_gossip._runtime.tracing import TRACING
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.text import installed_version
@@ -24,10 +24,10 @@ __all__ = ["TrioGossipInstrumentor"]
 
 logger = get_logger("trio_gossip.tracing")
 
-_SCHEMA_URL: Final = "https://opentelemetry.io/schemas/1.44.0"
+_SCHEMA_URL: Final = "https://opentelemetry.io/schemas/1.45.0"
 
 _ERRORS: Final = {
-    SpanKind.CLIENT: ("failed", "cancelled"),  # as in gRPC; a timeout is a cancellation too
+    SpanKind.CLIENT: ("failed", "invalid", "timed_out", "cancelled"),  # as in gRPC
     SpanKind.SERVER: ("failed",),
     SpanKind.INTERNAL: ("raised", "timed_out"),
 }
@@ -94,12 +94,10 @@ class _Span:
         if self._has_ended or not self._span.is_recording():
             return
         span, self._has_ended = self._span, True
-        if isinstance(error, AnswerError) and error._fields and self._kind is SpanKind.CLIENT:  # pyright: ignore[reportPrivateUsage]
-            outcome = "declared"
+        if error is not None and self._kind is SpanKind.CLIENT:
+            outcome = _client_outcome(error)
         is_job = self._kind is SpanKind.INTERNAL
-        span.set_attribute(
-            "trio_gossip.job.outcome" if is_job else "rpc.response.status_code", outcome
-        )
+        span.set_attribute("trio_gossip.job.outcome" if is_job else "rpc.status_code", outcome)
         with _logging_errors():
             if outcome in _ERRORS[self._kind]:
                 span.set_attribute("error.type", outcome if error is None else _type_name(error))
@@ -108,6 +106,12 @@ class _Span:
                     span.record_exception(error)
         with _logging_errors():
             span.end()
+
+
+def _client_outcome(error: BaseException) -> str:
+    if isinstance(error, AnswerError):
+        return "declared" if error._fields else "invalid" if error._is_invalid_request else "failed"  # pyright: ignore[reportPrivateUsage] - private to the package
+    return "timed_out" if isinstance(error, CallTimeoutError) else "failed"
 
 
 def _type_name(error: BaseException) -> str:

@@ -26,7 +26,7 @@ from defaults import show_values
 from docutils import nodes
 from docutils.statemachine import StringList
 from precedence import table
-from signatures import async_prefix
+from signatures import async_prefix, describe_options
 from sphinx.addnodes import desc_annotation, desc_signature, pending_xref
 from sphinx.application import Sphinx
 from sphinx.environment import BuildEnvironment
@@ -260,6 +260,10 @@ def setup(app: Sphinx) -> dict[str, Any]:
     app.add_directive("step-table", StepTable)
     app.add_directive("suspicion-table", SuspicionTable)
     app.add_directive("variables-table", VariablesTable)
+    app.connect(
+        "autodoc-process-docstring",
+        lambda _app, _what, _name, obj, _options, lines: lines.extend(describe_options(obj)),
+    )
     app.connect("missing-reference", _find_public)
     app.connect("object-description-transform", _mark_async)
     app.connect("autodoc-before-process-signature", lambda _app, obj, _bound: show_values(obj))

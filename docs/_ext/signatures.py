@@ -28,3 +28,14 @@ def short_arguments(function: Callable[..., object]) -> str:
         if each.name != "self"
     ]
     return str(inspect.Signature(parameters))
+
+
+def describe_options(thing: object) -> list[str]:
+    """Return a paragraph that names the keywords behind ``**options: Unpack[...]``, if any."""
+    if not inspect.isfunction(thing):
+        return []
+    annotation = thing.__annotations__.get("options", "")
+    if not str(annotation).startswith("Unpack["):
+        return []
+    options = inspect.unwrap(thing).__globals__[annotation.removeprefix("Unpack[")[:-1]]
+    return ["", f"Options: {', '.join(f'``{name}``' for name in options.__annotations__)}.", ""]

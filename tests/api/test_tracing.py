@@ -84,7 +84,7 @@ async def test_a_call_is_a_client_span_and_a_server_span(members, spans, kind):
     assert caller.attributes == {
         "rpc.system.name": "trio_gossip",
         "rpc.method": "work",
-        "rpc.response.status_code": "answered",
+        "rpc.status_code": "answered",
         "server.address": callee.address.host,
         "server.port": callee.address.port,
         "trio_gossip.member": callee.name,
@@ -148,7 +148,7 @@ async def test_a_declared_error_is_an_error_of_neither_span(members, spans):
     with pytest.raises(OutOfStockError):
         await a.ask("b", order, 1, timeout=5)
     assert spans.paths() == ["client order > server order"]
-    assert spans.attributes("rpc.response.status_code") == ["declared"] * 2
+    assert spans.attributes("rpc.status_code") == ["declared"] * 2
     assert not spans.errors()
 
 
@@ -167,7 +167,7 @@ def test_a_starting_owner_without_the_handler_leaves_no_error(spans):
 
     GossipNetwork().run(scene)
     assert not spans.errors()
-    assert "refused" in spans.attributes("rpc.response.status_code")
+    assert "refused" in spans.attributes("rpc.status_code")
 
 
 @pytest.mark.long
@@ -176,7 +176,8 @@ async def test_a_timeout_is_an_error_of_the_client_span_only(members, spans):
         await members[0].ask("b", "sleep", b"9", timeout=1)
     await trio.sleep(1)
     assert spans.paths() == ["client sleep > server sleep"]
-    assert spans.errors() == {"client sleep": "cancelled"}
+    assert spans.errors() == {"client sleep": "trio_gossip.CallTimeoutError"}
+    assert "timed_out" in spans.attributes("rpc.status_code")
 
 
 @pytest.mark.long

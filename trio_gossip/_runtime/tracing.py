@@ -5,11 +5,12 @@ Each hook first tests ``TRACING.tracer``, so that nothing else runs without trac
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Generator
 
     from trio_gossip._model.members import Member
 
@@ -71,23 +72,41 @@ CLIENT_SPAN: Final[ContextVar[Span | None]] = ContextVar("client span", default=
 """The span of the call that this task is making. It covers all attempts of that call."""
 
 
-async def trace_call(name: str, call: Awaitable[bytes]) -> bytes:
-    """Await a call in a client span, unless the fast path has started one for it."""
-    if (tracer := TRACING.tracer) is None or CLIENT_SPAN.get() is not None:
-        return await call
-    span = tracer.start_client(name)
+@contextmanager
+def client_span(name: str) -> Generator[None]:
+    """Run a block in the span of a call, which is started unless an outer block has done so.
+
+    The first error ends the span. Only the outermost block reports success, because it may still
+    find that the response does not fit.
+    """
+    if (tracer := TRACING.tracer) is None:
+        yield
+        return
+    outer = CLIENT_SPAN.get()
+    span, outcome = outer or tracer.start_client(name), "cancelled"
     before = CLIENT_SPAN.set(span)
     try:
-        response = await call
+        yield
+        outcome = "answered"
     except Exception as error:
         span.end("failed", error)
         raise
-    else:
-        span.end("answered")
-        return response
     finally:
-        span.end("cancelled")
+        if outer is None:
+            span.end(outcome)
         CLIENT_SPAN.reset(before)
+
+
+async def trace_call(name: str, call: Awaitable[Result]) -> Result:
+    """Await a call in its client span."""
+    with client_span(name):
+        return await call
+
+
+async def continue_span(span: Span | None, call: Callable[[], Awaitable[Result]]) -> Result:
+    """Make a call in a new task, in the client span that another thread may have started."""
+    CLIENT_SPAN.set(span)
+    return await call()
 
 
 async def call_in_trace(

@@ -20,3 +20,7 @@ def check_name(name: str) -> None:
     except DecodeError:
         text = f"{name!r} is not a valid handler name: use 1 to 255 bytes of printable text"
         raise LocalProtocolError(text) from None
+
+
+class InvalidRequestError(ValueError):
+    """A request does not fit its handler's type, which is the caller's fault."""

@@ -12,8 +12,8 @@ from typing import Final
 from trio_gossip._util.lru import LRUDict
 
 ERRORS_TOLERATED: Final = 2
-"""Number of consecutive errors that a member's handler may raise before ``ask_any`` avoids that
-member.
+"""Number of consecutive errors or timeouts of a member's handler that ``ask_any`` tolerates before
+it avoids that member.
 """
 
 AVOID_SECONDS: Final = 1.0
@@ -41,7 +41,7 @@ class Outliers:
         return found is not None and now < found[1]
 
     def record_error(self, member: str, handler: str, now: float) -> None:
-        """Record that a handler raised. Calls that were already in flight add no penalty."""
+        """Record an error or a timeout. Calls that were already in flight add no penalty."""
         if self.is_avoided(member, handler, now):
             return
         errors = self._failing.get((member, handler), (0, now))[0] + 1

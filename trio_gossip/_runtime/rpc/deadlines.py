@@ -1,0 +1,75 @@
+"""The deadline of a call, which tells a timeout from a cancellation by the program."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import trio
+
+from trio_gossip._model.errors import CallTimeoutError
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from trio_gossip._runtime.host import Host
+
+
+class Deadline:
+    """The time at which a call ends, with all its attempts.
+
+    Attributes:
+        is_counted: Whether the timeout has been counted. A call may wait at several members.
+        unresponsive: The member that owed a response when the deadline passed.
+    """
+
+    is_counted = False
+    unresponsive: str | None = None
+
+    def __init__(self, name: str, seconds: float) -> None:
+        self._name, self._seconds = name, seconds
+        self.at = trio.current_time() + seconds
+
+    def error(self) -> CallTimeoutError:
+        """Return the error for the caller."""
+        text = f"the call {self._name!r} got no response within {self._seconds:g} s"
+        return CallTimeoutError(text)
+
+    async def limit(self, call: Awaitable[bytes]) -> bytes:
+        """Await a call, and raise CallTimeoutError at the deadline."""
+        with trio.CancelScope(deadline=self.at):
+            return await call
+        raise self.error()
+
+
+class DeadlineTimer:
+    """One timer for all open calls that have no task to cancel.
+
+    It is not reset when a call ends, so a call that ends in time rarely wakes a task.
+    """
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._callbacks: dict[Deadline, Callable[[], None]] = {}
+        self._sleep: trio.CancelScope | None = None
+
+    def add(self, deadline: Deadline, callback: Callable[[], None]) -> None:
+        """Call a function at a deadline, unless that is discarded first."""
+        self._callbacks[deadline] = callback
+        if self._sleep is None:
+            self._sleep = trio.CancelScope()
+            self._host.nursery.start_soon(self._run)
+        elif deadline.at < self._sleep.deadline:
+            self._sleep.deadline = deadline.at
+
+    def discard(self, deadline: Deadline) -> None:
+        """Forget a deadline, if it is known."""
+        self._callbacks.pop(deadline, None)
+
+    async def _run(self) -> None:
+        while self._callbacks:
+            with trio.move_on_at(min(each.at for each in self._callbacks)) as self._sleep:
+                await trio.sleep_forever()
+            now = trio.current_time()
+            for deadline in [each for each in self._callbacks if each.at <= now]:
+                self._callbacks.pop(deadline)()
+        self._sleep = None
