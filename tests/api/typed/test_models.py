@@ -4,10 +4,11 @@ import json
 from collections.abc import Iterable
 from decimal import Decimal
 from types import SimpleNamespace
+from typing import Annotated
 from uuid import UUID, uuid4
 
 import pytest
-from pydantic import BaseModel, Field, create_model
+from pydantic import AfterValidator, Base64Str, BaseModel, Field, create_model
 
 from trio_gossip._api.typed.conversion import Codec
 from trio_gossip._api.typed.error_codec import ErrorCodec
@@ -27,6 +28,33 @@ def test_unset_fields_keep_their_values_and_stay_unset():
     sent = {"a": [Patch(stock=0), Patch()]}
     assert (got := cross(dict[str, list[Patch]], sent)) == sent
     assert [each.model_fields_set for each in got["a"]] == [{"stock"}, set()]
+
+
+@pytest.mark.parametrize("change", [lambda rows: rows[::-1], lambda rows: rows[1:]])
+def test_unset_fields_follow_items_that_the_receiver_moves(change):
+    sent = [Patch(stock=0), Patch()]
+    receiver = Codec(Annotated[list[Patch], AfterValidator(change)], "it")
+    got = receiver.load(Codec(list[Patch], "it").dump(sent))
+    assert got == change(sent)
+    assert [each.model_fields_set for each in got] == change([{"stock"}, set()])
+
+
+def test_a_result_of_the_declared_type_is_not_decoded_again():
+    assert cross(tuple[Patch, Base64Str], sent := (Patch(), "YWJj")) == sent
+
+
+def test_an_iterator_in_a_result_keeps_its_items():
+    assert cross(dict[str, list[Patch]], {"a": iter([{"stock": 2}])})["a"][0].stock == 2
+
+
+def test_a_row_is_read_through_its_properties():
+    row = type("Row", (), {"stock": property(lambda _: 2)})()
+    assert cross(list[Patch], [row])[0].stock == 2
+
+
+def test_a_large_dict_keeps_its_unset_fields():
+    got = cross(dict[int, Patch], {n: Patch(stock=0) if n == 7 else Patch() for n in range(200)})
+    assert [n for n, each in got.items() if each.model_fields_set] == [7]
 
 
 def test_plain_json_has_all_fields_and_no_marks():

@@ -9,7 +9,7 @@ import json
 import re
 from contextlib import suppress
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, get_args, get_origin
 
 import attrs
 
@@ -22,8 +22,8 @@ from trio_gossip._api.typed.round_trip import (
     is_record,
     union_classes,
 )
-from trio_gossip._api.typed.shapes import is_unchanged, schema_types
-from trio_gossip._api.typed.unset import apply_marks, attach, detach, find_marks
+from trio_gossip._api.typed.shapes import is_unchanged, needs_conversion, schema_types
+from trio_gossip._api.typed.unset import apply_marks, attach, detach, find_marks, without_unset
 from trio_gossip._util.text import in_one_line
 
 if TYPE_CHECKING:
@@ -66,9 +66,15 @@ class Codec:
             # msgspec raises the last for attrs features that it lacks, such as ``takes_self``.
             raise TypeError(f"{what} cannot have the type {kind!r}: {error}") from None
         self._choices = union_classes(kind)
+        self._records = _outer_records(kind)
 
     def dump_result(self, value: object) -> bytes:
         """Encode what a handler returns, which may be a dict or an ORM's row for a model."""
+        # Validators expect input, and may refuse or change a value that is of the type already.
+        is_checked = self._pydantic and not self._pydantic.types & _DEFERRED
+        if is_checked and not needs_conversion(value, self._records):
+            with suppress(TypeError):
+                return self.dump(value)
         try:
             converted = self._pydantic.convert(value) if self._pydantic else value
         except Exception as error:
@@ -121,6 +127,11 @@ class Codec:
     def _load(self, data: bytes) -> Any:
         body, marks = detach(data)
         value = self._load_json(body)
+        if marks and self._pydantic and "movable" in self._pydantic.types:
+            # Marks go by position, and a validator may have moved or dropped items.
+            with suppress(Exception):  # this version may require a field that was not set
+                if not body.startswith(self.dump_unchecked(value)):
+                    marks = find_marks(self._load_json(without_unset(body, marks)), omit=False)
         if marks:
             apply_marks(value, marks)
         return value
@@ -152,6 +163,13 @@ if TYPE_CHECKING:
 def _without_parameters(kind: Any) -> Any:
     """Return ``Page`` for the pydantic model ``Page[int]``, and any other class as it is."""
     return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+
+
+def _outer_records(kind: Any) -> tuple[type, ...]:
+    """Return the records that a type names, without those in their fields."""
+    if is_record(origin := get_origin(kind) or kind):
+        return (_without_parameters(origin),)
+    return tuple(record for each in get_args(kind) for record in _outer_records(each))
 
 
 def _with_pydantic(kind: Any) -> _Pydantic | None:

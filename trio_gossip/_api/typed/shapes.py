@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
 from operator import attrgetter, eq
@@ -10,6 +11,7 @@ from typing import Any, Final
 
 from trio_gossip._api.typed.round_trip import is_equal
 
+_VALIDATORS: Final = ("function-before", "function-after", "function-wrap")
 _CONTENT: Final = attrgetter("__class__", "__dict__", "__pydantic_extra__")
 
 
@@ -32,17 +34,22 @@ def is_table(kind: object) -> bool:
 
 
 def schema_types(schema: object) -> list[str]:
-    """Return the types in a pydantic core schema, with ``table`` for a table's class."""
+    """Return the types in a pydantic core schema, with ``table`` for a table's class.
+
+    ``movable`` stands for a container that passes through a validator function.
+    """
     found: list[str] = []
-    pending: list[Any] = [schema]
-    for part in pending:
+    pending: list[tuple[Any, bool]] = [(schema, False)]
+    for part, is_validated in pending:
         if part.__class__ is dict:
             found += ["table"] if is_table(part.get("cls")) else []
             if isinstance(name := part.get("type"), str):
                 found.append(name)
-            pending += [part.get("schema")] if name == "default" else part.values()
+            found += ["movable"] if is_validated and name in ("list", "tuple", "dict") else []
+            inner = [part.get("schema")] if name == "default" else part.values()
+            pending += [(each, is_validated or name in _VALIDATORS) for each in inner]
         elif part.__class__ in (list, tuple):
-            pending += part
+            pending += [(each, is_validated) for each in part]
     return found
 
 
@@ -53,6 +60,20 @@ def is_flat(kind: Any) -> bool:
     return [each for each in types if each in ("model", "dataclass", "definition-ref", "any")] == [
         "model"
     ]
+
+
+def needs_conversion(value: Any, records: tuple[type, ...]) -> bool:
+    """Return whether a value holds an iterator, or an object that is none of the given records.
+
+    Encoding would use up the first, and miss the properties and lazy columns of the second.
+    """
+    kind = value.__class__
+    if issubclass(kind, (dict, list, tuple)):
+        items = value.values() if issubclass(kind, dict) else value
+        is_plain = {*records, str, int, float}.issuperset(map(type, items))
+        return not is_plain and any(needs_conversion(each, records) for each in items)
+    is_object = hasattr(value, "__dict__") or issubclass(kind, Iterator)
+    return is_object and not issubclass(kind, records)
 
 
 def are_rows(value: Any) -> bool:
@@ -66,6 +87,8 @@ def are_rows(value: Any) -> bool:
 def is_unchanged(sent: Any, read: Any) -> bool:
     """Compare two values. Rows are compared in bulk, since a model's ``==`` is slow."""
     with suppress(Exception):  # the value's own == decides
+        if sent.__class__ is dict and list(sent) == list(read):
+            return is_unchanged(list(sent.values()), list(read.values()))
         if (
             are_rows(sent)
             and len(sent) == len(read)

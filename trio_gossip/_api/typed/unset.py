@@ -16,6 +16,7 @@ from trio_gossip._api.typed.shapes import are_rows, fields_of, is_excluded, is_f
 _START: Final = b"\t \t\t  \t "
 _UNSET: Final = 1
 _OMITTED: Final = 2
+_TYPED_DICT_KEYS: Final = 100  # a larger dict of like models is marked by position
 _TO_SPACE: Final = bytes.maketrans(b"01", b" \t")
 _TO_BITS: Final = bytes.maketrans(b" \t", b"01")
 _LEAVES: Final = frozenset([str, int, float, bool, type(None)])
@@ -36,7 +37,9 @@ def _is_default(value: object, field: Any) -> bool:
 
 
 def _column(rows: Any, name: str) -> list[Any]:
-    return [getattr(row, "__dict__", {}).get(name) for row in rows]
+    return [
+        (row if type(row) is _Object else getattr(row, "__dict__", {})).get(name) for row in rows
+    ]
 
 
 def _mark_rows(rows: Any) -> dict[str, Any]:
@@ -53,8 +56,9 @@ def _mark_rows(rows: Any) -> dict[str, Any]:
 
 
 def _mark_items(value: Any, *, omit: bool) -> Any:
-    if not omit and are_rows(value):
-        return _mark_rows(value)
+    is_index = value.__class__ is dict and len(value) > _TYPED_DICT_KEYS
+    if not omit and are_rows(rows := list(value.values()) if is_index else value):
+        return _mark_rows(rows)
     if _LEAVES.issuperset(map(type, items := _items(value))):
         return 0
     found = [find_marks(each, omit=omit) for each in items]
@@ -107,6 +111,29 @@ def detach(data: bytes) -> tuple[bytes, Any]:
         apply_marks(tree := json.loads(body), marks)
         body = json.dumps(tree).encode()
     return body, marks
+
+
+class _Object(dict[str, Any]):
+    """A JSON object that takes marks as a model does."""
+
+    def __init__(self, fields: dict[str, Any]) -> None:
+        super().__init__(fields)
+        self.__pydantic_fields_set__ = set(fields)
+
+
+def without_unset(body: bytes, marks: Any) -> bytes:
+    """Return JSON with only the fields that were set."""
+    objects: list[_Object] = []
+
+    def collect(fields: dict[str, Any]) -> _Object:
+        objects.append(_Object(fields))
+        return objects[-1]
+
+    apply_marks(tree := json.loads(body, object_hook=collect), marks)
+    for each in objects:
+        for name in each.keys() - each.__pydantic_fields_set__:
+            del each[name]
+    return json.dumps(tree).encode()
 
 
 def _unset_in_rows(rows: Any, name: str, digits: str, inner: Any) -> None:
