@@ -61,11 +61,11 @@ def spell(value: object) -> str:
         power = value.bit_length() - 1
         if value == 2**power:
             return f"2^{power}"
-    if type(value) is int and value >= 2**20 and value % 2**20 == 0:
+    if isinstance(value, int) and value >= 2**20 and value % 2**20 == 0:
         return f"{value // 2**20} Mi"
     if type(value) is int and value >= 2**16 and value % 2**10 == 0:
         return f"{value // 2**10} Ki"
-    return f"{value:,}" if type(value) is int else str(value)
+    return f"{value:,}" if isinstance(value, int) and value >= 1000 else str(value)
 
 
 COUNTING = ("increment", "bump")
