@@ -37,6 +37,7 @@ class Hold(Enum):
     JOINING = auto()
     STORE = auto()
     STATE = auto()
+    EXPIRING = auto()
 
 
 class Readiness(Feature):

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from trio_gossip.services._state.records import Record, Slot
 
 CHANGES_SUBSCRIPTIONS_MAX: Final = 1024
-"""Maximum number of open ``changes()`` iterators of one cluster, for per-member and shared state
+"""Maximum number of open ``changes()`` iterators of one cluster, for state and expiring maps
 together. One more raises ``LocalProtocolError``.
 """
 
@@ -65,7 +65,7 @@ class StateChanges(BufferedIterator[StateChange]):
     key that it has seen or that exists.
     """
 
-    def __init__(self, registry: StateChangesRegistry, scope: Scope, prefix: str) -> None:
+    def __init__(self, registry: StateChangesRegistry, scope: Scope | str, prefix: str) -> None:
         self.plane = scope
         self.prefix = prefix
         self._pending: OrderedDict[Slot, StateChange] = OrderedDict()
@@ -99,7 +99,7 @@ class StateChangesRegistry(Feature):
     def __len__(self) -> int:
         return len(self._open)
 
-    def add(self, scope: Scope, prefix: str, records: Iterable[Record]) -> StateChanges:
+    def add(self, scope: Scope | str, prefix: str, records: Iterable[Record]) -> StateChanges:
         """Open an iterator that starts with the existing ``records``.
 
         Raises:
@@ -134,8 +134,12 @@ class StateChangesRegistry(Feature):
         shown = after or before
         assert shown is not None, "nothing was shown before and nothing is now"
         change = StateChange(shown.writer, slot[1], None if after is None else after.value)
+        self.deliver(scope, slot, change)
+
+    def deliver(self, scope: Scope | str, slot: Slot, change: StateChange) -> None:
+        """Queue a change of a scope, or of the expiring map of that name."""
         for changes in self._open:
-            if changes.plane is scope and slot[1].startswith(changes.prefix):
+            if changes.plane == scope and slot[1].startswith(changes.prefix):
                 changes.publish(slot, change)
 
     def end(self) -> None:

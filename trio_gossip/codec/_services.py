@@ -36,6 +36,8 @@ SERF_SERVICE: Final = 12
 JOBS_SERVICE: Final = 14
 PRESENCE_SERVICE: Final = 15
 HINTS_SERVICE: Final = 16
+EXPIRING_SERVICE: Final = 17
+"""Opens a connection that carries the sender's expiring keys."""
 
 PRESENCE_CAPABILITY: Final = 0x10
 TOPICS_CAPABILITY: Final = 0x20
@@ -54,12 +56,15 @@ TRACES_CAPABILITY: Final = 0x1000
 """The trace context of RPC requests. A member announces it even while it does not trace."""
 LONG_DELETIONS_CAPABILITY: Final = 0x2000
 """Keeping the deletions of shared keys for days."""
+EXPIRING_IN_USE: Final = 0x4000
+"""Set from the moment at which a member replicates expiring maps. New members wait for its keys."""
+EXPIRING_CAPABILITY: Final = 0x8000
 
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""
 
 RELEASES: Final = (
-    ("0.7", LONG_DELETIONS_CAPABILITY),
+    ("0.7", EXPIRING_CAPABILITY),
     ("0.6", TRACES_CAPABILITY),
     ("0.5", HINTS_CAPABILITY),
     ("0.4", JOBS_CAPABILITY),

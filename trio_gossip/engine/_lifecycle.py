@@ -105,6 +105,16 @@ class Lifecycle:
         self._announce(before, after)
         self._components.reach.start()
 
+    def add_features(self, features: int) -> None:
+        """Add bits to this member's features, and announce them unless it has left."""
+        context = self._context
+        before = context.me.member
+        after = attrs.evolve(before, features=before.features | features)
+        if context.leaving:
+            context.table.replace(context.me, after, now=context.now)
+        else:
+            self._announce(before, attrs.evolve(after, incarnation=before.incarnation + 1))
+
     def _announce(self, before: Member, after: Member) -> None:
         context = self._context
         self._components.refutation.announce(after)

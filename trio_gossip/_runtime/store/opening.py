@@ -7,6 +7,7 @@ from os import fspath
 from typing import TYPE_CHECKING
 
 from trio_gossip._model.errors import ConfigError
+from trio_gossip._runtime.store.expiring_keys import add_expiring_keys
 from trio_gossip._runtime.store.file import StoreFile
 from trio_gossip._runtime.store.job_records import add_job_records
 from trio_gossip._runtime.store.keeper import Keeper
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.config.settings import Config
     from trio_gossip._runtime.drain import Draining
+    from trio_gossip._runtime.expiring.maps import ExpiringMaps
     from trio_gossip._runtime.host import Host
     from trio_gossip._runtime.jobs.runners import Runners
     from trio_gossip._runtime.readiness import Readiness
@@ -34,6 +36,7 @@ async def open_store(
     state: State,
     jobs: Runners,
     draining: Draining,
+    expiring: ExpiringMaps,
 ) -> AsyncGenerator[Keeper]:
     """Load a store into a member that has not started, and save the last changes after the block.
 
@@ -45,6 +48,7 @@ async def open_store(
     state.lineage.path = fspath(path)
     shared = SharedKeys(host, state, keeper)
     add_job_records(host, jobs, keeper)
+    add_expiring_keys(expiring.mesh, keeper)
     draining.add_output("unsaved changes", keeper.count, keeper.flush)
     try:
         if await keeper.load():

@@ -1,0 +1,70 @@
+"""The hand-over of expiring keys by a member that leaves."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import trio
+
+from trio_gossip._runtime.flush import MORE_COPIES_SECONDS, SILENCE_SECONDS, logger
+from trio_gossip._runtime.readiness import Hold
+from trio_gossip.services._expiring.channels import Report
+
+if TYPE_CHECKING:
+    from trio_gossip._runtime.expiring.mesh import Mesh
+    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.readiness import Readiness
+    from trio_gossip.services._expiring.channels import Sender
+
+
+def _is_heir(sender: Sender) -> bool:
+    """Return whether a peer that has the keys will keep them, or hand them over in turn."""
+    stays = Report.STORED in sender.report or Report.LEAVING not in sender.report
+    return stays and not (sender.is_skewed or Report.FULL in sender.report)
+
+
+class DrainExpiring:
+    """A flush that has all peers fetch what they lack, because this may be the last copy."""
+
+    def __init__(self, host: Host, mesh: Mesh, readiness: Readiness) -> None:
+        self._host, self._mesh, self._readiness = host, mesh, readiness
+        self._is_concluded = False
+        readiness.listeners.append(self._readiness_changed)
+
+    def _readiness_changed(self) -> None:
+        self._is_concluded &= Hold.LEAVING in self._readiness
+
+    def count(self) -> int:
+        """Return the number of records that have not been handed over."""
+        return 0 if self._is_concluded else len(self._mesh.replica.rows)
+
+    async def flush(self) -> None:
+        """Hand the records over, or warn that no member keeps them."""
+        mesh = self._mesh
+        is_kept = not mesh.replica.rows or await self._hand_over() or mesh.is_stored()
+        if mesh.replica.shown and not (is_kept or self._is_concluded):
+            self._host.bump("expiring_last_copy")
+            logger.warning(
+                "no member that keeps running has confirmed the expiring keys, so they may be lost"
+                " (keys: %d). To keep them, pass a file as store= (--store for an agent)",
+                len(mesh.replica.shown),
+            )
+        self._is_concluded = True
+
+    async def _hand_over(self) -> bool:
+        mesh, senders = self._mesh, self._mesh.senders.values()
+        for sender in senders:
+            sender.offer()
+        mark, seen, is_kept = mesh.mark(), -1, False
+        with trio.CancelScope() as silence:
+            while True:
+                is_kept |= any(each.acked >= mark and _is_heir(each) for each in senders)
+                if all(each.acked >= mark for each in senders):
+                    break
+                if is_kept:
+                    soon = trio.current_time() + MORE_COPIES_SECONDS
+                    silence.deadline = min(silence.deadline, soon)
+                elif (chunks := sum(each.chunks for each in senders)) != seen:
+                    seen, silence.deadline = chunks, trio.current_time() + SILENCE_SECONDS
+                await mesh.progress.park()
+        return is_kept

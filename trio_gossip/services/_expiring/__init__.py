@@ -1,0 +1,1 @@
+"""Expiring maps: their records, a replica, and the connections that replicate it."""

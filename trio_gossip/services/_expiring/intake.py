@@ -1,0 +1,69 @@
+"""When a member compares its expiring keys with which peer, and when it has caught up."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final
+
+from trio_gossip.services._expiring.channels import Phase, Report
+from trio_gossip.services._state.catch_up import STALL_SECONDS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from trio_gossip.services._expiring.channels import Receiver
+
+COMPARE_SECONDS: Final = 10.0
+"""Seconds between two routine comparisons of expiring maps. The peers take turns."""
+
+
+class Intake:
+    """The comparisons of one member. They run one at a time, so that it fetches each key once.
+
+    Attributes:
+        receivers: The connection from each peer, least recently compared first.
+    """
+
+    def __init__(self, bump: Callable[[str], None]) -> None:
+        self._bump = bump
+        self.receivers: dict[str, Receiver] = {}
+        self._current: Receiver | None = None
+        self._chunks = 0
+        self._progress_at = -math.inf
+
+    def doubt(self) -> None:
+        """Compare with all peers again."""
+        for each in self.receivers.values():
+            each.doubt()
+
+    def advance(self, now: float) -> float:
+        """Start a comparison if one is due, and return the time at which to call again."""
+        receivers, current = self.receivers, self._current
+        if current and current.is_comparing and not current.is_closed:
+            if current.chunks != self._chunks:
+                self._chunks, self._progress_at = current.chunks, now
+            if now < self._progress_at + STALL_SECONDS:
+                return self._progress_at + STALL_SECONDS
+        due = [each for each in receivers.values() if each.phase is Phase.DUE]
+        if not due and now < self._progress_at + COMPARE_SECONDS:
+            return self._progress_at + COMPARE_SECONDS
+        due = due or [each for each in receivers.values() if each.phase is Phase.DONE]
+        if not due:
+            return now + COMPARE_SECONDS
+        self._current = receivers[due[0].peer] = receivers.pop(due[0].peer)
+        self._chunks, self._progress_at = self._current.chunks, now
+        self._bump("expiring_comparisons")
+        self._current.compare()
+        return now + STALL_SECONDS
+
+    def awaited(self, peers: Iterable[str], now: float) -> list[str]:
+        """Return the peers for which a member that is behind must wait.
+
+        Any of them may have a write that is still on its way. Silent ones are passed over only if
+        a peer that is not behind itself, and whose clock agrees, has delivered its keys.
+        """
+        done = {name: it for name, it in self.receivers.items() if it.phase is Phase.DONE}
+        is_supplied = any(not (it.is_skewed or Report.BEHIND in it.report) for it in done.values())
+        if is_supplied and now >= self._progress_at + STALL_SECONDS:
+            return []
+        return [name for name in peers if name not in done]
