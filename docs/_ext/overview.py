@@ -32,6 +32,7 @@ PARTS = {
         (api.SharedValue, api.ClusterShared, api.ClusterState, api.StateChanges),
         "shared state backup",
     ),
+    "Keys that expire": ((api.ExpiringMap,), "expiring"),
     "Pub/sub": (
         (api.Topic, api.TypedMessage, api.Messages, api.TopicMessage, api.Gap),
         "publish subscribe flush_topics",

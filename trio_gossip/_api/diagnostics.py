@@ -151,8 +151,8 @@ class DiagnosticsMixin:
 
         Returns:
             A pair of ``"refused"``, ``"cut off"``, ``"hard to reach"``, ``"not saving"``,
-            ``"refusing"``, ``"alone"`` or ``"slow"``, and a sentence of advice. See
-            :ref:`kinds-of-trouble`.
+            ``"refusing"``, ``"alone"``, ``"wrong clock"`` or ``"slow"``, and a sentence of advice.
+            See :ref:`kinds-of-trouble`.
         """
         return next((each for each in self._troubles().items() if each[1]), None)
 
@@ -185,8 +185,19 @@ class DiagnosticsMixin:
             "not saving": (driver.store and driver.store.trouble) or "",
             "refusing": finding.describe_refusing(trio.current_time()) or "",
             "alone": describe_silence(seeds) if seeds else "",
+            "wrong clock": self._describe_clocks(),
             "slow": slow,
         }
+
+    def _describe_clocks(self) -> str:
+        peers = self._driver.expiring.wrong_clocks()
+        if not peers:
+            return ""
+        return (
+            f"this member's clock is over {self._driver.config.state_clock_skew:g} s from that of"
+            f" {len(peers)} of its peers, such as {peers[0]}, so keys expire at the wrong time;"
+            " synchronize the clocks of the hosts"
+        )
 
     def _is_cut_off(self, *, has_company: bool) -> bool:
         """Return whether this member has lost contact with members that did not leave.

@@ -1,6 +1,7 @@
 """A typed program with planted mistakes. Type checkers must reject exactly the marked lines."""
 
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, assert_type
 
 from trio_gossip import BlockingCluster, Call, Cluster, Gap, SharedValue, Topic, TypedMessage
@@ -89,3 +90,19 @@ async def board_or_none(cluster: Cluster[Any], move: Move) -> Board | None:
 async def as_arguments(cluster: Cluster[Any], move: Move) -> None:
     print(await cluster.ask_owner("room", MOVE, move), cluster.shared.get(BEST))
     print(cluster.shared.items(BEST), await anext(cluster.subscribe(MOVES)))
+
+
+async def with_expiry(cluster: Cluster[Any], blocking: BlockingCluster, move: Move) -> None:
+    moves, in_thread = cluster.expiring("moves", ttl=60), blocking.expiring("moves", ttl=60)
+    moves.set(BEST, move, ttl=timedelta(seconds=5))
+    assert_type(moves.get(BEST), Move | None)
+    assert_type(moves.time_left(BEST), float | None)
+    assert_type((await anext(moves.changes())).value, bytes | None)
+    assert_type(next(in_thread.changes(BETA)).value, bool)
+    assert_type(in_thread.get_text("key", 0), str | int)
+    await moves.flush()
+    await in_thread.flush()  # mistake
+    moves.set(BETA, move)  # mistake
+    in_thread.set_json("key", 1, ttl="5")  # mistake
+    cluster.expiring("moves")  # mistake
+    cluster.shared.set_json("key", 1, ttl=5)  # mistake

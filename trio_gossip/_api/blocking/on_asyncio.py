@@ -11,8 +11,10 @@ from inspect import getattr_static, iscoroutinefunction
 from types import FunctionType, MethodType
 from typing import Any
 
+from trio_gossip._api.blocking.expiring import BlockingExpiring
 from trio_gossip._api.blocking.proxies import BlockingKeys, ClusterProxy
 from trio_gossip._api.cluster import Cluster
+from trio_gossip._api.expiring import ExpiringMap
 from trio_gossip._api.keys import ClusterKeys
 from trio_gossip._util.exports import copy_function
 
@@ -21,8 +23,14 @@ class AsyncioKeys(BlockingKeys):
     """See :class:`ClusterKeys`."""
 
 
+class AsyncioExpiring(BlockingExpiring):
+    """See :class:`ExpiringMap`."""
+
+
 class AsyncioCluster(ClusterProxy):
     """See :class:`Cluster`."""
+
+    _expiring_proxy = AsyncioExpiring
 
     @property  # type: ignore[misc]  # read-only
     def __class__(self) -> type:  # pyright: ignore[reportIncompatibleMethodOverride]
@@ -73,3 +81,4 @@ def _describe_like(public: type, proxy: type) -> None:
 
 _describe_like(Cluster, AsyncioCluster)
 _describe_like(ClusterKeys, AsyncioKeys)
+_describe_like(ExpiringMap, AsyncioExpiring)

@@ -1,13 +1,17 @@
-"""The methods of ``cluster.shared`` that take a key or its declaration, for every backend."""
+"""The methods of ``cluster.shared`` and expiring maps that convert values, for every backend."""
 
 # pyright: reportPrivateUsage=false
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import wraps
 from typing import Any, Generic, TypeVar, overload
 
 from trio_gossip._api.typed.declarations import SharedValue, Value
 from trio_gossip._api.typed.readers import SharedChanges, SharedItem
+from trio_gossip._util.exports import ClassT
+from trio_gossip._util.json_values import decode_value, load_json
 
 Read = TypeVar("Read")
 Item = TypeVar("Item")
@@ -17,6 +21,35 @@ Default = TypeVar("Default")
 
 def _declared(key: object) -> SharedValue[Any, Any] | None:
     return key if isinstance(key, SharedValue) else None  # pyright: ignore[reportUnknownVariableType]
+
+
+def key_name(key: str | SharedValue[Any, Any]) -> str:
+    """Return the name of a key, which may be declared."""
+    return key._full_name() if isinstance(key, SharedValue) else key
+
+
+def encode_item(key: Any, value: Any) -> tuple[str, bytes]:
+    """Return the name and the bytes for a declared key, and any other key and value unchanged."""
+    if declared := _declared(key):
+        return declared._full_name(), declared._codec.dump(value)
+    return key, value
+
+
+def without_ttl(cls: ClassT) -> ClassT:
+    """Make the setters of a class answer ``ttl=`` with advice, and keep their signatures."""
+
+    def wrap(method: Callable[..., None]) -> Callable[..., None]:
+        @wraps(method)
+        def setter(*args: object, **kwargs: object) -> None:
+            if "ttl" in kwargs:
+                raise TypeError("shared keys do not expire: use cluster.expiring(name, ttl=...)")
+            method(*args, **kwargs)
+
+        return setter
+
+    for name in ("set", "set_text", "set_json"):
+        setattr(cls, name, wrap(getattr(cls, name)))
+    return cls
 
 
 class TypedShared(Generic[Item, Changes]):
@@ -50,6 +83,26 @@ class TypedShared(Generic[Item, Changes]):
         return default if data is None else data
 
     @overload
+    def get_text(self, key: str) -> str | None: ...
+    @overload
+    def get_text(self, key: str, default: Default) -> str | Default: ...
+    def get_text(self, key: str, default: object = None) -> object:
+        """Return the value of ``key`` decoded as UTF-8, or ``default`` if the key is not set.
+
+        Raises:
+            ValueError: The value is not valid UTF-8.
+        """
+        return decode_value(key, self._get(key), bytes.decode, default)
+
+    def get_json(self, key: str, default: object = None) -> Any:
+        """Return the value of ``key`` decoded as JSON, or ``default`` if the key is not set.
+
+        Raises:
+            ValueError: The value is not valid JSON.
+        """
+        return decode_value(key, self._get(key), load_json, default)
+
+    @overload
     def set(self, key: SharedValue[Value, Any], value: Value) -> None: ...
     @overload
     def set(self, key: str, value: bytes) -> None: ...
@@ -59,9 +112,7 @@ class TypedShared(Generic[Item, Changes]):
         Raises:
             TypeError: The value is not of the declared type, or not bytes for a name.
         """
-        if declared := _declared(key):
-            key, value = declared._full_name(), declared._codec.dump(value)
-        self._set(key, value)
+        self._set(*encode_item(key, value))
 
     def delete(self, key: str | SharedValue[Any, Any]) -> bool:
         """Delete a key, even if it has not arrived here yet. Return whether this member had it.
@@ -69,8 +120,7 @@ class TypedShared(Generic[Item, Changes]):
         Raises:
             LocalProtocolError: This member has left.
         """
-        declared = _declared(key)
-        return bool(self._delete(declared._full_name() if declared else key))
+        return bool(self._delete(key_name(key)))
 
     @overload
     def items(self, prefix: SharedValue[Value, Any]) -> list[SharedItem[Value]]: ...

@@ -403,13 +403,14 @@ class MemberNetwork(HostNetwork):
         known, place = self._processes.get(name), host or name
         if known is not None and known.cluster is not None:
             raise ValueError(f"a member called {name!r} is already running")
+        now = trio.lowlevel.current_clock().current_time  # also works in a program's threads
         return Process(
             name,
             place,
             seed=self.seed,
             nursery=nursery,
             trace=self.trace,
-            read_clock=lambda: self._calendar.offset + self.now + self._clocks.get(place, 0.0),
+            read_clock=lambda: self._calendar.offset + now() + self._clocks.get(place, 0.0),
             starts=0 if known is None else known.starts,
             store=store,
         )

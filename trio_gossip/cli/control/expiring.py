@@ -1,0 +1,63 @@
+"""The command that shows expiring maps."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import click
+
+from trio_gossip._control.wire import ControlWireError, Tree
+from trio_gossip._model.as_json import text_fields
+from trio_gossip.cli.control.choice import cluster_options
+from trio_gossip.cli.control.client import Response, run, table, warn_of_wildcards
+
+
+@click.command()
+@click.argument("name", required=False, metavar="[MAP]")
+@click.argument("prefix", default="")
+@cluster_options
+def expiring(*, name: str | None, prefix: str, control: str, as_json: bool) -> None:
+    """List the expiring maps, or the keys of MAP that begin with PREFIX."""
+    warn_of_wildcards("prefix", prefix)
+    if name is None:
+        run(control, as_json, ["expiring"], _maps, _map_lines)
+    else:
+        run(control, as_json, ["expiring", name, prefix], _items, _item_lines)
+
+
+def _maps(answer: Response) -> Tree:
+    found: Tree = {"maps": [], "fullness": 0.0}
+    for row in answer.rows:
+        match row:
+            case [float(fullness)]:
+                found["fullness"] = fullness
+            case [str(name), int(keys), int(records), int(size)]:
+                found["maps"].append({"map": name, "keys": keys, "records": records, "bytes": size})
+            case _:
+                raise ControlWireError("invalid row of a map")
+    return found
+
+
+def _items(answer: Response) -> Tree:
+    items: list[Tree] = []
+    for row in answer.rows:
+        match row:
+            case [str(owner), str(key), bytes(value), float(left)]:
+                fields = text_fields("value", value)
+                items.append({"key": key, "owner": owner, "seconds_left": left, **fields})
+            case _:
+                raise ControlWireError("invalid row of a key")
+    return {"items": items}
+
+
+def _map_lines(result: Tree) -> Iterator[str]:
+    yield from _table(result["maps"], "map", "keys", "records", "bytes")
+    yield f"{result['fullness']:.0%} of the limit for all maps is used"
+
+
+def _item_lines(result: Tree) -> Iterator[str]:
+    return _table(result["items"], "key", "owner", "seconds_left", "value")
+
+
+def _table(records: list[Tree], *titles: str) -> Iterator[str]:
+    return table(titles, [[str(each[title]) for title in titles] for each in records])
