@@ -22,10 +22,10 @@ host's oldest stream that has sent nothing; if there is none, the new stream is 
 (``streams_rejected``).
 """
 
-RESERVED_PER_MEMBER: Final = 4
-"""Number of slots that are reserved for a host for each member on it: one for topics, two for calls
-and one for messages. Nothing is reserved in a cluster whose members all fit into the share of one
-host.
+RESERVED_PER_MEMBER: Final = 5
+"""Number of slots that are reserved for a host for each member on it: two for calls, and one each
+for topics, messages and expiring maps. Nothing is reserved in a cluster whose members all fit into
+the share of one host.
 """
 
 

@@ -28,28 +28,31 @@ class DrainExpiring:
 
     def __init__(self, host: Host, mesh: Mesh, readiness: Readiness) -> None:
         self._host, self._mesh, self._readiness = host, mesh, readiness
-        self._is_concluded = False
+        self._flushed = -1
+        """The number of local writes before this drain's last hand-over, or -1."""
         readiness.listeners.append(self._readiness_changed)
 
     def _readiness_changed(self) -> None:
-        self._is_concluded &= Hold.LEAVING in self._readiness
+        if Hold.LEAVING not in self._readiness:
+            self._flushed = -1
 
     def count(self) -> int:
         """Return the number of records that have not been handed over."""
-        return 0 if self._is_concluded else len(self._mesh.replica.rows)
+        replica = self._mesh.replica
+        return len(replica.rows) if self._flushed < 0 else replica.writes - self._flushed
 
     async def flush(self) -> None:
         """Hand the records over, or warn that no member keeps them."""
-        mesh = self._mesh
+        mesh, writes = self._mesh, self._mesh.replica.writes
         is_kept = not mesh.replica.rows or await self._hand_over() or mesh.is_stored()
-        if mesh.replica.shown and not (is_kept or self._is_concluded):
+        if mesh.replica.shown and self.count() and not is_kept:
             self._host.bump("expiring_last_copy")
             logger.warning(
                 "no member that keeps running has confirmed the expiring keys, so they may be lost"
                 " (keys: %d). To keep them, pass a file as store= (--store for an agent)",
                 len(mesh.replica.shown),
             )
-        self._is_concluded = True
+        self._flushed = writes
 
     async def _hand_over(self) -> bool:
         mesh, senders = self._mesh, self._mesh.senders.values()

@@ -139,7 +139,7 @@ class ExpiringMaps:
         await host.check_running()
         mark = self.mesh.mark()
         await trio.lowlevel.checkpoint()
-        while any(each.acked < mark for each in senders):
+        while any(each.acked < mark for each in senders) and not host.engine.is_isolated:
             await host.check_running()
             if host.engine.is_leaving:
                 raise LocalProtocolError("this member has left the cluster")

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from trio_gossip._model.events import MemberJoined
+from trio_gossip._model.events import MemberFailed, MemberJoined
 from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.pump import Pump
 from trio_gossip._runtime.readiness import Hold
@@ -79,6 +79,8 @@ class Mesh(Feature):
         self._dialled: dict[str, tuple[Member, trio.CancelScope]] = {}
         self._is_used = False
         self._marks = 0
+        self._missed: set[str] = set()
+        """The peers that failed while this member was waiting for the keys."""
         self._eldest = self._behind_at = self._due_ms = math.inf
         self._sleep = trio.CancelScope()
 
@@ -163,12 +165,20 @@ class Mesh(Feature):
         if Hold.EXPIRING in self._readiness:
             deadline = min(deadline, now + STALL_SECONDS)
             if not (awaited := self._intake.awaited(self.senders, now)):
-                self._readiness.set(Hold.EXPIRING, None)
+                self._end_wait()
             elif now >= self._behind_at + PATIENCE_SECONDS:
                 text = "not ready until these members have connected and sent the expiring keys"
                 self._remark("expiring wait", text, awaited)
         self._sleep.deadline = min(self._sleep.deadline, deadline)
         self.progress.unpark_all()
+
+    def _end_wait(self) -> None:
+        if self._intake.is_supplied:
+            self._missed.clear()
+        elif self._missed:  # they may be gone for good, and then waiting would never end
+            text = "continuing without all expiring keys, because these members have failed"
+            self._remark("expiring missed", text, sorted(self._missed))
+        self._readiness.set(Hold.EXPIRING, None)
 
     @property
     def _is_starting(self) -> bool:
@@ -192,15 +202,20 @@ class Mesh(Feature):
         if supports(member, EXPIRING_IN_USE) and member.is_active and member.name != me.name:
             # A member that serves requests must not stop for each newcomer.
             is_news = not self._is_used or member.life < min(self._eldest, me.life)
+            is_news |= member.name in self._missed
+            self._missed.discard(member.name)
             self._eldest = min(self._eldest, member.life)
             if self._is_starting or (is_news and isinstance(event, MemberJoined)):
                 self._fall_behind()
+        elif isinstance(event, MemberFailed) and Hold.EXPIRING in self._readiness:
+            self._missed.add(member.name)
         if self._is_used:
             self._follow(member.name)
             self._sleep.cancel()
 
     def contact_changed(self) -> None:
         """Fetch what was written while this member was isolated."""
+        self.progress.unpark_all()
         if self._is_used and not self._host.engine.is_isolated:
             self._fall_behind()
 

@@ -81,7 +81,7 @@ class _End(TopicChannel):
 
     report = Report.BEHIND
     is_skewed = False
-    chunks = 0
+    chunks: int = 0
     """The number of steps that comparisons have made."""
 
     def __init__(self, local: Local, peer: str) -> None:

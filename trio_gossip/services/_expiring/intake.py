@@ -25,7 +25,7 @@ class Intake:
     """
 
     def __init__(self, bump: Callable[[str], None]) -> None:
-        self._bump = bump
+        self.bump = bump
         self.receivers: dict[str, Receiver] = {}
         self._current: Receiver | None = None
         self._chunks = 0
@@ -52,18 +52,24 @@ class Intake:
             return now + COMPARE_SECONDS
         self._current = receivers[due[0].peer] = receivers.pop(due[0].peer)
         self._chunks, self._progress_at = self._current.chunks, now
-        self._bump("expiring_comparisons")
+        self.bump("expiring_comparisons")
         self._current.compare()
         return now + STALL_SECONDS
+
+    def _done(self) -> dict[str, Receiver]:
+        return {name: it for name, it in self.receivers.items() if it.phase is Phase.DONE}
+
+    @property
+    def is_supplied(self) -> bool:
+        """Return whether a peer that is not behind, and whose clock agrees, has sent its keys."""
+        return any(not (it.is_skewed or Report.BEHIND in it.report) for it in self._done().values())
 
     def awaited(self, peers: Iterable[str], now: float) -> list[str]:
         """Return the peers for which a member that is behind must wait.
 
         Any of them may have a write that is still on its way. Silent ones are passed over only if
-        a peer that is not behind itself, and whose clock agrees, has delivered its keys.
+        the member is supplied.
         """
-        done = {name: it for name, it in self.receivers.items() if it.phase is Phase.DONE}
-        is_supplied = any(not (it.is_skewed or Report.BEHIND in it.report) for it in done.values())
-        if is_supplied and now >= self._progress_at + STALL_SECONDS:
+        if self.is_supplied and now >= self._progress_at + STALL_SECONDS:
             return []
-        return [name for name in peers if name not in done]
+        return sorted(set(peers).difference(self._done()))

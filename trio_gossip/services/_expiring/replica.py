@@ -79,11 +79,11 @@ class Replica:
         lock: AbstractContextManager[object],
         bump: Callable[[str], None] = ignore,
     ) -> None:
-        self._name, self._lock, self._bump = name, lock, bump
+        self._name, self._lock, self.bump = name, lock, bump
         self.skew_ms = skew_ms
         self.rows: dict[str, bytes] = {}
         self.usage: defaultdict[str, Usage] = defaultdict(Usage)
-        self.size = 0
+        self.size = self.writes = 0
         self.kept: Callable[[str, bytes], None] = ignore
         self.dropped: Callable[[str, bytes], None] = ignore
         self.shown: dict[str, bytes] = {}
@@ -92,6 +92,8 @@ class Replica:
         self._terms: defaultdict[int, dict[str, int]] = defaultdict(dict)
         """For each bucket and slot, the time until which the row is kept, above its hash."""
         self._timers: list[tuple[int, str]] = []
+        self._hidden_ms = 0
+        """The latest deadline that has counted as passed."""
         self._written: dict[str, bytes] = {}
         self._changed: Changed = {}
 
@@ -118,7 +120,7 @@ class Replica:
             keep = max(began + math.ceil(1000 * span), held_keep)
             row = encode_row(slot, self._name, value or b"", (stamp, deadline, keep))
             if limit := self._lacks_room(held, row, 1):
-                self._bump("expiring_full")
+                self.bump("expiring_full")
                 name = slot.partition("\0")[0]  # not the key, which may be a secret
                 raise LocalProtocolError(
                     f"no room in the expiring map {name!r}: the limit is {limit} for all maps,"
@@ -127,6 +129,7 @@ class Replica:
             self._put(slot, held, row, now_ms)
             self.kept(slot, row)
             self._written[slot] = row
+            self.writes += 1
             return value_of(held, now_ms) is not None
 
     def merge_untrusted(
@@ -138,14 +141,14 @@ class Replica:
         with self._lock:
             for row in rows:
                 if (slot := slot_untrusted(row)) is None:
-                    self._bump("expiring_malformed")
+                    self.bump("expiring_malformed")
                     continue
                 if (held := self.rows.get(slot)) and held >= row:
                     continue
                 # The keys of one fast clock stay for long, and must not fill everybody's maps.
                 is_far = (stamp := int.from_bytes(row[:8])) > far
                 if self._lacks_room(held, row, 0.5 if is_far and not held else 2):
-                    self._bump("expiring_rejected")
+                    self.bump("expiring_rejected")
                     rejected.append(row)
                     continue
                 if not is_far:
@@ -185,6 +188,8 @@ class Replica:
         self._changed[slot] = self._changed.get(slot, (before,))[0], shown
         if shown:
             self.shown[slot] = shown
+        elif row := self.rows.get(slot):
+            self._hidden_ms = max(self._hidden_ms, HEAD.unpack_from(row)[1])
         usage = self.usage[name := slot.partition("\0")[0]]
         usage.keys += (shown is not None) - (before is not None)
         usage.records += records
@@ -216,6 +221,8 @@ class Replica:
     def collect(self, now_ms: float) -> None:
         """Expire or drop up to ``EXPIRED_MAX`` rows."""
         with self._lock:
+            if now_ms < self._hidden_ms:
+                self._show_again(now_ms)
             for _ in range(EXPIRED_MAX):
                 if self.due_ms > now_ms:
                     break
@@ -230,6 +237,14 @@ class Replica:
                     del self._bucket(slot)[slot]
                     self._account(slot, None, -1, -len(row))
                     self.dropped(slot, row)
+
+    def _show_again(self, now_ms: float) -> None:
+        """Tell watchers of the keys that can be read again, because the clock was set back."""
+        self._hidden_ms = int(now_ms)
+        for slot, row in self.rows.items():
+            if slot not in self.shown and value_of(row, now_ms) is not None:
+                self._account(slot, row, 0, 0)
+                heappush(self._timers, (self._due(slot), slot))
 
     def sums(self, cut_ms: int) -> list[int]:
         """Return each bucket's digest, without the rows whose keeping ends before ``cut_ms``."""

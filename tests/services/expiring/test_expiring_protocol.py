@@ -1,0 +1,221 @@
+"""The replica of expiring maps and its connections, without any I/O."""
+
+from __future__ import annotations
+
+import math
+from contextlib import nullcontext
+
+import pytest
+
+from trio_gossip import LocalProtocolError
+from trio_gossip.codec import DecodeError
+from trio_gossip.services._expiring import replica as limits
+from trio_gossip.services._expiring.channels import COMPARE, Phase, Receiver, Report, Sender
+from trio_gossip.services._expiring.intake import COMPARE_SECONDS, Intake
+from trio_gossip.services._expiring.replica import EXPIRED_MAX, Replica, Usage
+from trio_gossip.services._expiring.rows import encode_row, value_of
+
+TTL, SKEW = 600, 60
+
+
+class Peer:
+    """A member with one map, whose clock is ``now`` seconds past a fixed date."""
+
+    def __init__(self, name: str = "a", now: float = 0.0) -> None:
+        self.name, self.now, self.says = name, now, Report(0)
+        self.counted: list[str] = []
+        self.replica = Replica(name, 1000 * SKEW, nullcontext(), self.counted.append)
+
+    def wall_ms(self) -> float:
+        return 1000 * (1.7e9 + self.now)
+
+    def report(self) -> Report:
+        return self.says
+
+    def push(self) -> None:
+        self.replica.take_changes()
+
+    advance = push
+
+    def set(self, key: object, value: bytes | None = b"v", ttl: float = TTL) -> bytes:
+        self.replica.write(f"m\0{key}", value, ttl, TTL, self.wall_ms())
+        return self.replica.rows[f"m\0{key}"]
+
+    def get(self, key: str) -> bytes | None:
+        return value_of(self.replica.rows.get(f"m\0{key}"), self.wall_ms())
+
+    def merge(self, *rows: bytes) -> list[bytes]:
+        return self.replica.merge_untrusted(rows, self.wall_ms())
+
+    def wait(self, seconds: float) -> None:
+        self.now += seconds
+        self.replica.collect(self.wall_ms())
+
+
+class Link:
+    """A connection that carries the keys of ``source`` to ``target``."""
+
+    def __init__(self, source: Peer, target: Peer) -> None:
+        self.sender, self.receiver = Sender(source, target.name), Receiver(target, source.name)
+        self.receiver.acknowledge()
+
+    def step(self) -> None:
+        self.sender.receive_data(self.receiver.data_to_send())
+        self.receiver.receive_data(self.sender.data_to_send())
+
+    def settle(self) -> None:
+        while self.sender.has_data or self.receiver.has_data:
+            self.step()
+
+    def compare(self) -> None:
+        self.receiver.compare()
+        self.settle()
+
+
+def test_a_key_is_gone_at_its_deadline_and_freed_after_the_ttl_of_its_map() -> None:
+    a = Peer()
+    row = a.set("k", ttl=5)
+    a.wait(4.5)
+    assert a.get("k") == b"v"
+    a.now = 5
+    assert a.get("k") is None
+    a.wait(TTL + SKEW - 6)
+    assert a.replica.usage == {"m": Usage(0, 1, len(row))}
+    a.wait(1)
+    assert (a.replica.usage, a.replica.size, a.replica.due_ms) == ({}, 0, math.inf)
+
+
+@pytest.mark.parametrize("value", [None, b"short"])
+def test_an_unseen_older_value_does_not_return(value: bytes | None) -> None:
+    old, b = Peer().set("k"), Peer("b", 1)
+    b.set("k", value, ttl=1)
+    for _ in range(20):
+        b.wait(50)
+        b.merge(old)
+        assert b.get("k") is None
+
+
+def test_a_renewal_by_a_slow_clock_wins_and_shortens_nothing() -> None:
+    a, slow = Peer(), Peer("slow", -7200)
+    slow.merge(a.set("k"))
+    a.merge(slow.set("k", b"new"))
+    a.wait(TTL - 1)
+    assert a.get("k") == b"new"
+
+
+def test_a_fast_clock_neither_fills_the_map_nor_lengthens_other_keys(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(limits, "RECORDS_MAX", 4)
+    a, fast = Peer(), Peer("fast", 7200)
+    assert len(a.merge(*map(fast.set, range(4)))) == 2
+    a.set("k", ttl=1)
+    a.wait(1)
+    assert a.get("k") is None
+
+
+@pytest.mark.parametrize(("limit", "size"), [("RECORDS_MAX", 2), ("BYTES_MAX", 74)])
+def test_a_full_replica_refuses_only_new_keys(
+    monkeypatch: pytest.MonkeyPatch, limit: str, size: int
+) -> None:
+    monkeypatch.setattr(limits, limit, size)
+    a = Peer()
+    a.set(1)
+    a.set(2)
+    with pytest.raises(LocalProtocolError, match=f"the limit is {size} "):
+        a.set(3)
+    assert len(a.merge(*(Peer("b").set(key) for key in "xyz"))) == 1
+    a.set(1, b"w")
+    a.set(2, None)
+    assert list(map(a.get, "123xy")) == [b"w", None, None, b"v", b"v"]
+    assert a.counted == ["expiring_full", "expiring_rejected"]
+
+
+def test_keys_expire_in_steps_and_renewals_leave_few_timers() -> None:
+    a = Peer()
+    for _ in range(500):
+        a.set("hot")
+    assert len(a.replica._timers) < 100
+    for key in range(EXPIRED_MAX + 5):
+        a.set(key, ttl=1)
+    for left in (6, 1):
+        a.wait(2)
+        assert a.replica.usage["m"].keys == left
+
+
+def test_the_format_of_a_row_is_fixed() -> None:
+    head = f"{1:016x}{2:016x}{3:016x} 0023 0024 00000025"
+    assert encode_row("m\0k", "a", b"v", (1, 2, 3)) == bytes.fromhex(head) + b"m\0kav"
+
+
+def test_malformed_input_changes_nothing() -> None:
+    row, b = Peer().set("k"), Peer("b")
+    bad = [row[:end] for end in range(len(row))] + [row + b"x", b"\xff" + row[1:]]
+    bad += [row.replace(b"m\0k", slot) for slot in (b"m\0\xff", b"m_k")]
+    b.merge(*bad)
+    assert (b.replica.rows, b.counted) == ({}, ["expiring_malformed"] * len(bad))
+    with pytest.raises(DecodeError):
+        Sender(b, "a").on_record(COMPARE, 0, 0, b"short")
+
+
+def test_members_that_agree_transfer_nothing_although_one_has_dropped_a_row() -> None:
+    a, b = Peer(), Peer("b", 3)
+    b.merge(a.set("k"))
+    for each in (a, b):
+        each.wait(TTL + SKEW - 1)
+    (link := Link(a, b)).compare()
+    assert (len(a.replica.rows), len(b.replica.rows), link.sender.chunks) == (1, 0, 0)
+
+
+def test_a_mark_waits_for_a_comparison_that_began_after_the_offer() -> None:
+    a, b = Peer(), Peer("b")
+    for key in range(8):
+        a.set(key, bytes(60_000))
+    link = Link(a, b)
+    link.receiver.compare()
+    link.step()
+    a.merge(Peer("c").set("late"))
+    link.sender.offer()
+    link.sender.mark(1)
+    link.settle()
+    assert (link.sender.acked, link.receiver.phase) == (0, Phase.DUE)
+    link.compare()
+    assert (link.sender.acked, b.replica.rows) == (1, a.replica.rows)
+
+
+def test_a_rejection_is_reported_until_it_is_repaired(monkeypatch: pytest.MonkeyPatch) -> None:
+    (a := Peer()).set("k")
+    link = Link(a, Peer("b"))
+    for room, report in ((0, Report.FULL), (1, Report(0))):
+        monkeypatch.setattr(limits, "RECORDS_MAX", room)
+        link.compare()
+        link.sender.mark(1)
+        link.settle()
+        assert link.sender.report == report
+
+
+@pytest.mark.parametrize(
+    ("says", "clock", "awaited"), [(0, 0, []), (Report.BEHIND, 0, ["silent"]), (0, 61, ["silent"])]
+)
+def test_only_a_sound_peer_makes_up_for_a_silent_one(
+    says: int, clock: int, awaited: list[str]
+) -> None:
+    a, me = Peer("a", clock), Peer("me")
+    a.says = Report(says)
+    intake, link = Intake(me.counted.append), Link(a, me)
+    intake.receivers |= {"silent": Receiver(me, "silent"), "a": link.receiver}
+    for now, names in ((0, ["a", "silent"]), (0.5, ["a", "silent"]), (1, ["silent"]), (2, awaited)):
+        intake.advance(now)
+        link.settle()
+        assert intake.awaited(["a", "silent"], now) == names
+    intake.advance(1 + COMPARE_SECONDS)
+    assert link.receiver.is_comparing
+
+
+def test_watchers_see_a_key_again_when_a_fast_clock_is_corrected() -> None:
+    a = Peer()
+    row = a.set("k", ttl=5)
+    a.push()
+    for seconds, change in ((10, (row, None)), (-10, (None, row)), (5, (row, None))):
+        a.wait(seconds)
+        assert a.replica.take_changes() == ({}, {"m\0k": change})
