@@ -56,9 +56,7 @@ class DrainExpiring:
 
     async def _hand_over(self) -> bool:
         mesh, senders = self._mesh, self._mesh.senders.values()
-        for sender in senders:
-            sender.offer()
-        mark, seen, is_kept = mesh.mark(), -1, False
+        mark, seen, is_kept = mesh.offer(), -1, False
         with trio.CancelScope() as silence:
             while True:
                 is_kept |= any(each.acked >= mark and _is_heir(each) for each in senders)

@@ -79,6 +79,7 @@ class Mesh(Feature):
         self._dialled: dict[str, tuple[Member, trio.CancelScope]] = {}
         self._is_used = False
         self._marks = 0
+        self._late_mark, self._late_until = 0, -math.inf
         self._missed: set[str] = set()
         """The peers that failed while this member was waiting for the keys."""
         self._eldest = self._behind_at = self._due_ms = math.inf
@@ -120,6 +121,23 @@ class Mesh(Feature):
         for sender in self.senders.values():
             sender.mark(self._marks)
         return self._marks
+
+    def offer(self) -> int:
+        """Return a number that each peer acknowledges once it has all records of this member."""
+        for sender in self.senders.values():
+            sender.offer()
+        return self.mark()
+
+    def loaded(self) -> None:
+        """Handle rows from the store. If it is read late, peers may be waiting for them."""
+        self.start()
+        if Hold.STORE in self._readiness:
+            self._late_mark, self._late_until = self.offer(), trio.current_time() + PATIENCE_SECONDS
+
+    def is_passing_on(self) -> bool:
+        """Return whether a peer still lacks the rows of a store that has just been read late."""
+        is_recent = self._host.engine.time < self._late_until
+        return is_recent and any(each.acked < self._late_mark for each in self.senders.values())
 
     # -- timers and readiness -------------------------------------------------------------
 

@@ -24,7 +24,7 @@ def add_expiring_keys(mesh: Mesh, keeper: Keeper) -> None:
         replica.merge_untrusted((row for _, row in rows), mesh.wall_ms(), is_saved=True)
         mesh.push()
         if is_running and replica.rows:
-            mesh.start()
+            mesh.loaded()
 
     replica.kept = partial(keeper.backlog.put, EXPIRING)
     replica.dropped = partial(keeper.backlog.remove, EXPIRING)

@@ -49,6 +49,7 @@ async def open_store(
     shared = SharedKeys(host, state, keeper)
     add_job_records(host, jobs, keeper)
     add_expiring_keys(expiring.mesh, keeper)
+    state.catch_up.is_passing_on = expiring.mesh.is_passing_on
     draining.add_output("unsaved changes", keeper.count, keeper.flush)
     try:
         if await keeper.load():
