@@ -1,18 +1,59 @@
 """Replacements for some uses of Redis, on asyncio. The page "Coming from Redis" explains them."""
 
 import asyncio
+import secrets
+
+TOKEN_SECONDS = 3600  # at least as long as a token is valid
+
+
+async def revoke(cluster, token_id):
+    revoked = cluster.expiring("revoked", ttl=TOKEN_SECONDS)
+    revoked.set_json(token_id, True)
+    await revoked.flush()
+
+
+def is_revoked(cluster, token_id):
+    return cluster.expiring("revoked", ttl=TOKEN_SECONDS).get_json(token_id, default=False)
+
+
+IDLE_SECONDS = 1800
+
+
+async def log_in(cluster, user):
+    sessions = cluster.expiring("sessions", ttl=IDLE_SECONDS)
+    session_id = secrets.token_urlsafe()
+    sessions.set_json(session_id, user)
+    await sessions.flush()  # the next request may reach another worker
+    return session_id
+
+
+def get_user(cluster, session_id):
+    if cluster.expiring("logouts", ttl=2 * IDLE_SECONDS).get_json(session_id):
+        return None
+    sessions = cluster.expiring("sessions", ttl=IDLE_SECONDS)
+    user = sessions.get_json(session_id)
+    if user is not None and (sessions.time_left(session_id) or 0) < IDLE_SECONDS - 60:
+        sessions.set_json(session_id, user)  # renew it, at most once a minute
+    return user
+
+
+async def log_out(cluster, session_id):
+    logouts = cluster.expiring("logouts", ttl=2 * IDLE_SECONDS)  # outlasts the last renewal
+    logouts.set_json(session_id, True)
+    await logouts.flush()
 
 
 def serve_rate_limit(cluster, requests, seconds):
     """Count the requests of the clients that this member owns, in fixed windows."""
-    counts = {}
+    counts = cluster.expiring("rate-limit", ttl=seconds)
 
     @cluster.answers_json("rate-limit")
     async def count(client):
-        if client not in counts:
-            asyncio.get_running_loop().call_later(seconds, counts.pop, client)
-        counts[client] = counts.get(client, 0) + 1
-        return counts[client] <= requests
+        left = counts.time_left(client) or seconds
+        used = counts.get_json(client, default=0)
+        if used < requests:
+            counts.set_json(client, used + 1, ttl=min(left, seconds))  # keep the window's end
+        return used < requests
 
 
 async def is_allowed(cluster, client):

@@ -33,18 +33,65 @@ def owner(cluster, key):
     return cluster.owners(key, tag="role=worker")[0].name
 
 
+def play_pair(test):
+    """Run a test with two members."""
+    network = AsyncioNetwork()
+
+    async def main():
+        async with network.clusters("a", "b") as (a, b):
+            await test(network, a, b)
+
+    network.run(main)
+
+
+@pytest.mark.long
+def test_a_token_is_revoked_everywhere_until_it_has_expired(monkeypatch):
+    async def test(network, a, b):
+        await recipes.revoke(a, "stolen")
+        assert recipes.is_revoked(b, "stolen")
+        assert not recipes.is_revoked(b, "good")
+        await network.run_for(6)
+        assert not recipes.is_revoked(b, "stolen")
+
+    monkeypatch.setattr(recipes, "TOKEN_SECONDS", 5)
+    play_pair(test)
+
+
+@pytest.mark.long
+def test_a_session_lasts_while_it_is_used_and_no_renewal_undoes_a_logout(monkeypatch):
+    async def test(network, a, b):
+        used, idle = await recipes.log_in(a, "ann"), await recipes.log_in(a, "bob")
+        assert recipes.get_user(b, idle) == "bob"
+        for member in (b, a):
+            await network.run_for(65)
+            assert recipes.get_user(member, used) == "ann"
+        assert recipes.get_user(b, idle) is None
+        await recipes.log_out(a, used)
+        await network.run_for(20)
+        b.expiring("sessions", ttl=70).set_json(used, "ann")  # as if it had missed the logout
+        for _ in range(3):
+            assert [recipes.get_user(member, used) for member in (a, b)] == [None, None]
+            await network.run_for(65)
+
+    monkeypatch.setattr(recipes, "IDLE_SECONDS", 70)
+    play_pair(test)
+
+
 @pytest.mark.long
 @STOPS
-def test_a_rate_limit_is_exact_until_its_window_ends_or_its_owner_changes(stop):
+def test_a_rate_limit_keeps_its_count_and_its_window_when_its_owner_changes(stop):
     async def test(network, caller):
-        async def allowed():
-            return sum([await recipes.is_allowed(caller, "ann") for _ in range(30)])
+        async def allowed(requests=30):
+            return sum([await recipes.is_allowed(caller, "ann") for _ in range(requests)])
 
         assert await allowed() == 10
-        await network.run_for(60)
-        assert await allowed() == 10
+        await network.run_for(61)
+        assert await allowed(4) == 4
+        await network.run_for(1)
         await getattr(network, stop)(owner(caller, "ann"))
         await network.run_for(10)
+        assert await allowed() == 6
+        await network.run_for(50)
         assert await allowed() == 10
 
     play(lambda cluster: recipes.serve_rate_limit(cluster, requests=10, seconds=60), test)
