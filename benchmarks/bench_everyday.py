@@ -74,6 +74,8 @@ class Contender:
         lost: Number of deliveries that were due and did not happen.
     """
 
+    SCRIPT = "everyday_process.py"
+
     def __init__(self, stack, kind, checkout, topics):
         """Start a worker for each list of ``topics``, subscribed to those."""
         self.lost, self._topics, self._pids = 0, topics, []
@@ -82,7 +84,7 @@ class Contender:
             server, address = start_broker(kind, stack)
             self._pids.append(server.pid)
         self._children = stack.enter_context(Children())
-        script = Path(__file__).with_name("everyday_process.py")
+        script = Path(__file__).with_name(self.SCRIPT)
         command = [sys.executable, str(script), kind, str(checkout)]
         names, self._workers = [f"worker-{at}" for at in range(len(topics))], []
         for name in names:
@@ -90,6 +92,7 @@ class Contender:
             self._pids.append(worker.process.pid)
             opened = self._children.request(worker, "open", name=name, address=address)
             address = address or opened["result"]
+        self._command, self._address = command, address
         self._request_each("prepare", [{"names": names, "topics": each} for each in topics])
 
     def _request_each(self, do, arguments):
@@ -129,7 +132,7 @@ class Contender:
 
 
 @contextmanager
-def open_contenders(options, peer, topics):
+def open_contenders(options, peer, topics, start=Contender):
     """Yield the contenders by label, with the peer first if it is installed."""
     wanted = {label: ("ours", checkout) for label, checkout in options.source}
     missing = find_missing(peer)
@@ -140,7 +143,7 @@ def open_contenders(options, peer, topics):
     elif peer:
         wanted = {peer: (peer, harness.ROOT), **wanted}
     with ExitStack() as stack:
-        contenders = {label: Contender(stack, *each, topics) for label, each in wanted.items()}
+        contenders = {label: start(stack, *each, topics) for label, each in wanted.items()}
         time.sleep(options.settle)
         yield contenders
     for label, each in contenders.items():
@@ -149,7 +152,7 @@ def open_contenders(options, peer, topics):
             print(f"{label} LOST {each.lost} deliveries, so its figures are not valid")
 
 
-def compare(title, options, contenders, play):
+def compare(title, options, contenders, play, targets=TARGETS):
     """Measure and print ``play(contender, round)``, which returns its units of work and delays."""
     cpu, wakes, delays, loads = defaultdict(list), defaultdict(list), defaultdict(list), []
     for number in range(options.rounds + 1):
@@ -174,13 +177,13 @@ def compare(title, options, contenders, play):
         print(line)
     labels, first_source = list(contenders), options.source[0][0]
     for base in dict.fromkeys([labels[0], first_source]):
-        has_target = title in TARGETS and (base != first_source or title.startswith("idle"))
+        has_target = title in targets and (base != first_source or title.startswith("idle"))
         for label in labels[labels.index(base) + 1 :]:
             ratios = [a / b for a, b in zip(cpu[label], cpu[base], strict=True)]
             line = f"  {f'CPU {label} / {base}':28} {spread(ratios, 2)}"
             if has_target:
-                verdict = harness.Measure(title, "", ratios, TARGETS[title]).verdict
-                line += f"  at most {TARGETS[title]:.2f}: {verdict}"
+                verdict = harness.Measure(title, "", ratios, targets[title]).verdict
+                line += f"  at most {targets[title]:.2f}: {verdict}"
             print(line)
     sys.stdout.flush()
 

@@ -130,13 +130,13 @@ class Grpc(Application):
         """Do nothing: the first call connects."""
 
 
-async def main(kind, checkout):
+async def main(contender, checkout):
     sys.path[:0] = [checkout, str(Path(checkout, "transports"))]
     commands = asyncio.StreamReader(limit=1 << 24)
     protocol = asyncio.StreamReaderProtocol(commands)
     await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, sys.stdin)
     async with AsyncExitStack() as stack:
-        application = {"redis": Redis, "grpc": Grpc, "ours": Ours}[kind](stack)
+        application = contender(stack)
         async for line in commands:
             values = json.loads(line)
             do = values.pop("do")
@@ -145,4 +145,4 @@ async def main(kind, checkout):
 
 
 if __name__ == "__main__":
-    asyncio.run(main(*sys.argv[1:]))
+    asyncio.run(main({"redis": Redis, "grpc": Grpc, "ours": Ours}[sys.argv[1]], sys.argv[2]))

@@ -1,0 +1,178 @@
+"""Measure keys that expire among eight asyncio workers, beside Redis.
+
+Shapes:
+  reads: CPU time for one write and 20 reads, beside SET EX and 20 GETs.
+  writes: CPU time for one write, beside SET EX and a PUBLISH to all workers.
+  delay: The p99 of the time from a write of 800 bytes until a worker's watcher
+      has it, or its Redis subscriber. Each write counts with its last worker.
+  loss: The same while nftables drops 2 % of all packets.
+  full: Resident memory for each of 100,000 keys of 32 bytes with values of 4,
+      and the time from open_member until a new worker is ready with them all.
+
+There are 200 writes a second, at random times and on random workers. CPU time
+is that of all processes, including the Redis server, for values of 100 bytes.
+trio-gossip encrypts its traffic, and Redis does not. The contenders take turns
+as in bench_everyday.py. The script fails if a write does not arrive.
+
+The loss shape needs root, ip and nft, and is left out otherwise. It moves the
+whole run into a new network namespace, so that no other traffic is dropped.
+
+The default run takes about four minutes, and --short a little over one.
+"""
+
+from __future__ import annotations
+
+import argparse
+import ctypes
+import os
+import random
+import shutil
+import subprocess
+import tempfile
+import time
+from collections import defaultdict
+from functools import partial
+from pathlib import Path
+
+import harness
+from bench_everyday import Contender, compare, open_contenders
+
+RATE = 200
+CLONE_NEWNET = 0x40000000
+DROP = """table inet loss {
+    chain input { type filter hook input priority 0; numgen random mod 100 < 2 drop; }
+}"""
+
+
+class Workers(Contender):
+    """The workers of one library, with commands for keys."""
+
+    SCRIPT = "expiring_process.py"
+
+    def request_all(self, do):
+        return self._request_each(do, [{}] * len(self._workers))
+
+    def play(self, do, prefix, count, seed, **values):
+        """Spread ``count`` writes of distinct keys over the workers, and return their results."""
+        rng, sends = random.Random(seed), [[] for _ in self._workers]
+        for number in range(count):
+            rng.choice(sends).append((rng.uniform(0, count / RATE), f"{prefix}{seed}/{number}"))
+        values["start"] = time.monotonic() + 0.05
+        return self._request_each(do, [{"sends": sorted(each), **values} for each in sends])
+
+    def fill(self, keys):
+        """Write ``keys`` keys, and return the bytes by which each process has grown for each."""
+
+        def pages():
+            return [int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in self._pids]
+
+        before, count = pages(), len(self._workers)
+        parts = [{"first": keys * n // count, "end": keys * (n + 1) // count} for n in range(count)]
+        began = self.cpu_seconds()
+        self._request_each("fill", parts)
+        harness.print_note(f"wrote {keys:,} keys in {self.cpu_seconds() - began:.1f} s of CPU time")
+        size = os.sysconf("SC_PAGE_SIZE")
+        return [size * (new - old) / keys for old, new in zip(before, pages(), strict=True)]
+
+    def add_worker(self, name, keys):
+        """Start one more worker, and return the seconds and CPU seconds until it is ready."""
+        worker = self._children.start(name, self._command)
+        request = partial(self._children.request, worker)
+        request("load")
+        began, spent = time.monotonic(), worker.cpu_seconds()
+        request("open", name=name, address=self._address)
+        request("prepare", names=[name], topics=[])
+        times = time.monotonic() - began, worker.cpu_seconds() - spent
+        if (held := request("count")["result"]) != keys:
+            raise SystemExit(f"{name} was ready with {held} of {keys} keys")
+        return times
+
+
+def cpu(title, reads, target, options, contenders):
+    def play(contender, number):
+        contender.play("serve", f"{reads}/", options.writes, number, reads=reads)
+        return options.writes, []
+
+    compare(title, options, contenders, play, {title: target})
+
+
+def delay(title, target, options, contenders):
+    p99s, count = defaultdict(list), options.writes
+    values = {"seconds": count / RATE, "size": 800, "expected": count}
+    for number in range(options.rounds + 1):
+        for label in reversed(contenders) if number % 2 else contenders:
+            contenders[label].request_all("watch")
+            seen = contenders[label].play("time_writes", f"w/{target}/", count, number, **values)
+            if any(len(each) != count for each in seen):
+                raise SystemExit(f"{title}: a write of {label} has not reached all workers")
+            last = [max(delays) for delays in zip(*seen, strict=True)]
+            if number:  # round 0 is the warm-up
+                p99s[label].append(1000 * harness.percentile(last, 0.99))
+    rows = [harness.Measure(k, "ms", v, None if k == "redis" else target) for k, v in p99s.items()]
+    harness.print_measures(f"{title}; load {os.getloadavg()[0]:.1f}", rows)
+
+
+def loss(options, contenders):
+    if not options.is_isolated or subprocess.run(["nft", DROP], check=False).returncode:
+        print("\nloss is left out: it needs root, ip and nft")
+        return
+    delay("p99 until all workers have a write, with 2 % loss", 300, options, contenders)
+    subprocess.run(["nft", "delete table inet loss"], check=True)
+
+
+def full(options, contenders):
+    ours, keys = contenders["trio-gossip"], options.keys
+    rows = [harness.Measure("memory for a key, in each worker", "B", ours.fill(keys), 700)]
+    if "redis" in contenders:
+        rows.append(harness.Measure("in the Redis server", "B", contenders["redis"].fill(keys)[:1]))
+    times = [ours.add_worker(f"new-{number}", keys) for number in range(options.rounds)]
+    seconds, spent = zip(*times, strict=True)
+    rows.append(harness.Measure("a new worker is ready", "s", seconds, 3))
+    rows.append(harness.Measure("its CPU time", "s", spent))
+    harness.print_measures(f"{keys:,} keys; load {os.getloadavg()[0]:.1f}", rows)
+
+
+SHAPES = {
+    "reads": partial(cpu, "20 reads and one write", 20, 0.5),
+    "writes": partial(cpu, "one write", 0, 2),
+    "delay": partial(delay, "p99 until all workers have a write", 20),
+    "loss": loss,
+    "full": full,
+}
+
+
+def isolate():
+    """Move this process into a new network namespace, and return whether that was possible."""
+    if not (shutil.which("ip") and shutil.which("nft")) or ctypes.CDLL(None).unshare(CLONE_NEWNET):
+        return False
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    return True
+
+
+def main():
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--only", nargs="+", choices=SHAPES, default=SHAPES, help="shapes to run")
+    parser.add_argument("--short", action="store_true", help="run three rounds of 1.5 seconds")
+    parser.add_argument("--quick", action="store_true", help="run one tiny round with two workers")
+    options = parser.parse_args()
+    sizes = {"workers": 8, "rounds": 5, "writes": 800, "keys": 100_000, "settle": 8}
+    if options.short:
+        sizes |= {"rounds": 3, "writes": 300, "settle": 2}
+    if options.quick:
+        sizes = {"workers": 2, "rounds": 1, "writes": 20, "keys": 500, "settle": 0.5}
+    vars(options).update(sizes, source=[("trio-gossip", harness.ROOT)])
+    options.is_isolated = "loss" in options.only and isolate()
+    harness.describe_run("Keys that expire", sizes)
+    with tempfile.TemporaryDirectory() as folder:
+        os.environ["XDG_RUNTIME_DIR"] = folder  # killed members leave their control sockets behind
+        with open_contenders(options, "redis", [["all"]] * options.workers, Workers) as contenders:
+            for name, shape in SHAPES.items():
+                if name in options.only:
+                    shape(options, contenders)
+    harness.finish()
+
+
+if __name__ == "__main__":
+    main()
