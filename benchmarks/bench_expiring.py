@@ -17,7 +17,7 @@ as in bench_everyday.py. The script fails if a write does not arrive.
 The loss shape needs root, ip and nft, and is left out otherwise. It moves the
 whole run into a new network namespace, so that no other traffic is dropped.
 
-The default run takes about four minutes, and --short a little over one.
+The default run takes about four minutes, and --short about 90 seconds.
 """
 
 from __future__ import annotations
