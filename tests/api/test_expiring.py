@@ -206,3 +206,26 @@ async def test_a_wrong_clock_is_trouble_until_it_is_corrected(gossip_network):
         gossip_network.set_clock("b", 0)
         await gossip_network.run_for(30)
         assert a.trouble() is None
+
+
+@pytest.mark.long
+def test_a_watcher_loses_nothing_to_a_timeout_and_ends_with_its_member():
+    async def read(changes):
+        return [change.key async for change in changes]
+
+    async def main():
+        async with network.cluster("a") as a:
+            keys, names = a.expiring("m", ttl=60), [str(each) for each in range(200)]
+            changes, closed = keys.changes(), keys.changes("none")
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(anext(changes), 1)
+            assert not changes._inside._readers
+            reading, closing = (asyncio.create_task(read(it)) for it in (changes, closed))
+            await network.run_for(1)
+            for name in names:
+                keys.set(name, b"1")
+            closed.close()
+            assert await closing == []
+        assert await reading == names
+
+    (network := AsyncioNetwork()).run(main)

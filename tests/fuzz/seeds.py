@@ -13,6 +13,7 @@ import json
 from cbor2 import CBORTag, dumps
 
 from tests.fuzz import rpc
+from tests.fuzz.expiring import expiring_seeds
 from tests.fuzz.hints import hint_seeds
 from tests.fuzz.jobs import job_seeds
 from tests.fuzz.plain import CODEC, STRANGER, A, B
@@ -301,6 +302,7 @@ SEEDS = {
     "native_streams": _streams,
     "memberlist_streams": _memberlist_streams,
     "job_messages": job_seeds,
+    "expiring_streams": expiring_seeds,
     "presence_messages": presence_seeds,
     "hint_messages": hint_seeds,
     "key_requests": _key_requests,

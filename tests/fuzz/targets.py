@@ -6,6 +6,7 @@ exception is a finding. Targets are deterministic, so a finding can be replayed.
 
 from pathlib import Path
 
+from tests.fuzz.expiring import expiring_streams
 from tests.fuzz.hints import hint_messages
 from tests.fuzz.jobs import job_messages
 from tests.fuzz.keys import key_requests
@@ -51,7 +52,7 @@ TARGETS = {
         ),
         *(native_packets, memberlist_packets, native_streams, memberlist_streams),
         *(control, rpc_calls, key_requests, job_messages, presence_messages, topic_streams),
-        hint_messages,
+        *(hint_messages, expiring_streams),
     )
 }
 """Targets by name."""

@@ -134,10 +134,10 @@ class ExpiringMap(ExpiringView[StateChanges]):
     async def flush(self) -> None:
         """Wait until all live members can read what this member has written to its expiring maps.
 
-        A member that does not respond delays this until it is declared failed.
+        This waits for a first join, and for a silent member until it is declared failed.
 
         Raises:
-            PeerUnreachableError: No other member responds, so the writes are not confirmed.
+            PeerUnreachableError: This member is cut off, so the writes are not confirmed.
             LocalProtocolError: A peer has no room for them, or this member has left or stopped.
         """
         await self._maps.flush()

@@ -23,18 +23,16 @@ each simulated host its own clock.
 """
 
 
-def _virtual_wall() -> float:
-    return VIRTUAL_WALL + trio.current_time()
-
-
 def _wall_clock() -> Callable[[], float]:
     """Return this context's wall clock, else a virtual one in virtual time, else the system's."""
     given = HOST_CLOCK.get()
     if given is not None:
         return given
     testing = sys.modules.get("trio.testing")  # a MockClock requires this module
-    is_virtual = testing and isinstance(trio.lowlevel.current_clock(), testing.MockClock)
-    return _virtual_wall if is_virtual else real_clock.wall
+    if testing and isinstance(trio.lowlevel.current_clock(), testing.MockClock):
+        now = trio.lowlevel.current_clock().current_time  # this works in other threads too
+        return lambda: VIRTUAL_WALL + now()
+    return real_clock.wall
 
 
 class WallClock:

@@ -17,7 +17,7 @@ from trio_gossip._util.json_values import decode_value, load_json
 from trio_gossip.services._state.records import Scope
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from trio_gossip.services._state.records import Record, Slot
 
@@ -70,6 +70,8 @@ class StateChanges(BufferedIterator[StateChange]):
         self.prefix = prefix
         self._pending: OrderedDict[Slot, StateChange] = OrderedDict()
         self._seen: dict[Slot, None] = {}
+        self._readers: dict[object, Callable[[], None]] = {}
+        """Each is called once, at the next change or at the end. Any thread may add one."""
         super().__init__(self._pending, registry.remove)
 
     def publish(self, slot: Slot, change: StateChange) -> None:
@@ -79,6 +81,16 @@ class StateChanges(BufferedIterator[StateChange]):
             return
         self._pending[slot] = change
         self._wake()
+
+    def end(self) -> None:
+        """Mark the end of the changes. Buffered ones can still be read."""
+        super().end()
+        self._wake()
+
+    def _wake(self) -> None:
+        super()._wake()
+        for reader in self._readers.copy():
+            self._readers.pop(reader)()
 
     def _pop_buffered(self) -> StateChange:
         slot, change = self._pending.popitem(last=False)

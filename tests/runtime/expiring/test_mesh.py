@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from trio_gossip import PeerUnreachableError
+from trio_gossip._runtime.readiness import Hold
 from trio_gossip.codec._services import EXPIRING_IN_USE, supports
 from trio_gossip.services._expiring.channels import Sender
 
@@ -121,3 +122,34 @@ async def test_a_member_is_not_ready_without_the_keys_until_their_holder_fails(
             await gossip_network.crash("a")
             await b.wait_ready()
             assert "continuing without all expiring keys" in caplog.text
+
+
+async def test_a_flush_waits_for_the_first_join(gossip_network: GossipNetwork) -> None:
+    async with gossip_network.cluster("a") as a, gossip_network.cluster("b") as b:
+        gossip_network.pause("a")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(b.join, [gossip_network.address("a")])
+            await trio.sleep(0.1)
+            keys(b).set("k", b"v")
+            gossip_network.resume("a")
+            await keys(b).flush()
+            assert keys(a).get("k") == b"v"
+
+
+async def test_a_refused_member_cannot_flush(gossip_network: GossipNetwork) -> None:
+    async with gossip_network.cluster("a") as a:
+        a._driver.readiness.set(Hold.REFUSED, "its key is wrong")
+        keys(a).set("k", b"v")
+        with pytest.raises(PeerUnreachableError):
+            await keys(a).flush()
+
+
+async def test_a_new_watcher_sees_the_renewal_of_a_key_that_has_just_expired(
+    gossip_network: GossipNetwork,
+) -> None:
+    async with gossip_network.cluster("a") as a:
+        keys(a).set("k", b"v", ttl=0.01)
+        await trio.sleep(0.05)
+        with keys(a).changes() as changes, trio.fail_after(1):
+            keys(a).set("k", b"v")
+            assert (await anext(changes)).value == b"v"

@@ -4,18 +4,50 @@
 
 from __future__ import annotations
 
+from concurrent.futures import Future
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
+from trio_gossip._api.blocking.bridge import Call
 from trio_gossip._api.blocking.reading import BlockingReading
 from trio_gossip._api.expiring import ExpiringMap, ExpiringView
 from trio_gossip._api.state import check_text
+from trio_gossip._model.errors import ClusterStoppedError, LocalProtocolError
 from trio_gossip._runtime.watch import StateChange
 from trio_gossip._util.exports import named_in_errors
 
 if TYPE_CHECKING:
     from trio_gossip._api.blocking.backends import Backend
     from trio_gossip._api.blocking.thread import ClusterThread
+
+
+class _Changes(BlockingReading[StateChange]):
+    """A reader that waits without a task, and without waking the member's thread."""
+
+    def _start(self) -> Call[None]:
+        thread, inside = self._thread, self._inside
+        future: Future[None] = Future()
+
+        def deliver() -> None:
+            if self._pop_waiting() or not inside._closed:
+                future.set_result(None)
+            else:
+                future.set_exception(StopAsyncIteration())
+
+        def withdraw() -> None:
+            if inside._readers.pop(future, None):
+                future.set_exception(ClusterStoppedError())
+
+        def cancel() -> None:
+            with suppress(LocalProtocolError):
+                thread.soon(withdraw)
+
+        thread.check_running()
+        inside._readers[future] = deliver  # before the check, so that no change is missed
+        if inside._unread or self._fetched or inside._closed:
+            thread.soon(inside._wake)
+        return Call(future, cancel)
 
 
 @named_in_errors("ExpiringMap")
@@ -45,4 +77,4 @@ class BlockingExpiring(ExpiringView[BlockingReading[StateChange]]):
 
     def _changes(self, prefix: str) -> BlockingReading[StateChange]:
         inside = self._thread.call(self._inside._changes, prefix)
-        return BlockingReading(self._thread, inside, self._backend)
+        return _Changes(self._thread, inside, self._backend)

@@ -9,6 +9,7 @@ import trio
 from trio_gossip._model.errors import ClusterStoppedError, LocalProtocolError, PeerUnreachableError
 from trio_gossip._runtime.expiring.hand_over import DrainExpiring
 from trio_gossip._runtime.expiring.mesh import Mesh
+from trio_gossip._runtime.readiness import Hold
 from trio_gossip._runtime.watch import StateChange
 from trio_gossip.services._expiring.channels import Report
 from trio_gossip.services._expiring.rows import HEAD, MAP_NAME_BYTES_MAX, value_of, writer_of
@@ -28,6 +29,17 @@ TTL_SECONDS_MAX: Final = 3650 * 86_400
 """Maximum ttl of an expiring map, which is ten years. A longer one raises an error."""
 
 
+def _list(
+    rows: dict[str, bytes], name: str, prefix: str, now_ms: float
+) -> list[tuple[str, str, bytes]]:
+    start = name + "\0" + prefix
+    return [
+        (writer_of(rows[slot]), slot[len(name) + 1 :], value)
+        for slot in sorted(each for each in rows if each.startswith(start))
+        if (value := value_of(rows[slot], now_ms)) is not None
+    ]
+
+
 class ExpiringMaps:
     """All maps. Only ``push``, ``write``, ``changes`` and ``flush`` need the member's thread."""
 
@@ -43,6 +55,8 @@ class ExpiringMaps:
         self.mesh = mesh = Mesh(host, wall, readiness, self._publish)
         self._replica, self._rows = mesh.replica, mesh.replica.rows
         self.push, self.wrong_clocks = mesh.push, mesh.wrong_clocks
+        self._readiness = readiness
+        readiness.listeners.append(mesh.wake)
         drain = DrainExpiring(host, mesh, readiness)
         draining.add_output("expiring keys", drain.count, drain.flush)
 
@@ -69,12 +83,7 @@ class ExpiringMaps:
 
     def items(self, name: str, prefix: str) -> list[tuple[str, str, bytes]]:
         """Return the writer, key and value of the keys that start with ``prefix``, by key."""
-        rows, start, now_ms = self._rows.copy(), name + "\0" + prefix, self.mesh.wall_ms()
-        return [
-            (writer_of(rows[slot]), slot[len(name) + 1 :], value)
-            for slot in sorted(each for each in rows if each.startswith(start))
-            if (value := value_of(rows[slot], now_ms)) is not None
-        ]
+        return _list(self._rows.copy(), name, prefix, self.mesh.wall_ms())
 
     def usage(self) -> dict[str, Usage]:
         """Return the usage of each map that has records."""
@@ -115,9 +124,13 @@ class ExpiringMaps:
     def changes(self, name: str, prefix: str) -> StateChanges:
         """Watch the keys of a map that start with ``prefix``."""
         self._host.own_thread.check()
-        self.push()
+        # Later changes are relative to what watchers know, so the first values must be too.
+        with self._replica.lock:
+            self._replica.collect(self.mesh.wall_ms())
+            self.push()
+            shown = self._replica.shown.copy()
         changes = self._watchers.add(name, prefix, ())
-        for writer, key, value in self.items(name, prefix):
+        for writer, key, value in _list(shown, name, prefix, 0):
             changes.publish(("", key), StateChange(writer, key, value))
         return changes
 
@@ -132,20 +145,23 @@ class ExpiringMaps:
         """Wait until each active peer that can hold the maps has the writes made so far.
 
         Raises:
-            PeerUnreachableError: This member is isolated, so its peers may be running without them.
+            PeerUnreachableError: This member is isolated or refused, so peers may run without them.
             LocalProtocolError: A peer has no room for them, or this member has left or stopped.
         """
         host, senders = self._host, self.mesh.senders.values()
         await host.check_running()
         mark = self.mesh.mark()
         await trio.lowlevel.checkpoint()
-        while any(each.acked < mark for each in senders) and not host.engine.is_isolated:
+        while True:
+            if host.engine.is_isolated or Hold.REFUSED in self._readiness:
+                raise PeerUnreachableError("the writes are not confirmed: this member is cut off")
+            # A member that is still joining does not know all its peers.
+            if Hold.JOINING not in self._readiness and all(it.acked >= mark for it in senders):
+                break
             await host.check_running()
             if host.engine.is_leaving:
                 raise LocalProtocolError("this member has left the cluster")
             await self.mesh.progress.park()
-        if host.engine.is_isolated:
-            raise PeerUnreachableError("the writes are not confirmed: no other member responds")
         for each in senders:
             if Report.FULL in each.report:
                 raise LocalProtocolError(f"{each.peer} has no room for this member's expiring keys")

@@ -237,9 +237,11 @@ class Mesh(Feature):
         if self._is_used and not self._host.engine.is_isolated:
             self._fall_behind()
 
-    def end(self) -> None:
+    def wake(self) -> None:
         """Wake the waiting calls."""
         self.progress.unpark_all()
+
+    end = wake
 
     # -- connections ----------------------------------------------------------------------
 

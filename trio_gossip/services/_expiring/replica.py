@@ -63,7 +63,7 @@ class Replica:
     Args:
         name: The local member's name.
         skew_ms: Milliseconds by which two clocks may differ.
-        lock: Held during each change.
+        lock: Held during each change. It must be reentrant.
         bump: Increments a counter.
 
     Attributes:
@@ -79,7 +79,7 @@ class Replica:
         lock: AbstractContextManager[object],
         bump: Callable[[str], None] = ignore,
     ) -> None:
-        self._name, self._lock, self.bump = name, lock, bump
+        self._name, self.lock, self.bump = name, lock, bump
         self.skew_ms = skew_ms
         self.rows: dict[str, bytes] = {}
         self.usage: defaultdict[str, Usage] = defaultdict(Usage)
@@ -108,7 +108,7 @@ class Replica:
         Raises:
             LocalProtocolError: A limit is reached. Nothing has changed.
         """
-        with self._lock:
+        with self.lock:
             held, clock = self.rows.get(slot), self._clock
             held_stamp, _, held_keep, *_ = HEAD.unpack_from(held or bytes(HEAD.size))
             clock.rewind(int(now_ms))
@@ -138,7 +138,7 @@ class Replica:
         """Store the rows that are new, and return those for which there is no room."""
         rejected: list[bytes] = []
         far = int(now_ms + self.skew_ms) << COUNTER_BITS
-        with self._lock:
+        with self.lock:
             for row in rows:
                 if (slot := slot_untrusted(row)) is None:
                     self.bump("expiring_malformed")
@@ -200,13 +200,13 @@ class Replica:
 
     def take_changes(self) -> tuple[dict[str, bytes], Changed]:
         """Return the local writes since the last call, and all changes."""
-        with self._lock:
+        with self.lock:
             changes, self._written, self._changed = (self._written, self._changed), {}, {}
             return changes
 
     def dump(self) -> Iterator[tuple[str, bytes]]:
         """Yield all slots and rows. No write comes in between, which an older row could undo."""
-        with self._lock:
+        with self.lock:
             yield from self.rows.items()
 
     def _due(self, slot: str) -> int:
@@ -220,7 +220,7 @@ class Replica:
 
     def collect(self, now_ms: float) -> None:
         """Expire or drop up to ``EXPIRED_MAX`` rows."""
-        with self._lock:
+        with self.lock:
             if now_ms < self._hidden_ms:
                 self._show_again(now_ms)
             for _ in range(EXPIRED_MAX):
@@ -249,7 +249,7 @@ class Replica:
     def sums(self, cut_ms: int) -> list[int]:
         """Return each bucket's digest, without the rows whose keeping ends before ``cut_ms``."""
         counts, sums = (cut_ms << 64).__le__, [0] * BUCKETS
-        with self._lock:
+        with self.lock:
             for at, terms in self._terms.items():
                 sums[at] = sum(filter(counts, terms.values())) & SUM_MASK
         return sums
@@ -262,6 +262,6 @@ class Replica:
         least = cut_ms << 64
         for at, own in enumerate(self.sums(cut_ms)):
             if own != sums[at]:
-                with self._lock:
+                with self.lock:
                     rows = [self.rows[it] for it, term in self._terms[at].items() if term >= least]
                 yield from rows
