@@ -65,7 +65,6 @@ async def jobs_go_wrong(network):
 
 
 async def jobs_are_mistaken(network):
-    released = threading.Event()
     async with network.clusters("a") as (a,):
         await until_stopped(a.run_cron, "report", "0 24 * * *", fail)
         await until_stopped(a.run_once, "migration", fail, attempts=1)
@@ -83,10 +82,33 @@ async def jobs_are_mistaken(network):
         with trio.move_on_after(1):
             await a.run_cron("report", "*/90 * * * *", fail)
         await until_stopped(a.run_once, "report", needs_the_loop, attempts=1)
-        a._driver.jobs.threads.waiting = nullcontext  # time passes while the thread works
+        await a_thread_outlasts_its_timeout(a)
+
+
+async def a_thread_outlasts_its_timeout(member):
+    started, released = threading.Event(), threading.Event()
+    threads = member._driver.jobs.threads
+    holding_the_clock = threads.waiting
+
+    def work():
+        started.set()
+        released.wait()
+
+    async def wait_started():
+        async with holding_the_clock():
+            await trio.to_thread.run_sync(started.wait)
+
+    def waiting():
+        # Time passes only once the thread works: an earlier timeout would cancel it silently.
+        nursery.start_soon(wait_started)
+        return nullcontext()
+
+    threads.waiting = waiting
+    async with trio.open_nursery() as nursery:
         try:
-            await until_stopped(a.run_once, "report", released.wait, timeout=60)
+            await until_stopped(member.run_once, "report", work, timeout=60)
         finally:
+            started.set()
             released.set()
 
 
@@ -130,6 +152,47 @@ async def a_store_is_locked(network):
     with network.lock_store("a"):
         async with network.cluster("a", store="/srv/gossip.db"), network.cluster("b", join="a"):
             await network.run_for(10)
+
+
+async def expiring_keys_are_at_risk(network):
+    async with network.cluster("a") as a:
+        a.expiring("keys", ttl=86_400).set("key", b"value")
+        with patch("trio_gossip.services._expiring.channels.Sender._send_chunk", lambda _: None):
+            async with network.cluster("b", join="a") as b:
+                await network.run_for(20)
+                await network.crash("a")
+                await b.wait_ready()
+
+
+async def peers_cannot_keep_expiring_keys(network):
+    async with network.clusters("a", "b") as (a, _):
+        network.set_clock("b", 7200)
+        with patch("trio_gossip._runtime.expiring.mesh.supports", return_value=False):
+            a.expiring("keys", ttl=3600).set("key", b"value")
+            await network.run_for(1)
+        for _ in range(3):
+            a.expiring("brief", ttl=5).set("key", b"value")
+            await network.run_for(20)
+        await a.leave()
+
+
+async def expiring_keys_are_at_risk(network):
+    async with network.cluster("a") as a:
+        a.expiring("m", ttl=3600).set("key", b"")
+        with patch("trio_gossip.services._expiring.channels.Sender._send_chunk"):
+            async with network.cluster("b", join="a") as b:
+                await network.run_for(20)
+                await network.crash("a")
+                await b.wait_ready()
+    async with network.clusters("c", "d") as (c, _):
+        network.set_clock("d", 7200)
+        c.expiring("m", ttl=3600).set("key", b"")
+        await network.run_for(20)
+        await c.leave()
+    with patch("trio_gossip._runtime.expiring.mesh.Mesh.capabilities", 0):
+        async with network.clusters("e", "old") as (e, _):
+            e.expiring("m", ttl=3600).set("key", b"")
+            await network.run_for(1)
 
 
 async def a_loop_hangs(network):
@@ -185,7 +248,9 @@ def without_numbers(text):
 
 def test_the_page_quotes_real_log_lines(caplog):
     scenes = jobs_go_wrong, members_go_away, the_last_member_stops, hosts_stay_apart
-    for scene in (*scenes, jobs_are_mistaken, a_migration_may_run_twice, a_store_is_locked):
+    scenes += expiring_keys_are_at_risk, peers_cannot_keep_expiring_keys
+    scenes += jobs_are_mistaken, a_migration_may_run_twice, a_store_is_locked
+    for scene in (*scenes, expiring_keys_are_at_risk):
         (network := GossipNetwork()).run(scene, network)
     for scene in (a_loop_hangs, a_seed_is_silent):
         (network := AsyncioNetwork()).run(scene, network)
