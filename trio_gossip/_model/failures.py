@@ -69,6 +69,12 @@ class Outcome(IntEnum):
     """The request is larger than the member accepts."""
     FREE = 5
     """A slot is reserved for the waiting call, whose request should be sent now."""
+    ITEMS = 6
+    """The payload continues the items of a streaming call, which stays open."""
+    READ = 7
+    """From the caller: the payload is the number of bytes that a stream's reader has taken."""
+    CUT = 8
+    """The member has ended a streaming call, because its drain has run out of time."""
 
 
 @exported_from("trio_gossip")

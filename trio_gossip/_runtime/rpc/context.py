@@ -1,16 +1,29 @@
-"""The parts of a call that the RPC client and server share: its nesting depth and its name."""
+"""The parts of a call that the RPC modules share: its nesting depth, its inlet and its name."""
 
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._native import fields
 
+if TYPE_CHECKING:
+    from trio_gossip._model.errors import PeerUnreachableError
+    from trio_gossip.services._rpc.items import Inlet
+
 NESTING: Final = ContextVar("nesting depth of calls", default=0)
 """The nesting depth of an RPC call made in this context: 0 outside of handlers."""
+
+INLET: Final[ContextVar[Inlet | None]] = ContextVar("inlet of a stream", default=None)
+"""Set while this task makes a streaming call. It covers all attempts of that call."""
+
+
+def may_retry(error: PeerUnreachableError, *, again: bool) -> bool:
+    """Return whether this task's call may go to another member. That must not repeat an item."""
+    inlet = INLET.get()
+    return (again or not error.may_have_begun) and (inlet is None or not inlet.received)
 
 
 def check_name(name: str) -> None:

@@ -1,0 +1,75 @@
+"""The tasks of a streaming call. It is an ordinary call, whose items precede an empty response."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from trio_gossip._model.errors import ClusterStoppedError
+from trio_gossip._runtime.rpc.context import INLET
+from trio_gossip._runtime.rpc.server import current_call
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncGenerator, Awaitable, Callable
+
+    from trio_gossip.services._rpc.items import Inlet, Outlet, ToMember
+
+_BURST_SECONDS: Final = 0.001
+"""Seconds for which a generator that never waits may run before other tasks get their turn."""
+
+
+def current_outlet(post: ToMember) -> Outlet:
+    """Return the outlet of the current streaming handler, which reaches its member by ``post``."""
+    call = current_call()
+    assert call is not None
+    assert call.outlet is not None
+    call.outlet.post = post
+    return call.outlet
+
+
+async def send_items(items: AsyncGenerator[bytes, None]) -> None:
+    """Send the items of the current handler under trio, and close its generator in this task."""
+    outlet = current_outlet(trio.lowlevel.current_trio_token().run_sync_soon)
+    burst_ends = trio.current_time()
+    try:
+        async for item in items:
+            if not outlet.put(item) or trio.current_time() >= burst_ends:
+                # A cancel scope that is open at the `yield` must raise inside the generator.
+                with trio.CancelScope(shield=True):
+                    await _wait(outlet)
+                if outlet.is_closed:
+                    break
+                burst_ends = trio.current_time() + _BURST_SECONDS
+    finally:
+        try:
+            await items.aclose()
+        except* GeneratorExit:  # a nursery in the generator has wrapped it in a group
+            pass
+
+
+async def receive_items(inlet: Inlet, ask: Callable[[], Awaitable[object]]) -> None:
+    """Make a call as a streaming call. Its items and its outcome go to the inlet."""
+    before = INLET.set(inlet)
+    try:
+        await ask()
+        inlet.end(None)
+    except Exception as error:
+        inlet.end(error)
+    finally:
+        inlet.end(ClusterStoppedError())  # a cancelled stream must not look complete
+        INLET.reset(before)
+
+
+async def next_batch(inlet: Inlet) -> list[bytes] | None:
+    """Wait for items under trio. After the last, return None or raise the call's error."""
+    await trio.lowlevel.checkpoint()
+    while (items := inlet.take()) == []:
+        await _wait(inlet)
+    return items
+
+
+async def _wait(end: Inlet | Outlet) -> None:
+    ready = trio.Event()
+    end.wait(ready.set)
+    await ready.wait()

@@ -1,0 +1,197 @@
+"""The items of a streaming call: their framing and flow control, without I/O.
+
+The items form one sequence of bytes, each after its length. So short items share a frame, and a
+long one passes through the window in parts.
+
+The handler and the reader may each run in another thread than the member. No lock is needed: data
+crosses in a deque, and each count is written by one thread only.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from operator import call
+from struct import Struct
+from typing import Final, TypeAlias
+
+from trio_gossip._model.errors import AnswerError
+from trio_gossip.codec import DecodeError
+
+STREAM_WINDOW_BYTES: Final = 64 * 1024
+"""Maximum bytes of a streaming call that are sent before its reader takes them. Beyond it, the
+handler pauses at its ``yield``.
+"""
+
+_LENGTH: Final = Struct("!I")
+
+ToMember: TypeAlias = Callable[[Callable[[], object]], object]
+"""Runs a function in the member's thread, now or soon."""
+
+
+class _End(ABC):
+    """An end of a stream, at which one task or thread may wait."""
+
+    def __init__(self, post: ToMember, item_max: int) -> None:
+        self.post = post
+        self.is_closed = False
+        self._item_max = item_max
+        self._parts: deque[bytes] = deque()
+        self._waiter: list[Callable[[], object]] = []
+
+    @abstractmethod
+    def is_ready(self) -> bool:
+        """Return whether the program can go on."""
+
+    def wait(self, callback: Callable[[], object]) -> None:
+        """Call a function once, in either thread, when this end is ready or closed."""
+        self._waiter = [callback]  # before the check, so that no wake-up is lost
+        self._wake()
+
+    def close(self) -> None:
+        """Record that the call has ended."""
+        self.is_closed = True
+        self._wake()
+
+    def _wake(self) -> None:
+        waiter = self._waiter  # first, or a check for an earlier wait could end a later one
+        if waiter and (self.is_closed or self.is_ready()):
+            try:
+                callback = waiter.pop()
+            except IndexError:  # the other thread was faster
+                return
+            callback()
+
+    def _pop_parts(self) -> bytes:
+        return b"".join([self._parts.popleft() for _ in range(len(self._parts))])
+
+
+class Outlet(_End):
+    """The handler's end of a stream. The handler calls ``put`` and ``wait``, the member the rest.
+
+    Args:
+        number: The call's number.
+        item_max: The maximum bytes of an item.
+        due: The connection's outlets that have new items.
+        flush: Sends the items of those outlets.
+    """
+
+    def __init__(
+        self, number: int, item_max: int, due: deque[Outlet], flush: Callable[[], None]
+    ) -> None:
+        super().__init__(call, item_max)
+        self.number = number
+        self._due, self._flush = due, flush
+        self._is_due = False
+        self._unsent = bytearray()
+        self._produced = self._sent = self._read = 0
+
+    def is_ready(self) -> bool:
+        return self._produced - self._read < STREAM_WINDOW_BYTES
+
+    def put(self, item: object) -> bool:
+        """Queue an item. Return False if the handler has to ``wait``, even after its last item.
+
+        So all that a handler has put fits the window when it ends, and precedes its outcome.
+        """
+        if not isinstance(item, bytes):
+            raise TypeError(f"an item must be bytes, not {type(item).__name__}")
+        if (size := len(item)) > self._item_max:
+            raise ValueError(f"an item of {size} bytes is over the limit of {self._item_max} bytes")
+        if self.is_closed:
+            return False
+        self._produced += _LENGTH.size + size
+        self._parts.append(_LENGTH.pack(size) + item)
+        if not self._is_due:
+            self._is_due = True
+            self._due.append(self)
+            self.post(self._flush)
+        return self.is_ready()
+
+    def data_to_send(self) -> bytes:
+        """Return the queued bytes that fit the window."""
+        self._is_due = False  # first, so that an item that misses this batch asks for another
+        self._unsent += self._pop_parts()
+        data = bytes(self._unsent[: self._read + STREAM_WINDOW_BYTES - self._sent])
+        del self._unsent[: len(data)]
+        self._sent += len(data)
+        return data
+
+    def on_read(self, total: int) -> None:
+        """Move the window, since the reader has taken ``total`` bytes."""
+        if not self._read < total <= self._sent:
+            raise DecodeError("field")
+        self._read = total
+        self._due.append(self)
+        self._flush()
+        self._wake()
+
+
+class Inlet(_End):
+    """The reader's end of a stream. The reader calls ``take`` and ``wait``, the member the rest.
+
+    Attributes:
+        received: The bytes that have arrived. After the first, the call must not be retried.
+    """
+
+    _report: Callable[[int], None]
+
+    def __init__(self, post: ToMember, item_max: int) -> None:
+        super().__init__(post, item_max)
+        self.received = self._read = self._reported = 0
+        self._partial = bytearray()
+        self._error: Exception | None = None
+
+    def is_ready(self) -> bool:
+        return bool(self._parts)
+
+    def receive_data(self, data: bytes, report: Callable[[int], None]) -> None:
+        """Queue bytes for the reader. ``report`` tells their sender how many it has taken."""
+        if not 0 < len(data) <= self._reported + STREAM_WINDOW_BYTES - self.received:
+            raise DecodeError("field")
+        self.received += len(data)
+        self._report = report
+        self._parts.append(data)
+        self._wake()
+
+    def end(self, error: Exception | None) -> None:
+        """Record the outcome of the call, unless it has one."""
+        if not self.is_closed:
+            self._error = error
+            self.close()
+
+    def take(self) -> list[bytes] | None:
+        """Return the items that have arrived. After the last, return None or raise the error."""
+        is_closed = self.is_closed  # first, or the last items could arrive unseen
+        data = self._pop_parts()
+        self._partial += data
+        self._read += len(data)
+        items = self._split()
+        if self._read - self._reported >= STREAM_WINDOW_BYTES // 2:
+            self._reported = self._read
+            self.post(partial(self._report, self._read))
+        if items or not is_closed:
+            return items
+        if self._error is not None:
+            raise self._error
+        if self._partial:
+            raise AnswerError("the stream ended in the middle of an item")
+        return None
+
+    def _split(self) -> list[bytes]:
+        data, items, at = self._partial, list[bytes](), 0
+        while (start := at + _LENGTH.size) <= len(data):
+            (size,) = _LENGTH.unpack_from(data, at)
+            if size > self._item_max:
+                if items:
+                    break
+                text = f"an item of {size} bytes is too large"
+                raise AnswerError(f"{text}: message_bytes_max is {self._item_max} here")
+            if start + size > len(data):
+                break
+            at = start + size
+            items.append(bytes(data[start:at]))
+        del data[:at]
+        return items
