@@ -34,7 +34,9 @@ async def main():
         # A singleton job: of all the members that add it, one runs the function.
         async def write_report():
             worker.shared.set_text("report", "written")
-            await trio.sleep_forever()  # a singleton runs until it is cancelled
+            with worker.subscribe("orders") as orders:
+                async for _ in orders:  # a singleton runs until it is cancelled
+                    worker.shared.set_text("report", "updated")
 
         with web.shared.changes("report") as changes:
             worker.add_singleton("report", write_report, tag="role=worker")
