@@ -165,7 +165,7 @@ def test_no_key_is_lost_or_resurrected_despite_clock_skew_and_isolation(first):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("limits", [{"deletions": 8}, {"records": 24, "owner_records": 8}])
+@pytest.mark.parametrize("limits", [{"deletions": 2}, {"records": 24, "owner_records": 8}])
 def test_collecting_tombstones_may_resurrect_keys_but_loses_none(limits):
     found = set().union(*(SharedModel(seed, **limits).run() for seed in range(40)))
     assert "late" in found, "the runs must include a collected tombstone"

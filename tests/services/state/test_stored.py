@@ -122,7 +122,7 @@ def test_restarts_from_files_neither_lose_nor_resurrect_a_key(gossip_seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("limits", [{"deletions": 8}, {"records": 24, "owner_records": 8}])
+@pytest.mark.parametrize("limits", [{"deletions": 2}, {"records": 24, "owner_records": 8}])
 def test_a_file_may_resurrect_a_key_whose_tombstone_is_gone_but_loses_none(limits):
     found = set().union(*(StoredModel(seed, **limits).run() for seed in range(20)))
     assert "late" in found, "the runs must include a collected tombstone"
