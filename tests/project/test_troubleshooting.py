@@ -176,25 +176,6 @@ async def peers_cannot_keep_expiring_keys(network):
         await a.leave()
 
 
-async def expiring_keys_are_at_risk(network):
-    async with network.cluster("a") as a:
-        a.expiring("m", ttl=3600).set("key", b"")
-        with patch("trio_gossip.services._expiring.channels.Sender._send_chunk"):
-            async with network.cluster("b", join="a") as b:
-                await network.run_for(20)
-                await network.crash("a")
-                await b.wait_ready()
-    async with network.clusters("c", "d") as (c, _):
-        network.set_clock("d", 7200)
-        c.expiring("m", ttl=3600).set("key", b"")
-        await network.run_for(20)
-        await c.leave()
-    with patch("trio_gossip._runtime.expiring.mesh.Mesh.capabilities", 0):
-        async with network.clusters("e", "old") as (e, _):
-            e.expiring("m", ttl=3600).set("key", b"")
-            await network.run_for(1)
-
-
 async def a_loop_hangs(network):
     async with network.clusters("a") as (a,):
         offer = asyncio.create_task(a.run_while_owner("job", asyncio.Event().wait))
@@ -250,7 +231,7 @@ def test_the_page_quotes_real_log_lines(caplog):
     scenes = jobs_go_wrong, members_go_away, the_last_member_stops, hosts_stay_apart
     scenes += expiring_keys_are_at_risk, peers_cannot_keep_expiring_keys
     scenes += jobs_are_mistaken, a_migration_may_run_twice, a_store_is_locked
-    for scene in (*scenes, expiring_keys_are_at_risk):
+    for scene in scenes:
         (network := GossipNetwork()).run(scene, network)
     for scene in (a_loop_hangs, a_seed_is_silent):
         (network := AsyncioNetwork()).run(scene, network)
