@@ -271,3 +271,11 @@ def test_a_bad_item_raises_after_those_before_it(size, text):
     assert inlet.take() == [b"a"]
     with pytest.raises(AnswerError, match=text):
         inlet.take()
+
+
+def test_a_reader_does_not_sleep_before_an_item_that_is_too_large():
+    inlet, woken = Inlet(operator.call, 1), []
+    inlet.receive_data(b"\0\0\0\1a\0\0\0\2bc", id)
+    assert inlet.take() == [b"a"]
+    inlet.wait(lambda: woken.append(True))
+    assert woken

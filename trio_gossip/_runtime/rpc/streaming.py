@@ -37,15 +37,21 @@ async def send_items(items: AsyncGenerator[bytes, None]) -> None:
             if not outlet.put(item) or trio.current_time() >= burst_ends:
                 # A cancel scope that is open at the `yield` must raise inside the generator.
                 with trio.CancelScope(shield=True):
-                    await _wait(outlet)
+                    outlet.wait((ready := trio.Event()).set)
+                    await ready.wait()
                 if outlet.is_closed:
                     break
                 burst_ends = trio.current_time() + _BURST_SECONDS
     finally:
-        try:
-            await items.aclose()
-        except* GeneratorExit:  # a nursery in the generator has wrapped it in a group
-            pass
+        await close_generator(items)
+
+
+async def close_generator(items: AsyncGenerator[object, None]) -> None:
+    """Close a generator, even one that has a nursery open at its ``yield``."""
+    try:
+        await items.aclose()
+    except* GeneratorExit:  # the nursery has wrapped it in a group
+        pass
 
 
 async def receive_items(inlet: Inlet, ask: Callable[[], Awaitable[object]]) -> None:
@@ -59,17 +65,3 @@ async def receive_items(inlet: Inlet, ask: Callable[[], Awaitable[object]]) -> N
     finally:
         inlet.end(ClusterStoppedError())  # a cancelled stream must not look complete
         INLET.reset(before)
-
-
-async def next_batch(inlet: Inlet) -> list[bytes] | None:
-    """Wait for items under trio. After the last, return None or raise the call's error."""
-    await trio.lowlevel.checkpoint()
-    while (items := inlet.take()) == []:
-        await _wait(inlet)
-    return items
-
-
-async def _wait(end: Inlet | Outlet) -> None:
-    ready = trio.Event()
-    end.wait(ready.set)
-    await ready.wait()

@@ -185,6 +185,7 @@ class Inlet(_End):
         while (start := at + _LENGTH.size) <= len(data):
             (size,) = _LENGTH.unpack_from(data, at)
             if size > self._item_max:
+                self._parts.append(b"")  # the reader must not sleep before it gets the error
                 if items:
                     break
                 text = f"an item of {size} bytes is too large"
