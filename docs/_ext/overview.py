@@ -46,8 +46,8 @@ PARTS = {
         ),
     ),
     "Calls (RPC)": (
-        (api.Call, api.current_caller),
-        "answers ask ask_any ask_owner ask_all",
+        (api.Call, api.StreamCall, api.current_caller),
+        "answers ask ask_any ask_owner ask_all stream stream_any stream_owner",
     ),
     "Members and events": (
         (api.Member, api.Subscription, *get_args(api.Event)),

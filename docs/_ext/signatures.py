@@ -14,6 +14,8 @@ def async_prefix(function: Callable[..., object]) -> str:
     # The methods of BlockingCluster wrap async ones too, so only a wrapped generator counts.
     if hasattr(function, "__wrapped__") and inspect.isasyncgenfunction(inspect.unwrap(function)):
         return "async with "
+    if str(inspect.signature(function).return_annotation).startswith("AsyncBlock"):
+        return "async with "
     return ""
 
 

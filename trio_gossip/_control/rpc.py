@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from trio_gossip._model.errors import GossipError
+from trio_gossip._model.errors import GossipError, QuestionRefusedError
 
 if TYPE_CHECKING:
     from trio_gossip._api.cluster import Cluster
@@ -48,11 +48,29 @@ async def ask_members(cluster: Cluster, arguments: Sequence[Any], send_row: Send
                 answer = await cluster.ask(target, question, payload)
         except GossipError as error:
             missing[target] = error
+            if isinstance(error, QuestionRefusedError) and error.reason == "unsupported":
+                missing = await _stream(cluster, arguments, send_row)  # the handler may yield
         if answer is not None:
             missing.clear()
             await send_chunked(send_row, answer, target)
     for name, why in missing.items():
         await send_row((name, str(why or f"{name}: no response within {seconds} s")))
+
+
+async def _stream(
+    cluster: Cluster, arguments: Sequence[Any], send_row: SendRow
+) -> dict[str, GossipError | None]:
+    """Send each item of a stream as a response. Return the member with its error, if it has one."""
+    question: str
+    payload: bytes
+    _, target, question, payload, seconds = arguments
+    try:
+        async with cluster.stream(target, question, payload, timeout=seconds) as items:
+            async for item in items:
+                await send_chunked(send_row, item, target)
+    except GossipError as error:
+        return {target: error}
+    return {}
 
 
 async def _next(replies: Replies, until: float) -> tuple[str, bytes] | None:

@@ -101,7 +101,7 @@ async def use_asyncio() -> None:
         async for event in cluster.events():
             assert_type(event, Event)
         _ = cluster.wait_member("b").name  # type: ignore[attr-defined]
-        cluster.answers("load")(answer_text)  # type: ignore[arg-type]
+        cluster.answers("load")(answer_text)  # type: ignore[type-var]
         for _ in cluster.events():  # type: ignore[attr-defined]
             pass
 

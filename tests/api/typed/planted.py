@@ -1,10 +1,20 @@
 """A typed program with planted mistakes. Type checkers must reject exactly the marked lines."""
 
+from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, assert_type
 
-from trio_gossip import BlockingCluster, Call, Cluster, Gap, SharedValue, Topic, TypedMessage
+from trio_gossip import (
+    BlockingCluster,
+    Call,
+    Cluster,
+    Gap,
+    SharedValue,
+    StreamCall,
+    Topic,
+    TypedMessage,
+)
 
 
 @dataclass
@@ -19,6 +29,7 @@ class Board:
 
 MOVE = Call("move", Move, Board, errors=[KeyError])
 FIND = Call("find", None, list[Move] | None)
+WORDS = StreamCall("words", Board, str)
 MOVES = Topic("moves/{room}", Move)
 BETA = SharedValue("flag/beta", bool, default=False)
 BEST = SharedValue("best", Move)
@@ -76,6 +87,34 @@ def with_threads(cluster: BlockingCluster, move: Move) -> None:
     assert_type(next(cluster.subscribe(MOVES)).value, Move)
     assert_type(next(cluster.shared.changes(BEST)).value, Move | None)
     cluster.shared.set(BEST, board)  # mistake
+
+
+async def words(request: Board) -> AsyncIterator[str]:
+    yield request.words[0]
+
+
+async def boards(request: Board) -> AsyncIterator[Board]:
+    yield request
+
+
+def words_in_thread(request: Board) -> Iterator[str]:
+    yield from request.words
+
+
+async def with_streams(cluster: Cluster[Any], blocking: BlockingCluster, board: Board) -> None:
+    cluster.answers(WORDS)(words)
+    cluster.answers(WORDS)(boards)  # mistake
+    cluster.answers(WORDS)(words_in_thread)  # mistake
+    blocking.answers(WORDS)(words_in_thread)
+    blocking.answers(WORDS)(words)  # mistake
+    async with cluster.stream_any("role=game", WORDS, board, wait=True) as items:
+        assert_type(await anext(items), str)
+    with blocking.stream_owner("room", WORDS, board) as texts, blocking.stream("b", "raw") as raw:
+        assert_type((next(texts), next(raw)), tuple[str, bytes])
+    cluster.stream("b", WORDS, "cat")  # mistake
+    cluster.stream("b", WORDS, board, wait=True)  # mistake
+    blocking.stream("b", FIND, None)  # mistake
+    await cluster.ask("b", WORDS, board)  # mistake
 
 
 def best_move(cluster: Cluster[Any]) -> Move | None:

@@ -71,9 +71,21 @@ def register_handlers(cluster):
             raise ValueError("no \x1b way")
         return b"fine"
 
+    @cluster.answers("invert")
+    async def invert(question):
+        for word in question.payload.split():
+            yield b"%g;" % (1 / int(word))
+
     @cluster.answers("hang")
     async def hang(_):
         await trio.sleep_forever()
+
+
+@pytest.mark.long
+async def test_a_stream_is_printed_up_to_its_end_or_error(run_ask):
+    for words, expected in {"1 2": (0, "1;0.5;"), "": (0, ""), "1 0 2": (1, "1;")}.items():
+        result = await run_ask("web-1", "invert", words)
+        assert (result.exit_code, result.stdout) == expected
 
 
 @pytest.mark.long

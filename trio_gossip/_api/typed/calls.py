@@ -7,7 +7,7 @@ from __future__ import annotations
 import inspect
 from typing import TYPE_CHECKING, Any
 
-from trio_gossip._api.typed.declarations import Call
+from trio_gossip._api.typed.declarations import BaseCall, Call, StreamCall
 from trio_gossip._model.errors import AnswerError
 from trio_gossip._runtime.callbacks import call_async
 from trio_gossip._runtime.rpc.context import InvalidRequestError
@@ -19,8 +19,15 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.rpc.server import Question
 
 
-def as_call(name: object) -> Call[Any, Any] | None:
+def as_declaration(name: object) -> BaseCall[Any, Any] | None:
     """Return an argument if it is a declaration, and None if it may be a name."""
+    return name if isinstance(name, BaseCall) else None  # pyright: ignore[reportUnknownVariableType]
+
+
+def as_call(name: object) -> Call[Any, Any] | None:
+    """Return the declaration of a call with one response, or None for what may be a name."""
+    if isinstance(name, StreamCall):
+        raise TypeError(f"{name!r} yields items: use stream, stream_any or stream_owner")
     return name if isinstance(name, Call) else None  # pyright: ignore[reportUnknownVariableType]
 
 
@@ -42,12 +49,14 @@ async def ask_async(call: Call[Any, Any], ask: Callable[[], Awaitable[bytes]]) -
     return call._load_response(payload)
 
 
-def as_handler(call: Call[Any, Any], function: Any, *, is_async: bool) -> Callable[[Question], Any]:
+def as_handler(
+    call: BaseCall[Any, Any], function: Any, *, is_async: bool
+) -> Callable[[Question], Any]:
     """Wrap a handler of typed values as one of bytes. Raise TypeError if it cannot be one."""
     _check_handler(call, function, is_async=is_async)
 
     def in_thread(question: Question) -> bytes:
-        request = _load_request(call, question)
+        request = load_request(call, question)
         try:
             response = function(request)
         except Exception as error:
@@ -56,7 +65,7 @@ def as_handler(call: Call[Any, Any], function: Any, *, is_async: bool) -> Callab
         return call._response.dump_result(response)
 
     async def in_task(question: Question) -> bytes:
-        request = _load_request(call, question)
+        request = load_request(call, question)
         try:
             response = await call_async(function, request)
         except Exception as error:
@@ -67,14 +76,15 @@ def as_handler(call: Call[Any, Any], function: Any, *, is_async: bool) -> Callab
     return in_task if is_async else in_thread
 
 
-def _load_request(call: Call[Any, Any], question: Question) -> Any:
+def load_request(call: BaseCall[Any, Any], question: Question) -> Any:
+    """Decode a request, or raise the error that blames the caller."""
     try:
         return call._request.load(question.payload)
     except ValueError as error:
         raise InvalidRequestError(str(error)) from None
 
 
-def _check_handler(call: Call[Any, Any], function: Any, *, is_async: bool) -> None:
+def _check_handler(call: BaseCall[Any, Any], function: Any, *, is_async: bool) -> None:
     what = f"the handler of the call {call.name!r}"
     if not callable(function):
         raise TypeError(f"{what} must be a function, not {type(function).__name__}")
@@ -86,6 +96,11 @@ def _check_handler(call: Call[Any, Any], function: Any, *, is_async: bool) -> No
     )
     if is_async and is_plain and inner.__name__ != "<lambda>":
         raise TypeError(f"{what} must be an async function")
+    check_arguments(what, function)
+
+
+def check_arguments(what: str, function: Any) -> None:
+    """Raise TypeError unless a handler can be called with a request."""
     try:
         signature = signature_of(function, follow_wrapped=False)
     except ValueError:  # a built-in function

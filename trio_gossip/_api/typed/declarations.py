@@ -36,23 +36,12 @@ def _check_name(what: str, name: object) -> None:
 
 def refuse_declaration(method: str, name: object) -> None:
     """Raise TypeError if the ``_json`` variant of a method got a declaration for a name."""
-    if isinstance(name, (Call, _Template)):
+    if isinstance(name, (BaseCall, _Template)):
         raise TypeError(f"{method}_json takes a name, not the declaration {name!r}: use {method}")
 
 
-@exported_from("trio_gossip")
-class Call(Generic[Request, Response_co]):
-    """The declaration of a call, which takes the place of a handler's name; see :doc:`calls`.
-
-    Args:
-        name: The handler's name.
-        request: The type of the request, or None.
-        response: The type of the response, or None.
-        errors: The exceptions that the caller gets as themselves. Their names must differ.
-
-    Raises:
-        TypeError: JSON cannot represent one of the types.
-    """
+class BaseCall(Generic[Request, Response_co]):
+    """A handler's name, with the types of its payloads and errors."""
 
     def __init__(
         self,
@@ -80,7 +69,7 @@ class Call(Generic[Request, Response_co]):
             self._errors[kind.__name__] = ErrorCodec(kind, what)
 
     def __repr__(self) -> str:
-        return f"<Call {self.name!r}>"
+        return f"<{type(self).__name__} {self.name!r}>"
 
     # -- the caller's side --------------------------------------------------------------
 
@@ -114,6 +103,29 @@ class Call(Generic[Request, Response_co]):
             codec = self._errors.get(kind.__name__)
             if codec is not None and codec.kind is kind:
                 raise DeclaredError(kind.__name__, str(error), codec.dump(error)) from error
+
+
+@exported_from("trio_gossip")
+class Call(BaseCall[Request, Response_co]):
+    """The declaration of a call, which takes the place of a handler's name; see :doc:`calls`.
+
+    Args:
+        name: The handler's name.
+        request: The type of the request, or None.
+        response: The type of the response, or None.
+        errors: The exceptions that the caller gets as themselves. Their names must differ.
+
+    Raises:
+        TypeError: JSON cannot represent one of the types.
+    """
+
+
+@exported_from("trio_gossip")
+class StreamCall(BaseCall[Request, Response_co]):
+    """The declaration of a call whose handler yields items; see :doc:`streams`.
+
+    The arguments are those of :class:`Call`, and ``response`` is the type of one item.
+    """
 
 
 class _Template:

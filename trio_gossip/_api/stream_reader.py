@@ -1,0 +1,107 @@
+"""The caller's end of a streaming call, which is the same on trio, asyncio and threads."""
+
+# pyright: reportPrivateUsage=false
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from typing import TYPE_CHECKING, Any, Self
+
+from trio_gossip._model.errors import AnswerError, LocalProtocolError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from trio_gossip._api.typed.declarations import BaseCall
+    from trio_gossip.services._rpc.items import Inlet
+
+
+class _Reader:
+    """The items of one stream. They are decoded in the task or thread that reads them.
+
+    Args:
+        inlet: Where the member puts the items.
+        call: The declaration, or None for bytes.
+        pause: Passes a callback to its argument, and waits until that callback is called.
+        cancel: Cancels the call.
+    """
+
+    def __init__(
+        self,
+        inlet: Inlet,
+        call: BaseCall[Any, Any] | None,
+        pause: Callable[[Any], Any],
+        cancel: Callable[[], None],
+    ) -> None:
+        self._inlet, self._call, self._pause, self._cancel = inlet, call, pause, cancel
+        self._batch: deque[bytes] = deque()
+        self._error: Exception | None = None
+        self._waiting = threading.Lock()
+
+    def close(self) -> None:
+        """Cancel the call, and drop the unread items."""
+        self._fail(LocalProtocolError("a stream can only be read inside its block"))
+
+    def _fail(self, error: Exception) -> None:
+        self._error = error  # kept, so that a further read cannot take the stream for complete
+        self._batch.clear()
+        self._cancel()
+
+    def _begin_wait(self) -> None:
+        if not self._waiting.acquire(blocking=False):  # an inlet wakes only its last waiter
+            raise LocalProtocolError("another task or thread is already reading this stream")
+
+    def _take(self, end: type[Exception]) -> None:
+        """Take the items that have arrived. After the last, raise the call's error or ``end``."""
+        if self._error is not None:
+            raise self._error
+        try:
+            batch = self._inlet.take()
+        except AnswerError as error:
+            raise (self._call._as_declared(error) if self._call else error) from None
+        if batch is None:
+            raise end
+        self._batch.extend(batch)
+
+    def _pop(self) -> Any:
+        item = self._batch.popleft()
+        try:
+            return self._call._load_response(item) if self._call else item
+        except Exception as error:
+            self._fail(error)
+            raise
+
+
+class AsyncItems(_Reader):
+    """The items of a stream, for a task. A cancelled read loses no item."""
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Any:
+        while not self._batch:
+            self._begin_wait()
+            try:
+                await self._pause(self._inlet.wait)  # for each batch, so that other tasks run
+                self._take(StopAsyncIteration)
+            finally:
+                self._waiting.release()
+        return self._pop()
+
+
+class BlockingItems(_Reader):
+    """The items of a stream, for a thread. A read that times out loses no item."""
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        while not self._batch:
+            self._begin_wait()
+            try:
+                self._pause(self._inlet.wait)
+                self._take(StopIteration)
+            finally:
+                self._waiting.release()
+        return self._pop()

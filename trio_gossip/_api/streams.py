@@ -1,0 +1,151 @@
+"""The methods of a cluster for streaming calls. A task of the member makes each with ``ask``."""
+
+# pyright: reportPrivateUsage=false
+
+from __future__ import annotations
+
+import operator
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Mapping,
+)
+from contextlib import (
+    AbstractAsyncContextManager,
+    asynccontextmanager,
+    closing,
+)
+from functools import partial
+from typing import Any, TypeAlias, Unpack, overload
+
+import trio
+
+from trio_gossip._api.calls import CallsMixin
+from trio_gossip._api.options import (
+    AnyOptions,
+    AskOptions,
+    OwnerOptions,
+    check_options,
+    with_options_of,
+)
+from trio_gossip._api.stream_reader import AsyncItems
+from trio_gossip._api.typed.declarations import BaseCall, Request, Response, StreamCall
+from trio_gossip._api.typed.streams import encode_request
+from trio_gossip._model.members import Member
+from trio_gossip._runtime.rpc.streaming import receive_items
+from trio_gossip.services._rpc.items import Inlet
+
+AsyncBlock: TypeAlias = AbstractAsyncContextManager[AsyncIterator[Response]]
+
+
+@with_options_of(CallsMixin)
+class StreamsMixin(CallsMixin):
+    """The part of :class:`.Cluster` that calls handlers which yield."""
+
+    @overload
+    def stream(
+        self,
+        member: Member | str,
+        name: StreamCall[Request, Response],
+        payload: Request,
+        **options: Unpack[AskOptions],
+    ) -> AsyncBlock[Response]: ...
+
+    @overload
+    def stream(
+        self, member: Member | str, name: str, payload: bytes = ..., **options: Unpack[AskOptions]
+    ) -> AsyncBlock[bytes]: ...
+
+    def stream(
+        self, member: Member | str, name: Any, payload: Any = b"", **options: Unpack[AskOptions]
+    ) -> AsyncBlock[Any]:
+        """Call a handler that yields, and iterate over its items; see :doc:`streams`.
+
+        The arguments are those of :meth:`ask`, with a :class:`StreamCall` as the declaration.
+        ``timeout`` covers the whole stream. Leaving the block cancels the call.
+
+        The iterator raises the errors of :meth:`ask`, after the items that have arrived.
+        """
+        return self._stream("stream", member, name, payload, options)
+
+    @overload
+    def stream_any(
+        self,
+        tag: Mapping[str, str] | str,
+        name: StreamCall[Request, Response],
+        payload: Request,
+        **options: Unpack[AnyOptions],
+    ) -> AsyncBlock[Response]: ...
+
+    @overload
+    def stream_any(
+        self,
+        tag: Mapping[str, str] | str,
+        name: str,
+        payload: bytes = ...,
+        **options: Unpack[AnyOptions],
+    ) -> AsyncBlock[bytes]: ...
+
+    def stream_any(
+        self,
+        tag: Mapping[str, str] | str,
+        name: Any,
+        payload: Any = b"",
+        **options: Unpack[AnyOptions],
+    ) -> AsyncBlock[Any]:
+        """Stream from the member that :meth:`ask_any` would call."""
+        return self._stream("stream_any", tag, name, payload, options)
+
+    @overload
+    def stream_owner(
+        self,
+        key: str,
+        name: StreamCall[Request, Response],
+        payload: Request,
+        **options: Unpack[OwnerOptions],
+    ) -> AsyncBlock[Response]: ...
+
+    @overload
+    def stream_owner(
+        self, key: str, name: str, payload: bytes = ..., **options: Unpack[OwnerOptions]
+    ) -> AsyncBlock[bytes]: ...
+
+    def stream_owner(
+        self, key: str, name: Any, payload: Any = b"", **options: Unpack[OwnerOptions]
+    ) -> AsyncBlock[Any]:
+        """Stream from the member that :meth:`ask_owner` would call."""
+        return self._stream("stream_owner", key, name, payload, options)
+
+    def _prepare_stream(
+        self, method: str, target: object, name: Any, request: Any, options: Mapping[str, Any]
+    ) -> tuple[BaseCall[Any, Any] | None, Callable[[], Awaitable[bytes]]]:
+        """Return a stream's declaration, and a function that makes its call, in any thread."""
+        self._check_wire("streams")
+        check_options(method, options)
+        call, name, payload = encode_request(name, request)
+        ask = getattr(self, method.replace("stream", "ask"))
+        return call, partial(ask, target, name, payload, **options)
+
+    @asynccontextmanager
+    async def _stream(self, *args: Any) -> AsyncGenerator[AsyncItems]:
+        call, ask = self._prepare_stream(*args)
+        await self._driver.check_running()
+        inlet = Inlet(operator.call, self._driver.config.message_bytes_max)
+        scope = trio.CancelScope()
+
+        async def receive() -> None:
+            with scope:
+                await receive_items(inlet, ask)
+
+        # The block has no nursery of its own, so a generator may yield inside it.
+        self._driver.nursery.start_soon(receive)
+        with closing(AsyncItems(inlet, call, _pause, scope.cancel)) as items:
+            yield items
+
+
+async def _pause(register: Callable[[Callable[[], object]], object]) -> None:
+    woken = trio.Event()
+    register(woken.set)
+    await woken.wait()
