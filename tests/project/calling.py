@@ -32,6 +32,15 @@ async def call_many(cluster, tag, count, request, response):
     return results
 
 
+async def call_once(cluster, name):
+    """Call a member, and return the response or the error as text."""
+    await cluster.wait_member(name)
+    try:
+        return (await cluster.ask(name, "work", b"0")).decode()
+    except GossipError as error:
+        return repr(error)
+
+
 async def send_many(cluster, name, count, size):
     """Send reliable messages one after the other, and return how many were acknowledged."""
     await cluster.wait_member(name)
@@ -68,6 +77,8 @@ async def main(name, *seeds):
             match line.split():
                 case ["send", *arguments]:
                     result = await send_many(cluster, *arguments)
+                case ["ask", member]:
+                    result = await call_once(cluster, member)
                 case ["read", count]:
                     result = await read_many(events, count)
                 case arguments:
