@@ -86,3 +86,14 @@ def serve_rooms(cluster):
 async def make_move(cluster, room, move):
     async with asyncio.timeout(5):
         return await cluster.ask_owner_json(room, "move", {"room": room, "move": move})
+
+
+def new_session_id(cluster):
+    """Return an id for a session that this worker keeps in its memory."""
+    return f"{cluster.local.name}:{secrets.token_urlsafe()}"
+
+
+async def ask_session(cluster, session_id, text):
+    """Call the handler "session" on the worker that holds the session."""
+    worker = session_id.rpartition(":")[0]
+    return await cluster.ask_json(worker, "session", {"id": session_id, "text": text}, timeout=5)

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 import recipes
 
-from trio_gossip import open_member
+from trio_gossip import MemberGoneError, open_member
 from trio_gossip.testing import AsyncioNetwork
 
 NAMES = ("a", "b", "c")
@@ -132,3 +132,31 @@ def test_a_room_keeps_its_moves_when_its_owner_is_replaced(stop):
         assert await recipes.make_move(caller, "chess", "end") == ["pass"] * 10 + [*NAMES, "end"]
 
     play(recipes.serve_rooms, test)
+
+
+@pytest.mark.long
+@STOPS
+def test_a_live_session_stays_when_a_worker_is_added_and_ends_with_its_own(stop):
+    sessions = {}
+
+    def serve(cluster):
+        name = cluster.local.name
+        sessions[name] = [recipes.new_session_id(cluster) for _ in range(10)]
+
+        @cluster.answers_json("session")
+        async def is_here(request):
+            return request["id"] in sessions[name]
+
+    async def test(network, caller):
+        async with network.cluster("d", tags={"role": "worker"}) as added:
+            serve(added)
+            await added.join([str(caller.local.address)])
+            await getattr(network, stop)("a")
+            await network.run_for(10)
+            for session in sessions["b"] + sessions["c"]:
+                assert await recipes.ask_session(added, session, "hi")
+            for session in (sessions["a"][0], "made:up", ""):
+                with pytest.raises(MemberGoneError):
+                    await recipes.ask_session(added, session, "hi")
+
+    play(serve, test)
