@@ -19,7 +19,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from trio_gossip._util.real_clock import RealClock, monotonic
+from trio_gossip._util.real_clock import monotonic
+from trio_gossip._util.trio_clock import RealClock
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sized
