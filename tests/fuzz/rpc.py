@@ -1,28 +1,40 @@
 """Both ends of the RPC protocol: two callers and one server, with and without forged bytes."""
 
+import operator
 from collections import Counter
 from functools import partial
 from itertools import count
 
 from tests.fuzz.steps import read_steps, timed
-from trio_gossip import PeerUnreachableError, QuestionRefusedError
+from trio_gossip import AnswerError, PeerUnreachableError, QuestionRefusedError
 from trio_gossip._model.failures import Outcome
 from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec import messages as wire
 from trio_gossip.services._rpc.caller import Caller
-from trio_gossip.services._rpc.channel import DEPTH_SHIFT, TRANSFERS_MAX
+from trio_gossip.services._rpc.channel import (
+    DEPTH_SHIFT,
+    STREAM_BIT,
+    STREAMS_MARK,
+    TRANSFERS_MAX,
+    encode_life,
+)
+from trio_gossip.services._rpc.items import Inlet
 from trio_gossip.services._rpc.responder import HELD_PAYLOADS, Handler, Responder, Slots
 
 CODEC = NativeCodec()
 PAYLOAD_MAX = 50_000
 SIZES = (8, 100, 16_384, 16_385, 40_000, PAYLOAD_MAX)
-LIMITS = {"one": 1, "many": 8}
+LIMITS = {"one": 1, "many": 8, "yields": 4}
 NAMES = ("one", "many", "many", "none")
 CALL, CANCEL, FINISH, DELIVER, DRAIN, BREAK, FORGE, GARBLE = range(8)
 
 
 def payload_of(number, size):
     return (number.to_bytes(8, "big") * (size // 8 + 1))[:size]
+
+
+def is_paused(call):
+    return call.outlet and not (call.outlet.is_closed or call.outlet.is_ready())
 
 
 class Server(Responder):
@@ -56,15 +68,39 @@ class Link:
         self.open = set()
         self.results = {}
         world.slots.connections[self.server] = None
-        self.server.send(wire.ServiceAnswer(b""))
+        self.streams = {}  # by number: the inlet, and the items that were put but not taken
+        self.server.marks_streams = True
+        self.server.send(wire.ServiceAnswer(encode_life(1) + STREAMS_MARK))
 
     def call(self, name, size, depth, how):
-        number = next(self.world.serials) | depth << DEPTH_SHIFT
+        bit = STREAM_BIT * (name == "yields")
+        number = next(n for n in self.world.serials if n & STREAM_BIT == bit) | depth << DEPTH_SHIFT
+        inlet = Inlet(operator.call, PAYLOAD_MAX) if bit else None
         claim = (None, None, lambda: True, lambda: False)[how]
         on_done = partial(self.done, number)
         if not self.caller.is_draining:
-            self.caller.call(number, name, payload_of(number, size), on_done, claim)
+            self.caller.call(number, name, payload_of(number, size), on_done, claim, inlet=inlet)
             self.open.add(number)
+            if inlet:
+                self.streams[number] = inlet, []
+
+    def put(self, size):
+        for call in self.server.running:
+            if call.outlet and call.outlet.is_ready() and call.number in self.streams:
+                unread = self.streams[call.number][1]
+                unread.append(payload_of(next(self.world.items), size))
+                call.outlet.put(unread[-1])
+
+    def take(self):
+        """Read all streams, and check that one that has succeeded lacks no item."""
+        for number, (inlet, unread) in self.streams.items():
+            try:
+                items = inlet.take()
+            except AnswerError:
+                assert not self.is_honest
+            if self.is_honest:
+                assert items == [unread.pop(0) for _ in items]
+                assert not (unread and isinstance(self.results.get(number), bytes))
 
     def done(self, number, result):
         self.open.remove(number)  # exactly once, and never after a cancellation
@@ -77,8 +113,8 @@ class Link:
             self.caller.cancel(number)
 
     def finish(self, which, size):
-        if running := self.server.running:
-            call = running.pop(which % len(running))
+        if running := [call for call in self.server.running if not is_paused(call)]:
+            self.server.running.remove(call := running[which % len(running)])
             self.server.finish(call, Outcome.ANSWERED, payload_of(call.number, size))
 
     def deliver(self, *, to_server, size=1 << 20):
@@ -106,6 +142,7 @@ class Link:
         self.server.connection_lost()
         self.caller.connection_lost("closed")
         assert not self.open
+        self.take()
         if self.is_honest:
             for number, result in self.results.items():
                 self.check_result(number, result)
@@ -129,9 +166,10 @@ class Link:
 
 class World:
     def __init__(self):
-        self.serials = count(1)
+        self.serials, self.items = count(1), count()
         self.slots = Slots(PAYLOAD_MAX, lambda _: None)
         self.slots.by_name = {name: Handler(print, limit) for name, limit in LIMITS.items()}
+        self.slots.by_name["yields"].is_stream = True
         self.links = [Link(self), Link(self)]
 
     def check(self):
@@ -155,7 +193,8 @@ class World:
         while has_moved:
             has_moved = False
             for index in range(len(self.links)):
-                has_moved |= bool(self.links[index].server.running)
+                self.links[index].take()
+                has_moved |= not all(map(is_paused, self.links[index].server.running))
                 self.links[index].finish(0, 8)
                 has_moved |= self.links[index].deliver(to_server=True)
                 has_moved |= self.links[index].deliver(to_server=False)
@@ -175,7 +214,7 @@ def forged_frame(kind, number, value, rest):
     name, size = NAMES[value & 3], (0, 1, *SIZES, 1 << 31)[(value >> 2) % 9]
     frames = (
         wire.Ask(number, name, rest, size),
-        wire.Answer(number, value % 7, rest, size),
+        wire.Answer(number, value % (max(Outcome) + 2), rest, size),
         wire.Piece(number, rest or bytes(size % 20_000)),
         wire.AwaitPlace(number, name, size),
         wire.Withdraw(number),
@@ -187,7 +226,7 @@ def forged_frame(kind, number, value, rest):
 
 
 def rpc_calls(data):
-    """Run calls, cancellations, responses, draining and broken connections in any order.
+    """Run calls, streams, cancellations, responses, drains and broken connections in any order.
 
     The op holds the action (3 bits), the connection (1 bit), the direction (1 bit) and a number of
     repetitions (3 bits). The first three bytes of the chunk are the action's arguments.
@@ -199,9 +238,16 @@ def rpc_calls(data):
         for _ in range(1 + (op >> 5)):
             link = world.links[op >> 3 & 1]
             if action == CALL:
-                link.call(NAMES[a & 3], SIZES[b % len(SIZES)], c >> 2 & 1, c & 3)
+                name = "yields" if a & 4 else NAMES[a & 3]
+                link.call(name, SIZES[b % len(SIZES)], c >> 2 & 1, c & 3)
             elif action == CANCEL:
                 link.cancel(a)
+            elif action == FINISH and c & 1:
+                link.put(SIZES[b % len(SIZES)])
+            elif action == DELIVER and c & 3 == 1:
+                link.take()
+            elif action == DRAIN and c & 1:
+                world.slots.cut_streams()
             elif action == FINISH:
                 link.finish(a, SIZES[b % len(SIZES)])
             elif action == DELIVER:

@@ -173,7 +173,7 @@ def test_every_kind_of_call_takes_a_timeout(run):
         b.answers(wait)((lambda _: release.wait() and None) if IS_BLOCKING else hang)
         for ask in [*asks_of(a), lambda name, **options: a.ask_json("b", "wait", **options)]:
             for name in (wait, "wait"):
-                with pytest.raises(TimeoutError, match=r"'wait' got no response within 0\.05 s"):
+                with pytest.raises(TimeoutError, match=r"'wait' did not end within 0\.05 s"):
                     await get(ask(name, timeout=0.05))
             with pytest.raises(TypeError, match="number of seconds"):
                 await get(ask(wait, timeout="5"))

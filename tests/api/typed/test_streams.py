@@ -10,6 +10,7 @@ import trio
 
 from tests.api.typed.game import GOOD, MOVE
 from tests.api.typed.test_backends import TAG, get, run
+from tests.spans import record_spans
 from trio_gossip import (
     AnswerError,
     BlockingCluster,
@@ -294,3 +295,36 @@ def test_a_bad_item_from_inside_a_task_group_is_reported_as_such(run, name, payl
             await collect(a, "stream", "b", name, payload)
 
     run(scene)
+
+
+@pytest.mark.parametrize("run", ["trio", "asyncio"], indirect=True)
+def test_a_generator_that_yields_while_it_is_cancelled_frees_its_slot(run):
+    async def endless(_):
+        try:
+            yield 1
+            await (trio if trio.lowlevel.in_trio_task() else asyncio).Event().wait()
+        finally:
+            yield None
+
+    async def scene(a, b):
+        b.answers(COUNT, limit=1)(endless)
+        for _ in range(2):
+            async with a.stream_any(TAG, COUNT, 0, wait=True, timeout=5) as items:
+                assert await anext(items) == 1
+
+    run(scene)
+
+
+def test_a_stream_is_one_span_between_those_of_the_program(run):
+    def count(total):
+        with spans.span("model"):
+            yield from range(total)
+
+    async def scene(a, b):
+        serve(b, COUNT, count)
+        with spans.span("request"):
+            assert await collect(a, "stream_any", TAG, COUNT, 3) == [0, 1, 2]
+
+    with record_spans() as spans:
+        run(scene)
+    assert spans.paths() == ["request > client count > server count > model"]

@@ -22,6 +22,7 @@ from trio_gossip import (
     QuestionRefusedError,
     open_cluster,
 )
+from trio_gossip._runtime.rpc.client import IDLE_SECONDS
 from trio_gossip_transports import open_socket_transport
 
 pytestmark = pytest.mark.long
@@ -111,11 +112,12 @@ async def test_a_drain_waits_for_a_stream_until_its_timeout(gossip_network, call
         assert closed == [True]
 
 
-async def test_a_quiet_stream_stays_open_for_hours(gossip_network):
-    async with gossip_network.cluster("a") as a:
-        serve(a, 1, pause=7200)
-        async with a.stream("a", "count") as items:
-            await gossip_network.run_for(7200)
+@pytest.mark.parametrize(("names", "seconds"), [("a", 7200), ("ab", 10 * IDLE_SECONDS)])
+async def test_a_quiet_stream_stays_open(gossip_network, names, seconds):
+    async with gossip_network.clusters(*names) as members:
+        serve(members[-1], 1, pause=seconds)
+        async with members[0].stream(names[-1], "count") as items:
+            await gossip_network.run_for(seconds)
             assert await read(items) == (1, None)
 
 

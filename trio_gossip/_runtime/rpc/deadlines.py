@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 import trio
 
 from trio_gossip._model.errors import CallTimeoutError
-from trio_gossip._runtime.rpc.context import INLET
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -28,14 +27,11 @@ class Deadline:
 
     def __init__(self, name: str, seconds: float) -> None:
         self._name, self._seconds = name, seconds
-        self._is_plain = INLET.get() is None
         self.at = trio.current_time() + seconds
 
     def error(self) -> CallTimeoutError:
         """Return the error for the caller."""
-        what = "got no response" if self._is_plain else "did not end"
-        text = f"the call {self._name!r} {what} within {self._seconds:g} s"
-        return CallTimeoutError(text)
+        return CallTimeoutError(f"the call {self._name!r} did not end within {self._seconds:g} s")
 
     async def limit(self, call: Awaitable[bytes]) -> bytes:
         """Await a call, and raise CallTimeoutError at the deadline."""
