@@ -28,8 +28,11 @@ class SessionRouter:
         cluster.answers("mcp", limit=1000)(self.answer)
 
     async def __call__(self, scope, receive, send):
+        if scope["type"] != "http":
+            await self.app(scope, receive, send)
+            return
         worker = unquote(MutableHeaders(scope=scope).get(HEADER, "").rpartition(":")[0])
-        if scope["type"] != "http" or worker in ("", self.cluster.local.name):
+        if worker in ("", self.cluster.local.name):
             await self.run_here(scope, receive, send)
             return
         body = await Request(scope, receive).body()
