@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from trio_gossip._process.poller import Poller
-from trio_gossip._runtime.loop_lag import current_meter
+from trio_gossip._runtime.loop_lag import Lag, current_meter
 from trio_gossip._runtime.pump import PROTOCOL_ERROR, READ_BYTES, Pump
 from trio_gossip.codec import DecodeError
 from trio_gossip.transport import send_nowait
@@ -64,6 +64,28 @@ def test_a_descriptor_that_is_always_readable_starves_neither_timers_nor_other_s
         await trio.sleep(0.001)
         poller.add_reader(busy.fileno(), lambda: other.close() is None)
         await trio.lowlevel.wait_readable(quiet)
+
+    run(test)
+
+
+def test_callbacks_count_as_lag_and_cause_no_pass_of_trio_while_nothing_waits(monkeypatch):
+    monkeypatch.setattr("trio_gossip._process.poller.BUSY_SECONDS", 1e-9)
+
+    async def test(poller, pair):
+        (ours, theirs), lag = pair(), Lag()
+        poller.add_reader(ours.fileno(), lambda: bool(ours.recv(1)))
+        theirs.send(b"a")
+        deadlines = []
+
+        def next_deadline():
+            deadlines.append(trio.current_time() + 0.01)
+            return deadlines[-1]
+
+        poller._next_deadline = next_deadline
+        with lag.measured():
+            poller.deadline_to_sleep_time(trio.current_time() + 30)
+        assert lag.snapshot().passes == 1
+        assert trio.current_time() >= deadlines[0]  # it went back to sleep
 
     run(test)
 

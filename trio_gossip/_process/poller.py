@@ -15,7 +15,7 @@ from __future__ import annotations
 import select
 import sys
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import trio
 
@@ -31,10 +31,18 @@ if TYPE_CHECKING:
         _Epoll = Any
 
 BUSY_SECONDS: Final = 0.002
-"""Seconds of callbacks after which trio makes a pass, so that a busy stream delays no probe."""
+"""Seconds of callbacks after which trio serves what waits, so a busy stream delays no probe."""
 
 SLEEP_SECONDS_MAX: Final = 3600.0
 """Maximum seconds of one wait when no deadline is nearer. The timeout must be finite."""
+
+_EVENTS: Final = 32
+"""Events per poll. Epoll takes turns among the rest; the default allocates 12 kB for each call."""
+
+
+class _Meter(Protocol):
+    def before_io_wait(self, timeout: float) -> None: ...
+    def record_pass(self, woke: float, now: float, until: float) -> None: ...
 
 
 class Poller(RealClock):
@@ -44,7 +52,7 @@ class Poller(RealClock):
     _next_deadline: Callable[[], float]
     _trio_descriptor: int
 
-    def __init__(self, find_meter: Callable[[], trio.abc.Instrument | None]) -> None:
+    def __init__(self, find_meter: Callable[[], _Meter | None]) -> None:
         self._find_meter = find_meter
         self._readers: dict[int, Callable[[], bool]] = {}
         self._poll: _Epoll | None = None
@@ -102,29 +110,29 @@ class Poller(RealClock):
     def deadline_to_sleep_time(self, deadline: float) -> float:
         """Serve readers until trio has work, and return the seconds that it may still sleep."""
         readers, now = self._readers, monotonic()
-        if len(readers) < 2:  # the mailbox alone is not worth a second poll
+        if len(readers) < 2 or deadline <= now:  # the mailbox alone is not worth a second poll
             return deadline - now
         meter, busy = self._find_meter(), 0.0
-        while self._poll is not None and now < deadline and busy < BUSY_SECONDS:
-            timeout = min(deadline - now, SLEEP_SECONDS_MAX)
-            if meter is not None:
-                meter.before_io_wait(timeout)
+        if meter is not None:
+            meter.before_io_wait(deadline - now)
+        while self._poll is not None and now < deadline and not self._runnable:
+            if busy >= BUSY_SECONDS:
+                if self._poll.poll(0, 1):  # trio's own descriptor may be among the ready ones
+                    break
+                busy = 0.0
+            timeout = deadline - now if deadline < now + SLEEP_SECONDS_MAX else SLEEP_SECONDS_MAX
             woke = None
-            for descriptor, _ in self._poll.poll(timeout):
-                if (callback := readers.get(descriptor)) is None:
-                    continue
-                if woke is None:
-                    woke = monotonic()
-                    if meter is not None:
-                        meter.after_io_wait(timeout)
-                if not callback():
-                    self.remove_reader(descriptor, callback)
-                if self._runnable:
-                    return 0.0
+            for descriptor, _ in self._poll.poll(timeout, _EVENTS):
+                if descriptor in readers and not self._runnable:
+                    woke, callback = woke or monotonic(), readers[descriptor]
+                    if not callback():
+                        self.remove_reader(descriptor, callback)
             if woke is None:  # only trio's own descriptor is ready, or the deadline has passed
                 break
             now, deadline = monotonic(), self._next_deadline()
             busy += now - woke
+            if meter is not None:
+                meter.record_pass(woke, now, now if self._runnable or deadline < now else deadline)
         return 0.0
 
 

@@ -227,12 +227,12 @@ class Pump:
                 poller.remove_reader(descriptor, on_readable)
 
     def _read_size(self) -> int:
-        missing = self._channel.missing
-        return self._read_bytes + (missing and min(missing, LONG_READ_BYTES))
+        return self._read_bytes + min(self._channel.missing, LONG_READ_BYTES)
 
     def _read_nowait(self) -> bool:
         """Read on behalf of the waiting reader task. Return False if that task must take over."""
-        channel, size = self._channel, self._read_size()
+        channel = self._channel
+        size = self._read_size() if channel.missing else self._read_bytes
         if channel.unsent_frames > self._unsent_max:
             return False
         try:

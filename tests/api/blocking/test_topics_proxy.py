@@ -33,6 +33,26 @@ def test_on_asyncio_messages_arrive_in_order_and_a_cancelled_read_loses_none():
     asyncio.run(main())
 
 
+def test_a_reader_that_interrupts_the_loop_does_not_cost_the_others_their_wake_up():
+    async def interrupt(messages):
+        await anext(messages)
+        raise SystemExit
+
+    async def main():
+        async with open_member("a", "127.0.0.1:0") as a, asyncio.timeout(10):
+            first = asyncio.ensure_future(interrupt(a.subscribe("t")))
+            second = asyncio.ensure_future(anext(a.subscribe("t")))
+            asyncio.get_running_loop().call_soon(a.publish, "t", b"1")
+            return (await second).payload, type(first.exception())
+
+    with asyncio.Runner() as runner:
+        loop = runner.get_loop()
+        task = loop.create_task(main())
+        with pytest.raises(SystemExit):
+            loop.run_until_complete(task)
+        assert loop.run_until_complete(task) == (b"1", SystemExit)
+
+
 def test_threads_read_with_timeouts_and_in_any_event_loop():
     with start_member("a", "127.0.0.1:0") as a, a.within(0.01).subscribe("t") as impatient:
         with pytest.raises(TimeoutError):

@@ -48,7 +48,8 @@ class Log:
 
     def append(self, stamp: int, topic: bytes, kind: int, body: bytes) -> None:
         """Add an entry that is newer than all others."""
-        self._entries[stamp] = stamp, topic, kind, body, self._newest_of(topic)
+        previous = self._newest[topic] if topic in self._newest else self._newest_of(topic)
+        self._entries[stamp] = stamp, topic, kind, body, previous
         self._newest[topic] = stamp
         self._stamps.append(stamp)
         size = len(topic) + len(body) + ENTRY_OVERHEAD

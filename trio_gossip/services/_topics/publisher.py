@@ -91,7 +91,8 @@ class Reader(TopicChannel):
             # that the messages which are being published have arrived.
             self.queue(wire.MARK, self._started, self._publisher.stamp)
             self._owes_mark = False
-        self._sent = max(self._sent, stamp)
+        if stamp > self._sent:  # noqa: PLR1730 - faster than max()
+            self._sent = stamp
         self.queue(kind, number, stamp, body)
 
     def mark(self, *, may_idle: bool = True) -> int:
@@ -223,8 +224,10 @@ class Publisher:
             self.is_idle = False
             self.tick()
         local, readers, append = self._local, self.readers.values(), self.log.append
-        stamp = self.next_stamp()
-        for topic, payloads in _batches(messages):
+        stamp, count = self.next_stamp(), len(messages)
+        topic, payload = messages[0]
+        batches = [(topic, [payload])] if count == 1 else _batches(messages)
+        for topic, payloads in batches:
             stamp += 1
             name = topic.encode()
             if len(payloads) == 1:
@@ -233,10 +236,10 @@ class Publisher:
                 kind, body = wire.BATCH, wire.pack_batch(payloads)
             append(stamp, name, kind, body)
             for reader in readers:
-                if (number := reader.numbers.get(name)) is not None:
-                    reader.send(kind, number, stamp, body)
-            if (interest := local.by_topic.get(topic)) is not None:
-                local.deliver(interest, local.name, payloads)
+                if name in reader.numbers:
+                    reader.send(kind, reader.numbers[name], stamp, body)
+            if topic in local.by_topic:
+                local.deliver(local.by_topic[topic], local.name, payloads)
         self.newest = self.stamp = stamp
         if self.log.appended >= self._polled + POLL_BYTES:
             self._polled = self.log.appended
@@ -245,9 +248,9 @@ class Publisher:
         for reader in readers:
             if reader.unsent:
                 reader.wake()
-        local.notify()
         self.log.evict(self.clock())
-        self.increment("topic_published", len(messages))
+        self.increment("topic_published", count)
+        local.notify()  # last, since the thread that it wakes needs the GIL
 
     def tick(self) -> None:
         """Evict old messages, and refresh the readers' estimates of this clock."""
