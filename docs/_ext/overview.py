@@ -8,59 +8,54 @@ import textwrap
 from collections.abc import Iterator
 from functools import cached_property
 from pathlib import Path
-from typing import get_args
 
 from signatures import async_prefix, short_arguments
 
 import trio_gossip as api
-from trio_gossip import open_member, start_member
 
-INTERNAL = ("publish", "end", "has_room", "find_retired", "replace", "save_again")
-"""Methods that only the library calls, which the summary omits."""
+OMITTED = ("publish", "end", "has_room", "items_set_aside", "restore")
+"""Methods of classes other than ``Cluster`` that only the library or an upgrade calls."""
 
 PAGE = Path(__file__).resolve().parent.parent / "api.rst"
 
 VARIANTS = ("_json", "_text")
-"""Suffixes of the methods that are named in the entry of their method for bytes."""
+"""Suffixes of the methods that encode and decode for a method that works with bytes."""
 
 PARTS = {
-    "Running a member": (
-        (open_member, start_member, api.open_cluster),
-        "config is_ready wait_ready join leave",
-    ),
-    "Shared state": (
-        (api.SharedValue, api.ClusterShared, api.ClusterState, api.StateChanges),
-        "shared state backup",
-    ),
-    "Keys that expire": ((api.ExpiringMap,), "expiring"),
-    "Pub/sub": (
-        (api.Topic, api.TypedMessage, api.Messages, api.TopicMessage, api.Gap),
-        "publish subscribe flush_topics",
-    ),
-    "Presence": ((api.ClusterPresence, api.Present), "presence"),
-    "Jobs": (
-        (api.JobHandle, api.current_job, api.JobRun, api.JobStatus),
-        (
-            "add_cron add_every add_singleton run_once jobs trigger_job forget_job"
-            " run_cron run_every run_while_owner"
-        ),
-    ),
+    "Running a member": "open_member start_member is_ready wait_ready",
+    "State": "shared state expiring SharedValue ClusterShared ClusterState ExpiringMap",
+    "Pub/sub": "publish subscribe flush_topics Topic Messages",
+    "Presence": "presence ClusterPresence",
+    "Jobs": "add_cron add_every add_singleton run_once current_job JobHandle JobRun",
     "Calls (RPC)": (
-        (api.Call, api.StreamCall, api.current_caller),
-        "answers ask ask_any ask_owner ask_all stream stream_any stream_owner",
+        "answers ask ask_any ask_owner ask_all stream stream_any stream_owner"
+        " current_caller Call StreamCall"
     ),
-    "Members and events": (
-        (api.Member, api.Subscription, *get_args(api.Event)),
-        "local members version member wait_member owners update_tags update_meta events",
-    ),
-    "Messages": ((), "broadcast send send_reliable"),
-    "Encryption": ((api.Keyring, api.ClusterKeys), "keys reload_certificates"),
-    "Diagnostics": (
-        (),
-        "trouble explain gone forget is_isolated reached health_score ping round_trip statistics",
-    ),
+    "Members and events": "local members member wait_member owners update_tags events",
 }
-"""For each feature, its classes and functions, and the names of its methods of ``Cluster``."""
+"""What most programs use: for each feature, methods of ``Cluster`` and names of the package."""
+
+OTHER_PARTS = {
+    "For operators": {
+        "Diagnostics": (
+            "trouble explain gone is_isolated reached health_score ping round_trip statistics"
+        ),
+        "Membership": "join leave forget",
+        "Jobs and the store": "jobs trigger_job forget_job backup",
+        "Encryption": "keys reload_certificates Keyring ClusterKeys",
+    },
+    "Lower-level API": {
+        "A member on your own transport": "open_cluster serve_cluster",
+        "Messages without a topic": "broadcast send send_reliable",
+        "Settings, metadata and the member table": "config update_meta version",
+    },
+    "Jobs that you await": {
+        "The ``add_`` methods supersede these, which need a task of yours": (
+            "run_cron run_every run_while_owner"
+        ),
+    },
+}
+"""The rest, which the summary only names: for each heading, groups of such names."""
 
 
 def overview() -> str:
@@ -71,28 +66,53 @@ def overview() -> str:
         "",
         ".. currentmodule:: trio_gossip",
         "",
-        "Await the functions that are marked ``async``. Arguments after ``*`` are keyword-only.",
-        "The ``_json`` and ``_text`` variants encode and decode for you.",
-        "Each name links to its types and exceptions in :doc:`cluster`.",
+        "The methods that most programs need come first. Await those that are marked ``async``.",
+        ":doc:`cluster` has the details, and the types of results and events.",
     ]
     methods = dict(_members(api.Cluster))
-    for title, (things, names) in PARTS.items():
-        lines += ["", "", title, "-" * len(title), ""]
-        own = [
-            line for name in names.split() for line in _method(api.Cluster, name, methods.pop(name))
-        ]
-        others: list[str] = []
-        for thing in things:
-            others += _entry(thing.__name__, thing)
-            if inspect.isclass(thing):
-                for name, member in _members(thing):
-                    others += _method(thing, name, member)
-        lines += [*others, *own] if open_member in things else [*own, *others]
+
+    def take(names: str) -> Iterator[tuple[str, object]]:
+        for name in names.split():
+            if name in methods:
+                yield f"Cluster.{name}", methods.pop(name)
+            else:
+                yield name, getattr(api, name)
+
+    for title, names in PARTS.items():
+        lines += _heading(title)
+        for name, thing in take(names):
+            lines += _entry(name, thing)
+    for title, groups in OTHER_PARTS.items():
+        lines += _heading(title)
+        for group, names in groups.items():
+            lines += _definition(group, ", ".join(_link(name) for name, _ in take(names)))
     if methods:
-        raise ValueError(f"PARTS lacks these methods of Cluster: {', '.join(methods)}")
+        raise ValueError(f"the summary lacks these methods of Cluster: {', '.join(methods)}")
+    lines += [*_heading("JSON and text variants"), *_variants()]
     lines += ["", "", ".. _exception-tree:", "", "Exceptions", "----------", ""]
     lines += [*_tree(api.GossipError, 0), *_tree(api.KeyringError, 0)]
     return "\n".join(lines).rstrip() + "\n"
+
+
+def _heading(title: str) -> list[str]:
+    return ["", "", title, "-" * len(title), ""]
+
+
+def _definition(term: str, text: str) -> list[str]:
+    return [term, *textwrap.wrap(text, 96, initial_indent="   ", subsequent_indent="   ")]
+
+
+def _variants() -> Iterator[str]:
+    """Yield a list of the methods that encode and decode, by class."""
+    yield from ("These encode and decode for you where you use a name without a declaration.", "")
+    for owner in ("Cluster", "ClusterShared", "ClusterState", "ExpiringMap", "ClusterPresence"):
+        public = (name for name in dir(getattr(api, owner)) if name[0] != "_")
+        links = (_link(f"~{owner}.{name}") for name in public if name.endswith(VARIANTS))
+        yield from _definition(_link(owner), ", ".join(links))
+
+
+def _link(name: str) -> str:
+    return f":obj:`{_target(name)}`"
 
 
 def _tree(error: type[Exception], depth: int) -> Iterator[str]:
@@ -120,7 +140,7 @@ def _members(owner: type) -> Iterator[tuple[str, object]]:
         if name.endswith(VARIANTS) or (name in ("count", "index") and issubclass(owner, tuple)):
             continue
         is_call = callable(member) or isinstance(member, property | cached_property | classmethod)
-        if is_call and name[0] != "_" and (owner is api.Cluster or name not in INTERNAL):
+        if is_call and name[0] != "_" and (owner is api.Cluster or name not in OMITTED):
             yield name, member
 
 
@@ -132,25 +152,24 @@ def _sentence(thing: object) -> str:
     return re.sub(r":\w+:`~?(?:\w+\.)*(\w+)(?: <.*?>)?`", r"``\1``", sentence)
 
 
-def _method(owner: type, name: str, member: object) -> list[str]:
-    """Return the lines for a method, which also name its variants."""
-    variants = [f"``{name}{each}``" for each in VARIANTS if hasattr(owner, name + each)]
-    also = f" Also {', '.join(variants)}." if variants else ""
-    return _entry(f"{owner.__name__}.{name}", member, also)
+def _arguments(thing: object) -> str:
+    """Return the arguments of a function, and nothing for a class or a property."""
+    return short_arguments(thing) if callable(thing) and not inspect.isclass(thing) else ""
 
 
-def _entry(name: str, thing: object, also: str = "") -> list[str]:
-    """Return the lines for one object: its signature and the first sentence of its docstring."""
-    thing = thing.__get__(None, object) if isinstance(thing, classmethod) else thing
-    is_function = callable(thing) and not inspect.isclass(thing)
-    shown = f":obj:`{_target(name)}`"
-    if is_function:
+def _entry(name: str, thing: object) -> list[str]:
+    """Return the lines for one object: its signature, its summary, and the methods of a class."""
+    shown, text = _link(name), _sentence(thing)
+    if arguments := _arguments(thing):
         prefix = async_prefix(thing).strip()
-        shown = f"{f'``{prefix}`` ' if prefix else ''}{shown}\\ ``{short_arguments(thing)}``"
-    return [shown, *textwrap.wrap(_sentence(thing) + also, 96, **_INDENTED)]
-
-
-_INDENTED = {"initial_indent": "   ", "subsequent_indent": "   "}
+        shown = f"{f'``{prefix}`` ' if prefix else ''}{shown}\\ ``{arguments}``"
+    elif inspect.isclass(thing):
+        calls = [
+            f"``{async_prefix(member) if callable(member) else ''}{each}{_arguments(member)}``"
+            for each, member in _members(thing)
+        ]
+        text += f" It has {', '.join(calls)}." if calls else ""
+    return _definition(shown, text)
 
 
 if __name__ == "__main__":
