@@ -66,7 +66,7 @@ def start_sentry():
     sentry_sdk.init(
         "http://key@127.0.0.1/1",
         transport=Printer,
-        ignore_errors=[ClusterStoppedError],  # as docs/shutdown.rst says
+        ignore_errors=[ClusterStoppedError],  # as docs/job_rules.rst says
         integrations=[AsyncioIntegration(), LoggingIntegration(event_level=logging.ERROR)],
         auto_enabling_integrations=False,
     )
