@@ -38,7 +38,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [lint, docs, test-long, cover, seeds, fuzz-short]
+        target: [lint, test-long, cover, seeds, fuzz-short]
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:

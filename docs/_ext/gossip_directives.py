@@ -27,10 +27,12 @@ from docutils import nodes
 from docutils.statemachine import StringList
 from precedence import table
 from signatures import async_prefix, describe_options
+from sources import find_missing_phrases, link_downloads
 from sphinx.addnodes import desc_annotation, desc_signature, pending_xref
 from sphinx.application import Sphinx
 from sphinx.environment import BuildEnvironment
 from sphinx.ext.napoleon import GoogleDocstring
+from sphinx.util import logging
 from sphinx.util.docutils import SphinxDirective, SphinxRole
 from timing import graded_rows, scale_rows, suspicion_rows
 
@@ -243,6 +245,13 @@ def _mark_async(_app: Sphinx, domain: str, objtype: str, content: nodes.Element)
             signature.insert(0, desc_annotation(prefix, prefix))
 
 
+def _read_page(_app: Sphinx, page: str, source: list[str]) -> None:
+    """Check the numbers of a page, and turn its links to files into downloads."""
+    for phrase in find_missing_phrases(page, source[0]):
+        logging.getLogger(__name__).warning("numbers.toml expects %r", phrase, location=page)
+    source[0] = link_downloads(source[0])
+
+
 def setup(app: Sphinx) -> dict[str, Any]:
     """Register the roles, directives and event handlers."""
     # Napoleon reads the text before the first colon of an attribute's docstring as a type. Our
@@ -264,6 +273,7 @@ def setup(app: Sphinx) -> dict[str, Any]:
         "autodoc-process-docstring",
         lambda _app, _what, _name, obj, _options, lines: lines.extend(describe_options(obj)),
     )
+    app.connect("source-read", _read_page)
     app.connect("missing-reference", _find_public)
     app.connect("object-description-transform", _mark_async)
     app.connect("autodoc-before-process-signature", lambda _app, obj, _bound: show_values(obj))

@@ -50,6 +50,7 @@ def load(folder: str, name: str) -> ModuleType:
 bounds = load("_ext", "bounds")
 defaults = load("_ext", "defaults")
 precedence = load("_ext", "precedence")
+sources = load("_ext", "sources")
 
 
 def targets() -> set[str]:
@@ -90,6 +91,7 @@ def test_every_file_that_a_page_links_or_includes_exists(path: Path):
     text = path.read_text()
     links = re.findall(r"\]\((?!https?://)([^)#]+)\)", text)
     links += re.findall(r"(?:literalinclude|include):: (\S+)", text)
+    links += [target for _, target in sources.FILE_LINK.findall(text)]
     for link in links:
         assert (path.parent / link).exists(), link
 
@@ -272,6 +274,27 @@ def test_the_common_limits_exist_and_have_descriptions():
     for name in names:
         assert bounds.bound(name)
         assert bounds.documented()[name]
+
+
+def test_the_guides_write_their_numbers_out():
+    experts = re.findall(r"^   (\S+)$", (DOCS / "experts.rst").read_text(), re.MULTILINE)
+    assert {path.stem for path in PAGES if ":bound:" in path.read_text()} <= set(experts)
+
+
+@pytest.mark.parametrize("page", sources.NUMBERS)
+def test_a_guides_numbers_are_those_of_the_code(page):
+    text = (DOCS / f"{page}.rst").read_text()
+    assert sources.find_missing_phrases(page, text) == []
+    outdated = re.sub(r"\d+", r"1\g<0>", text)
+    assert len(sources.find_missing_phrases(page, outdated)) == len(sources.NUMBERS[page])
+
+
+def test_each_included_example_has_a_plain_link():
+    for path in PAGES:
+        text = path.read_text()
+        linked = {target for _, target in sources.FILE_LINK.findall(text)}
+        for name in re.findall(r"literalinclude:: (\S+)", text):
+            assert name in linked or name.endswith((".out", ".txt")), path
 
 
 def test_every_limit_in_the_pages_exists_in_the_code():
