@@ -6,6 +6,8 @@ Shapes:
   everyone: 20 messages a second, each from a random worker to all 32.
   sizes: Evenly spaced messages of 100 B, 10 kB and 1 MB between two workers.
   calls: One call at a time that echoes the same sizes, beside grpc.aio.
+  busy: 20 messages a second to and from a worker that computes in steps of 0.1,
+      1 and 3 ms. It compares delays and steps a second, and needs two free cores.
   idle: 32 members that subscribe to one topic and send nothing.
 
 A worker is an asyncio process on loopback. Messages have 100 bytes unless the
@@ -27,7 +29,7 @@ assumes that the first checkout is version 0.5 (commit 7aa067c):
 
   bench_everyday.py --source 0.5=../old --source new=.
 
-The default run takes about six minutes, and each contender needs 1.5 GB. The
+The default run takes about nine minutes, and each contender needs 1.5 GB. The
 script starts redis-server, and "pip install --group bench" installs the
 clients. It names whatever is missing and runs without it.
 """
@@ -115,6 +117,19 @@ class Contender:
     def echo(self, count, size):
         """Call the first worker from the second, and return the duration of each call."""
         return self._children.request(self._workers[1], "echo", count=count, size=size)["result"]
+
+    def while_busy(self, step, lead, offsets, seconds):
+        """Return the median delays to and from a worker that computes, and its steps a second."""
+        request = partial(self._children.request, self._workers[1])
+        request("compute", step=step)
+        time.sleep(lead)
+        began, before = request("progress", stop=False)["result"]
+        delays = [
+            statistics.median(self.exchange([(at, *route) for at in offsets], 100, seconds))
+            for route in ((0, "in"), (1, "out"))
+        ]
+        ended, after = request("progress", stop=True)["result"]
+        return 1000 * delays[0], 1000 * delays[1], (after - before) / (ended - began)
 
     def cpu_seconds(self):
         """Read the CPU clocks of all processes, whose ids Linux derives from the process ids."""
@@ -243,6 +258,27 @@ def calls(options):
     by_size("calls", options, "grpc", [[], []], Contender.echo)
 
 
+def busy(options):
+    rng, seconds = random.Random(0), options.seconds / 2
+    offsets = sorted(rng.uniform(0, seconds) for _ in range(max(round(20 * seconds), 1)))
+    lead = min(options.settle, 1.2)  # a member notices a busy loop after about a second
+    targets = {"ms to it": "at most 3", "ms from it": "at most 3", "steps/s": "at least 0.95"}
+    with open_contenders(options, "redis", [["out"], ["in"]]) as contenders:
+        for step in [0.001] if options.quick else [0.0001, 0.001, 0.003]:
+            rounds = defaultdict(list)
+            for number in range(options.rounds):
+                for label in reversed(contenders) if number % 2 else contenders:
+                    rounds[label].append(contenders[label].while_busy(step, lead, offsets, seconds))
+            print(f"\nbusy, steps of {1000 * step:g} ms; load {os.getloadavg()[0]:.1f}")
+            for at, (unit, target) in enumerate(targets.items()):
+                for label, rows in rounds.items():
+                    line = f"  {label:12} {spread([row[at] for row in rows], 1):>28} {unit:10}"
+                    if label != "redis" and "redis" in rounds:
+                        ratios = [a[at] / b[at] for a, b in zip(rows, rounds["redis"], strict=True)]
+                        line += f"  / redis {spread(ratios, 2)}, target {target}"
+                    print(line, flush=True)
+
+
 def idle(options):
     workers, seconds = max(options.workers), 2 * options.seconds
 
@@ -254,7 +290,7 @@ def idle(options):
         compare(f"idle, {workers} workers", options, contenders, play)
 
 
-SHAPES = {shape.__name__: shape for shape in (rooms, everyone, sizes, calls, idle)}
+SHAPES = {shape.__name__: shape for shape in (rooms, everyone, sizes, calls, busy, idle)}
 
 
 def parse_source(text):

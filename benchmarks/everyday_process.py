@@ -47,6 +47,25 @@ class Application:
         delays, self._delays = self._delays, []
         return delays
 
+    async def compute(self, step):
+        """Start a task that computes, and yields to the loop every ``step`` seconds."""
+
+        async def work():
+            while True:
+                end = time.perf_counter() + step
+                while time.perf_counter() < end:
+                    pass
+                self._steps += 1
+                await asyncio.sleep(0)
+
+        self._steps, self._work = 0, asyncio.create_task(work())
+
+    async def progress(self, stop):
+        """Return the time and that task's steps so far, and optionally stop it."""
+        if stop:
+            self._work.cancel()
+        return time.monotonic(), self._steps
+
     async def echo(self, count, size):
         """Make ``count`` calls, one at a time, and return their durations."""
         request, durations = bytes(size), []

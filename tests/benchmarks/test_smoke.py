@@ -17,7 +17,7 @@ OPTIONS = {
     "calls": "--quick --kinds trio",
     "crypto": "--quick --only packets --rounds 2 --turns 50",
     "detection": "--quick --nodes 4 --profile lan --kills 1",
-    "everyday": "--quick rooms calls idle",
+    "everyday": "--quick rooms calls busy idle",
     "exchange": "--nodes 10",
     "floods": "--quick --seconds 0.5 --calm 0.8 --sealed --only replayed",
     "loopback": "--quick --only fleet --rounds 1",

@@ -23,6 +23,7 @@ from trio_gossip._util.logs import get_logger
 from trio_gossip._util.real_clock import monotonic, unpatched_time
 
 if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
     from collections.abc import Callable
 
 logger = get_logger("trio_gossip.outside.thread")
@@ -44,6 +45,12 @@ CALM_SECONDS: Final = 60.0
 _DEFAULT_INTERVAL: Final = 0.005
 _BUSY_SHARE: Final = 0.02
 _WARNING_SECONDS: Final = 600.0
+_TIMER_SHARE: Final = 0.1
+_SATURATED_SHARE: Final = 0.75
+_SHORTEST_DELAY: Final = 0.001
+_LONGEST_DELAY: Final = 0.3
+_SLEEP_SECONDS: Final = 0.00005
+_SLEEPS_PER_PAUSE: Final = 16
 
 
 class GilWatch:
@@ -160,6 +167,37 @@ class GilWatch:
             self._restore_at = math.inf
             if _has_interval(SHORT_INTERVAL):
                 sys.setswitchinterval(_DEFAULT_INTERVAL)
+
+
+def pausing_scheduler(loop: AbstractEventLoop) -> Callable[[Callable[[], None]], object]:
+    """Return a ``call_soon_threadsafe`` that also makes a saturated loop pause for this thread.
+
+    A loop that never sleeps wakes a waiting thread at each poll, which restarts the thread's switch
+    interval, and takes the GIL back first. Those wake-ups advance the thread's CPU clock.
+    """
+    if not hasattr(unpatched_time, "pthread_getcpuclockid"):
+        return loop.call_soon_threadsafe
+    clock = unpatched_time.pthread_getcpuclockid(threading.get_ident())
+    delay, at, used, seen = math.inf, monotonic(), 0.0, 0
+
+    def pause_above(share: float) -> None:
+        nonlocal delay, at, used, seen
+        is_busy = unpatched_time.thread_time() - used > share * (monotonic() - at)
+        with suppress(OSError):  # the member's thread has ended, or this is a forked child
+            for _ in range(_SLEEPS_PER_PAUSE if is_busy else 0):
+                if seen == (seen := unpatched_time.clock_gettime_ns(clock)):
+                    break
+                unpatched_time.sleep(_SLEEP_SECONDS)
+            at, used = monotonic(), unpatched_time.thread_time()
+            if (delay := _SHORTEST_DELAY if is_busy else 2 * delay) < _LONGEST_DELAY:
+                loop.call_later(delay, pause_above, _SATURATED_SHARE)
+
+    def run(callback: Callable[[], None]) -> None:
+        callback()
+        if delay >= _LONGEST_DELAY:  # no timer is set
+            pause_above(_TIMER_SHARE)
+
+    return lambda callback: loop.call_soon_threadsafe(run, callback)
 
 
 def _has_interval(seconds: float) -> bool:

@@ -1,0 +1,132 @@
+"""The pauses that a saturated asyncio loop makes for the member's thread."""
+
+import asyncio
+import sys
+import threading
+from itertools import count
+from types import SimpleNamespace
+
+import pytest
+
+from trio_gossip import open_member
+from trio_gossip._process import gil
+
+
+class Process:
+    """A loop and its clocks, beside a member that has work for ``needed`` more sleeps."""
+
+    def __init__(self):
+        self.now = self.used = self.member_used = self.needed = self.sleeps = 0
+        self.timers = []
+
+    def thread_time(self):
+        return self.used
+
+    def pthread_getcpuclockid(self, thread):
+        return thread
+
+    def clock_gettime_ns(self, _):
+        if self.member_used is None:
+            raise OSError("no such thread")
+        return self.member_used
+
+    def sleep(self, _):
+        self.sleeps += 1
+        self.member_used += self.sleeps <= self.needed
+
+    def call_soon_threadsafe(self, function, *arguments):
+        function(*arguments)
+
+    def call_later(self, *timer):
+        self.timers.append(timer)
+
+    def spend(self, seconds, share):
+        self.now += seconds
+        self.used += share * seconds
+
+    def check(self, share):
+        self.spend(1, share)
+        answered = threading.Event()
+        self.schedule(answered.set)
+        assert answered.is_set()
+
+    def run(self, timers, share):
+        for _ in range(timers):
+            if self.timers:
+                delay, function, *arguments = self.timers.pop()
+                self.spend(delay, share)
+                function(*arguments)
+
+
+@pytest.fixture
+def process(monkeypatch):
+    process = Process()
+    monkeypatch.setattr(gil, "unpatched_time", process)
+    monkeypatch.setattr(gil, "monotonic", lambda: process.now)
+    process.schedule = gil.pausing_scheduler(process)
+    return process
+
+
+@pytest.mark.parametrize(("share", "timers"), [(0.05, 0), (1, 1)])
+def test_only_a_busy_process_gets_a_timer_and_never_a_second_one(process, share, timers):
+    for _ in range(3):
+        process.check(share)
+    assert len(process.timers) == timers
+
+
+def test_a_saturated_loop_sleeps_only_until_the_member_is_done(process):
+    process.check(1)
+    process.run(50, share=1)
+    assert process.sleeps == 0
+    process.member_used, process.needed = 1, 3
+    process.run(50, share=1)
+    assert process.sleeps == 4
+
+
+def test_a_member_that_is_never_done_does_not_stop_the_loop(process):
+    process.check(1)
+    process.member_used, process.needed = 1, 1000
+    process.run(1, share=1)
+    assert process.sleeps == gil._SLEEPS_PER_PAUSE
+
+
+def test_a_loop_that_rests_is_not_paused_and_has_no_timer_until_it_is_busy_again(process):
+    process.check(1)
+    process.member_used = 1
+    process.run(12, share=0.3)
+    assert (process.sleeps, process.timers) == (0, [])
+    process.check(1)
+    assert process.timers
+
+
+def test_the_timer_ends_with_the_members_thread(process):
+    process.check(1)
+    process.member_used = None
+    process.run(2, share=1)
+    assert not process.timers
+
+
+def test_a_system_without_the_clock_only_runs_the_callback(process, monkeypatch):
+    monkeypatch.delattr(Process, "pthread_getcpuclockid")
+    process.schedule = gil.pausing_scheduler(process)
+    process.check(1)
+    assert not process.timers
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs the CPU clock of another thread")
+@pytest.mark.sockets
+@pytest.mark.long
+def test_a_member_pauses_the_loop_that_opened_it(monkeypatch):
+    sleepers, clocks = set(), SimpleNamespace(**vars(gil.unpatched_time))
+    clocks.thread_time = count(step=100).__next__
+    clocks.sleep = lambda _: sleepers.add(threading.current_thread())
+    monkeypatch.setattr(gil, "unpatched_time", clocks)
+    monkeypatch.setattr(gil, "CHECK_SECONDS", 0.01)
+
+    async def main():
+        async with open_member("a", "127.0.0.1:0", leave_linger=0), asyncio.timeout(20):
+            while not sleepers:
+                await asyncio.sleep(0)
+
+    asyncio.run(main())
+    assert sleepers == {threading.current_thread()}
