@@ -235,7 +235,7 @@ def _mark_async(_app: Sphinx, domain: str, objtype: str, content: nodes.Element)
         if not isinstance(signature, desc_signature):
             continue
         try:
-            function = resolve_name(f"{signature['module']}.{signature['fullname']}")
+            function = resolve_name(f"{signature['module']}:{signature['fullname']}")
         except (ImportError, AttributeError):  # documented by hand, under another name
             continue
         if prefix := async_prefix(function):

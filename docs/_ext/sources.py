@@ -18,11 +18,14 @@ FILE_LINK = re.compile(r"(`[^`<]+<([\w./-]+)>`)__")
 def find_missing_phrases(page: str, text: str) -> list[str]:
     """Return the phrases of ``numbers.toml`` that a page lacks, with the values of the code."""
     words = " ".join(text.split())
-    phrases = [
-        re.sub(r"\{([\w.]+)\}", lambda name: bound(name[1])[1].removesuffix(".0"), template)
-        for template in NUMBERS.get(page, ())
-    ]
+    phrases = [re.sub(r"\{([\w.]+)\}(B?)", _fill, each) for each in NUMBERS.get(page, ())]
     return [phrase for phrase in phrases if phrase not in words]
+
+
+def _fill(field: re.Match[str]) -> str:
+    """Return a field's value. Only bytes are abbreviated, as in ``64 KiB``."""
+    value = bound(field[1])[1].removesuffix(".0") + field[2]
+    return re.sub(r"(\d+) Ki$", lambda count: f"{int(count[1]) * 1024:,}", value)
 
 
 def link_downloads(text: str) -> str:

@@ -277,7 +277,7 @@ def test_the_common_limits_exist_and_have_descriptions():
 
 
 def test_the_guides_write_their_numbers_out():
-    experts = re.findall(r"^   (\S+)$", (DOCS / "experts.rst").read_text(), re.MULTILINE)
+    experts = re.findall(r"^   (?:\w+/)?(\w+)$", (DOCS / "experts.rst").read_text(), re.MULTILINE)
     assert {path.stem for path in PAGES if ":bound:" in path.read_text()} <= set(experts)
 
 
@@ -285,7 +285,7 @@ def test_the_guides_write_their_numbers_out():
 def test_a_guides_numbers_are_those_of_the_code(page):
     text = (DOCS / f"{page}.rst").read_text()
     assert sources.find_missing_phrases(page, text) == []
-    outdated = re.sub(r"\d+", r"1\g<0>", text)
+    outdated = re.sub(r"\d+", r"97\g<0>", text)
     assert len(sources.find_missing_phrases(page, outdated)) == len(sources.NUMBERS[page])
 
 
