@@ -29,7 +29,7 @@ assumes that the first checkout is version 0.5 (commit 7aa067c):
 
   bench_everyday.py --source 0.5=../old --source new=.
 
-The default run takes about nine minutes, and each contender needs 1.5 GB. The
+The default run takes about seven minutes, and each contender needs 1.5 GB. The
 script starts redis-server, and "pip install --group bench" installs the
 clients. It names whatever is missing and runs without it.
 """
@@ -118,11 +118,10 @@ class Contender:
         """Call the first worker from the second, and return the duration of each call."""
         return self._children.request(self._workers[1], "echo", count=count, size=size)["result"]
 
-    def while_busy(self, step, lead, offsets, seconds):
+    def while_busy(self, step, offsets, seconds):
         """Return the median delays to and from a worker that computes, and its steps a second."""
         request = partial(self._children.request, self._workers[1])
         request("compute", step=step)
-        time.sleep(lead)
         began, before = request("progress", stop=False)["result"]
         delays = [
             statistics.median(self.exchange([(at, *route) for at in offsets], 100, seconds))
@@ -261,14 +260,13 @@ def calls(options):
 def busy(options):
     rng, seconds = random.Random(0), options.seconds / 2
     offsets = sorted(rng.uniform(0, seconds) for _ in range(max(round(20 * seconds), 1)))
-    lead = min(options.settle, 1.2)  # a member notices a busy loop after about a second
     targets = {"ms to it": "at most 3", "ms from it": "at most 3", "steps/s": "at least 0.95"}
     with open_contenders(options, "redis", [["out"], ["in"]]) as contenders:
         for step in [0.001] if options.quick else [0.0001, 0.001, 0.003]:
             rounds = defaultdict(list)
             for number in range(options.rounds):
                 for label in reversed(contenders) if number % 2 else contenders:
-                    rounds[label].append(contenders[label].while_busy(step, lead, offsets, seconds))
+                    rounds[label].append(contenders[label].while_busy(step, offsets, seconds))
             print(f"\nbusy, steps of {1000 * step:g} ms; load {os.getloadavg()[0]:.1f}")
             for at, (unit, target) in enumerate(targets.items()):
                 for label, rows in rounds.items():

@@ -5,11 +5,13 @@ import sys
 import threading
 from itertools import count
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from trio_gossip import open_member
 from trio_gossip._process import gil
+from trio_gossip._runtime import loop_lag
 
 
 class Process:
@@ -44,12 +46,6 @@ class Process:
         self.now += seconds
         self.used += share * seconds
 
-    def check(self, share):
-        self.spend(1, share)
-        answered = threading.Event()
-        self.schedule(answered.set)
-        assert answered.is_set()
-
     def run(self, timers, share):
         for _ in range(timers):
             if self.timers:
@@ -63,19 +59,21 @@ def process(monkeypatch):
     process = Process()
     monkeypatch.setattr(gil, "unpatched_time", process)
     monkeypatch.setattr(gil, "monotonic", lambda: process.now)
-    process.schedule = gil.pausing_scheduler(process)
+    process.start = gil.make_pauser(process)
     return process
 
 
-@pytest.mark.parametrize(("share", "timers"), [(0.05, 0), (1, 1)])
-def test_only_a_busy_process_gets_a_timer_and_never_a_second_one(process, share, timers):
-    for _ in range(3):
-        process.check(share)
+@pytest.mark.parametrize(("lag", "timers"), [(0.002, 0), (0.02, 1)])
+def test_only_a_late_member_starts_a_timer_and_never_a_second_one(process, lag, timers):
+    meter = loop_lag.LagMeter()
+    meter.on_late, meter.least_longest = process.start, 1
+    for now in range(3):
+        meter.record_pass(now, now + lag, now + 1)
     assert len(process.timers) == timers
 
 
 def test_a_saturated_loop_sleeps_only_until_the_member_is_done(process):
-    process.check(1)
+    process.start()
     process.run(50, share=1)
     assert process.sleeps == 0
     process.member_used, process.needed = 1, 3
@@ -84,32 +82,39 @@ def test_a_saturated_loop_sleeps_only_until_the_member_is_done(process):
 
 
 def test_a_member_that_is_never_done_does_not_stop_the_loop(process):
-    process.check(1)
+    process.start()
     process.member_used, process.needed = 1, 1000
     process.run(1, share=1)
     assert process.sleeps == gil._SLEEPS_PER_PAUSE
 
 
-def test_a_loop_that_rests_is_not_paused_and_has_no_timer_until_it_is_busy_again(process):
-    process.check(1)
+def test_a_loop_that_rests_is_not_paused_and_has_no_timer_until_the_next_start(process):
+    process.start()
     process.member_used = 1
-    process.run(12, share=0.3)
+    process.run(2, share=0.3)
     assert (process.sleeps, process.timers) == (0, [])
-    process.check(1)
+    process.start()
     assert process.timers
 
 
 def test_the_timer_ends_with_the_members_thread(process):
-    process.check(1)
+    process.start()
     process.member_used = None
     process.run(2, share=1)
     assert not process.timers
 
 
-def test_a_system_without_the_clock_only_runs_the_callback(process, monkeypatch):
-    monkeypatch.delattr(Process, "pthread_getcpuclockid")
-    process.schedule = gil.pausing_scheduler(process)
-    process.check(1)
+@pytest.mark.parametrize(("rests", "timers"), [(3, 1), (8, 0)])
+def test_the_timer_outlasts_only_a_short_rest(process, rests, timers):
+    process.start()
+    process.run(1, share=1)
+    process.run(rests, share=0)
+    assert len(process.timers) == timers
+
+
+def test_a_closed_loop_gets_no_timer(process):
+    process.call_soon_threadsafe = Mock(side_effect=RuntimeError("the loop is closed"))
+    process.start()
     assert not process.timers
 
 
@@ -121,7 +126,7 @@ def test_a_member_pauses_the_loop_that_opened_it(monkeypatch):
     clocks.thread_time = count(step=100).__next__
     clocks.sleep = lambda _: sleepers.add(threading.current_thread())
     monkeypatch.setattr(gil, "unpatched_time", clocks)
-    monkeypatch.setattr(gil, "CHECK_SECONDS", 0.01)
+    monkeypatch.setattr(loop_lag, "_LATE_SECONDS", -1)
 
     async def main():
         async with open_member("a", "127.0.0.1:0", leave_linger=0), asyncio.timeout(20):

@@ -45,10 +45,8 @@ CALM_SECONDS: Final = 60.0
 _DEFAULT_INTERVAL: Final = 0.005
 _BUSY_SHARE: Final = 0.02
 _WARNING_SECONDS: Final = 600.0
-_TIMER_SHARE: Final = 0.1
 _SATURATED_SHARE: Final = 0.75
-_SHORTEST_DELAY: Final = 0.001
-_LONGEST_DELAY: Final = 0.3
+_TIMER_DELAYS: Final = (0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128)
 _SLEEP_SECONDS: Final = 0.00005
 _SLEEPS_PER_PAUSE: Final = 16
 
@@ -169,35 +167,34 @@ class GilWatch:
                 sys.setswitchinterval(_DEFAULT_INTERVAL)
 
 
-def pausing_scheduler(loop: AbstractEventLoop) -> Callable[[Callable[[], None]], object]:
-    """Return a ``call_soon_threadsafe`` that also makes a saturated loop pause for this thread.
+def make_pauser(loop: AbstractEventLoop) -> Callable[[], None]:
+    """Return a function that makes a loop pause for this thread, for as long as it is saturated.
 
     A loop that never sleeps wakes a waiting thread at each poll, which restarts the thread's switch
     interval, and takes the GIL back first. Those wake-ups advance the thread's CPU clock.
     """
-    if not hasattr(unpatched_time, "pthread_getcpuclockid"):
-        return loop.call_soon_threadsafe
-    clock = unpatched_time.pthread_getcpuclockid(threading.get_ident())
-    delay, at, used, seen = math.inf, monotonic(), 0.0, 0
+    clock, has_timer = unpatched_time.pthread_getcpuclockid(threading.get_ident()), threading.Lock()
 
-    def pause_above(share: float) -> None:
-        nonlocal delay, at, used, seen
-        is_busy = unpatched_time.thread_time() - used > share * (monotonic() - at)
+    def pause(delays: tuple[float, ...], seen: int, at: float, used: float) -> None:
         with suppress(OSError):  # the member's thread has ended, or this is a forked child
-            for _ in range(_SLEEPS_PER_PAUSE if is_busy else 0):
-                if seen == (seen := unpatched_time.clock_gettime_ns(clock)):
-                    break
-                unpatched_time.sleep(_SLEEP_SECONDS)
-            at, used = monotonic(), unpatched_time.thread_time()
-            if (delay := _SHORTEST_DELAY if is_busy else 2 * delay) < _LONGEST_DELAY:
-                loop.call_later(delay, pause_above, _SATURATED_SHARE)
+            if unpatched_time.thread_time() - used > _SATURATED_SHARE * (monotonic() - at):
+                delays = _TIMER_DELAYS
+                for _ in range(_SLEEPS_PER_PAUSE):
+                    if seen == (seen := unpatched_time.clock_gettime_ns(clock)):
+                        break
+                    unpatched_time.sleep(_SLEEP_SECONDS)
+            if delays:
+                at, used = monotonic(), unpatched_time.thread_time()
+                loop.call_later(delays[0], pause, delays[1:], seen, at, used)
+            else:
+                has_timer.release()
 
-    def run(callback: Callable[[], None]) -> None:
-        callback()
-        if delay >= _LONGEST_DELAY:  # no timer is set
-            pause_above(_TIMER_SHARE)
+    def start() -> None:
+        if has_timer.acquire(blocking=False):
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(pause, _TIMER_DELAYS[:2], 0, 0.0, math.inf)
 
-    return lambda callback: loop.call_soon_threadsafe(run, callback)
+    return start
 
 
 def _has_interval(seconds: float) -> bool:
