@@ -10,9 +10,11 @@ at the child's first use of a member, when :func:`notice_fork` sees a new proces
 
 from __future__ import annotations
 
+import mmap
 import os
 import sys
 import threading
+from contextlib import suppress
 from os import getpid
 from typing import TYPE_CHECKING, Final, Protocol
 from weakref import WeakSet
@@ -36,6 +38,18 @@ _sockets: WeakSet[Socket] = WeakSet()
 _callbacks: Final[list[Callable[[], None]]] = []
 _noticing: Final = threading.RLock()
 _pid = getpid()
+_marker: Final = mmap.mmap(-1, 1, mmap.MAP_PRIVATE) if sys.platform == "linux" else b"\0"
+
+
+def _set_marker() -> None:
+    """Set a byte if Linux zeroes it in children. ``getpid()`` would slow bursts by a sixth."""
+    if sys.platform == "linux":
+        try:
+            _marker.madvise(-1)  # an emulator may accept any advice, and follow none
+        except OSError:
+            with suppress(OSError):
+                _marker.madvise(18)  # MADV_WIPEONFORK
+                _marker[0] = 1
 
 
 def close_in_children(*sockets: Socket) -> None:
@@ -54,7 +68,7 @@ def call_in_children(callback: Callable[[], None]) -> None:
 
 def notice_fork() -> None:
     """Clean up if this process was forked without Python's hooks."""
-    if _pid != getpid():
+    if not _marker[0] and _pid != getpid():
         with _noticing:
             if _pid != getpid():
                 # Trio's own hook has not run either: it would give work to the parent's threads.
@@ -73,6 +87,7 @@ def _clean_up() -> None:
     for callback in _callbacks:
         callback()
     _pid = getpid()
+    _set_marker()
 
 
 def register_fork_hooks(**hooks: Callable[[], object]) -> None:
@@ -81,6 +96,7 @@ def register_fork_hooks(**hooks: Callable[[], object]) -> None:
         os.register_at_fork(**hooks)
 
 
+_set_marker()
 register_fork_hooks(after_in_child=_clean_up)
 register_fork_hooks(
     before=loading.acquire, after_in_parent=loading.release, after_in_child=loading.release

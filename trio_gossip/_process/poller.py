@@ -36,9 +36,6 @@ BUSY_SECONDS: Final = 0.002
 SLEEP_SECONDS_MAX: Final = 3600.0
 """Maximum seconds of one wait when no deadline is nearer. The timeout must be finite."""
 
-_EVENTS: Final = 32
-"""Events per poll. Epoll takes turns among the rest; the default allocates 12 kB for each call."""
-
 
 class _Meter(Protocol):
     def before_io_wait(self, timeout: float) -> None: ...
@@ -122,7 +119,7 @@ class Poller(RealClock):
                 busy = 0.0
             timeout = deadline - now if deadline < now + SLEEP_SECONDS_MAX else SLEEP_SECONDS_MAX
             woke = None
-            for descriptor, _ in self._poll.poll(timeout, _EVENTS):
+            for descriptor, _ in self._poll.poll(timeout, 32):  # the default allocates 12 kB
                 if descriptor in readers and not self._runnable:
                     woke, callback = woke or monotonic(), readers[descriptor]
                     if not callback():

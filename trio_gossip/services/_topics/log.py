@@ -48,8 +48,7 @@ class Log:
 
     def append(self, stamp: int, topic: bytes, kind: int, body: bytes) -> None:
         """Add an entry that is newer than all others."""
-        previous = self._newest[topic] if topic in self._newest else self._newest_of(topic)
-        self._entries[stamp] = stamp, topic, kind, body, previous
+        self._entries[stamp] = stamp, topic, kind, body, self._newest_of(topic)
         self._newest[topic] = stamp
         self._stamps.append(stamp)
         size = len(topic) + len(body) + ENTRY_OVERHEAD
