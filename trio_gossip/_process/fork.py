@@ -16,7 +16,7 @@ import sys
 import threading
 from contextlib import suppress
 from os import getpid
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 from weakref import WeakSet
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ _sockets: WeakSet[Socket] = WeakSet()
 _callbacks: Final[list[Callable[[], None]]] = []
 _noticing: Final = threading.RLock()
 _pid = getpid()
-_marker: Final = mmap.mmap(-1, 1, mmap.MAP_PRIVATE) if sys.platform == "linux" else b"\0"
+_marker: Final[Any] = mmap.mmap(-1, 1, mmap.MAP_PRIVATE) if sys.platform == "linux" else b"\0"
 
 
 def _set_marker() -> None:
