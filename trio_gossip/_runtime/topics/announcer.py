@@ -69,6 +69,7 @@ class Announcer:
         self._introduced: dict[str, None] = {}
         self._roles: dict[str, int] = {}
         self._wanted_until: LRUDict[str, float] = LRUDict()
+        self.has_rounds = bool(hints.round_seconds)
         hints.senders[Kind.TOPIC] = self
 
     def topics_changed(self, added: str | None = None) -> None:
@@ -83,17 +84,17 @@ class Announcer:
 
     def published(self, messages: list[tuple[str, bytes]]) -> None:
         """Look for subscribers of the messages' topics that have not announced themselves yet."""
-        if self._hints.round_seconds:
-            now = trio.current_time()
-            for topic in {topic: None for topic, _ in messages}:
-                if now >= self._wanted_until.get(topic, -math.inf):
-                    self._wanted_until.put(topic, now + RENEW_SECONDS, WANTED_MAX)
-                    self._hint(topic, WANT)
+        now = self._subscriber.clock()
+        for topic in dict(messages):
+            if now >= self._wanted_until.get(topic, -math.inf):
+                self._wanted_until.put(topic, now + RENEW_SECONDS, WANTED_MAX)
+                self._hint(topic, WANT)
 
     def members_changed(self) -> None:
         """Repeat the current hints, because their homes may have changed or restarted."""
         self._wanted_until.clear()
-        if self._hints.round_seconds and self._round.is_pausing:
+        self.has_rounds = bool(self._hints.round_seconds)
+        if self.has_rounds and self._round.is_pausing:
             self._to_new_homes.request()
 
     def _offer_again(self) -> float:

@@ -248,7 +248,7 @@ class Publisher:
         for reader in readers:
             if reader.unsent:
                 reader.wake()
-        self.log.evict(self.clock())
+        self.log.evict(stamp / 1e9)
         self.increment("topic_published", count)
         local.notify()  # last, since the thread that it wakes needs the GIL
 
