@@ -214,3 +214,18 @@ async def test_a_topic_that_is_dropped_and_added_again_does_not_wait_for_the_rou
         messages.add("old")
         b.publish("old", b"1")
         assert await has_arrived(messages)
+
+
+@pytest.mark.long
+async def test_a_publisher_starts_to_send_hints_when_the_cluster_grows(gossip_network, monkeypatch):
+    monkeypatch.setattr(service, "round_seconds", lambda members: ROUND * (members > 2))
+    async with gossip_network.clusters(*"ab") as (a, b):
+        messages = await start_a_round(a)
+        async with gossip_network.cluster("c") as c:
+            await c.join([b.local.address])
+            await trio.sleep(5)
+            messages.add("starts a round")
+            await trio.sleep(1)
+            messages.add("new")
+            b.publish("new", b"1")
+            assert await has_arrived(messages)
