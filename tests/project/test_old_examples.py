@@ -31,6 +31,12 @@ def test_the_example_tests_pass(tmp_path, commit):
     assert " passed" in run(unpack(commit, tmp_path, ["docs/examples"]), "-m", "pytest", "-q")
 
 
+@pytest.mark.parametrize("part", ["--ignore=chat", "chat", "rolling_deploy"])
+def test_the_example_tests_of_0_6_pass(tmp_path, part):
+    """Each part has its own ``pytest.ini``."""
+    assert " passed" in run(unpack("6fd2cc7", tmp_path, ["docs/examples"]), "-m", "pytest", part)
+
+
 @pytest.mark.parametrize(
     ("commit", "program"),
     [
@@ -38,6 +44,7 @@ def test_the_example_tests_pass(tmp_path, commit):
         ("c5995c5", "first_cluster.py"),
         ("c5995c5", "keys_and_values.py"),
         ("c5995c5", "drive_engine.py"),
+        ("6fd2cc7", "first_cluster.py"),
     ],
 )
 def test_the_example_programs_run(tmp_path, commit, program):

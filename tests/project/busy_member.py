@@ -1,0 +1,86 @@
+"""A member of version 0.6 or later that makes traffic and reports it, until its input ends.
+
+Arguments: a name, the store, the port and the seeds. Each line of output is ``[event, value]``.
+"""
+
+import json
+import sys
+from dataclasses import dataclass
+from itertools import count
+
+import trio
+
+from trio_gossip import Call, current_job, open_member
+
+
+@dataclass
+class Number:
+    value: int
+
+
+DOUBLE = Call("double", Number, Number)
+
+
+def report(event, value=None):
+    print(json.dumps([event, value]), flush=True)
+
+
+async def double(number):
+    return Number(2 * number.value)
+
+
+async def migrate():
+    report("migrated")
+
+
+async def tick():
+    report("period", current_job().period)
+
+
+async def listen(messages):
+    async for message in messages:
+        sender, number = message.json()
+        report(f"from {sender}", number)
+
+
+async def make_traffic(cluster, name, stop):
+    """Call, publish and write in each round. Only the shared keys of odd rounds stay."""
+    tokens = cluster.expiring("tokens", ttl=3600) if hasattr(cluster, "expiring") else None
+    report("keys", [each.key for each in cluster.shared.items()])
+    if tokens is not None:
+        report("tokens", [each.key for each in tokens.items()])
+    for number in count():
+        response = await cluster.ask_any("role=web", DOUBLE, Number(number), timeout=30)
+        assert response == Number(2 * number)
+        cluster.publish_json("rounds", [name, number])
+        cluster.shared.set_json(f"{name}/{number}", number)
+        if tokens is not None:
+            tokens.set_json(f"{name}/{number}", number)
+        report("round", number)
+        if number % 2:
+            cluster.shared.delete(f"{name}/{number - 1}")
+            if stop.is_set():
+                return
+        await trio.sleep(0.05)
+
+
+async def main(name, store, port, *seeds):
+    options = {"join": seeds, "keyring": "cluster.keys", "store": store, "tags": {"role": "web"}}
+    async with open_member(name, f"127.0.0.1:{port}", **options) as cluster:
+        cluster.answers(DOUBLE)(double)
+        await cluster.wait_ready()
+        await cluster.run_once("migrate", migrate)
+        cluster.add_cron("tick", "* * * * * *", tick)
+        stop = trio.Event()
+        with cluster.subscribe("rounds") as messages:
+            async with trio.open_nursery() as listening:
+                listening.start_soon(listen, messages)
+                async with trio.open_nursery() as working:
+                    working.start_soon(make_traffic, cluster, name, stop)
+                    await trio.to_thread.run_sync(sys.stdin.read, abandon_on_cancel=True)
+                    stop.set()
+                listening.cancel_scope.cancel()
+
+
+if __name__ == "__main__":
+    trio.run(main, *sys.argv[1:])

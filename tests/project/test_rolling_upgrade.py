@@ -1,0 +1,107 @@
+"""Three real processes with keys, stores and traffic go from 0.6 to this version and back."""
+
+import json
+import os
+import subprocess
+import sys
+import threading
+from collections import defaultdict
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.project.mixed import HOST, PATIENCE, ROOT, lasting_port, unpack
+
+pytestmark = [pytest.mark.sockets, pytest.mark.long]
+
+PROGRAM = Path(__file__).with_name("busy_member.py")
+
+
+class Hosts(ExitStack):
+    """Processes of ``busy_member.py``. Names with the same first letter use the same store."""
+
+    def __init__(self, folder):
+        super().__init__()
+        self.reports = {}
+        self._folder, self._running, self._seeds = folder, {}, {}
+        self._changed = threading.Condition()
+
+    def start(self, name, code):
+        """Start a member, and wait until all get each other's messages and the cron job runs."""
+        port = lasting_port()
+        command = [sys.executable, "-P", PROGRAM, name, f"{name[0]}.db", str(port)]
+        process = subprocess.Popen(
+            [*command, *self._seeds.values()],
+            cwd=self._folder,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            env=os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"},
+        )
+        self.enter_context(process)
+        self.reports[name] = defaultdict(list)
+        reader = threading.Thread(target=self._read, args=(name, process))
+        reader.start()
+        self.callback(reader.join)
+        self.callback(process.kill)
+        self._running[name], self._seeds[name] = (process, reader), f"{HOST}:{port}"
+        runs, names = len(self.all("period")), self._running
+        self._wait(lambda: all(self.reports[a][f"from {b}"] for a in names for b in names))
+        self._wait(lambda: len(self.all("period")) > runs)
+
+    def stop(self, name):
+        """Make a member leave, and wait until the others have its last message."""
+        process, reader = self._running.pop(name)
+        del self._seeds[name]
+        process.stdin.close()
+        assert process.wait(PATIENCE) == 0
+        reader.join()
+        last = self.reports[name]["round"][-1]
+        self._wait(lambda: all(last in self.reports[it][f"from {name}"] for it in self._running))
+
+    def all(self, event):
+        return [value for report in self.reports.values() for value in report[event]]
+
+    def written(self, names):
+        return [f"{name}/{number}" for name in names for number in self.reports[name]["round"]]
+
+    def _read(self, name, process):
+        for line in process.stdout:
+            event, value = json.loads(line)
+            with self._changed:
+                self.reports[name][event].append(value)
+                self._changed.notify_all()
+
+    def _wait(self, condition):
+        with self._changed:
+            assert self._changed.wait_for(condition, PATIENCE), list(self._running)
+
+
+def test_an_upgrade_and_a_rollback_under_traffic_lose_nothing(tmp_path):
+    old = unpack("6fd2cc7", tmp_path / "old")
+    keygen = [sys.executable, "-m", "trio_gossip", "keygen", "--out", tmp_path / "cluster.keys"]
+    subprocess.run(keygen, check=True, timeout=PATIENCE)
+    with Hosts(tmp_path) as hosts:
+        for host in "abc":
+            hosts.start(f"{host}0", old)
+        for deploy, code in enumerate([ROOT, old]):
+            for host in "abc":
+                hosts.stop(f"{host}{deploy}")
+                hosts.start(f"{host}{deploy + 1}", code)
+        for host in "abc":
+            hosts.stop(f"{host}2")
+        for name, code in (("c3", old), ("c4", ROOT)):  # alone, with only the store
+            kept = hosts.written(hosts.reports)[1::2]
+            hosts.start(name, code)
+            hosts.stop(name)
+            assert set(hosts.reports[name]["keys"][0]) == set(kept)
+
+    upgraded = ["a1", "b1", "c1"]
+    assert [name for name, it in hosts.reports.items() if it["tokens"]] == [*upgraded, "c4"]
+    assert set(hosts.reports["c4"]["tokens"][0]) == set(hosts.written(upgraded))
+    assert len(hosts.all("migrated")) == 1
+    periods = hosts.all("period")  # a busy machine can miss one, but must not repeat any
+    assert len(set(periods)) == len(periods)
+    for report in hosts.reports.values():
+        for numbers in filter(None, (report[f"from {sender}"] for sender in hosts.reports)):
+            assert numbers == list(range(numbers[0], numbers[-1] + 1))
