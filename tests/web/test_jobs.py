@@ -125,8 +125,13 @@ async def test_the_page_follows_jobs_and_shows_their_keys_and_errors_as_text(
                 await shown("last success: ", "#job-rows")
                 text = browser.value("document.getElementById('job-rows').innerText")
                 assert text.count(MARKUP) == 2
-                times = re.findall(r"\d:\d\d:\d\d(.*?)\(", text)
+                times = re.findall(r"\d:\d\d:\d\d([^(\n]*)", text)
                 assert {"GMT+5:30" in each for each in times} == {True}
+                for width in (1280, 900, 360):
+                    screen = {"width": width, "height": 800, "deviceScaleFactor": 1}
+                    browser.call("Emulation.setDeviceMetricsOverride", mobile=False, **screen)
+                    assert browser.box("#jobs table")["right"] < browser.box("#jobs")["right"]
+                    assert browser.box(".moment small")["height"] < 20, "a time must not wrap"
                 assert browser.value("document.images.length") == 0
                 nursery.cancel_scope.cancel()
             await a.run_while_owner("later", shown, "later", "#job-rows")

@@ -321,10 +321,12 @@ async def test_the_page_shows_left_members_tag_filters_and_isolation(browser, mo
             await shown("it left gracefully", "#rows")
             names = "[...document.querySelectorAll('td:first-child button')].map(b => b.innerText)"
             await shown(VERSION.rpartition(".")[0], "#rows .alive td:nth-child(5)")
-            assert await value(names) == [f"payments-…7d9f8b6c5d-{each}" for each in "abc"]
-            assert await value("[...shortened([...members.keys()], 11, 0).values()].sort()") == [
-                f"…9f8b6c5d-{each}" for each in "abc"
-            ]
+            assert await value(names) == [f"payments-…1-7d9f8b6c5d-{each}" for each in "abc"]
+            for count, is_whole in ((8, True), (40, False)):
+                given = [f"ip-10-0-1-23-48213-a1b2{each:02}" for each in range(count)]
+                fitted = f"fitLabels(find('ring').getContext('2d'), {given}, 400).labels"
+                labels = ["".join(lines) for lines in await value(f"[...{fitted}.values()]")]
+                assert (labels == given, len(set(labels))) == (is_whole, count)
             await value("document.querySelector('.alive .tag').click()")
             assert len(await value(names)) == 2, "the filter zone=x must not match zone=xy"
             await value(
