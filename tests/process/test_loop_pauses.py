@@ -8,10 +8,12 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+import trio
 
 from trio_gossip import open_member
 from trio_gossip._process import gil
 from trio_gossip._runtime import loop_lag
+from trio_gossip._runtime.watchdog import LoopWatchdog, poll_in_task
 
 
 class Process:
@@ -19,7 +21,8 @@ class Process:
 
     def __init__(self):
         self.now = self.used = self.member_used = self.needed = self.sleeps = 0
-        self.timers = []
+        self.timers, self.ticks = [], []
+        self.watchdog = LoopWatchdog()
 
     def thread_time(self):
         return self.used
@@ -40,7 +43,12 @@ class Process:
         function(*arguments)
 
     def call_later(self, *timer):
-        self.timers.append(timer)
+        (self.ticks if timer[0] == gil.CHECK_SECONDS else self.timers).append(timer)
+
+    def tick(self, share):
+        delay, function, *arguments = self.ticks.pop()
+        self.spend(delay, share)
+        function(*arguments)
 
     def spend(self, seconds, share):
         self.now += seconds
@@ -59,7 +67,8 @@ def process(monkeypatch):
     process = Process()
     monkeypatch.setattr(gil, "unpatched_time", process)
     monkeypatch.setattr(gil, "monotonic", lambda: process.now)
-    process.start = gil.make_pauser(process)
+    monkeypatch.setattr(gil, "sys", SimpleNamespace(platform="linux"))
+    process.start = gil.make_pauser(process, process.watchdog.answer_check)
     return process
 
 
@@ -70,6 +79,44 @@ def test_only_a_late_member_starts_a_timer_and_never_a_second_one(process, lag, 
     for now in range(3):
         meter.record_pass(now, now + lag, now + 1)
     assert len(process.timers) == timers
+
+
+@pytest.mark.parametrize(("share", "sleeps"), [(0.01, 0), (0.05, 1), (1, 1)])
+def test_a_loop_that_starts_to_compute_pauses_for_a_member_that_never_ran(process, share, sleeps):
+    process.member_used = 1
+    process.tick(share=0)
+    process.tick(share)
+    process.run(1, share=1)
+    assert (process.sleeps, len(process.ticks)) == (sleeps, 1)
+
+
+def test_other_systems_tick_but_never_pause(process):
+    gil.sys.platform, on_tick = "darwin", Mock()
+    gil.make_pauser(process, on_tick)()
+    process.tick(share=1)
+    assert (on_tick.call_count, process.timers) == (2, [])
+
+
+def test_the_ticks_end_with_the_members_thread(process):
+    process.ticks.clear()
+    member = threading.Thread(target=gil.make_pauser, args=(process, Mock()))
+    member.start()
+    member.join()
+    process.tick(share=0)
+    assert not process.ticks
+
+
+async def test_the_watchdog_wakes_only_a_loop_that_has_stopped_ticking(process, autojump_clock):
+    process.watchdog.schedule = schedule = Mock()
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(process.watchdog.wait_hung, 2, poll_in_task)
+            await trio.sleep(0.5)
+            for _ in range(5):
+                await trio.sleep(1)
+                process.tick(share=0)
+            schedule.assert_not_called()
+    schedule.assert_called_once()
 
 
 def test_a_saturated_loop_sleeps_only_until_the_member_is_done(process):
@@ -114,19 +161,21 @@ def test_the_timer_outlasts_only_a_short_rest(process, rests, timers):
 
 def test_a_closed_loop_gets_no_timer(process):
     process.call_soon_threadsafe = Mock(side_effect=RuntimeError("the loop is closed"))
-    process.start()
+    gil.make_pauser(process, Mock())()
     assert not process.timers
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs the CPU clock of another thread")
 @pytest.mark.sockets
 @pytest.mark.long
-def test_a_member_pauses_the_loop_that_opened_it(monkeypatch):
+@pytest.mark.parametrize(("late", "tick"), [(-1, 100), (100, 0.01)], ids=["late pass", "tick"])
+def test_a_member_pauses_the_loop_that_opened_it(monkeypatch, late, tick):
     sleepers, clocks = set(), SimpleNamespace(**vars(gil.unpatched_time))
     clocks.thread_time = count(step=100).__next__
     clocks.sleep = lambda _: sleepers.add(threading.current_thread())
     monkeypatch.setattr(gil, "unpatched_time", clocks)
-    monkeypatch.setattr(loop_lag, "_LATE_SECONDS", -1)
+    monkeypatch.setattr(loop_lag, "_LATE_SECONDS", late)
+    monkeypatch.setattr(gil, "CHECK_SECONDS", tick)
 
     async def main():
         async with open_member("a", "127.0.0.1:0", leave_linger=0), asyncio.timeout(20):

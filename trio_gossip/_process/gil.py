@@ -121,9 +121,8 @@ class GilWatch:
             at, used = self._woken
             overdue_at = at + CHECK_SECONDS + LATE_SECONDS
             wake_at = min(poll_at, overdue_at) if now < overdue_at else poll_at
-            if now >= overdue_at and unpatched_time.process_time() - used > _BUSY_SHARE * (
-                now - at
-            ):
+            used_since = unpatched_time.process_time() - used
+            if now >= overdue_at and used_since > _BUSY_SHARE * (now - at):
                 self._shorten()
 
     def _shorten(self) -> None:
@@ -167,13 +166,15 @@ class GilWatch:
                 sys.setswitchinterval(_DEFAULT_INTERVAL)
 
 
-def make_pauser(loop: AbstractEventLoop) -> Callable[[], None]:
+def make_pauser(loop: AbstractEventLoop, on_tick: Callable[[], None]) -> Callable[[], None]:
     """Return a function that makes a loop pause for this thread, for as long as it is saturated.
 
     A loop that never sleeps wakes a waiting thread at each poll, which restarts the thread's switch
-    interval, and takes the GIL back first. Those wake-ups advance the thread's CPU clock.
+    interval, and takes the GIL back first. Those wake-ups advance the thread's CPU clock. It may
+    not get the GIL even once, so the loop also checks itself every second, and calls ``on_tick``.
     """
-    clock, has_timer = unpatched_time.pthread_getcpuclockid(threading.get_ident()), threading.Lock()
+    member, has_timer = threading.current_thread(), threading.Lock()
+    clock = sys.platform == "linux" and unpatched_time.pthread_getcpuclockid(member.ident)
 
     def pause(delays: tuple[float, ...], seen: int, at: float, used: float) -> None:
         with suppress(OSError):  # the member's thread has ended, or this is a forked child
@@ -190,10 +191,19 @@ def make_pauser(loop: AbstractEventLoop) -> Callable[[], None]:
                 has_timer.release()
 
     def start() -> None:
-        if has_timer.acquire(blocking=False):
+        if clock and has_timer.acquire(blocking=False):
             with suppress(RuntimeError):  # the loop is closed
                 loop.call_soon_threadsafe(pause, _TIMER_DELAYS[:2], 0, 0.0, math.inf)
 
+    def tick(used: float) -> None:
+        on_tick()
+        if unpatched_time.thread_time() - used > _BUSY_SHARE * CHECK_SECONDS:
+            start()
+        if member.is_alive():
+            loop.call_later(CHECK_SECONDS, tick, unpatched_time.thread_time())
+
+    with suppress(RuntimeError):  # the loop is closed
+        loop.call_soon_threadsafe(tick, math.inf)
     return start
 
 
@@ -202,5 +212,4 @@ def _has_interval(seconds: float) -> bool:
 
 
 def _used_by_other_threads() -> float:
-    used: float = unpatched_time.process_time() - unpatched_time.thread_time()
-    return used
+    return float(unpatched_time.process_time() - unpatched_time.thread_time())

@@ -42,17 +42,10 @@ class LoopWatchdog:
         self._is_owed = False
 
     async def responds_within(self, seconds: float) -> bool:
-        """Return whether the loop runs a callback in time."""
-        with trio.move_on_after(seconds):
-            await self._round_trip()
-            return True
-        return False
-
-    async def _round_trip(self) -> None:
-        """Wait for the loop to run a callback. At most one callback is pending in a hung loop."""
+        """Return whether the loop runs a callback in time. At most one is ever pending."""
         if self.schedule is None:
             await trio.lowlevel.checkpoint()
-            return
+            return True
         if self._pending is None or self._pending.is_set():
             token, event = trio.lowlevel.current_trio_token(), trio.Event()
             self._pending = event
@@ -63,13 +56,16 @@ class LoopWatchdog:
 
             with suppress(RuntimeError):  # the loop is closed, and never responds
                 self.schedule(respond)
-        await self._pending.wait()
+        with trio.move_on_after(seconds):
+            await self._pending.wait()
+            return True
+        return False
 
     async def wait_hung(self, seconds: float, poll: Poll) -> None:
         """Wait until the loop has not responded for ``seconds``.
 
-        ``poll`` works like :func:`poll_in_task`. If it uses another thread, a healthy loop never
-        wakes the member.
+        ``poll`` works like :func:`poll_in_task`. If it uses another thread, a loop that calls
+        :meth:`answer_check` once a second does not wake the member.
         """
         while True:
             await poll(self._has_missed_a_check)
@@ -77,15 +73,11 @@ class LoopWatchdog:
                 return
 
     def _has_missed_a_check(self) -> bool:
-        """Return True if the last check is still unanswered, and start a new one otherwise."""
-        if self._is_owed or self.schedule is None:
-            return self._is_owed
-        self._is_owed = True
-        with suppress(RuntimeError):  # the loop is closed, and never responds
-            self.schedule(self._answer_check)
-        return False
+        was_owed, self._is_owed = self._is_owed, True
+        return was_owed
 
-    def _answer_check(self) -> None:
+    def answer_check(self) -> None:
+        """Record that the loop runs, so that the next check needs no round trip."""
         self._is_owed = False
 
     async def is_hung_for(self, seconds: float) -> bool:
