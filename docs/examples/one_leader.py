@@ -12,7 +12,7 @@ class OneLeader(ClusterMachine):
     """An election in which each member picks the lowest name among its active members."""
 
     nodes = 5
-    kinds = ("crash", "restart", "pause", "isolated", "halves")
+    kinds = ("isolated", "halves")
 
     def leaders(self) -> set[str]:
         """Return the members that consider themselves the leader."""
