@@ -1,19 +1,24 @@
 """The pauses that a saturated asyncio loop makes for the member's thread."""
 
 import asyncio
+import os
+import signal
 import sys
 import threading
+import time
+from contextlib import ExitStack
 from itertools import count
+from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-import trio
 
 from trio_gossip import open_member
-from trio_gossip._process import gil
-from trio_gossip._runtime import loop_lag
-from trio_gossip._runtime.watchdog import LoopWatchdog, poll_in_task
+from trio_gossip._process import loop_pauses
+from trio_gossip._process.loop_pauses import Pauser, cpu_alarms
+
+on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs CPU timers and signalfd")
 
 
 class Process:
@@ -21,16 +26,12 @@ class Process:
 
     def __init__(self):
         self.now = self.used = self.member_used = self.needed = self.sleeps = 0
-        self.timers, self.ticks = [], []
-        self.watchdog = LoopWatchdog()
+        self.timers = []
 
     def thread_time(self):
         return self.used
 
-    def pthread_getcpuclockid(self, thread):
-        return thread
-
-    def clock_gettime_ns(self, _):
+    def member_time(self):
         if self.member_used is None:
             raise OSError("no such thread")
         return self.member_used
@@ -39,88 +40,44 @@ class Process:
         self.sleeps += 1
         self.member_used += self.sleeps <= self.needed
 
-    def call_soon_threadsafe(self, function, *arguments):
-        function(*arguments)
-
     def call_later(self, *timer):
-        (self.ticks if timer[0] == gil.CHECK_SECONDS else self.timers).append(timer)
-
-    def tick(self, share):
-        delay, function, *arguments = self.ticks.pop()
-        self.spend(delay, share)
-        function(*arguments)
+        self.timers.append(timer)
 
     def spend(self, seconds, share):
         self.now += seconds
         self.used += share * seconds
 
+    def alarm(self, share):
+        self.spend(0.008 / share, share)
+        self.pauser.start()
+
     def run(self, timers, share):
         for _ in range(timers):
-            if self.timers:
-                delay, function, *arguments = self.timers.pop()
-                self.spend(delay, share)
-                function(*arguments)
+            delay, function = self.timers.pop()
+            self.spend(delay, share)
+            function()
 
 
 @pytest.fixture
 def process(monkeypatch):
     process = Process()
-    monkeypatch.setattr(gil, "unpatched_time", process)
-    monkeypatch.setattr(gil, "monotonic", lambda: process.now)
-    monkeypatch.setattr(gil, "sys", SimpleNamespace(platform="linux"))
-    process.start = gil.make_pauser(process, process.watchdog.answer_check)
+    monkeypatch.setattr(loop_pauses, "unpatched_time", process)
+    monkeypatch.setattr(loop_pauses, "monotonic", lambda: process.now)
+    process.pauser = Pauser(process, process.member_time)
     return process
 
 
-@pytest.mark.parametrize(("lag", "timers"), [(0.002, 0), (0.02, 1)])
-def test_only_a_late_member_starts_a_timer_and_never_a_second_one(process, lag, timers):
-    meter = loop_lag.LagMeter()
-    meter.on_late, meter.least_longest = process.start, 1
-    for now in range(3):
-        meter.record_pass(now, now + lag, now + 1)
-    assert len(process.timers) == timers
-
-
-@pytest.mark.parametrize(("share", "sleeps"), [(0.01, 0), (0.05, 1), (1, 1)])
-def test_a_loop_that_starts_to_compute_pauses_for_a_member_that_never_ran(process, share, sleeps):
+@pytest.mark.parametrize(("share", "expected"), [(0.01, 0), (0.5, 0), (1, 1)])
+def test_only_a_saturated_loop_pauses_and_it_never_has_a_second_timer(process, share, expected):
     process.member_used = 1
-    process.tick(share=0)
-    process.tick(share)
-    process.run(1, share=1)
-    assert (process.sleeps, len(process.ticks)) == (sleeps, 1)
-
-
-def test_other_systems_tick_but_never_pause(process):
-    gil.sys.platform, on_tick = "darwin", Mock()
-    gil.make_pauser(process, on_tick)()
-    process.tick(share=1)
-    assert (on_tick.call_count, process.timers) == (2, [])
-
-
-def test_the_ticks_end_with_the_members_thread(process):
-    process.ticks.clear()
-    member = threading.Thread(target=gil.make_pauser, args=(process, Mock()))
-    member.start()
-    member.join()
-    process.tick(share=0)
-    assert not process.ticks
-
-
-async def test_the_watchdog_wakes_only_a_loop_that_has_stopped_ticking(process, autojump_clock):
-    process.watchdog.schedule = schedule = Mock()
-    with trio.fail_after(60):
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(process.watchdog.wait_hung, 2, poll_in_task)
-            await trio.sleep(0.5)
-            for _ in range(5):
-                await trio.sleep(1)
-                process.tick(share=0)
-            schedule.assert_not_called()
-    schedule.assert_called_once()
+    process.spend(3600, share=0)
+    for _ in range(4):
+        process.alarm(share)
+    assert process.sleeps == len(process.timers) == expected
 
 
 def test_a_saturated_loop_sleeps_only_until_the_member_is_done(process):
-    process.start()
+    process.alarm(share=1)
     process.run(50, share=1)
     assert process.sleeps == 0
     process.member_used, process.needed = 1, 3
@@ -129,58 +86,126 @@ def test_a_saturated_loop_sleeps_only_until_the_member_is_done(process):
 
 
 def test_a_member_that_is_never_done_does_not_stop_the_loop(process):
-    process.start()
     process.member_used, process.needed = 1, 1000
-    process.run(1, share=1)
-    assert process.sleeps == gil._SLEEPS_PER_PAUSE
+    process.alarm(share=1)
+    assert process.sleeps == loop_pauses._SLEEPS_PER_PAUSE
 
 
-def test_a_loop_that_rests_is_not_paused_and_has_no_timer_until_the_next_start(process):
-    process.start()
-    process.member_used = 1
-    process.run(2, share=0.3)
-    assert (process.sleeps, process.timers) == (0, [])
-    process.start()
+def test_a_loop_that_rests_has_no_timer_until_it_is_saturated_again(process):
+    process.alarm(share=1)
+    process.run(1, share=0.3)
+    assert not process.timers
+    process.alarm(share=1)
     assert process.timers
 
 
 def test_the_timer_ends_with_the_members_thread(process):
-    process.start()
+    process.alarm(share=1)
     process.member_used = None
-    process.run(2, share=1)
-    assert not process.timers
-
-
-@pytest.mark.parametrize(("rests", "timers"), [(3, 1), (8, 0)])
-def test_the_timer_outlasts_only_a_short_rest(process, rests, timers):
-    process.start()
     process.run(1, share=1)
-    process.run(rests, share=0)
-    assert len(process.timers) == timers
-
-
-def test_a_closed_loop_gets_no_timer(process):
-    process.call_soon_threadsafe = Mock(side_effect=RuntimeError("the loop is closed"))
-    gil.make_pauser(process, Mock())()
     assert not process.timers
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="needs the CPU clock of another thread")
+@pytest.fixture
+def loop():
+    loop = asyncio.new_event_loop()
+    loop.set_exception_handler(on_error := Mock())
+    yield loop
+    loop.close()
+    on_error.assert_not_called()
+
+
+def compute(seconds=0.05):
+    end = time.thread_time() + seconds
+    while time.thread_time() < end:
+        pass
+
+
+async def compute_until(condition):
+    async with asyncio.timeout(30):
+        while not condition():
+            compute(0.001)
+            await asyncio.sleep(0)
+
+
+@on_linux
+def test_alarms_follow_the_work_of_the_loops_thread_and_of_no_other(loop, monkeypatch):
+    monkeypatch.setattr(loop_pauses, "_ALARM_NANOSECONDS", 30_000_000)
+    began = time.thread_time()
+    with cpu_alarms(loop, alarm := Mock()):
+        (other := threading.Thread(target=compute)).start()
+        other.join()
+        loop.run_until_complete(compute_until(lambda: alarm.call_count >= 2))
+    assert alarm.call_count <= (time.thread_time() - began) / 0.03
+
+
+@on_linux
+def test_each_member_of_a_loop_gets_alarms_also_after_the_first_has_left(loop):
+    with ExitStack() as leaves_first:
+        leaves_first.enter_context(cpu_alarms(loop, first := Mock()))
+        with cpu_alarms(loop, second := Mock()):
+            loop.run_until_complete(compute_until(lambda: first.called and second.called))
+            leaves_first.close()
+            first.reset_mock()
+            second.reset_mock()
+            loop.run_until_complete(compute_until(lambda: second.call_count >= 3))
+    first.assert_not_called()
+
+
+@pytest.mark.skipif(not Path("/proc/self/timers").exists(), reason="needs the list of timers")
+def test_no_timer_or_descriptor_is_left():
+    timers, loop = Path("/proc/self/timers"), Mock()
+    before = timers.read_text()
+    with cpu_alarms(loop, Mock()):
+        assert timers.read_text() != before
+    assert timers.read_text() == before
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        os.fstat(*loop.remove_reader.call_args.args)
+
+
+@on_linux
+def test_a_forked_child_leaves_the_parents_selector_alone(loop, monkeypatch):
+    monkeypatch.setattr(loop_pauses, "ExitStack", lambda: cleanup)
+    with ExitStack() as cleanup:
+        with monkeypatch.context() as child, cpu_alarms(loop, alarm := Mock()):
+            child.setattr(os, "getpid", lambda: -1)
+        loop.run_until_complete(compute_until(lambda: alarm.called))
+
+
+@on_linux
+def test_a_program_that_has_set_a_handler_keeps_its_signal():
+    before = signal.signal(signal.SIGURG, signal.SIG_IGN)
+    try:
+        with cpu_alarms(loop := Mock(), Mock()):
+            loop.add_reader.assert_not_called()
+    finally:
+        signal.signal(signal.SIGURG, before)
+
+
+@on_linux
+def test_a_kernel_that_refuses_the_timer_causes_only_a_warning(monkeypatch, caplog):
+    monkeypatch.setattr(loop_pauses, "_SIGEV_THREAD_ID", 99)
+    with cpu_alarms(loop := Mock(), Mock()):
+        loop.add_reader.assert_not_called()
+    assert "no CPU timer ([Errno 22] Invalid argument)" in caplog.text
+
+
+@on_linux
 @pytest.mark.sockets
-@pytest.mark.long
-@pytest.mark.parametrize(("late", "tick"), [(-1, 100), (100, 0.01)], ids=["late pass", "tick"])
-def test_a_member_pauses_the_loop_that_opened_it(monkeypatch, late, tick):
-    sleepers, clocks = set(), SimpleNamespace(**vars(gil.unpatched_time))
+def test_a_loop_pauses_for_a_member_that_cannot_run_at_all(monkeypatch):
+    sleepers, clocks = set(), SimpleNamespace(**vars(loop_pauses.unpatched_time))
     clocks.thread_time = count(step=100).__next__
     clocks.sleep = lambda _: sleepers.add(threading.current_thread())
-    monkeypatch.setattr(gil, "unpatched_time", clocks)
-    monkeypatch.setattr(loop_lag, "_LATE_SECONDS", late)
-    monkeypatch.setattr(gil, "CHECK_SECONDS", tick)
+    monkeypatch.setattr(loop_pauses, "unpatched_time", clocks)
 
     async def main():
-        async with open_member("a", "127.0.0.1:0", leave_linger=0), asyncio.timeout(20):
-            while not sleepers:
-                await asyncio.sleep(0)
+        async with open_member("a", "127.0.0.1:0", leave_linger=0) as cluster:
+            sleepers.clear()
+            cluster._thread.soon((released := threading.Event()).wait)
+            try:
+                await compute_until(lambda: sleepers)
+            finally:
+                released.set()
 
     asyncio.run(main())
     assert sleepers == {threading.current_thread()}

@@ -25,7 +25,8 @@ manual, and does without a private name that is missing. The promises are in
     * Trio's thread cache: a worker that uWSGI has forked can start a member (``frameworks.rst``).
 ``gil``
     * The switch interval: threads that compute do not get the member declared failed.
-    * A timer that sleeps in a saturated asyncio loop: calls and messages stay fast.
+``loop_pauses``
+    * A blocked SIGURG, a CPU timer and sleeps: calls and messages stay fast in a saturated loop.
 ``quiet_end``
     * ``Thread._invoke_excepthook``: a thread that offers a job ends with its member, without a
       traceback (``job_rules.rst``).

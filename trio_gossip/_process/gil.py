@@ -23,7 +23,6 @@ from trio_gossip._util.logs import get_logger
 from trio_gossip._util.real_clock import monotonic, unpatched_time
 
 if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
     from collections.abc import Callable
 
 logger = get_logger("trio_gossip.outside.thread")
@@ -45,10 +44,6 @@ CALM_SECONDS: Final = 60.0
 _DEFAULT_INTERVAL: Final = 0.005
 _BUSY_SHARE: Final = 0.02
 _WARNING_SECONDS: Final = 600.0
-_SATURATED_SHARE: Final = 0.75
-_TIMER_DELAYS: Final = (0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128)
-_SLEEP_SECONDS: Final = 0.00005
-_SLEEPS_PER_PAUSE: Final = 16
 
 
 class GilWatch:
@@ -164,47 +159,6 @@ class GilWatch:
             self._restore_at = math.inf
             if _has_interval(SHORT_INTERVAL):
                 sys.setswitchinterval(_DEFAULT_INTERVAL)
-
-
-def make_pauser(loop: AbstractEventLoop, on_tick: Callable[[], None]) -> Callable[[], None]:
-    """Return a function that makes a loop pause for this thread, for as long as it is saturated.
-
-    A loop that never sleeps wakes a waiting thread at each poll, which restarts the thread's switch
-    interval, and takes the GIL back first. Those wake-ups advance the thread's CPU clock. It may
-    not get the GIL even once, so the loop also checks itself every second, and calls ``on_tick``.
-    """
-    member, has_timer = threading.current_thread(), threading.Lock()
-    clock = sys.platform == "linux" and unpatched_time.pthread_getcpuclockid(member.ident)
-
-    def pause(delays: tuple[float, ...], seen: int, at: float, used: float) -> None:
-        with suppress(OSError):  # the member's thread has ended, or this is a forked child
-            if unpatched_time.thread_time() - used > _SATURATED_SHARE * (monotonic() - at):
-                delays = _TIMER_DELAYS
-                for _ in range(_SLEEPS_PER_PAUSE):
-                    if seen == (seen := unpatched_time.clock_gettime_ns(clock)):
-                        break
-                    unpatched_time.sleep(_SLEEP_SECONDS)
-            if delays:
-                at, used = monotonic(), unpatched_time.thread_time()
-                loop.call_later(delays[0], pause, delays[1:], seen, at, used)
-            else:
-                has_timer.release()
-
-    def start() -> None:
-        if clock and has_timer.acquire(blocking=False):
-            with suppress(RuntimeError):  # the loop is closed
-                loop.call_soon_threadsafe(pause, _TIMER_DELAYS[:2], 0, 0.0, math.inf)
-
-    def tick(used: float) -> None:
-        on_tick()
-        if unpatched_time.thread_time() - used > _BUSY_SHARE * CHECK_SECONDS:
-            start()
-        if member.is_alive():
-            loop.call_later(CHECK_SECONDS, tick, unpatched_time.thread_time())
-
-    with suppress(RuntimeError):  # the loop is closed
-        loop.call_soon_threadsafe(tick, math.inf)
-    return start
 
 
 def _has_interval(seconds: float) -> bool:

@@ -64,8 +64,8 @@ class LoopWatchdog:
     async def wait_hung(self, seconds: float, poll: Poll) -> None:
         """Wait until the loop has not responded for ``seconds``.
 
-        ``poll`` works like :func:`poll_in_task`. If it uses another thread, a loop that calls
-        :meth:`answer_check` once a second does not wake the member.
+        ``poll`` works like :func:`poll_in_task`. If it uses another thread, a healthy loop never
+        wakes the member.
         """
         while True:
             await poll(self._has_missed_a_check)
@@ -73,11 +73,15 @@ class LoopWatchdog:
                 return
 
     def _has_missed_a_check(self) -> bool:
-        was_owed, self._is_owed = self._is_owed, True
-        return was_owed
+        """Return True if the last check is still unanswered, and start a new one otherwise."""
+        if self._is_owed or self.schedule is None:
+            return self._is_owed
+        self._is_owed = True
+        with suppress(RuntimeError):  # the loop is closed, and never responds
+            self.schedule(self._answer_check)
+        return False
 
-    def answer_check(self) -> None:
-        """Record that the loop runs, so that the next check needs no round trip."""
+    def _answer_check(self) -> None:
         self._is_owed = False
 
     async def is_hung_for(self, seconds: float) -> bool:
