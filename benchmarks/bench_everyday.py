@@ -59,7 +59,7 @@ SIZES = {"100 B": (100, 100), "10 kB": (10_000, 100), "1 MB": (1_000_000, 8)}
 
 TARGETS = {
     "rooms, 2 workers": 0.85,
-    "rooms, 8 workers": 1.0,
+    "rooms, 8 workers": 0.95,
     "rooms, 32 workers": 1.15,
     "everyone, 32 workers": 1.4,
     "sizes, 1 MB": 1.1,

@@ -268,7 +268,8 @@ def native_streams(data):
                 us.feed(theirs.seal(chunk[:1], chunk[1:]))
             else:
                 head = (16).to_bytes(4, "big")
-                nonce, bound = theirs._next(head)
+                nonce, theirs._number = theirs._number.to_bytes(12), theirs._number + 1
+                bound = theirs._mark + nonce + head
                 us.feed(head + theirs._cipher.encrypt(nonce, b"", bound))
         elif what == 2:  # content, in two chunks
             sealed = theirs.seal(b"\0", chunk)

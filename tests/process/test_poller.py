@@ -68,6 +68,24 @@ def test_a_descriptor_that_is_always_readable_starves_neither_timers_nor_other_s
     run(test)
 
 
+@pytest.mark.parametrize(("limit", "moved", "passes"), [(100, 0, 0), (1e-9, 0, 1), (100, 1, 1)])
+def test_the_meter_sees_the_callbacks_that_are_long_or_move_the_deadline(
+    monkeypatch, limit, moved, passes
+):
+    monkeypatch.setattr("trio_gossip._process.poller.BUSY_SECONDS", limit)
+
+    async def test(poller, pair):
+        (ours, theirs), lag, deadline = pair(), Lag(), trio.current_time() + 30
+        poller.add_reader(ours.fileno(), poller.close)
+        theirs.send(b"a")
+        poller._next_deadline = lambda: deadline + moved
+        with lag.measured():
+            poller.deadline_to_sleep_time(deadline)
+        assert lag.snapshot().passes == passes
+
+    run(test)
+
+
 def test_callbacks_count_as_lag_and_cause_no_pass_of_trio_while_nothing_waits(monkeypatch):
     monkeypatch.setattr("trio_gossip._process.poller.BUSY_SECONDS", 1e-9)
 

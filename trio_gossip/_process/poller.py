@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 import trio
 
 from trio_gossip._util.real_clock import monotonic
-from trio_gossip._util.trio_clock import RealClock
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sized
@@ -42,7 +41,7 @@ class _Meter(Protocol):
     def record_pass(self, woke: float, now: float, until: float) -> None: ...
 
 
-class Poller(RealClock):
+class Poller(trio.abc.Clock):
     """A clock for :func:`trio.run` that runs callbacks instead of letting trio sleep."""
 
     _runnable: Sized
@@ -53,6 +52,13 @@ class Poller(RealClock):
         self._find_meter = find_meter
         self._readers: dict[int, Callable[[], bool]] = {}
         self._poll: _Epoll | None = None
+
+    def start_clock(self) -> None:
+        """Do nothing: the clock is always running."""
+
+    def current_time(self) -> float:
+        """Return the real time. Trio's default clock calls a function that freezegun replaces."""
+        return monotonic()
 
     def attach(self) -> None:
         """Start to accept readers, if this version of trio allows it. Call it from a task."""
@@ -126,9 +132,10 @@ class Poller(RealClock):
                         self.remove_reader(descriptor, callback)
             if woke is None:  # only trio's own descriptor is ready, or the deadline has passed
                 break
-            now, deadline = monotonic(), self._next_deadline()
+            now, was_due, deadline = monotonic(), deadline, self._next_deadline()
             busy += now - woke
-            if meter is not None:
+            # The meter needs each long callback, and the time at which trio's next pass is due.
+            if meter is not None and (deadline != was_due or busy >= BUSY_SECONDS):
                 meter.record_pass(woke, now, now if self._runnable or deadline < now else deadline)
         return 0.0
 

@@ -1,10 +1,9 @@
-"""The base class of the buffered async iterators that the application reads."""
+"""The base classes of the async iterators that the application reads."""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from types import TracebackType
 from typing import Any, Generic, Protocol, Self, TypeVar
 
 import trio
@@ -22,7 +21,24 @@ class _Waiting(Protocol):
     def clear(self) -> None: ...
 
 
-class BufferedIterator(ABC, Generic[Item]):
+class Closing(ABC):
+    """An async iterator that is closed at the end of a ``with`` block."""
+
+    def __aiter__(self) -> Self:
+        return self
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @abstractmethod
+    def close(self) -> None:
+        """End the iteration."""
+
+
+class BufferedIterator(Closing, Generic[Item]):
     """A sync context manager and an async iterator over the items published while it is open.
 
     A cancelled read consumes no item. Iteration can resume afterwards, also in another task.
@@ -40,17 +56,6 @@ class BufferedIterator(ABC, Generic[Item]):
         self._arrived = trio.lowlevel.ParkingLot()
         self._own_thread = ThreadGuard()
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        self.close()
-
     def close(self) -> None:
         """End the iteration and discard the unread items."""
         self._unread.clear()
@@ -61,9 +66,6 @@ class BufferedIterator(ABC, Generic[Item]):
         """Mark the end of the items. Buffered items can still be read."""
         self._closed = True
         self._arrived.unpark_all()
-
-    def __aiter__(self) -> Self:
-        return self
 
     async def __anext__(self) -> Item:
         self._own_thread.check()

@@ -100,8 +100,8 @@ class Pump:
         if not self._sendable:  # the writer is busy, or has been woken
             return
         channel = self._channel
-        if not (channel.expects_more or channel.backlog) and channel.has_data:
-            self._rest = send_nowait(self._stream, channel.data_to_send())
+        if channel.has_lone_batch():
+            self._rest = self._send(channel.data_to_send())
             if self._rest is None:
                 return
             channel.is_writing = True
@@ -149,7 +149,8 @@ class Pump:
                 nothing.
         """
         watch_stream(stream, patience)
-        self._stream = stream
+        self._send = getattr(stream, "send_nowait", partial(send_nowait, stream))
+        self._receive = getattr(stream, "receive_nowait", partial(receive_nowait, stream))
         reason = "the peer stopped reading"
         async with trio.open_nursery() as self._nursery:
             self._nursery.start_soon(self._write, stream, opening, patience)
@@ -182,7 +183,7 @@ class Pump:
         for start in range(0, len(data) or 1, WRITE_BYTES):
             part: bytes | None = data[start : start + WRITE_BYTES]
             if part and start % _BURST_BYTES:
-                part = send_nowait(stream, part)
+                part = self._send(part)
             if part is not None:
                 with trio.fail_after(seconds):
                     await stream.send_all(part)
@@ -191,7 +192,7 @@ class Pump:
         channel = self._channel
         is_long = bool(channel.backlog)  # then `send_all` lets other tasks run between the chunks
         data, channel.is_writing = channel.data_to_send(), True
-        self._rest = data if is_long else send_nowait(self._stream, data)
+        self._rest = data if is_long else self._send(data)
         if self._sent:
             self._sent.unpark_all()
 
@@ -236,7 +237,7 @@ class Pump:
         if channel.unsent_frames > self._unsent_max:
             return False
         try:
-            data = receive_nowait(self._stream, size)
+            data = self._receive(size)
             if data is None:
                 return False
             self.reads += 1

@@ -133,7 +133,8 @@ class EngineView:
 
     def bump(self, name: str, by: int = 1) -> None:
         """Increment a counter for an event that happened outside the engine."""
-        self._context.counters.increment(name, by)
+        counters = self._context.counters
+        counters[name] = counters.get(name, 0) + by
 
     def statistics(self) -> EngineStatistics:
         """Return a snapshot of the engine's counters and sizes."""

@@ -6,8 +6,7 @@ import random
 import pytest
 import trio
 
-from trio_gossip._runtime import pump
-from trio_gossip.transport import send_nowait
+from trio_gossip.testing.kit.wire import GatedStream
 from trio_gossip_transports import Keyring, open_member
 
 
@@ -18,16 +17,17 @@ async def echo(question):
 async def test_the_test_kit_uses_fast_writes_unless_the_member_is_paused(
     gossip_network, monkeypatch
 ):
-    rests = []
+    rests, send_nowait = [], GatedStream.send_nowait
 
     def record(stream, data):
         rests.append(send_nowait(stream, data))
         return rests[-1]
 
+    monkeypatch.setattr(GatedStream, "send_nowait", record)
     async with gossip_network.clusters("a", "b") as (a, b):
         b.answers("echo")(echo)
         await a.ask("b", "echo")
-        monkeypatch.setattr(pump, "send_nowait", record)
+        rests.clear()
         assert await a.ask("b", "echo", b"x") == b"x"
         assert rests == [None, None]
         gossip_network.pause("a")

@@ -5,7 +5,6 @@
 from __future__ import annotations
 
 from concurrent.futures import Future
-from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
@@ -13,7 +12,7 @@ from trio_gossip._api.blocking.bridge import Call
 from trio_gossip._api.blocking.reading import BlockingReading
 from trio_gossip._api.expiring import ExpiringMap, ExpiringView
 from trio_gossip._api.state import check_text
-from trio_gossip._model.errors import ClusterStoppedError, LocalProtocolError
+from trio_gossip._model.errors import ClusterStoppedError
 from trio_gossip._runtime.watch import StateChange
 from trio_gossip._util.exports import named_in_errors
 
@@ -40,8 +39,7 @@ class _Changes(BlockingReading[StateChange]):
                 future.set_exception(ClusterStoppedError())
 
         def cancel() -> None:
-            with suppress(LocalProtocolError):
-                thread.soon(withdraw)
+            thread.soon_if_running(withdraw)
 
         thread.check_running()
         inside._readers[future] = deliver  # before the check, so that no change is missed

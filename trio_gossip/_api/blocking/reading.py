@@ -12,12 +12,11 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar, cast
 from trio_gossip._model.errors import GossipError, LocalProtocolError
 from trio_gossip._model.events import Event
 from trio_gossip._process.program_end import PROGRAM
+from trio_gossip._runtime.iterator import Closing
 from trio_gossip._util.exports import named_in_errors
 from trio_gossip._util.real_clock import monotonic
 
 if TYPE_CHECKING:
-    from types import TracebackType
-
     from trio_gossip._api.blocking.backends import Backend
     from trio_gossip._api.blocking.bridge import Call
     from trio_gossip._api.blocking.thread import ClusterThread
@@ -41,7 +40,22 @@ class Proxy:
         return repr(self._inside)
 
 
-class BlockingReading(Proxy, Generic[Item]):
+class IteratorProxy(Proxy, Closing):
+    """The base class of proxies that are iterators and context managers."""
+
+    _loop_began = math.inf
+
+    def __iter__(self) -> Self:
+        self._loop_began = monotonic()
+        return self
+
+    def close(self) -> None:
+        """Close the iterator in the member's thread."""
+        with suppress(LocalProtocolError, RuntimeError):  # already stopped, or in a forked child
+            self._thread.soon(self._inside.close)
+
+
+class BlockingReading(IteratorProxy, Generic[Item]):
     """An iterator and context manager that several threads may share.
 
     A wait that times out or is cancelled does not consume an item.
@@ -79,12 +93,6 @@ class BlockingReading(Proxy, Generic[Item]):
             self._fetched.append(self._inside._pop_buffered())
         return bool(self._fetched)
 
-    _loop_began = math.inf
-
-    def __iter__(self) -> Self:
-        self._loop_began = monotonic()
-        return self
-
     def __next__(self) -> Item:
         self._backend.check("for", is_async=False)
         if PROGRAM.is_ending:
@@ -97,9 +105,6 @@ class BlockingReading(Proxy, Generic[Item]):
                     raise StopIteration from None
         return item
 
-    def __aiter__(self) -> Self:
-        return self
-
     async def __anext__(self) -> Item:
         self._backend.check("for", is_async=True)
         while (item := self._pop()) is None:
@@ -110,22 +115,10 @@ class BlockingReading(Proxy, Generic[Item]):
                     raise StopAsyncIteration from None
         return item
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        self.close()
-
     def close(self) -> None:
         """Stop iterating, and drop the unread items."""
         self._fetched.clear()
-        with suppress(LocalProtocolError, RuntimeError):  # already stopped, or in a forked child
-            self._thread.soon(self._inside.close)
+        super().close()
 
     __del__ = close  # an abandoned loop must not apply backpressure to senders
 
@@ -138,8 +131,7 @@ class BlockingEvents(BlockingReading[Event]):
         """Pop a fetched event, and report the progress to the member."""
         event = super()._pop()
         if event is not None and self._inside._record_read():
-            with suppress(LocalProtocolError):
-                self._thread.soon(self._pop_one)
+            self._thread.soon_if_running(self._pop_one)
         return event
 
     def _pop_one(self) -> None:

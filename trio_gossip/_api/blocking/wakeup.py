@@ -22,23 +22,33 @@ class Wakeup(asyncio.Future[None]):
     def add_done_callback(
         self, fn: Callable[[Any], object], /, *, context: Context | None = None
     ) -> None:
-        """Add the callback with which the task resumes, and remember it."""
-        if context is not None:
+        """Keep the callback with which the task resumes, for :meth:`wake` or :meth:`cancel`."""
+        if context is None:
+            super().add_done_callback(fn)
+        else:
             self._waiter = fn, context
-        super().add_done_callback(fn, context=context)
+
+    def cancel(self, msg: object = None) -> bool:
+        """Cancel the future, and let the loop resume the task."""
+        waiter, self._waiter = self._waiter, None
+        if waiter is not None:
+            super().add_done_callback(waiter[0], context=waiter[1])
+        return super().cancel(msg)
 
     def wake(self) -> None:
         """Run the task's next step now. Only a callback of its loop may call this, not a task."""
         waiter, self._waiter = self._waiter, None
-        if self.done():
-            return
-        if waiter is None:
+        if waiter is not None:
             self.set_result(None)
-            return
-        resume, context = waiter
-        self.remove_done_callback(resume)
-        self.set_result(None)
-        context.run(resume, self)
+            waiter[1].run(waiter[0], self)
+        else:
+            finish(self)
+
+
+def finish(future: asyncio.Future[None]) -> None:
+    """Complete a future, unless it was cancelled."""
+    if not future.done():
+        future.set_result(None)
 
 
 class LoopResult(Generic[R]):

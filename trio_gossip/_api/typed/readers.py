@@ -12,6 +12,7 @@ import attrs
 from trio_gossip._api.typed.declarations import Topic
 from trio_gossip._model.errors import AnswerError
 from trio_gossip._model.topics import Gap
+from trio_gossip._runtime.iterator import Closing
 from trio_gossip._util.exports import exported_from
 
 if TYPE_CHECKING:
@@ -53,16 +54,10 @@ class Decoding(ABC, Generic[Item_co]):
         return item
 
 
-class _Closing(Decoding[Item_co]):
+class _Closing(Decoding[Item_co], Closing):
     def close(self) -> None:
         """End the iteration, and discard the unread items."""
         self._inner.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
 
 @exported_from("trio_gossip")

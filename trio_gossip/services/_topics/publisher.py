@@ -223,10 +223,11 @@ class Publisher:
         if self.is_idle:
             self.is_idle = False
             self.tick()
-        local, readers, append = self._local, self.readers.values(), self.log.append
+        local, readers, log = self._local, self.readers.values(), self.log
         stamp, count = self.next_stamp(), len(messages)
         topic, payload = messages[0]
         batches = [(topic, [payload])] if count == 1 else _batches(messages)
+        written: dict[Reader, None] = {}
         for topic, payloads in batches:
             stamp += 1
             name = topic.encode()
@@ -234,10 +235,11 @@ class Publisher:
                 kind, body = wire.MESSAGE, payloads[0]
             else:
                 kind, body = wire.BATCH, wire.pack_batch(payloads)
-            append(stamp, name, kind, body)
+            log.append(stamp, name, kind, body)
             for reader in readers:
                 if name in reader.numbers:
                     reader.send(kind, reader.numbers[name], stamp, body)
+                    written[reader] = None
             if topic in local.by_topic:
                 local.deliver(local.by_topic[topic], local.name, payloads)
         self.newest = self.stamp = stamp
@@ -245,9 +247,9 @@ class Publisher:
             self._polled = self.log.appended
             for reader in readers:
                 reader.queue(wire.POLL, 0)
-        for reader in readers:
-            if reader.unsent:
-                reader.wake()
+                written[reader] = None
+        for reader in written:
+            reader.wake()
         self.log.evict(stamp / 1e9)
         self.increment("topic_published", count)
         local.notify()  # last, since the thread that it wakes needs the GIL
