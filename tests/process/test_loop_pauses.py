@@ -42,6 +42,7 @@ class Process:
 
     def call_later(self, *timer):
         self.timers.append(timer)
+        return SimpleNamespace(cancel=self.timers.clear)
 
     def spend(self, seconds, share):
         self.now += seconds
@@ -49,7 +50,7 @@ class Process:
 
     def alarm(self, share):
         self.spend(0.008 / share, share)
-        self.pauser.start()
+        self.pauser.check()
 
     def run(self, timers, share):
         for _ in range(timers):
@@ -97,6 +98,13 @@ def test_a_loop_that_rests_has_no_timer_until_it_is_saturated_again(process):
     assert not process.timers
     process.alarm(share=1)
     assert process.timers
+
+
+def test_alarms_pause_a_loop_whose_timer_never_fires_as_under_freezegun(process):
+    process.alarm(share=1)
+    process.member_used = 1
+    process.alarm(share=1)
+    assert process.sleeps == 1
 
 
 def test_the_timer_ends_with_the_members_thread(process):

@@ -39,17 +39,14 @@ class Pauser:
     """
 
     def __init__(self, loop: AbstractEventLoop, member_time: Callable[[], int]) -> None:
-        self._loop, self._member_time = loop, member_time
-        self._seen, self._has_timer = 0, False
+        self._loop, self._member_time, self._seen = loop, member_time, 0
+        self._cancel_timer: Callable[[], None] = lambda: None
         self._checked = monotonic(), unpatched_time.thread_time()
 
-    def start(self) -> None:
-        """Check now, unless the checks are already running."""
-        if not self._has_timer:
-            self._check()
-
-    def _check(self) -> None:
-        (at, used), self._has_timer = self._checked, False
+    def check(self) -> None:
+        """Pause while the member has work, and check again soon, if the loop is saturated."""
+        self._cancel_timer()
+        at, used = self._checked
         if unpatched_time.thread_time() - used > _SATURATED_SHARE * (monotonic() - at):
             with suppress(OSError):  # the member's thread has ended, or this is a forked child
                 for _ in range(_SLEEPS_PER_PAUSE):
@@ -57,8 +54,7 @@ class Pauser:
                     if seen == self._seen:
                         break
                     unpatched_time.sleep(_SLEEP_SECONDS)
-                self._loop.call_later(_CHECK_SECONDS, self._check)
-                self._has_timer = True
+                self._cancel_timer = self._loop.call_later(_CHECK_SECONDS, self.check).cancel
         self._checked = monotonic(), unpatched_time.thread_time()
 
 
@@ -79,8 +75,10 @@ def cpu_alarms(loop: AbstractEventLoop, callback: Callable[[], None]) -> Generat
             # unblocks this one, it is ignored. It stays blocked for the loop's other members.
             signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGURG])
             sigset = struct.pack("L128x", 1 << (signal.SIGURG - 1))
-            alarms = _checked(libc.signalfd(-1, sigset, os.O_NONBLOCK | os.O_CLOEXEC))
+            alarms = _checked(libc.signalfd(-1, sigset, 0))
             cleanup.callback(os.close, alarms)
+            os.set_blocking(alarms, False)
+            os.set_inheritable(alarms, False)
             thread, clock = threading.get_native_id(), unpatched_time.CLOCK_THREAD_CPUTIME_ID
             sigevent = struct.pack("Piii48x", 0, signal.SIGURG, _SIGEV_THREAD_ID, thread)
             _checked(libc.timer_create(clock, sigevent, ctypes.byref(timer)))
