@@ -16,8 +16,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from trio.testing import MockClock
 
+from tests.own_network import can_have_own_network, enter_own_network
 from tests.runtime.world import World
 from tests.soak_histories import parametrize_history
+from trio_gossip.testing.plugin import _mark_run
 from trio_gossip.testing.scheduling import repeatable_scheduling
 
 ON_VIRTUAL_TIME = {Path(__file__).parent / name for name in ("api", "bootstrap", "runtime")}
@@ -32,6 +34,9 @@ def pytest_configure(config) -> None:
     if worker := getattr(config, "workerinput", None):
         number = int(worker["workerid"].removeprefix("gw"))
         config.pluginmanager.register(StaggeredCollection(number / worker["workercount"]))
+        if can_have_own_network():
+            enter_own_network()
+            _mark_run(config)  # the mark is an abstract socket, which belongs to one namespace
 
 
 class StaggeredCollection:
