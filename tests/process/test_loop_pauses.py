@@ -6,15 +6,17 @@ import signal
 import sys
 import threading
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, asynccontextmanager
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+import trio
 
 from trio_gossip import open_member
+from trio_gossip._api.blocking.start import open_under_asyncio
 from trio_gossip._process import loop_pauses
 from trio_gossip._process.loop_pauses import Pauser, cpu_alarms
 
@@ -198,14 +200,19 @@ def test_a_kernel_that_refuses_the_timer_causes_only_a_warning(monkeypatch, capl
     assert "no CPU timer ([Errno 22] Invalid argument)" in caplog.text
 
 
-@on_linux
-@pytest.mark.sockets
-def test_a_loop_pauses_for_a_member_that_cannot_run_at_all(monkeypatch):
+@pytest.fixture
+def sleepers(monkeypatch):
+    """Make every loop look saturated, and return the set of threads that have paused."""
     sleepers, clocks = set(), SimpleNamespace(**vars(loop_pauses.unpatched_time))
     clocks.thread_time = count(step=100).__next__
-    clocks.sleep = lambda _: sleepers.add(threading.current_thread())
+    clocks.sleep = lambda seconds: sleepers.add(threading.current_thread()) or time.sleep(seconds)
     monkeypatch.setattr(loop_pauses, "unpatched_time", clocks)
+    return sleepers
 
+
+@on_linux
+@pytest.mark.sockets
+def test_a_loop_pauses_for_a_member_that_cannot_run_at_all(sleepers):
     async def main():
         async with open_member("a", "127.0.0.1:0", leave_linger=0) as cluster:
             sleepers.clear()
@@ -217,3 +224,32 @@ def test_a_loop_pauses_for_a_member_that_cannot_run_at_all(monkeypatch):
 
     asyncio.run(main())
     assert sleepers == {threading.current_thread()}
+
+
+@on_linux
+@pytest.mark.sockets
+def test_a_loop_also_pauses_while_its_member_joins_and_drains(sleepers):
+    paused = []
+
+    @asynccontextmanager
+    async def opener():
+        await work_until_paused("join")
+        async with open_member("a", "127.0.0.1:0", leave_linger=0) as cluster:
+            yield cluster
+            await work_until_paused("drain")
+
+    async def work_until_paused(phase):
+        sleepers.clear()
+        with trio.fail_after(20):
+            while not sleepers:
+                await trio.lowlevel.checkpoint()
+        paused.append(phase)
+
+    async def main():
+        computing = asyncio.create_task(compute_until(lambda: "drain" in paused))
+        async with open_under_asyncio(opener):
+            pass
+        await computing
+
+    asyncio.run(main())
+    assert paused == ["join", "drain"]
