@@ -2,8 +2,12 @@
 
 import asyncio
 import os
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -75,3 +79,29 @@ def test_the_end_of_listening_closes_the_pipe_and_loses_no_post():
         await asyncio.wait_for(done.wait(), 30)
 
     asyncio.run(main())
+
+
+def test_only_a_post_during_the_readers_callback_avoids_the_pipe():
+    wake_ups, loop = [], Mock()
+    mailbox = Mailbox(wake_ups.append)
+    with mailbox.listening_in(loop):
+        pipe, reader, *arguments = loop.add_reader.call_args.args
+        mailbox.post(partial(mailbox.post, inner := Mock()))
+        reader(*arguments)
+        with pytest.raises(BlockingIOError):
+            os.read(pipe, 1)
+        wake_ups.pop()()
+        inner.assert_called_once()
+        mailbox.post(list)
+        assert os.read(pipe, 1)
+        assert not wake_ups
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+def test_a_task_that_the_mailbox_has_resumed_may_run_the_loop_itself():
+    pytest.importorskip("nest_asyncio2")
+    command = [sys.executable, Path(__file__).with_name("nested_loop.py")]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert done.stdout.splitlines() == 3 * ["message"] + 3 * ["response"], done.stderr
+    assert done.returncode == 0, done.stderr
