@@ -75,7 +75,9 @@ class _Span:
     """An OpenTelemetry span, with the context in which it is current."""
 
     def __init__(self, span: trace.Span, parent: Context, kind: SpanKind) -> None:
-        self._span, self._kind, self._has_ended = span, kind, False
+        self._span = span
+        self._kind = kind
+        self._has_ended = False
         self._context = trace.set_span_in_context(span, parent)
 
     def attach(self) -> Callable[[], None]:
@@ -93,7 +95,8 @@ class _Span:
     def end(self, outcome: str, error: BaseException | None = None) -> None:
         if self._has_ended or not self._span.is_recording():
             return
-        span, self._has_ended = self._span, True
+        span = self._span
+        self._has_ended = True
         if error is not None and self._kind is SpanKind.CLIENT:
             outcome = _client_outcome(error)
         is_job = self._kind is SpanKind.INTERNAL
@@ -119,7 +122,8 @@ def _type_name(error: BaseException) -> str:
 
 
 def _describe_server(member: Member) -> dict[str, Any]:
-    host, port = member.address.host, member.address.port
+    host = member.address.host
+    port = member.address.port
     return {"server.address": host, "server.port": port, "trio_gossip.member": member.name}
 
 

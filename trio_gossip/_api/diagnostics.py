@@ -161,11 +161,15 @@ class DiagnosticsMixin:
 
         A new kind gets its gauge from here. It also needs an alert and a troubleshooting entry.
         """
-        driver, finding = self._driver, self._joiner.finder.finding
+        driver = self._driver
+        finding = self._joiner.finder.finding
         driver.own_thread.check()
-        engine, lag = driver.engine, driver.lag.snapshot().smoothed
+        engine = driver.engine
+        lag = driver.lag.snapshot().smoothed
         has_company = sum(each.state is MemberState.ALIVE for each in engine.members()) > 1
-        seeds, cut_off, slow = self._joiner.silent_seeds(), "", ""
+        seeds = self._joiner.silent_seeds()
+        cut_off = ""
+        slow = ""
         if self._is_cut_off(has_company=has_company):
             cut_off = (
                 "no member responds to this one, so its member list may be stale;"

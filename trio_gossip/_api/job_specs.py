@@ -33,7 +33,8 @@ class SpecMaker:
             raise LocalProtocolError(
                 "voters needs majority_of, the number of members with that tag"
             )
-        is_sticky, self._wire = as_boolean("sticky", sticky), wire
+        is_sticky = as_boolean("sticky", sticky)
+        self._wire = wire
         self._spec = JobSpec(key, tag, majority_of or 0, is_sticky, voters, is_added=is_added)
 
     def singleton(self) -> JobSpec:

@@ -34,7 +34,10 @@ class _Reader:
         pause: Callable[[Any], Any],
         cancel: Callable[[], None],
     ) -> None:
-        self._inlet, self._call, self._pause, self._cancel = inlet, call, pause, cancel
+        self._inlet = inlet
+        self._call = call
+        self._pause = pause
+        self._cancel = cancel
         self._batch: deque[bytes] = deque()
         self._error: Exception | None = None
         self._waiting = threading.Lock()

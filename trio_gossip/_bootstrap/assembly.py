@@ -83,7 +83,9 @@ async def assemble(plan: Plan, stop: StopRequest | None = None) -> AsyncGenerato
         ConfigError: The configuration is incompatible with the transport.
         OSError, ValueError: The address cannot be bound.
     """
-    config, ports, serve = plan.config, [plan.bind.port, *plan.other_ports], None
+    config = plan.config
+    ports = [plan.bind.port, *plan.other_ports]
+    serve = None
     security = Security(plan.security, config.name)
 
     async def reload() -> datetime:
@@ -98,7 +100,8 @@ async def assemble(plan: Plan, stop: StopRequest | None = None) -> AsyncGenerato
 
             locations = stack.enter_context(open_locations(plan.control, config.name))
             serve = partial(Control, locations)
-        advertise, limit = plan.advertise or config.advertise, config.packet_bytes_max
+        advertise = plan.advertise or config.advertise
+        limit = config.packet_bytes_max
         async with (
             await listen(plan.bind.host, ports, plan.seeds, limit, advertise) as sockets,
             security.wrap(sockets) as transport,

@@ -65,7 +65,8 @@ class GilWatch:
             self._thread.start()
         try:
             while True:
-                began, used = trio.current_time(), _used_by_other_threads()
+                began = trio.current_time()
+                used = _used_by_other_threads()
                 self._woken = monotonic(), unpatched_time.process_time()
                 await trio.sleep(CHECK_SECONDS)
                 now = trio.current_time()
@@ -84,7 +85,8 @@ class GilWatch:
             await trio.sleep(CHECK_SECONDS)
             if condition():
                 return
-        token, holds = trio.lowlevel.current_trio_token(), trio.Event()
+        token = trio.lowlevel.current_trio_token()
+        holds = trio.Event()
         self._conditions[condition] = partial(token.run_sync_soon, holds.set)
         try:
             await holds.wait()
@@ -94,7 +96,8 @@ class GilWatch:
     def _is_process_busy(self) -> bool:
         """Return whether the process computes. Until it does, no thread can be starved."""
         at, used = self._woken
-        now, now_used = monotonic(), unpatched_time.process_time()
+        now = monotonic()
+        now_used = unpatched_time.process_time()
         if now_used - used > _BUSY_SHARE * (now - at):
             return True
         self._woken = now, now_used

@@ -39,7 +39,9 @@ class Pauser:
     """
 
     def __init__(self, loop: AbstractEventLoop, member_time: Callable[[], int]) -> None:
-        self._loop, self._member_time, self._seen = loop, member_time, 0
+        self._loop = loop
+        self._member_time = member_time
+        self._seen = 0
         self._cancel_timer: Callable[[], None] = lambda: None
         self._checked = monotonic(), unpatched_time.thread_time()
 
@@ -61,7 +63,8 @@ class Pauser:
 @contextmanager
 def cpu_alarms(loop: AbstractEventLoop, callback: Callable[[], None]) -> Generator[None]:
     """Call a function in the running loop whenever its thread has computed for a few ms."""
-    process, cleanup = os.getpid(), ExitStack()
+    process = os.getpid()
+    cleanup = ExitStack()
 
     def on_alarm() -> None:
         with suppress(BlockingIOError):  # another member of this loop has read it
@@ -70,7 +73,8 @@ def cpu_alarms(loop: AbstractEventLoop, callback: Callable[[], None]) -> Generat
 
     try:
         if sys.platform == "linux" and signal.getsignal(signal.SIGURG) == signal.SIG_DFL:
-            libc, timer = ctypes.CDLL("librt.so.1", use_errno=True), ctypes.c_void_p()
+            libc = ctypes.CDLL("librt.so.1", use_errno=True)
+            timer = ctypes.c_void_p()
             # A blocked signal runs no handler and interrupts no system call. If the program
             # unblocks this one, it is ignored. It stays blocked for the loop's other members.
             signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGURG])
@@ -79,7 +83,8 @@ def cpu_alarms(loop: AbstractEventLoop, callback: Callable[[], None]) -> Generat
             cleanup.callback(os.close, alarms)
             os.set_blocking(alarms, False)
             os.set_inheritable(alarms, False)
-            thread, clock = threading.get_native_id(), unpatched_time.CLOCK_THREAD_CPUTIME_ID
+            thread = threading.get_native_id()
+            clock = unpatched_time.CLOCK_THREAD_CPUTIME_ID
             sigevent = struct.pack("Piii48x", 0, signal.SIGURG, _SIGEV_THREAD_ID, thread)
             _checked(libc.timer_create(clock, sigevent, ctypes.byref(timer)))
             cleanup.callback(libc.timer_delete, timer)

@@ -112,10 +112,12 @@ class Poller(trio.abc.Clock):
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
         """Serve readers until trio has work, and return the seconds that it may still sleep."""
-        readers, now = self._readers, monotonic()
+        readers = self._readers
+        now = monotonic()
         if len(readers) < 2 or deadline <= now:  # the mailbox alone is not worth a second poll
             return deadline - now
-        meter, busy = self._find_meter(), 0.0
+        meter = self._find_meter()
+        busy = 0.0
         if meter is not None:
             meter.before_io_wait(deadline - now)
         while self._poll is not None and now < deadline and not self._runnable:

@@ -91,7 +91,8 @@ class Program:
     def __init__(self) -> None:
         self.is_ending = False
         self._members: Collection[_Member] = ()
-        self._has_hook = self._has_drained = False
+        self._has_hook = False
+        self._has_drained = False
         self._waiting: dict[threading.Thread, float] = {}
         """The threads that are blocked in a call, and since when."""
         self._looping: dict[threading.Thread, float] = {}
@@ -100,7 +101,8 @@ class Program:
 
     def watch(self, members: Collection[_Member]) -> None:
         """Drain ``members``, a live collection, when the program ends. Call it for each member."""
-        self._members, self._has_drained = members, False
+        self._members = members
+        self._has_drained = False
         if not self._has_hook:
             self._has_hook = True
             try:
@@ -113,8 +115,10 @@ class Program:
             self._drain_later()
 
     def _forget_in_child(self) -> None:
-        self.is_ending = self._has_drained = False
-        self._waiting, self._looping = {}, {}
+        self.is_ending = False
+        self._has_drained = False
+        self._waiting = {}
+        self._looping = {}
 
     # -- the drain ----------------------------------------------------------------------
 
@@ -157,7 +161,8 @@ class Program:
 
     def _find_busy(self, seconds: float) -> list[threading.Thread]:
         """Return the threads that Python waits for, except those that have followed that long."""
-        main, before = threading.main_thread(), monotonic() - seconds
+        main = threading.main_thread()
+        before = monotonic() - seconds
         return [
             each
             for each in threading.enumerate()
@@ -186,7 +191,8 @@ class Program:
 
     def wait_for_result(self, future: Future[R], timeout: float | None) -> R:
         """Wait for a result, but raise SystemExit if the program has ended."""
-        me, began = threading.current_thread(), monotonic()
+        me = threading.current_thread()
+        began = monotonic()
         end = math.inf if timeout is None else began + timeout
         if sys.platform == "win32" and me is threading.main_thread():
             while not future.done() and (rest := end - monotonic()) > 0:

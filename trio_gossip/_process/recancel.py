@@ -34,7 +34,8 @@ class Recancelled(CoroutineProxy[Result]):
         super().__init__(coroutine)
         task = asyncio.current_task()
         assert task is not None, "the function has a task of its own"
-        self._task, self._is_stopping = task, is_stopping
+        self._task = task
+        self._is_stopping = is_stopping
         self._delivered: weakref.ref[BaseException] | None = None
         self._is_repeat = False
 
@@ -72,7 +73,8 @@ class Recancelled(CoroutineProxy[Result]):
             self._task.get_loop().call_later(RECANCEL_SECONDS, self._check, delivered)
 
     def _cancel(self) -> None:
-        self._delivered, self._is_repeat = None, True
+        self._delivered = None
+        self._is_repeat = True
         self._task.cancel()
 
     def cancel_from_thread(self) -> None:

@@ -196,7 +196,8 @@ class _Handler:
         self.threads: Collection[ThreadMember] = ()
         self.c_handler: int | None = None
         self.loop_blocks = 0
-        self._is_resuming = self._has_sent_sigint = False
+        self._is_resuming = False
+        self._has_sent_sigint = False
         self._called_at = math.inf
         self.all_ended = trio.Event()
         self._previous_excepthook = sys.excepthook

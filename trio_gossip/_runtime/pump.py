@@ -191,7 +191,8 @@ class Pump:
     def _pop_batch(self) -> None:
         channel = self._channel
         is_long = bool(channel.backlog)  # then `send_all` lets other tasks run between the chunks
-        data, channel.is_writing = channel.data_to_send(), True
+        data = channel.data_to_send()
+        channel.is_writing = True
         self._rest = data if is_long else self._send(data)
         if self._sent:
             self._sent.unpark_all()
@@ -211,7 +212,8 @@ class Pump:
         return "ended"
 
     async def _read_until_end(self, stream: trio.abc.Stream) -> None:
-        channel, poller = self._channel, current_poller()
+        channel = self._channel
+        poller = current_poller()
         descriptor = -1 if poller is None else stream_descriptor(stream)
         on_readable = partial(copy_context().run, self._read_nowait)
         try:

@@ -117,7 +117,8 @@ class Readiness(Feature):
             self._host.nursery.start_soon(self._watch_loop, poll)
 
     async def _watch_loop(self, poll: Poll) -> None:
-        watchdog, patience = self.watchdog, self._host.config.job_patience
+        watchdog = self.watchdog
+        patience = self._host.config.job_patience
         while True:
             await watchdog.wait_hung(min(SLOW_LOOP_SECONDS, patience), poll)
             self.set(Hold.UNRESPONSIVE, "the program's event loop does not respond")

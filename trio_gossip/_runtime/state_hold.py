@@ -53,7 +53,8 @@ class StateHold(Feature):
 
     def contact_changed(self) -> None:
         """Fetch what was written while this member was isolated."""
-        host, engine = self._host, self._host.engine
+        host = self._host
+        engine = self._host.engine
         if host.config.wire == "native" and not (engine.is_isolated or engine.is_leaving):
             with suppress(LocalProtocolError):  # too many commands are in progress
                 host.submit(engine.call_service, STATE_SERVICE, StateDoubt())

@@ -83,7 +83,8 @@ def client_span(name: str) -> Generator[None]:
         yield
         return
     outer = CLIENT_SPAN.get()
-    span, outcome = outer or tracer.start_client(name), "cancelled"
+    span = outer or tracer.start_client(name)
+    outcome = "cancelled"
     before = CLIENT_SPAN.set(span)
     try:
         yield

@@ -47,7 +47,8 @@ class LoopWatchdog:
             await trio.lowlevel.checkpoint()
             return True
         if self._pending is None or self._pending.is_set():
-            token, event = trio.lowlevel.current_trio_token(), trio.Event()
+            token = trio.lowlevel.current_trio_token()
+            event = trio.Event()
             self._pending = event
 
             def respond() -> None:

@@ -71,7 +71,8 @@ class _Relay:
         self._thread: threading.Thread | None = None
         self._is_closed = False
         self._dropped = 0
-        self._window_began, self._waited = monotonic(), 0.0
+        self._window_began = monotonic()
+        self._waited = 0.0
 
     def put(self, record: logging.LogRecord) -> bool:
         """Take over a record, unless no thread can be started."""
@@ -84,7 +85,8 @@ class _Relay:
             self._thread = thread
         began = monotonic()
         if began >= self._window_began + WINDOW_SECONDS:
-            self._window_began, self._waited = began, 0.0
+            self._window_began = began
+            self._waited = 0.0
         with self._changed:
             if len(self._records) >= RECORDS_MAX:
                 self._dropped += 1

@@ -23,7 +23,8 @@ def find_test_run() -> bytes:
             socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe,
         ):
             # Containers on the host's network share these names, but not their process ids.
-            pid, namespace = os.getpid(), Path("/proc/self/ns/pid").stat().st_ino
+            pid = os.getpid()
+            namespace = Path("/proc/self/ns/pid").stat().st_ino
             while pid:
                 if probe.connect_ex(f"\0trio-gossip test run {pid} {namespace}") == 0:
                     return b"%d" % pid

@@ -63,7 +63,8 @@ if sys.platform == "win32":
 
     def is_own(descriptor: int) -> bool:
         """Return whether an open file belongs to this process's user."""
-        owner, whole = c_void_p(), c_void_p()
+        owner = c_void_p()
+        whole = c_void_p()
         wanted = (_handle(descriptor), _SE_FILE_OBJECT, _OWNER_SECURITY_INFORMATION)
         if code := _security.GetSecurityInfo(*wanted, byref(owner), None, None, None, byref(whole)):
             raise ctypes.WinError(code)
@@ -74,7 +75,8 @@ if sys.platform == "win32":
 
     def open_pipe(capacity: int) -> tuple[int, int]:
         """Return the ends of a new pipe, like :func:`os.pipe`, whose pipes hold only 4 KiB."""
-        reading, writing = HANDLE(), HANDLE()
+        reading = HANDLE()
+        writing = HANDLE()
         _check(_kernel.CreatePipe(byref(reading), byref(writing), None, capacity))
         return _descriptor(reading.value or 0), _descriptor(writing.value or 0)
 
@@ -98,7 +100,8 @@ if sys.platform == "win32":
 
     def _current_user() -> str:
         with ExitStack() as stack:
-            token, this_process = HANDLE(), HANDLE(-1)
+            token = HANDLE()
+            this_process = HANDLE(-1)
             _check(_security.OpenProcessToken(this_process, _TOKEN_QUERY, byref(token)))
             stack.callback(_kernel.CloseHandle, token)
             user = (c_void_p * 32)()  # a TOKEN_USER, which starts with a pointer to its SID

@@ -67,7 +67,8 @@ def nonblocking_stderr() -> Generator[None]:
     A full pipe, or a terminal stopped with Ctrl-S, would otherwise block the trio thread. The agent
     would stop acking probes, and the other members would declare it failed.
     """
-    original, output = sys.stderr, NonblockingOutput(2)
+    original = sys.stderr
+    output = NonblockingOutput(2)
     nonblocking = io.TextIOWrapper(
         output, original.encoding, "backslashreplace", line_buffering=True
     )

@@ -50,7 +50,8 @@ class Link:
         self._delivery = Delivery(cluster, losses)
         self._joiner = Joiner(losses)
         self._splitting = threading.RLock()
-        self._split_count = self._unconfirmed = 0
+        self._split_count = 0
+        self._unconfirmed = 0
         self._window_at = time.monotonic()
 
     def publish(self, topic: str, payload: bytes, *, confirm: bool = False) -> None:

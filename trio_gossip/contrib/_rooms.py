@@ -99,7 +99,8 @@ class RoomTopics:
 
     def topic_for(self, message: Mapping[str, Any]) -> str:
         """Return the topic on which to publish a message of python-socketio."""
-        method, now = message.get("method"), time.monotonic()
+        method = message.get("method")
+        now = time.monotonic()
         if method == "callback":
             number = _number_of("", message.get("host_id"))
         else:

@@ -118,7 +118,8 @@ class _Channel:
         self.held = weakref.ref(held)
         self.capacity = capacity
         self.queue: deque[tuple[float, bytes]] = deque()
-        self.size = self.receivers = 0
+        self.size = 0
+        self.receivers = 0
         self.groups: set[str] = set()
         self.waiters: list[asyncio.Future[None]] = []
 
@@ -346,10 +347,12 @@ class Router:
 
     async def _await_confirmation(self, name: str, reply: str, *, is_add: bool) -> bytes:
         """Return why a channel's owner has refused a change, or nothing if it has not."""
-        owner, loop = owner_of(name), asyncio.get_running_loop()
+        owner = owner_of(name)
+        loop = asyncio.get_running_loop()
         began = loop.time()
         while True:
-            members, waited = self.link.cluster.members(all=True), loop.time() - began
+            members = self.link.cluster.members(all=True)
+            waited = loop.time() - began
             member = next((each for each in members if token_of(each.name) == owner), None)
             if member is None:
                 if not is_add or owner in self._absent:

@@ -131,7 +131,8 @@ class _OnTopics:
 
     def _is_for_others(self, message: dict[str, Any]) -> bool:
         """Return whether an event's room has no client here. The base class would encode it."""
-        room, namespace = message.get("room"), message.get("namespace", "")
+        room = message.get("room")
+        namespace = message.get("namespace", "")
         return type(room) is str and room not in self.rooms.get(namespace, ())
 
     def _encode(self, message: dict[str, Any]) -> bytes:

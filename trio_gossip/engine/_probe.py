@@ -109,7 +109,8 @@ class Probe(ABC):
         A dead claim precedes the ping: its receiver may not know this member and then replies with
         no more bytes than it received, and the refutation matters more than the ack.
         """
-        context, sequence = self._context, self.number()
+        context = self._context
+        sequence = self.number()
         if sequence is None:
             return
         summary = self._probes.summary() if self.compares else b""
@@ -261,7 +262,8 @@ class ProbeTable:
 
     def time(self, member: Member, token: Token) -> None:
         """Ping a member once for the application; complete with the round-trip time or an error."""
-        context, probe = self.context, SimpleProbe(self, member.name, member.address)
+        context = self.context
+        probe = SimpleProbe(self, member.name, member.address)
 
         def done(has_answered: bool) -> None:
             if has_answered:
@@ -279,7 +281,8 @@ class ProbeTable:
 
     def look_for(self, member: Member, token: Token) -> None:
         """Probe a member that need not be in the table; complete with whether it responded."""
-        context, probe = self.context, SimpleProbe(self, member.name, member.address)
+        context = self.context
+        probe = SimpleProbe(self, member.name, member.address)
         probe.dial(member, LOOK_FOR_SECONDS)
         probe.start(partial(context.outbox.complete, token), LOOK_FOR_SECONDS, LOOK_FOR_PINGS)
 

@@ -144,7 +144,8 @@ class Fetcher(ABC, Generic[Announcement, Content]):
     ) -> None:
         """Start a fetch, replacing any pending fetch with the same key."""
         now = self._host.now
-        until, request_at = now + GIVE_UP_SECONDS, now + FETCH_SECONDS
+        until = now + GIVE_UP_SECONDS
+        request_at = now + FETCH_SECONDS
         fetch = self._fetches[key] = _Fetch(key, announcement, request, holder, until, request_at)
         self._add_holder(fetch, holder)
 

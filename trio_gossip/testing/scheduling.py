@@ -58,7 +58,8 @@ def repeatable_scheduling(seed: int) -> Generator[bool, None, None]:
         yield False
         return
     generator = getattr(module, _GENERATOR)
-    flag, state = getattr(module, _FLAG), generator.getstate()
+    flag = getattr(module, _FLAG)
+    state = generator.getstate()
     try:
         yield make_scheduling_repeatable(seed)
     finally:

@@ -39,7 +39,8 @@ class Guard:
         # Browsers send a cookie to every port of a host. The cookie is therefore an HMAC instead of
         # the token: it is valid for this port only, and its name differs for each port and token.
         digest = hmac.digest(self._token, b"cookie for port %d" % port, "sha256").hex()
-        self._cookie, self._cookie_value = f"trio-gossip-{digest[:8]}", digest[8:]
+        self._cookie = f"trio-gossip-{digest[:8]}"
+        self._cookie_value = digest[8:]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Reject or redirect a request, or pass it to the application."""

@@ -190,7 +190,8 @@ class Web:
     async def _wait_for_address(self, cluster: Cluster[Any], workers: Workers) -> socket.socket:
         """Supply the member's metrics to the serving process, until the address is free."""
         refusals = 0
-        metrics, stand_in = partial(render, cluster), partial(self._stand_in, cluster, workers)
+        metrics = partial(render, cluster)
+        stand_in = partial(self._stand_in, cluster, workers)
         while self._listening is None:
             retry_at = trio.current_time() + BIND_RETRY_SECONDS
             is_accepted = await workers.attach(self._wanted, metrics, stand_in, retry_at)

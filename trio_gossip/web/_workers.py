@@ -187,7 +187,8 @@ class Workers:
             Whether that process has accepted this one before the deadline.
         """
         claim = json.dumps([*self._identity, os.urandom(16).hex()]).encode()
-        greeting, is_accepted = self._greeting(claim), False
+        greeting = self._greeting(claim)
+        is_accepted = False
         host = "127.0.0.1" if ipaddress.ip_address(address.host).is_unspecified else address.host
         family = trio.socket.AF_INET6 if ":" in host else trio.socket.AF_INET
         with (

@@ -129,7 +129,8 @@ class MemoryNetwork:
 
         ``changes`` accepts the same settings as :meth:`set_faults`.
         """
-        one, other = _host_of(source), _host_of(target)
+        one = _host_of(source)
+        other = _host_of(target)
         for key in [(one, other)] if one_way else [(one, other), (other, one)]:
             path = self._fabric.path(*key, create=True)
             path.change(_changed(path.faults, changes))

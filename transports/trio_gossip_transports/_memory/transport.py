@@ -113,7 +113,8 @@ class MemoryTransport(Transport[MemoryStatistics]):
 
         Moving them ensures that each refusal wakes the receiver only once.
         """
-        refusals, refused = self._endpoint.refusals, self._endpoint.refused
+        refusals = self._endpoint.refusals
+        refused = self._endpoint.refused
         before = len(refused)
         while refusals and refusals[0][0] <= trio.current_time():
             refused.append(heappop(refusals)[2])

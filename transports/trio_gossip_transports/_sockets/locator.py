@@ -86,7 +86,8 @@ class SocketLocator:
         for table in ("udp", "udp6"):  # see proc_net(5)
             with suppress(OSError, ValueError, IndexError):
                 for line in Path("/proc/net", table).read_bytes().splitlines()[1:]:
-                    port, user = int(line.split()[1][-4:], 16), int(line.split()[7])
+                    port = int(line.split()[1][-4:], 16)
+                    user = int(line.split()[7])
                     if port in ports and user != os.geteuid():
                         found[port] = str(user)
         return found

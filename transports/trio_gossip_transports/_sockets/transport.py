@@ -185,15 +185,18 @@ class SocketTransport(Transport[SocketStatistics]):
         self._accepter = Accepter(tcp, self._closed)
         self._locator = SocketLocator(self, self._source)
         self._dials: set[trio.CancelScope] = set()
-        self._packets_sent = self._bytes_sent = 0
-        self._packets_received = self._bytes_received = 0
+        self._packets_sent = 0
+        self._bytes_sent = 0
+        self._packets_received = 0
+        self._bytes_received = 0
         self._streams_opened = 0
         self._receive_errors: Counter[str] = Counter()
         self._on_resolved: Callable[[str, list[Address]], None] = lambda _, __: None
 
     def _use(self, udp: socket.socket, tcp: socket.socket) -> None:
         close_in_children(udp, tcp)
-        self._udp, self._tcp = udp, tcp
+        self._udp = udp
+        self._tcp = tcp
         self._local = address_of(udp.getsockname())
         self._receive_buffer = udp.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
         self._families = {udp.family, socket.AF_INET} if is_dual(udp) else {udp.family}
@@ -306,7 +309,8 @@ class SocketTransport(Transport[SocketStatistics]):
         self._check_open()
         packets: list[Packet] = []
         bytes_received = 0
-        receive, book = self._udp.recvfrom, self._addresses
+        receive = self._udp.recvfrom
+        book = self._addresses
         for _ in range(BATCH_PACKETS_MAX):
             try:
                 data, raw = receive(DATAGRAM_BYTES_MAX)

@@ -25,7 +25,8 @@ class _Changes(BlockingReading[StateChange]):
     """A reader that waits without a task, and without waking the member's thread."""
 
     def _start(self) -> Call[None]:
-        thread, inside = self._thread, self._inside
+        thread = self._thread
+        inside = self._inside
         future: Future[None] = Future()
 
         def deliver() -> None:

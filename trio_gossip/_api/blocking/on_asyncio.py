@@ -65,11 +65,13 @@ class _AsyncMethod:
 
 def _describe_like(public: type, proxy: type) -> None:
     """Give a proxy class and its attributes the descriptions of the public class."""
-    proxy.__name__, proxy.__doc__ = public.__name__, public.__doc__
+    proxy.__name__ = public.__name__
+    proxy.__doc__ = public.__doc__
     for name in dir(public):
         if name.startswith("_"):
             continue
-        own, original = getattr_static(proxy, name, None), getattr_static(public, name)
+        own = getattr_static(proxy, name, None)
+        original = getattr_static(public, name)
         if isinstance(own, FunctionType):
             copy = copy_function(own)
             update_wrapper(copy, original)

@@ -84,7 +84,8 @@ class Codec:
     def dump(self, value: object) -> bytes:
         """Encode a value. Raise TypeError if it is not of this type, or would not arrive as it."""
         if not isinstance(value, self._class):
-            expected, found = self._class.__name__, type(value).__name__
+            expected = self._class.__name__
+            found = type(value).__name__
             raise TypeError(f"{self.what} must be {expected}, not {found}")
         types = self._pydantic.types if self._pydantic else set[str]()
         try:

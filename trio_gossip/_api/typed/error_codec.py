@@ -134,7 +134,8 @@ class ErrorCodec:
             error = self._record.load(dump_json(parts["fields"]))
         else:
             error = self.kind.__new__(self.kind)
-            values, listed = dict(self._defaults), parts.get("untyped")
+            values = dict(self._defaults)
+            listed = parts.get("untyped")
             untyped: Any = listed if isinstance(listed, list) else []  # pyright: ignore[reportUnknownVariableType]
             for name in filter(self._travels, parts["fields"]):
                 codec = (name not in untyped and self._find_codec(name)) or self._any

@@ -172,7 +172,8 @@ class SharedItem(Generic[Value_co]):
     def __init__(self, declared: SharedValue[Any, Any], item: Any) -> None:
         self.owner: str = item.owner
         self.key: str = item.key
-        self._declared, self._data = declared, item.value
+        self._declared = declared
+        self._data = item.value
 
     def __repr__(self) -> str:
         return f"<SharedItem {self.key!r}>"

@@ -60,7 +60,8 @@ def _nested(kind: Any) -> list[Any]:
     """Return a type and all the types in it, except those of a record's fields."""
     found = [kind]
     for each in found:
-        origin, inner = get_origin(each), list(get_args(each))
+        origin = get_origin(each)
+        inner = list(get_args(each))
         if origin is Literal:
             inner = [value.__class__ for value in inner]
         elif origin is Annotated:
@@ -139,11 +140,13 @@ def find_change(sent: Any, read: Any, choices: frozenset[type], data: bytes, *, 
     """
     if sent is read:
         return ""
-    was, now = sent.__class__, read.__class__
+    was = sent.__class__
+    now = read.__class__
     if change := _find_loss(sent, read, choices, data):
         return change
     for name, own, is_generic, is_skipped in _fields(now):
-        one, other = _get_field(sent, name), _get_field(read, name)
+        one = _get_field(sent, name)
+        other = _get_field(read, name)
         change = find_change(one, other, own | choices if is_generic else own, data, exact=exact)
         if not change and is_skipped and find_change(one, other, own, data, exact=True):
             change = "it would not be read back, because of its alias or of init=False"
@@ -160,7 +163,8 @@ def find_change(sent: Any, read: Any, choices: frozenset[type], data: bytes, *, 
 
 def _find_loss(sent: Any, read: Any, choices: frozenset[type], data: bytes) -> str:
     """Describe what JSON cannot say about a value, without looking at its parts."""
-    was, now = sent.__class__, read.__class__
+    was = sent.__class__
+    now = read.__class__
     if read is None and isinstance(sent, float) and not math.isfinite(sent):
         return f"{sent} would arrive as None"
     if hasattr(was, "get_secret_value") and HIDDEN_SECRET in data and not is_equal(sent, read):
@@ -183,7 +187,8 @@ def _get_field(record: object, name: str) -> Any:
 
 def _pairs(sent: Any, read: Any) -> list[tuple[Any, Any]] | None:
     """Pair the items of a container with what they have become. Return None for other values."""
-    was, now = sent.__class__, read.__class__
+    was = sent.__class__
+    now = read.__class__
     if issubclass(was, _SEQUENCES) and issubclass(now, _SEQUENCES):
         is_plain = all(each.__class__ in _PLAIN for each in (*sent, *read))
         if len(sent) != len(read) or (is_plain and Counter(sent) == Counter(read)):

@@ -96,7 +96,8 @@ def is_unchanged(sent: Any, read: Any) -> bool:
         ):
             return True
         if sent.__class__ is read.__class__ and getattr(sent, "__pydantic_extra__", 0) is None:
-            one, other = _CONTENT(sent)[1], _CONTENT(read)[1]
+            one = _CONTENT(sent)[1]
+            other = _CONTENT(read)[1]
             if any(map(are_rows, one.values())):
                 return all(is_unchanged(one[name], each) for name, each in other.items())
     return bool(is_equal(sent, read))

@@ -43,7 +43,8 @@ def _column(rows: Any, name: str) -> list[Any]:
 
 
 def _mark_rows(rows: Any) -> dict[str, Any]:
-    kind, sets = rows[0].__class__, [row.__pydantic_fields_set__ for row in rows]
+    kind = rows[0].__class__
+    sets = [row.__pydantic_fields_set__ for row in rows]
     always = sets[0].intersection(*sets)
     found: dict[str, Any] = {}
     for name in fields_of(kind):
@@ -72,7 +73,8 @@ def find_marks(value: Any, *, omit: bool) -> Any:
     if not (fields := fields_of(value.__class__)):
         return _mark_items(value, omit=omit) or 0
     found: dict[str, Any]
-    found, given = {}, getattr(value, "__pydantic_fields_set__", None)
+    found = {}
+    given = getattr(value, "__pydantic_fields_set__", None)
     for name, each in getattr(value, "__dict__", {}).items():
         if is_excluded(fields.get(name)):
             continue

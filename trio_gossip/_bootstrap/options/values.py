@@ -186,7 +186,8 @@ def command(text: str) -> list[str]:
     from shutil import which  # slow to import, and only the agent runs commands
 
     lexer = shlex.shlex(text, posix=True)
-    lexer.whitespace_split, lexer.commenters = True, ""
+    lexer.whitespace_split = True
+    lexer.commenters = ""
     if sys.platform == "win32":
         lexer.escape = ""  # a backslash separates the parts of a path
     try:

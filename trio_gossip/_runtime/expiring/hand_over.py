@@ -27,7 +27,9 @@ class DrainExpiring:
     """A flush that has all peers fetch what they lack, because this may be the last copy."""
 
     def __init__(self, host: Host, mesh: Mesh, readiness: Readiness) -> None:
-        self._host, self._mesh, self._readiness = host, mesh, readiness
+        self._host = host
+        self._mesh = mesh
+        self._readiness = readiness
         self._flushed = -1
         """The number of local writes before this drain's last hand-over, or -1."""
         readiness.listeners.append(self._readiness_changed)
@@ -43,7 +45,8 @@ class DrainExpiring:
 
     async def flush(self) -> None:
         """Hand the records over, or warn that no member keeps them."""
-        mesh, writes = self._mesh, self._mesh.replica.writes
+        mesh = self._mesh
+        writes = self._mesh.replica.writes
         is_kept = not mesh.replica.rows or await self._hand_over() or mesh.is_stored()
         if mesh.replica.shown and self.count() and not is_kept:
             self._host.bump("expiring_last_copy")
@@ -55,8 +58,11 @@ class DrainExpiring:
         self._flushed = writes
 
     async def _hand_over(self) -> bool:
-        mesh, senders = self._mesh, self._mesh.senders.values()
-        mark, seen, is_kept = mesh.offer(), -1, False
+        mesh = self._mesh
+        senders = self._mesh.senders.values()
+        mark = mesh.offer()
+        seen = -1
+        is_kept = False
         with trio.CancelScope() as silence:
             while True:
                 is_kept |= any(each.acked >= mark and _is_heir(each) for each in senders)
@@ -66,6 +72,7 @@ class DrainExpiring:
                     soon = trio.current_time() + MORE_COPIES_SECONDS
                     silence.deadline = min(silence.deadline, soon)
                 elif (chunks := sum(each.chunks for each in senders)) != seen:
-                    seen, silence.deadline = chunks, trio.current_time() + SILENCE_SECONDS
+                    seen = chunks
+                    silence.deadline = trio.current_time() + SILENCE_SECONDS
                 await mesh.progress.park()
         return is_kept

@@ -51,10 +51,14 @@ class ExpiringMaps:
         draining: Draining,
         watchers: StateChangesRegistry,
     ) -> None:
-        self._host, self._wall, self._watchers = host, wall, watchers
+        self._host = host
+        self._wall = wall
+        self._watchers = watchers
         self.mesh = mesh = Mesh(host, wall, readiness, self._publish)
-        self._replica, self._rows = mesh.replica, mesh.replica.rows
-        self.push, self.wrong_clocks = mesh.push, mesh.wrong_clocks
+        self._replica = mesh.replica
+        self._rows = mesh.replica.rows
+        self.push = mesh.push
+        self.wrong_clocks = mesh.wrong_clocks
         self._readiness = readiness
         readiness.listeners.append(mesh.wake)
         drain = DrainExpiring(host, mesh, readiness)
@@ -148,7 +152,8 @@ class ExpiringMaps:
             PeerUnreachableError: This member is isolated or refused, so peers may run without them.
             LocalProtocolError: A peer has no room for them, or this member has left or stopped.
         """
-        host, senders = self._host, self.mesh.senders.values()
+        host = self._host
+        senders = self.mesh.senders.values()
         await host.check_running()
         mark = self.mesh.mark()
         await trio.lowlevel.checkpoint()

@@ -68,7 +68,10 @@ class Mesh(Feature):
         readiness: Readiness,
         changed: Callable[[Changed], None],
     ) -> None:
-        self._host, self._wall, self._readiness, self._changed = host, wall, readiness, changed
+        self._host = host
+        self._wall = wall
+        self._readiness = readiness
+        self._changed = changed
         skew_ms = int(1000 * host.config.state_clock_skew)
         self.replica = Replica(host.config.name, skew_ms, threading.RLock(), host.bump)
         self.senders: dict[str, Sender] = {}
@@ -79,10 +82,13 @@ class Mesh(Feature):
         self._dialled: dict[str, tuple[Member, trio.CancelScope]] = {}
         self._is_used = False
         self._marks = 0
-        self._late_mark, self._late_until = 0, -math.inf
+        self._late_mark = 0
+        self._late_until = -math.inf
         self._missed: set[str] = set()
         """The peers that failed while this member was waiting for the keys."""
-        self._eldest = self._behind_at = self._due_ms = math.inf
+        self._eldest = math.inf
+        self._behind_at = math.inf
+        self._due_ms = math.inf
         self._sleep = trio.CancelScope()
 
     def wall_ms(self) -> float:
@@ -150,7 +156,8 @@ class Mesh(Feature):
                 self._follow(member.name)
 
     async def _run(self) -> None:
-        host, replica = self._host, self.replica
+        host = self._host
+        replica = self.replica
         host.turn(host.engine.add_capability, EXPIRING_IN_USE)
         while True:
             replica.collect(self.wall_ms())
@@ -216,7 +223,8 @@ class Mesh(Feature):
 
     def member_changed(self, event: MemberEvent) -> None:
         """Wait for the keys of a cluster that this member is new to, and follow its peers."""
-        member, me = event.member, self._host.engine.local
+        member = event.member
+        me = self._host.engine.local
         if supports(member, EXPIRING_IN_USE) and member.is_active and member.name != me.name:
             # A member that serves requests must not stop for each newcomer.
             is_news = not self._is_used or member.life < min(self._eldest, me.life)
@@ -247,7 +255,8 @@ class Mesh(Feature):
 
     def _follow(self, name: str) -> None:
         """Keep a connection to the current process of a peer, for as long as it is active."""
-        host, member = self._host, self._host.engine.member(name)
+        host = self._host
+        member = self._host.engine.member(name)
         member = member if member and member.is_active and name != host.config.name else None
         self.incapable.discard(name)
         if name in self._dialled:
@@ -272,10 +281,12 @@ class Mesh(Feature):
         return sender
 
     async def _dial(self, member: Member, sender: Sender, scope: trio.CancelScope) -> None:
-        host, (pause, longest) = self._host, REDIAL_SECONDS
+        host = self._host
+        (pause, longest) = REDIAL_SECONDS
         with scope:
             while True:
-                pump, seconds = Pump(sender), host.config.stream_timeout
+                pump = Pump(sender)
+                seconds = host.config.stream_timeout
                 sender.on_close = pump.scope.cancel
                 with pump.scope:
                     await pump.dial(host, member, EXPIRING_SERVICE, ignore, seconds=seconds)
@@ -290,7 +301,8 @@ class Mesh(Feature):
         if self._is_starting and not self._is_used:
             self._fall_behind()
         self.start()
-        receivers, receiver = self._intake.receivers, Receiver(self, source)
+        receivers = self._intake.receivers
+        receiver = Receiver(self, source)
         if source in receivers:
             receivers[source].close()
         receivers[source], pump = receiver, Pump(receiver)

@@ -55,7 +55,8 @@ class Beacons:
     def __init__(
         self, host: Host, locator: Locator, readiness: Readiness, finding: Finding
     ) -> None:
-        self._host, self._finding = host, finding
+        self._host = host
+        self._finding = finding
         self._readiness = readiness
         self._rate = TokenBucket(RESPONSES_PER_SECOND, RESPONSES_PER_SECOND)
         self.locator = locator
@@ -98,7 +99,8 @@ class Beacons:
     ) -> None:
         """Do the I/O of a survey of an IP address. The ports in ``refusing`` refuse this member."""
         nonce = os.urandom(8)  # whoever cannot read the query cannot forge a response
-        cluster, changed = self._host.engine.cluster_id, trio.lowlevel.ParkingLot()
+        cluster = self._host.engine.cluster_id
+        changed = trio.lowlevel.ParkingLot()
         forms = self._labels(is_public=is_seed)
 
         async def receive(socket: Queries) -> None:

@@ -87,8 +87,12 @@ class Finder(Feature):
         rpc: tuple[RpcClient, RpcServer],
         visit: Callable[[Address], Awaitable[JoinResult]],
     ) -> None:
-        self._host, self._readiness, self._draining, self._visit = host, readiness, draining, visit
-        self._is_native, locator = host.config.wire == "native", host.transport.locator
+        self._host = host
+        self._readiness = readiness
+        self._draining = draining
+        self._visit = visit
+        self._is_native = host.config.wire == "native"
+        locator = host.transport.locator
         self.peers = Peers(
             host.engine,
             locator.is_own if locator else lambda _: False,
@@ -97,7 +101,8 @@ class Finder(Feature):
         self.finding = Finding(
             self.peers, host.config, can_search=self._is_native and bool(locator)
         )
-        self.beacons = self._signpost = None
+        self.beacons = None
+        self._signpost = None
         if self._is_native and locator:
             self.beacons = Beacons(host, locator, readiness, self.finding)
             self._signpost = Signpost(host.transport, locator)
@@ -128,7 +133,8 @@ class Finder(Feature):
                         await trio.sleep_forever()
                     if self._pause.deadline <= trio.current_time() and not self._draining.is_over:
                         self._hold_signpost()
-                        now, is_established = trio.current_time(), self._is_established
+                        now = trio.current_time()
+                        is_established = self._is_established
                         await self._run_round(self.finding.due(now, is_established=is_established))
                         await self._check_lost()
                         self._check_users()
@@ -147,7 +153,8 @@ class Finder(Feature):
 
     def member_changed(self, event: MemberEvent) -> None:
         """Keep track of the other hosts, and take over the signpost of a neighbour that ends."""
-        peers, member = self.peers, event.member
+        peers = self.peers
+        member = event.member
         was_remote = member.name in peers.remote
         peers.update(member)
         self.finding.silence.record_member(member.address.host)
@@ -168,7 +175,8 @@ class Finder(Feature):
 
     @asynccontextmanager
     async def _ending_join(self) -> AsyncGenerator[None]:
-        finding, concluded = self.finding, trio.Event()
+        finding = self.finding
+        concluded = trio.Event()
 
         async def conclude(doubts: list[Place]) -> None:
             await self._run_round(doubts)
@@ -216,7 +224,8 @@ class Finder(Feature):
     def record_dial(self, target: Address, error: Exception | None) -> None:
         """Record the outcome of a join through a seed with a port."""
         if self._is_native:
-            place, is_named = self.finding.place(*target), self.peers.is_named
+            place = self.finding.place(*target)
+            is_named = self.peers.is_named
             place.is_unsure = False
             if setback_of(error).is_rejection:
                 place.record_failure(
@@ -240,7 +249,8 @@ class Finder(Feature):
 
     async def _search(self, place: Place, *, is_join: bool) -> Search:
         """Search a place, and join the members that it has."""
-        beacons, ended = self.beacons, trio.Semaphore(0)
+        beacons = self.beacons
+        ended = trio.Semaphore(0)
         plan = self._plan(place, self._host.config.stream_timeout if is_join else None)
         search = Search(place, self.peers, plan, is_join=is_join)
         refusing = [port for port, refusal in place.refusals.items() if refusal.is_certain]
@@ -301,7 +311,9 @@ class Finder(Feature):
 
         Each attempt would put a warning into that cluster's log, for ``rejoin_memory`` seconds.
         """
-        engine, beacons, ports = self._host.engine, self.beacons, set(seeds.member_ports())
+        engine = self._host.engine
+        beacons = self.beacons
+        ports = set(seeds.member_ports())
         lost = [each for each in engine.lost_addresses() if each.port in ports]
         if beacons is None or not lost:
             return
@@ -318,7 +330,9 @@ class Finder(Feature):
 
     def _check_users(self) -> None:
         """Warn if this member has no keys, and a member on its host belongs to another user."""
-        host, beacons, engine = self._host, self.beacons, self._host.engine
+        host = self._host
+        beacons = self.beacons
+        engine = self._host.engine
         is_open = beacons and beacons.is_automatic and not host.transport.is_protected
         if not (beacons and is_open) or self._users_checked == engine.version:
             return
@@ -336,7 +350,8 @@ class Finder(Feature):
 
     async def _judge(self) -> None:
         """Set or clear the hold of a member that its own cluster refuses, and log any change."""
-        finding, readiness = self.finding, self._readiness
+        finding = self.finding
+        readiness = self._readiness
         now = trio.current_time()
         refusal = finding.find_refusal(readiness.established_seconds, now)
         is_doubted = refusal is not None or finding.wait_seconds(now) > 0
@@ -355,7 +370,8 @@ class Finder(Feature):
         return b"yes" if self._is_established else b""
 
     async def _has_ready_peer(self) -> bool:
-        host, answers = self._host, list[bool]()
+        host = self._host
+        answers = list[bool]()
 
         async def ask(member: Member) -> None:
             with trio.move_on_after(host.config.stream_timeout), suppress(GossipError):

@@ -24,7 +24,8 @@ class Signpost:
     """One member's signpost, if it holds one."""
 
     def __init__(self, transport: Transport, locator: Locator) -> None:
-        self._transport, self._locator = transport, locator
+        self._transport = transport
+        self._locator = locator
         self._held: tuple[str, int] | None = None
         self._resources = ExitStack()
 

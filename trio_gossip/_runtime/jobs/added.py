@@ -32,7 +32,8 @@ class JobHandle:
     """
 
     def __init__(self, key: str, remove: Callable[[], None]) -> None:
-        self.key, self._remove = key, remove
+        self.key = key
+        self._remove = remove
 
     def __repr__(self) -> str:
         return f"<JobHandle {self.key!r}>"
@@ -49,7 +50,8 @@ class AddedJobs:
     """The jobs of ``add_cron``, ``add_every`` and ``add_singleton``."""
 
     def __init__(self, host: Host, jobs: Runners) -> None:
-        self._host, self._jobs = host, jobs
+        self._host = host
+        self._jobs = jobs
         self._scopes: dict[bytes, trio.CancelScope] = {}
         self._is_used = False
 
@@ -59,11 +61,13 @@ class AddedJobs:
         Raises:
             LocalProtocolError: The member has stopped, has the job already, or has too many.
         """
-        host, name = self._host, spec.name
+        host = self._host
+        name = spec.name
         host.own_thread.check()
         if host.stopped:
             raise ClusterStoppedError
-        job, earlier = self._jobs.board.jobs.get(name), self._scopes.get(name)
+        job = self._jobs.board.jobs.get(name)
+        earlier = self._scopes.get(name)
         is_called = job is not None and job.calls and not job.spec.is_added
         if is_called or (earlier is not None and not earlier.cancel_called):
             raise LocalProtocolError(f"this member already has the job {spec.key!r}")
@@ -99,7 +103,8 @@ class AddedJobs:
 
     async def _serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> None:
         """Make the call, and make it again after a pause for as long as it raises."""
-        failures, began = 0, 0.0
+        failures = 0
+        began = 0.0
 
         async def call() -> Any:
             nonlocal began

@@ -59,7 +59,8 @@ class JobCalls(ABC):
     _is_leaving = False
 
     def __init__(self, host: Host, wall: Callable[[], float]) -> None:
-        self._host, self._wall = host, wall
+        self._host = host
+        self._wall = wall
         self.board = Board(host.config.name, host.config.floor_silent, self._wall_us, self._notify)
         self.reports = Reports(host, self.wake)
         self.runs: dict[Job, RunState] = {}
@@ -102,8 +103,10 @@ class JobCalls(ABC):
         await self._wait_for_cancelled_call(spec)
         kind = PeriodicDuty if spec.schedule else OnceDuty if spec.is_once else SingletonDuty
         with logging_mistakes(spec.key):
-            duty, result = kind(self.board, spec, self.reports, trio.current_time()), None
-        job, place = duty.job, Place(self._lines[kind])
+            duty = kind(self.board, spec, self.reports, trio.current_time())
+            result = None
+        job = duty.job
+        place = Place(self._lines[kind])
         if spec.schedule:
             self.schedules[job] = duty
         if len(self.board.jobs) > MANY_JOBS and not self._had_many:
@@ -176,7 +179,9 @@ class JobCalls(ABC):
 
     async def _run(self, duty: Duty, function: Callable[[], Awaitable[Any]], place: Place) -> Any:
         """Call the function once. Log its error, and return that unless the job is a singleton."""
-        host, job, spec = self._host, duty.job, duty.spec
+        host = self._host
+        job = duty.job
+        spec = duty.spec
         if self.save is not None and spec.schedule:  # or a restart could repeat the period
             await self.save()
             if job.is_revoked or host.stopped:
@@ -184,20 +189,21 @@ class JobCalls(ABC):
         place.leave()
         period = None if duty.period is None else duty.period / 1e6
         run = self.runs[job] = RunState(spec, job if self._has_tokens else None, period)
-        outcome, failure, result = Outcome.INTERRUPTED, NO_FAILURE, None
+        outcome = Outcome.INTERRUPTED
+        failure = NO_FAILURE
+        result = None
         duty.begin(trio.current_time())
         if spec.schedule:
             host.bump("job_period")
-        if (tracer := TRACING.tracer) is not None:
-            start = partial(tracer.start_job, spec.key, host.config.name, period)
-            run.span = tracer.no_span() if spec.is_singleton else start()
+        self._start_span(run, spec, period)
         watch = partial(self._watch, duty, run)
         try:
             with run.scope, as_current(run):
                 value = await run.call(function, partial(self._insist, job, run), watch)
                 result = value if spec.is_singleton else None
         except Exception as error:
-            failure, result = Failure.of(error), error
+            failure = Failure.of(error)
+            result = error
             self._log_error(spec)
             if spec.again and not (run.scope.cancel_called or self._is_leaving):
                 await trio.sleep(SIGNAL_SECONDS)
@@ -223,6 +229,15 @@ class JobCalls(ABC):
             if run.defers_to_owner:
                 self.board.pass_on(job, to_owner=True)
         return result
+
+    def _start_span(self, run: RunState, spec: JobSpec, period: float | None) -> None:
+        tracer = TRACING.tracer
+        if tracer is None:
+            return
+        if spec.is_singleton:
+            run.span = tracer.no_span()
+        else:
+            run.span = tracer.start_job(spec.key, self._host.config.name, period)
 
     def _leave_thread(self, name: bytes, thread: Future[Any]) -> None:
         """Offer a job again only when the thread of its run has ended, so that none pile up."""

@@ -47,7 +47,10 @@ class JobCommands:
     """Both ends of ``trigger_job``, and ``forget_job``."""
 
     def __init__(self, host: Host, jobs: Runners, client: RpcClient, server: RpcServer) -> None:
-        self._host, self._jobs, self._board, self._client = host, jobs, jobs.board, client
+        self._host = host
+        self._jobs = jobs
+        self._board = jobs.board
+        self._client = client
         if not jobs.ranked:
             server.add(TRIGGER, self._respond, TRIGGERS_MAX)
 
@@ -60,7 +63,8 @@ class JobCommands:
         await self._host.check_running()
         if self._jobs.ranked:
             raise LocalProtocolError(f"wire={self._host.config.wire!r} keeps no records of jobs")
-        board, exact = self._board, job_name(key, tag_text(tag))
+        board = self._board
+        exact = job_name(key, tag_text(tag))
         self._jobs.sync_members()
         names = {*board.jobs, *board.tables.by_job, *filter(self._has_history, board.records.held)}
         if exact in names:
@@ -82,7 +86,8 @@ class JobCommands:
 
     async def trigger(self, name: bytes) -> None:
         """Have the runner run a periodic job, and wait for the run; see ``Cluster.trigger_job``."""
-        board, key = self._board, split_name(name)[0]
+        board = self._board
+        key = split_name(name)[0]
         with trio.move_on_after(max(self._host.config.job_patience, 1.0)) as searching:
             while True:
                 if name not in board.jobs and name not in board.tables.by_job:
@@ -134,7 +139,9 @@ class JobCommands:
 
     async def _respond(self, question: Question) -> bytes:
         """Respond with the record after the run, a zero for another kind of job, or nothing."""
-        job, ended, records = self._board.jobs.get(question.payload), trio.Event(), list["Record"]()
+        job = self._board.jobs.get(question.payload)
+        ended = trio.Event()
+        records = list["Record"]()
         if job is not None and job.spec.schedule is None:
             return b"\0"
         if job is None or not isinstance(duty := self._jobs.schedules.get(job), PeriodicDuty):
@@ -156,7 +163,8 @@ class JobCommands:
 
     async def forget(self, name: bytes) -> None:
         """Discard the history of a job that nobody offers; see ``Cluster.forget_job``."""
-        board, jobs = self._board, self._jobs
+        board = self._board
+        jobs = self._jobs
         with trio.move_on_after(_WITHDRAWAL_SECONDS):  # the job may just have been removed
             while name in board.jobs or name in board.tables.by_job:
                 await trio.sleep(_RETRY_SECONDS)

@@ -30,7 +30,9 @@ class JobsDrain:
     """An output of the drain: the records that peers have yet to acknowledge."""
 
     def __init__(self, host: Host, jobs: Runners, readiness: Readiness, draining: Draining) -> None:
-        self._host, self._jobs, self._draining = host, jobs, draining
+        self._host = host
+        self._jobs = jobs
+        self._draining = draining
         self._readiness = readiness
         self._timer: trio.CancelScope | None = None
         self._is_one_enough = False
@@ -64,7 +66,9 @@ class JobsDrain:
         self._is_flushed &= is_leaving
         if self._timer is not None and not is_leaving:
             self._timer.cancel()
-            self._timer, self._is_one_enough, self._stopped = None, False, []
+            self._timer = None
+            self._is_one_enough = False
+            self._stopped = []
         elif self._timer is None and is_leaving and self._jobs.board.running:
             self._timer = trio.CancelScope()
             if not self._host.stopped:

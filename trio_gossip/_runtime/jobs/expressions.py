@@ -30,7 +30,8 @@ def translate(expression: str) -> tuple[list[str], str | None]:
     Raises:
         ValueError: The expression has no such form. The message is a short phrase.
     """
-    text, zone = expression.strip().removeprefix("\ufeff"), None
+    text = expression.strip().removeprefix("\ufeff")
+    zone = None
     if match := _ZONE.match(text):
         text, zone = text[match.end() :], match[1]
     text = text.upper()
@@ -79,7 +80,8 @@ def _unwrapped(term: str, index: int) -> str:
     if match is None:
         return term
     start, stop = (int(it) if it.isdigit() else _NUMBERS.get(it, 0) for it in match.groups())
-    least, most = _FIRSTS[index], _FIRSTS[index] + _SIZES[index] - 1
+    least = _FIRSTS[index]
+    most = _FIRSTS[index] + _SIZES[index] - 1
     if start <= stop:
         return term
     if _FIELDS[index] == "day of the week" and start == 7:  # Sunday is 0 and 7

@@ -137,11 +137,14 @@ class JobFunction:
         self._function = partial(function, *args)
         forms = self._function, type(self._function.func).__call__
         self._is_async = any(map(inspect.iscoroutinefunction, forms))
-        self._threads, self._in_loop, self._context = threads, in_loop, context
+        self._threads = threads
+        self._in_loop = in_loop
+        self._context = context
 
     def check_arguments(self) -> None:
         """Raise TypeError if the function cannot be called with its arguments."""
-        function, args = self._function.func, self._function.args
+        function = self._function.func
+        args = self._function.args
         try:
             signature = signature_of(function, follow_wrapped=False)
         except (TypeError, ValueError):  # a built-in function

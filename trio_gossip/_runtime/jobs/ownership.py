@@ -52,7 +52,8 @@ class Ranking:
 
     def __init__(self, names: tuple[str, ...]) -> None:
         self.names = names
-        self._x = self._y = 0
+        self._x = 0
+        self._y = 0
         for index, name in enumerate(names):
             x, y = numbers(name)
             self._x |= x << _LANE * index
@@ -122,9 +123,11 @@ class Ownership(Feature):
 
     def _in_order_of_preference(self, names: list[str]) -> list[str]:
         """Return members on a ring, from a start that spreads all callers evenly around it."""
-        ours, members = numbers(self._host.config.name), self._host.engine.members()
+        ours = numbers(self._host.config.name)
+        members = self._host.engine.members()
         rank = sum(numbers(each.name) < ours for each in members)
-        ring, start = sorted(names, key=numbers), rank * len(names) // len(members)
+        ring = sorted(names, key=numbers)
+        start = rank * len(names) // len(members)
         return ring[start:] + ring[:start]
 
     def check_size(self, job: JobSpec) -> None:

@@ -42,6 +42,7 @@ class RankedCalls(JobCalls):
                     await trio.sleep_forever()
                 if spec.name not in self.board.jobs:  # other owners may have run the periods since
                     self.board.records.forget(spec.name)
-                me, now = self._host.engine.local, trio.current_time()
+                me = self._host.engine.local
+                now = trio.current_time()
                 self.board.set_members([me], lambda _: True, now, is_isolated=False)
                 return await self._serve(attrs.evolve(spec, majority_of=0), function)

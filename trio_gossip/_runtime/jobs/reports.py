@@ -45,7 +45,8 @@ class Reports:
     """The observer of a member's duties; see :class:`~trio_gossip.services._jobs.duty.Observer`."""
 
     def __init__(self, host: Host, wake: Callable[[], None]) -> None:
-        self._host, self.wake = host, wake
+        self._host = host
+        self.wake = wake
         self.silent_seeds: Callable[[], list[str]] = list
         self._unlogged: dict[str, _Missed | None] = {}
 

@@ -41,7 +41,9 @@ class JobRun:
     """
 
     def __init__(self, run: RunState, period: float | None) -> None:
-        self.key, self.period, self._run = run.key, period, run
+        self.key = run.key
+        self.period = period
+        self._run = run
 
     @property
     def token(self) -> int:
@@ -51,7 +53,8 @@ class JobRun:
         with the memberlist and Serf wire protocols.
         """
         if (job := self._run.job) is not None:
-            self._run.token, self._run.job = job.use_token(), None
+            self._run.token = job.use_token()
+            self._run.job = None
         return self._run.token
 
     @property
@@ -76,7 +79,10 @@ class RunState:
         self.span: Span | None = None
         self.stopping = threading.Event()
         self.is_singleton = spec.is_singleton
-        self.saw_stop = self.is_finished = self.has_timed_out = self.has_started = False
+        self.saw_stop = False
+        self.is_finished = False
+        self.has_timed_out = False
+        self.has_started = False
         self.outlives_exit = spec.is_added or not spec.is_singleton
         self.thread: Future[Any] | None = None
         """The end of the thread that the run waits for after its cancellation."""
@@ -84,7 +90,8 @@ class RunState:
         """The text of the run's cancellation: empty if there is none, and None if unknown."""
         self.received: set[str] = set()
         """The texts of the cancellations in the function that may have been the run's."""
-        self.checks_owners = self.defers_to_owner = False
+        self.checks_owners = False
+        self.defers_to_owner = False
         self.may_defer = bool(
             job and job.is_substitute and spec.is_singleton and not spec.is_sticky
         )
@@ -146,7 +153,8 @@ class RunState:
     def end(self) -> None:
         """Freeze the token, so that a thread that outlives the run cannot read a later token."""
         if (job := self.job) is not None:
-            self.token, self.job = job.token, None
+            self.token = job.token
+            self.job = None
 
 
 async def _run_in(scope: trio.CancelScope, helper: _Helper) -> None:
@@ -163,7 +171,8 @@ class _Watched(CoroutineProxy[Any]):
 
     def send(self, value: Any) -> Any:
         """Resume the function. Trio sends it an ``outcome.Error`` to raise an exception."""
-        run, error = self._run, getattr(value, "error", None)
+        run = self._run
+        error = getattr(value, "error", None)
         if isinstance(error, trio.Cancelled) and run.cause in (None, str(error)):
             run.received.add(str(error))
         return self._coroutine.send(value)
@@ -195,7 +204,8 @@ def record_owner_check(key: str, owners: Sequence[Member], local_name: str) -> N
     run = CURRENT_JOB.get(None)
     if run is not None and run.key == key:
         is_elsewhere = len(owners) == 1 and owners[0].name != local_name
-        run.checks_owners, run.defers_to_owner = True, run.may_defer and is_elsewhere
+        run.checks_owners = True
+        run.defers_to_owner = run.may_defer and is_elsewhere
 
 
 @contextmanager

@@ -72,7 +72,8 @@ class Runners(JobCalls, Feature):
         self._releasing: set[Job] = set()
         self._synced = (-1, False)
         self._isolation: trio.CancelScope | None = None
-        self._is_alone = self._is_watching = False
+        self._is_alone = False
+        self._is_watching = False
         self._precious: dict[bytes, str] = {}
         """The keys of the periodic jobs whose records matter across a full stop, by name."""
 
@@ -98,7 +99,8 @@ class Runners(JobCalls, Feature):
     @contextmanager
     def resting(self, spec: JobSpec) -> Generator[None]:
         """Keep a job between two calls without running it, or it would be listed as removed."""
-        board, name = self.board, spec.name
+        board = self.board
+        name = spec.name
         job = board.jobs.get(name)
         if self.ranked or (job.calls if job else len(board.jobs) >= ROWS_MAX):
             yield
@@ -116,10 +118,13 @@ class Runners(JobCalls, Feature):
 
     async def _report_obstacles(self) -> None:
         """Warn of the jobs that their options have kept from running for ``job_patience``."""
-        patience, since = max(self._host.config.job_patience, 1.0), dict["Job", float]()
+        patience = max(self._host.config.job_patience, 1.0)
+        since = dict["Job", float]()
         while True:
             await trio.sleep(patience / _CHECKS_PER_PATIENCE)
-            now, board, keys = trio.current_time(), self.board, dict[str, list[str]]()
+            now = trio.current_time()
+            board = self.board
+            keys = dict[str, list[str]]()
             found = {j: it for j in board.jobs.values() if j.calls and (it := board.obstacle(j))}
             since = {job: since.get(job, now) for job in found}
             for job, obstacle in found.items():
@@ -160,7 +165,8 @@ class Runners(JobCalls, Feature):
 
     def wake(self) -> None:
         """Schedule the board's next decision."""
-        host, self.is_due = self._host, False
+        host = self._host
+        self.is_due = False
         if host.stopped:
             return
         if host.engine.is_leaving:  # the engine accepts no commands, and peers ignore it
@@ -189,19 +195,22 @@ class Runners(JobCalls, Feature):
             self.is_due |= self._synced != (engine.version, engine.is_isolated)
 
     def _follow_isolation(self) -> None:
-        is_isolated, scope = self._host.engine.is_isolated, self._isolation
+        is_isolated = self._host.engine.is_isolated
+        scope = self._isolation
         if is_isolated and scope is None and not self._host.stopped:
             self._isolation = trio.CancelScope()
             self._host.nursery.start_soon(self._go_alone, self._isolation)
         elif scope is not None and not is_isolated:
             scope.cancel()
-            self._isolation, self._is_alone = None, False
+            self._isolation = None
+            self._is_alone = False
 
     async def _go_alone(self, scope: trio.CancelScope) -> None:
         """Stop waiting for the other members. An isolated member declares none of them failed."""
         with scope:
             await trio.sleep(self._host.config.job_patience)
-            self._is_alone, self._synced = True, (-1, False)
+            self._is_alone = True
+            self._synced = (-1, False)
             self.wake()
 
     def sync_members(self, port_closed: str | None = None) -> None:

@@ -76,7 +76,8 @@ class JobStatus:
 
 def statuses(board: Board, config: Config) -> list[JobStatus]:
     """Return the status of each job that is wanted, done, or has recently been in trouble."""
-    now, found = board.wall_us() / 1e6, list[JobStatus]()
+    now = board.wall_us() / 1e6
+    found = list[JobStatus]()
     for name in sorted({*board.tables.by_job, *board.jobs, *board.records.held}):
         status = status_of(board, config, name)
         ended = (status.last_start or 0.0) + (status.last_duration or 0.0)
@@ -89,14 +90,19 @@ def statuses(board: Board, config: Config) -> list[JobStatus]:
 
 def status_of(board: Board, config: Config, name: bytes) -> JobStatus:
     """Return the status of one job."""
-    tables, now, record = board.tables, board.wall_us() / 1e6, board.records[name]
-    others, job = tables.by_job.get(name, {}).items(), board.jobs.get(name)
+    tables = board.tables
+    now = board.wall_us() / 1e6
+    record = board.records[name]
+    others = tables.by_job.get(name, {}).items()
+    job = board.jobs.get(name)
     rows = {peer.member.name: row for peer, row in others if peer.leased_until is None}
     if name in tables.own:
         rows[config.name] = tables.own[name][1]
     runners = {who: row.token for who, row in rows.items() if row.flags & (RUNS | DONE) == RUNS}
     has_returned = record.is_done or any(row.flags & DONE for row in rows.values())
-    mark, start, result = record.mark, record.start, record.result
+    mark = record.mark
+    start = record.start
+    result = record.result
     due = mark.due / 1e6 if 0 < mark.due < TIME_MAX else None
     if start.serial > mark.serial:  # the key is no longer that of a periodic job
         due = None

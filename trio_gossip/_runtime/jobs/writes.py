@@ -49,7 +49,8 @@ class HandoverWrites:
 
     def is_needed(self) -> bool:
         """Return whether state has changed recently, on this member or on the previous runner."""
-        state, now = self._state, self._driver.engine.time
+        state = self._state
+        now = self._driver.engine.time
         return any(
             state.replica(scope).terms and now - plane.changed_at < RECENT_SECONDS
             for scope, plane in zip(Scope, state.planes, strict=True)
@@ -57,7 +58,8 @@ class HandoverWrites:
 
     async def flush(self, successors: Callable[[], list[str]]) -> bool:
         """Send the current state to a job's successors; return False if the first lacks it."""
-        after, flushed = self._exchanges, set[str]()
+        after = self._exchanges
+        flushed = set[str]()
         with trio.move_on_after(FLUSH_SECONDS):
             # The line of succession may change while we wait.
             while names := [name for name in successors() if name not in flushed]:

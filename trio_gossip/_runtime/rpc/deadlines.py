@@ -26,7 +26,8 @@ class Deadline:
     unresponsive: str | None = None
 
     def __init__(self, name: str, seconds: float) -> None:
-        self._name, self._seconds = name, seconds
+        self._name = name
+        self._seconds = seconds
         self.at = trio.current_time() + seconds
 
     def error(self) -> CallTimeoutError:

@@ -144,7 +144,8 @@ class StoreFile:
         self._tables = tables
         self._identity: bytes | None = None
         self._cursor = 0
-        self.is_checked = self.was_emptied = False
+        self.is_checked = False
+        self.was_emptied = False
         self.replacements = 0
 
     @property
@@ -158,7 +159,8 @@ class StoreFile:
             self._follow(None, 0, is_empty=True)
             self.is_checked = True
             return {}, True
-        cursor, columns = None, list[Any]()
+        cursor = None
+        columns = list[Any]()
         with self._transaction(is_writing=False) as database:
             last_id = self._identify(database)
             if not (self.is_checked or self._cursor):
@@ -198,7 +200,8 @@ class StoreFile:
                 database.execute(*statement)
             ((new_last_id,),) = database.execute(_LAST_ID).fetchall()
             database.execute("COMMIT")
-        self._identity, self.is_checked = identity, True
+        self._identity = identity
+        self.is_checked = True
         if self._cursor == last_id:  # no other process has written, so there is nothing to read
             self._cursor = new_last_id
         return True
@@ -261,7 +264,9 @@ class StoreFile:
         if identity != self._identity or last_id < self._cursor:
             self.was_emptied = is_empty
             self.replacements += self.exists
-            self._identity, self._cursor, self.is_checked = identity, 0, False
+            self._identity = identity
+            self._cursor = 0
+            self.is_checked = False
 
     def _create(self, database: sqlite3.Connection) -> bytes:
         identity = os.urandom(8)
@@ -277,7 +282,8 @@ class StoreFile:
             by_table.setdefault(name, []).extend((key, _seal(name.encode() + key, record)))
         for name, values in by_table.items():
             # Python 3.12 before 3.12.4 warns of numbered parameters, so the name is a literal.
-            tab, is_max = "'" + name.replace("'", "''") + "'", self._tables[name].merge is max
+            tab = "'" + name.replace("'", "''") + "'"
+            is_max = self._tables[name].merge is max
             merged = "max(record, column2)" if is_max else _MERGED.format(tab=tab)
             for start in range(0, len(values), 2 * _STATEMENT_ROWS):
                 part = values[start : start + 2 * _STATEMENT_ROWS]
@@ -311,7 +317,8 @@ def _merge(
 def _parse_page(tables: str, keys: str, lengths: str, records: bytes) -> dict[str, list[Row]]:
     """Split the concatenated columns of some rows, and check each row."""
     rows: defaultdict[str, list[Row]] = defaultdict(list)
-    data, start = a2b_hex(records) if _NEEDS_HEX else records, 0
+    data = a2b_hex(records) if _NEEDS_HEX else records
+    start = 0
     ends = accumulate(map(int, lengths.split(",")))
     for table, key, end in zip(tables.split(","), map(a2b_hex, keys.split(",")), ends, strict=True):
         if crc32(data[start:end], crc32(table.encode() + key)) != _INTACT:

@@ -21,7 +21,8 @@ JOBS: Final = "jobs"
 
 def add_job_records(host: Host, jobs: Runners, keeper: Keeper) -> None:
     """Keep a member's job records in its store."""
-    records, backlog = jobs.board.records, keeper.backlog
+    records = jobs.board.records
+    backlog = keeper.backlog
 
     def load(rows: list[Row], is_running: bool) -> None:
         for key, row in rows:

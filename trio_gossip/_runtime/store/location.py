@@ -75,7 +75,9 @@ class _Transactions:
     def in_child(self) -> None:
         if self.descriptor is not None:
             os.close(self.descriptor)
-        self.lock, self.descriptor, self._forking = threading.Lock(), None, None
+        self.lock = threading.Lock()
+        self.descriptor = None
+        self._forking = None
 
 
 _transactions: Final = _Transactions()

@@ -82,7 +82,8 @@ class Backlog:
         self._writes: dict[tuple[str, str], bytes] = {}
         self._removals: dict[tuple[str, str], bytes] = {}
         self._notes: dict[tuple[str, str], bytes] = {}
-        self.added = self.skipped = 0
+        self.added = 0
+        self.skipped = 0
 
     def __len__(self) -> int:
         return len(self._writes) + len(self._removals)
@@ -116,7 +117,9 @@ class Backlog:
 
     def take(self) -> Batch:
         """Remove and return the changes for one transaction."""
-        room, removals, writes = BATCH_BYTES_MAX, list[Change](), list[Change]()
+        room = BATCH_BYTES_MAX
+        removals = list[Change]()
+        writes = list[Change]()
         with self._lock:
             # A record that moves to another table must not be removed before it is written there.
             for queued, changes in ((self._writes, writes), (self._removals, removals)):

@@ -60,11 +60,16 @@ class Writer:
         self._backlog = backlog
         self.page: dict[str, list[Row]] | None = None
         self.error: Exception | None = None
-        self.steps = self.failures = self.saved = self.reads_done = self.accepted = 0
+        self.steps = 0
+        self.failures = 0
+        self.saved = 0
+        self.reads_done = 0
+        self.accepted = 0
         self.reads_wanted = 1
         self._read_in = 0.0
         self._locked = 0
-        self._is_writable = self._is_behind = False
+        self._is_writable = False
+        self._is_behind = False
 
     def step(self) -> float:
         """Read and write what is due, and return the seconds until the next step."""
@@ -84,7 +89,8 @@ class Writer:
         return pause
 
     def _fail(self, error: Exception) -> float:
-        self.error, self._is_writable = error, False
+        self.error = error
+        self._is_writable = False
         self.failures += 1
         if isinstance(error, UnusableError):
             return RECHECK_SECONDS
@@ -97,16 +103,19 @@ class Writer:
             rows, is_last = self._file.read()
             self.page = rows or None
             if is_last:
-                self.reads_done, self._read_in = wanted, READ_SECONDS
+                self.reads_done = wanted
+                self._read_in = READ_SECONDS
 
     def _write(self) -> None:
-        file, backlog = self._file, self._backlog
+        file = self._file
+        backlog = self._backlog
         if not file.is_checked or self.accepted != file.replacements:
             return
         # Without changes, a transaction still shows early whether the file can be written.
         if self._is_writable and file.exists and not backlog:
             return
-        batch, is_written = backlog.take(), False
+        batch = backlog.take()
+        is_written = False
         try:
             is_written = file.write(batch)
         finally:
@@ -115,7 +124,8 @@ class Writer:
         self._is_behind = not batch.completes
         if is_written:
             self.saved = max(self.saved, batch.completes)
-            self.error, self._is_writable = None, True
+            self.error = None
+            self._is_writable = True
 
 
 def describe_failure(error: Exception) -> str:
@@ -164,7 +174,8 @@ class WriterTask:
     """A stand-in for :class:`WriterThread` in virtual time, where the database is in memory."""
 
     def __init__(self, step: Callable[[], float], stepped: Callable[[], object]) -> None:
-        self._scope, self._pause = trio.CancelScope(), trio.CancelScope()
+        self._scope = trio.CancelScope()
+        self._pause = trio.CancelScope()
         trio.lowlevel.spawn_system_task(self._run, step, stepped)
 
     async def _run(self, step: Callable[[], float], stepped: Callable[[], object]) -> None:

@@ -37,8 +37,11 @@ class _Paced:
     """An action that runs soon after each request, but pauses for the seconds that it returns."""
 
     def __init__(self, host: Host, action: Callable[[], float]) -> None:
-        self._host, self._action = host, action
-        self._is_requested = self._is_running = self.is_pausing = False
+        self._host = host
+        self._action = action
+        self._is_requested = False
+        self._is_running = False
+        self.is_pausing = False
 
     def request(self) -> None:
         self._is_requested = True
@@ -48,16 +51,20 @@ class _Paced:
 
     async def _run(self) -> None:
         while self._is_requested:
-            self._is_requested, self.is_pausing = False, True
+            self._is_requested = False
+            self.is_pausing = True
             await trio.sleep(self._action())
-        self._is_running = self.is_pausing = False
+        self._is_running = False
+        self.is_pausing = False
 
 
 class Announcer:
     """The sender of subscription changes: at once in a small cluster, and otherwise in rounds."""
 
     def __init__(self, host: Host, subscriber: Subscriber, hints: Hints) -> None:
-        self._host, self._subscriber, self._hints = host, subscriber, hints
+        self._host = host
+        self._subscriber = subscriber
+        self._hints = hints
         self._to_all = _Paced(host, self._announce_to_all)
         self._round = _Paced(host, self._announce_round)
         self._to_older = _Paced(host, self._announce_to_older)

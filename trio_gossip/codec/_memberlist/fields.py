@@ -87,8 +87,12 @@ def claim(mapping: Any, name: bytes) -> tuple[int, str, Address, bytes, bytes]:
     There must be six version bytes: a member without them would break every later join.
     """
     get = mapping.get
-    raw_name, meta, versions = get(name), get(b"Meta") or b"", get(b"Vsn")
-    host, port, incarnation = get(b"Addr"), get(b"Port"), get(b"Incarnation")
+    raw_name = get(name)
+    meta = get(b"Meta") or b""
+    versions = get(b"Vsn")
+    host = get(b"Addr")
+    port = get(b"Port")
+    incarnation = get(b"Incarnation")
     if (
         type(raw_name) is type(meta) is type(versions) is type(host) is bytes
         and type(port) is type(incarnation) is int

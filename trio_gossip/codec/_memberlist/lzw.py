@@ -61,8 +61,11 @@ class Expander:
         """
         table = [bytes((value,)) for value in range(256)] + [b"", b""]
         long: dict[int, tuple[int, int]] = {}
-        width, bits, bit_count = 9, 0, 0
-        last, last_code = b"", 0
+        width = 9
+        bits = 0
+        bit_count = 0
+        last = b""
+        last_code = 0
         out = bytearray()
         while True:
             data, self._data = self._data, b""
@@ -81,7 +84,8 @@ class Expander:
                 elif code == _CLEAR:
                     del table[258:]
                     long.clear()
-                    width, last = 9, b""
+                    width = 9
+                    last = b""
                     continue
                 elif code == _END:
                     self.has_ended = True
@@ -99,7 +103,8 @@ class Expander:
                 # The compressor's table is one entry ahead of this table.
                 if len(table) + 1 > 1 << width < _CODES_MAX:
                     width += 1
-                last, last_code = entry, code
+                last = entry
+                last_code = code
                 if len(out) >= self._wanted:
                     yield bytes(out)
                     out.clear()

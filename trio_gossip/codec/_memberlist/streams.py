@@ -164,7 +164,8 @@ class StreamReader:
                 if not data:
                     return frames
         except (ValueError, UnpackException) as error:
-            self._unpacker, self._fed = unpacker(2 * VALUE_BYTES_MAX), 0
+            self._unpacker = unpacker(2 * VALUE_BYTES_MAX)
+            self._fed = 0
             if isinstance(error, DecodeError):
                 raise
             raise DecodeError("msgpack") from None

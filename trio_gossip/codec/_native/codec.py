@@ -204,9 +204,11 @@ def _packet_count(data: bytes) -> tuple[int, int]:
     """
     if len(data) < 3:
         raise DecodeError("cbor")
-    items, start = data[0] - 0x80, 1
+    items = data[0] - 0x80
+    start = 1
     if data[0] == 0x98:
-        items, start = data[1], 2
+        items = data[1]
+        start = 2
     elif items > 23:
         items = 0
     if not 2 <= items <= PARTS_MAX + 1:

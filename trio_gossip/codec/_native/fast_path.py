@@ -57,7 +57,8 @@ def read_probe(data: bytes, start: int) -> Ping | Ack | None:
         names = rest[:-10].decode("latin-1")
         if names and names.isascii() and names.isprintable():
             size = rest[0] - 0x60
-            target, source = names[1 : size + 1], names[size + 2 :]
+            target = names[1 : size + 1]
+            source = names[size + 2 :]
             if 0 < size < 24 and 0 < len(source) < 24 and rest[size + 1] == 0x60 + len(source):
                 return Ping(number, target, source, None, rest[-8:])
     return None
@@ -70,7 +71,8 @@ def read_updates(data: bytes, start: int, count: int) -> list[Message] | None:
     shortest encoding for 24 to 255 bytes).
     """
     messages: list[Message] = []
-    unpack, last = _UPDATE.unpack_from, len(data) - _UPDATE.size
+    unpack = _UPDATE.unpack_from
+    last = len(data) - _UPDATE.size
     for _ in range(count):
         if start > last:
             return None

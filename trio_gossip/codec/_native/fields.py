@@ -197,13 +197,16 @@ def _ipv6_text(value: bytes) -> str:
     if numbers.count(0) < 2:
         return text
     words = text.split(":")
-    best, longest, start = 0, 1, 0
+    best = 0
+    longest = 1
+    start = 0
     while start < 8:
         end = start
         while end < 8 and not numbers[end]:
             end += 1
         if end - start > longest:
-            best, longest = start, end - start
+            best = start
+            longest = end - start
         start = end + 1
     if longest == 1:
         return text

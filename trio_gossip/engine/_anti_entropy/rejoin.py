@@ -213,7 +213,8 @@ class Rejoin:
         back accepts a new connection immediately, whereas the old dial succeeds only when the
         kernel retransmits, which may be 16 seconds later.
         """
-        streams, before = self._push_pull.streams, self._dialling.get(address)
+        streams = self._push_pull.streams
+        before = self._dialling.get(address)
         if before is not None:
             if streams.is_connected(before) or before in self._context.outbox.commands.values():
                 return False

@@ -164,7 +164,8 @@ class SessionHost:
 
     def describe_versions(self, name: str, versions: bytes) -> str:
         """Describe a peer's protocol versions and ours, for an error about incompatibility."""
-        local, highest = self._context.config.versions, highest_protocol(versions)
+        local = self._context.config.versions
+        highest = highest_protocol(versions)
         return (
             f"{name} speaks protocol {versions[2]} of {versions[0]} to {highest}, user protocol"
             f" {versions[5]}; {self._context.name} speaks {local.protocol} of"

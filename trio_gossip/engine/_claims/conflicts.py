@@ -188,12 +188,14 @@ class Takeover:
             self.forget(name)
 
     def _probe_ended(self, name: str, has_answered: bool) -> None:
-        pending, entry = self._pending.pop(name), self._context.table.get(name)
+        pending = self._pending.pop(name)
+        entry = self._context.table.get(name)
         assert entry is not None, "a verification outlived its entry"
         (self._answered if has_answered else self._silent)(pending, entry)
 
     def _silent(self, pending: _Pending, entry: Entry) -> None:
-        context, claim = self._context, pending.claim
+        context = self._context
+        claim = pending.claim
         if claim.incarnation <= entry.proven:
             return  # A claim at least as new has arrived in the meantime.
         if self._is_elsewhere(pending, entry):
@@ -214,7 +216,9 @@ class Takeover:
         return member.is_active and member.address not in (pending.old, pending.claim.address)
 
     def _answered(self, pending: _Pending, entry: Entry) -> None:
-        context, claim, name = self._context, pending.claim, pending.claim.name
+        context = self._context
+        claim = pending.claim
+        name = pending.claim.name
         if entry.member.address != pending.old:
             if claim.incarnation > entry.proven and self._is_elsewhere(pending, entry):
                 self._start(claim, pending.names, entry.member, may_announce=pending.may_announce)

@@ -50,10 +50,12 @@ class LeaveNotice(Probe):
     def __init__(self, probes: ProbeTable, member: Member, changed: Callable[[], None]) -> None:
         super().__init__(probes, member.name, member.address)
         self._changed = changed
-        self.is_acked = self.is_gone = False
+        self.is_acked = False
+        self.is_gone = False
 
     def step(self) -> None:
-        context, sequence = self._context, self.number()
+        context = self._context
+        sequence = self.number()
         if sequence is not None:
             message = Leave(sequence, context.me.member.incarnation, context.name)
             context.outbox.packet(self.address, self.name, message)

@@ -197,7 +197,8 @@ class Refutation:
         """Emit a ``NameConflict`` event, at most once per ``CONFLICT_QUIET`` for each claimant."""
         context = self._context
         key = (existing.name, other)
-        reported, since = self._reported, context.now - CONFLICT_QUIET
+        reported = self._reported
+        since = context.now - CONFLICT_QUIET
         if reported.get(key, -math.inf) > since:
             return
         if len(reported) >= CONFLICTS_MAX and next(iter(reported.values())) > since:

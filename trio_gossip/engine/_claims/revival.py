@@ -280,7 +280,9 @@ class RevivalCheck:
         The member's own claim may have arrived with the ack, if the byte allowance covered both.
         The stored claim is therefore applied only if it is still newer than the table.
         """
-        context, name, claim = self._context, probe.name, probe.claim
+        context = self._context
+        name = probe.name
+        claim = probe.claim
         if claim is None:
             # There is no stored claim, so only the member's refutation can give its incarnation.
             return
@@ -310,7 +312,8 @@ class RevivalCheck:
 
     def member_changed(self, member: Member, was: MemberState | None) -> None:
         """Record joins, returns, and failures that occur soon after a join."""
-        now, name = self._context.now, member.name
+        now = self._context.now
+        name = member.name
         if member.is_active:
             self._appeared.put(name, now, BACK_MAX)
             if was is MemberState.FAILED:

@@ -97,7 +97,8 @@ class Claims:
         started, in which the member's own claim is not limited.
         """
         context = self._context
-        whole, jump = context.traits.accusation_whole, context.traits.accusation_jump
+        whole = context.traits.accusation_whole
+        jump = context.traits.accusation_jump
         if type(claim) is Alive:
             whole = jump = INCARNATION_JUMP_MAX
         if claim.incarnation <= whole:
@@ -203,7 +204,8 @@ class Claims:
 
     def accept(self, claim: Alive, reason: Reason) -> None:
         """Apply and gossip a newer alive claim, for a known or a new member."""
-        writer, entry = self._writer, self._context.table.get(claim.name)
+        writer = self._writer
+        entry = self._context.table.get(claim.name)
         if (
             entry
             and entry.member.features
@@ -284,7 +286,8 @@ class Claims:
         self._suspect(suspicion, entry, Reason.PROBE_FAILED)
 
     def _suspect(self, suspicion: BaseSuspicion, entry: Entry, reason: Reason) -> None:
-        name, now = entry.member.name, self._context.now
+        name = entry.member.name
+        now = self._context.now
         self.suspicions[name] = suspicion
         suspect = with_state(entry.member, MemberState.SUSPECT, suspicion.incarnation)
         update = None if suspicion.private else suspicion.accusation(name, now)
@@ -303,7 +306,8 @@ class Claims:
         return suspicion is not None and suspicion.private
 
     def _ended(self, claim: Dead, entry: Entry, origin: Origin) -> None:
-        context, member = self._context, entry.member
+        context = self._context
+        member = entry.member
         if claim.is_goodbye:  # A member's own leave overrides earlier accusations by others.
             left = with_state(member, MemberState.LEFT, claim.incarnation)
             self._writer.write(left, Reason.GOODBYE, claim)

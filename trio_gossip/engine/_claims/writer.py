@@ -135,7 +135,9 @@ class TableWriter:
         - Emit the events for the application.
         - Notify the followers.
         """
-        context, name, state = self._context, member.name, member.state
+        context = self._context
+        name = member.name
+        state = member.state
         entry = context.table.get(name)
         before = None if entry is None else entry.member
         held = before or context.table.tombstone(name, now=context.now)
@@ -186,7 +188,8 @@ class TableWriter:
         if moved or before.meta != member.meta or before.versions != member.versions:
             context = self._context
             context.table.version += 1
-            version, score = context.table.version, context.awareness.score
+            version = context.table.version
+            score = context.awareness.score
             context.outbox.notify(
                 MemberUpdated(member, version, reason, health_score=score, previous=before)
             )

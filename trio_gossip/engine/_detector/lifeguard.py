@@ -53,7 +53,8 @@ class LifeguardProbe(DetectorProbe):
 
     def start(self) -> None:
         """Send the direct ping, with the accusation if the target is a suspect (buddy system)."""
-        context, target = self._context, self.target
+        context = self._context
+        target = self.target
         self.wait(min(context.now + context.config.probe_timeout, self._ends))
         if target.state is MemberState.SUSPECT:
             self.ping(Suspect(target.incarnation, target.name, context.name))

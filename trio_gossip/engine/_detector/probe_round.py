@@ -142,7 +142,8 @@ class ProbeRound(DetectorProbe):
         self._used: Collection[str] = ()
         self.accused = accused
         self.own = Evidence.SILENT
-        self.lifeline_broke = self.closed = False
+        self.lifeline_broke = False
+        self.closed = False
         self.silent_for = 0.0
 
     def start(

@@ -189,7 +189,8 @@ class Reach:
     @property
     def _quorum(self) -> int:
         """Return the number of members that must agree on a problem."""
-        table, is_remote = self._context.table, self._context.is_remote
+        table = self._context.table
+        is_remote = self._context.is_remote
         afar = (each for each in table if each.member.is_active and is_remote(each.member.address))
         return len([*islice(afar, WITNESSES)]) or min(WITNESSES, table.active - 1)
 

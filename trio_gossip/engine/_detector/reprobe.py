@@ -81,7 +81,8 @@ class Reprobe(Probe):
         self._listener = listener
         self._entry = entry
         self._suspicion = suspicion
-        self._pings = self._rechecks = 0
+        self._pings = 0
+        self._rechecks = 0
         self.heard = -math.inf
         self.recheck: ProbeRound | None = None
 
@@ -97,7 +98,8 @@ class Reprobe(Probe):
         Every second ping to a public suspect is accompanied by a stream ping. That reveals whether
         a stalled process has since exited, or a silent host has begun to accept connections.
         """
-        context, is_private = self._context, self._suspicion.private
+        context = self._context
+        is_private = self._suspicion.private
         pause = context.config.reprobe
         if is_private:
             pause /= 2 if self._pings < FAST_PINGS else 1
@@ -143,7 +145,8 @@ class Reprobe(Probe):
 
     def start_recheck(self) -> None:
         """Probe through new intermediaries, to decide whether to gossip the suspicion."""
-        suspicion, member = self._suspicion, self._entry.member
+        suspicion = self._suspicion
+        member = self._entry.member
         probe = ProbeRound(
             self._probes, self._claims, member, suspicion.incarnation, self._recheck_ended
         )
@@ -159,7 +162,8 @@ class Reprobe(Probe):
 
     def _recheck_ended(self, probe: ProbeRound, outcome: Outcome) -> None:
         self.recheck = None
-        suspicion, guard = self._suspicion, self._context.guard
+        suspicion = self._suspicion
+        guard = self._context.guard
         if outcome is Outcome.ANSWERED:
             self._claims.clear_suspicion(self.name, Reason.ANSWERED)
             return

@@ -239,7 +239,8 @@ class PingResponder:
         self, request: IndirectPing, to: Address, slot_key: Address | None, found: Evidence | None
     ) -> None:
         """Free the requester's slot, and send the ack or nack."""
-        context, name = self._context, request.target
+        context = self._context
+        name = request.target
         self._relays[slot_key] -= 1
         if not self._relays[slot_key]:
             del self._relays[slot_key]

@@ -176,7 +176,8 @@ class SuspicionTracker(SuspicionPolicy):
         verdict = Dead(member.incarnation, member.name, context.name)
         self._claims.fail(verdict, Reason.ENDED)
         for peer in context.peers(DIRECT_NOTIFY_MAX):
-            address, name = peer.member.address, peer.member.name
+            address = peer.member.address
+            name = peer.member.name
             context.outbox.packet(address, name, accusation, verdict, piggyback=False)
         context.skip_eager_copies(member.name)
 

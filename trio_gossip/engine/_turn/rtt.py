@@ -63,7 +63,8 @@ class RoundTrips:
                 del self._sorted[bisect_left(self._sorted, self._window.popleft())]
         known = self._peers.pop(name, None)
         if known is None:
-            smooth, spread = seconds, seconds / 2
+            smooth = seconds
+            spread = seconds / 2
             if len(self._peers) >= PEERS_MAX:
                 del self._peers[next(iter(self._peers))]
         else:

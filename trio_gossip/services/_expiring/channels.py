@@ -69,7 +69,8 @@ class Local(Protocol):
 
 def take_batch(rows: Iterator[bytes]) -> bytes:
     """Return the next rows as the body of one message, or nothing at their end."""
-    batch, size = list[bytes](), 0
+    batch = list[bytes]()
+    size = 0
     while size < BATCH_BYTES and (row := next(rows, None)):
         batch.append(row)
         size += len(row)

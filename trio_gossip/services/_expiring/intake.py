@@ -38,10 +38,12 @@ class Intake:
 
     def advance(self, now: float) -> float:
         """Start a comparison if one is due, and return the time at which to call again."""
-        receivers, current = self.receivers, self._current
+        receivers = self.receivers
+        current = self._current
         if current and current.is_comparing and not current.is_closed:
             if current.chunks != self._chunks:
-                self._chunks, self._progress_at = current.chunks, now
+                self._chunks = current.chunks
+                self._progress_at = now
             if now < self._progress_at + STALL_SECONDS:
                 return self._progress_at + STALL_SECONDS
         due = [each for each in receivers.values() if each.phase is Phase.DUE]
@@ -51,7 +53,8 @@ class Intake:
         if not due:
             return now + COMPARE_SECONDS
         self._current = receivers[due[0].peer] = receivers.pop(due[0].peer)
-        self._chunks, self._progress_at = self._current.chunks, now
+        self._chunks = self._current.chunks
+        self._progress_at = now
         self.bump("expiring_comparisons")
         self._current.compare()
         return now + STALL_SECONDS

@@ -79,11 +79,14 @@ class Replica:
         lock: AbstractContextManager[object],
         bump: Callable[[str], None] = ignore,
     ) -> None:
-        self._name, self.lock, self.bump = name, lock, bump
+        self._name = name
+        self.lock = lock
+        self.bump = bump
         self.skew_ms = skew_ms
         self.rows: dict[str, bytes] = {}
         self.usage: defaultdict[str, Usage] = defaultdict(Usage)
-        self.size = self.writes = 0
+        self.size = 0
+        self.writes = 0
         self.kept: Callable[[str, bytes], None] = ignore
         self.dropped: Callable[[str, bytes], None] = ignore
         self.shown: dict[str, bytes] = {}
@@ -109,7 +112,8 @@ class Replica:
             LocalProtocolError: A limit is reached. Nothing has changed.
         """
         with self.lock:
-            held, clock = self.rows.get(slot), self._clock
+            held = self.rows.get(slot)
+            clock = self._clock
             held_stamp, _, held_keep, *_ = HEAD.unpack_from(held or bytes(HEAD.size))
             clock.rewind(int(now_ms))
             clock.advance(now_ms)
@@ -248,7 +252,8 @@ class Replica:
 
     def sums(self, cut_ms: int) -> list[int]:
         """Return each bucket's digest, without the rows whose keeping ends before ``cut_ms``."""
-        counts, sums = (cut_ms << 64).__le__, [0] * BUCKETS
+        counts = (cut_ms << 64).__le__
+        sums = [0] * BUCKETS
         with self.lock:
             for at, terms in self._terms.items():
                 sums[at] = sum(filter(counts, terms.values())) & SUM_MASK

@@ -24,7 +24,8 @@ _SLOT_END: Final = HEAD.size + MAP_NAME_BYTES_MAX + 1 + KEY_BYTES_MAX
 
 def encode_row(slot: str, writer: str, value: bytes, times: tuple[int, int, int]) -> bytes:
     """Encode a row. A *slot* is a map's name, a zero and a key; ``times`` start ``HEAD``."""
-    where, who = slot.encode(), writer.encode()
+    where = slot.encode()
+    who = writer.encode()
     start = HEAD.size + len(where) + len(who)
     head = HEAD.pack(*times, start - len(who), start, start + len(value))
     return b"".join((head, where, who, value))

@@ -95,9 +95,12 @@ class Finding:
     """
 
     def __init__(self, peers: Peers, config: Config, *, can_search: bool) -> None:
-        self._peers, self._config, self._can_search = peers, config, can_search
+        self._peers = peers
+        self._config = config
+        self._can_search = can_search
         self.rng = random.Random(config.seed)
-        self.stage, self.standing = Stage.NEW, Standing.ACCEPTED
+        self.stage = Stage.NEW
+        self.standing = Standing.ACCEPTED
         self.joins = 0
         self.own_host: Place | None = None
         self.silence = Silence(peers)
@@ -214,7 +217,8 @@ class Finding:
     def judge(self, refusal: Refusal | None, now: float, *, is_supported: bool) -> None:
         """Set the standing. ``is_supported`` says that this member or one of its peers is ready."""
         if is_supported and self._peers.table.active > 1:
-            self.standing, self._wait_until = Standing.SPLIT, -math.inf
+            self.standing = Standing.SPLIT
+            self._wait_until = -math.inf
         elif refusal is not None and refusal.is_certain:
             self.standing = Standing.REFUSED
             if refusal.is_lasting:

@@ -51,7 +51,9 @@ class Peers:
     def __init__(
         self, table: Table, listens_on: Callable[[str], bool], is_local: Callable[[str], bool]
     ) -> None:
-        self.table, self._listens_on, self.is_local = table, listens_on, is_local
+        self.table = table
+        self._listens_on = listens_on
+        self.is_local = is_local
         self.remote: set[str] = set()
         self._own: dict[str, bool] = {}
         self._tokens: tuple[int, dict[bytes, str]] = (-1, {})

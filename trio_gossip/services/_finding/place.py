@@ -208,7 +208,8 @@ class Place:
         is_named: bool,
     ) -> None:
         """Record that a process could not be joined. ``beacon`` is None if it was silent."""
-        setback, text = setback_of(error), str(error)
+        setback = setback_of(error)
+        text = str(error)
         self.unanswered.add(port)
         if setback is Setback.BUSY:
             self.refusals.pop(port, None)
@@ -216,7 +217,8 @@ class Place:
         # The user has to hear of a seed with a port in another cluster, but that is no refusal.
         is_rejection = setback is Setback.REJECTED or (setback.is_rejection and not self.port)
         is_lasting = is_rejection and not isinstance(error, NameTakenError)
-        token, before = beacon and beacon.token, self._backoffs.get(port)
+        token = beacon and beacon.token
+        before = self._backoffs.get(port)
         pause = 2 * before.pause if before and before.token == token else REDIAL_SECONDS
         if before and before.token == token and now < before.until and setback is Setback.PASSING:
             return  # a join has tried again at once, which proves no more than the first time

@@ -60,7 +60,9 @@ class Prober:
         self.ports = seeds.member_ports() if port is None else [port]
         self._is_host = port is None
         self.seen = Seen.NOTHING
-        self._first_at, self._last_at, self._rounds = math.inf, -math.inf, 0
+        self._first_at = math.inf
+        self._last_at = -math.inf
+        self._rounds = 0
 
     def is_rested(self, now: float) -> bool:
         """Return whether a place without a known process may be surveyed again."""
@@ -81,7 +83,8 @@ class Prober:
             now: The current time.
             timeout: Seconds for which a join waits, or None for a round.
         """
-        first, is_poll = self.ports[0], self._is_frugal(now) and not (timeout or pending)
+        first = self.ports[0]
+        is_poll = self._is_frugal(now) and not (timeout or pending)
         self._first_at, self._last_at = min(self._first_at, now), now
         self._rounds += 1
         plan = Plan(timeout or KNOCK_SECONDS, [[*dict.fromkeys([*pending, first])]], first)
@@ -99,7 +102,8 @@ class Prober:
 
     def _poll(self, plan: Plan, signposts: Sequence[int]) -> Plan:
         """Cut a plan down to the packet that is most likely to find a newcomer."""
-        query, knock = plan._replace(knock=None), plan._replace(batches=())
+        query = plan._replace(knock=None)
+        knock = plan._replace(batches=())
         if self.seen is Seen.NOTHING:  # a firewall may pass only one protocol
             return query if self._rounds % 2 else knock
         # Two polls in three try the likely way, and the third makes up for a lost packet.
@@ -132,7 +136,8 @@ class Prober:
 
     def _sweep(self) -> list[int]:
         """Return the next few of the ports that all builds take, and of the others."""
-        near, far = self.ports[1 : seeds.NEAR_PORTS], self.ports[seeds.NEAR_PORTS :]
+        near = self.ports[1 : seeds.NEAR_PORTS]
+        far = self.ports[seeds.NEAR_PORTS :]
         parts = ((near, SWEEP_PORTS // 4), (far, 3 * SWEEP_PORTS // 4))
         return [
             ports[(self._rounds * count + offset) % len(ports)]

@@ -56,7 +56,9 @@ class Search:
     """
 
     def __init__(self, place: Place, peers: Peers, plan: Plan, *, is_join: bool) -> None:
-        self._place, self._peers, self._is_join = place, peers, is_join
+        self._place = place
+        self._peers = peers
+        self._is_join = is_join
         self.step = Step.SURVEYING
         self.survey = Survey(plan, self._is_enough)
         self.deadline = math.inf
@@ -68,7 +70,8 @@ class Search:
 
     def _is_enough(self, port: int, beacon: Beacon) -> bool:
         """Return whether a response ends the survey."""
-        place, peers = self._place, self._peers
+        place = self._place
+        peers = self._peers
         # An established member nearly always knows the others on its host. A later round follows
         # up on the ports that it does not account for, and has to hear each of them.
         if place.pending or not beacon.is_established_kin:
@@ -88,7 +91,8 @@ class Search:
     @property
     def has_led_home(self) -> bool:
         """Return whether an address of no interface here has led to this member's own host."""
-        peers, beacons = self._peers, self.survey.beacons.values()
+        peers = self._peers
+        beacons = self.survey.beacons.values()
         is_home = self._has_joined or any(map(peers.name_of, beacons))
         return is_home and not (peers.remote or peers.is_own(self._place.host))
 
@@ -114,7 +118,9 @@ class Search:
         return ports
 
     def _read_survey(self, now: float) -> None:
-        place, survey, is_named = self._place, self.survey, self._peers.is_named
+        place = self._place
+        survey = self.survey
+        is_named = self._peers.is_named
         # The response of this very host at a virtual address says nothing about the others there.
         names = {port: self._peers.name_of(beacon) for port, beacon in survey.beacons.items()}
         beacons = {p: b for p, b in survey.beacons.items() if not self._is_astray(names[p])}
@@ -136,7 +142,8 @@ class Search:
         if self._found:
             return [port] if self._wants(port := self._found.pop(0), now) else []
         if self.step is Step.DIALLING:
-            survey, self.step = self.survey, Step.DIALLING_SILENT
+            survey = self.survey
+            self.step = Step.DIALLING_SILENT
             self._silent = [port for port in survey.silent if self._wants_silent(port)]
             is_named = not set(survey.signposted.values()).isdisjoint(self._silent)
             if self._is_join and self._silent and survey.has_read_signposts and not is_named:
@@ -154,7 +161,8 @@ class Search:
 
     def _wants(self, port: int, now: float) -> bool:
         """Return whether to dial a process of this cluster, and record it if not."""
-        place, beacon = self._place, self.survey.beacons[port]
+        place = self._place
+        beacon = self.survey.beacons[port]
         name = self._peers.name_of(beacon)
         if name == self._peers.table.local.name:
             self._own_port = port
@@ -190,7 +198,8 @@ class Search:
         self._dialling.discard(port)
         # With the age from before the dial, each of two members that started close together would
         # take the other for the younger one, and neither would give way.
-        place, beacon = self._place, self.survey.beacon_at(port, now)
+        place = self._place
+        beacon = self.survey.beacon_at(port, now)
         if self.step is not Step.DIALLING_SELF and result.joined:
             self._record_joined(port, beacon, now)
         elif self.step is not Step.DIALLING_SELF:
@@ -199,7 +208,8 @@ class Search:
             self._results.append(result)
 
     def _record_joined(self, port: int, beacon: Beacon | None, now: float) -> None:
-        place, name = self._place, beacon and self._peers.name_of(beacon)
+        place = self._place
+        name = beacon and self._peers.name_of(beacon)
         if beacon is not None and name is not None and beacon.wait_seconds:
             place.wait_until = max(place.wait_until, now + beacon.wait_seconds)
         # At a virtual address, the dial may have reached another process than the query did.
@@ -215,7 +225,9 @@ class Search:
         """Return the most telling result, given a function that words a failed connection."""
         if self._results:
             return self._best()
-        host, survey, reason = self._place.host, self.survey, "timed out"
+        host = self._place.host
+        survey = self.survey
+        reason = "timed out"
         if strangers := len({*survey.beacons, *survey.silent} - {self._own_port}):
             reason = f"no member of this cluster responds there (other processes: {strangers})"
         elif error := survey.closed.get(self._place.ports[0]):

@@ -96,7 +96,8 @@ class Silence:
         keys = [(text, each) for text, found in seeds.items() for each in found or (None,)]
         self._since = {key: self._since.get(key, now) for key in keys}
         hosts = (each.host for _, each in keys if each)
-        old, peers = self._hosts, self._peers
+        old = self._hosts
+        peers = self._peers
         self._hosts = {h: old.get(h) or _SeedHost(now, peers.is_local(h)) for h in hosts}
         if self._hosts.keys() - old.keys():  # a pod can join before DNS lists it
             for member in peers.table.members():

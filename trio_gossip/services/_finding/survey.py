@@ -94,7 +94,8 @@ class Survey:
     """
 
     def __init__(self, plan: Plan, is_wanted: Callable[[int, Beacon], bool]) -> None:
-        self.plan, self._is_wanted = plan, is_wanted
+        self.plan = plan
+        self._is_wanted = is_wanted
         self.phase = Phase.QUERYING if plan.batches or plan.knock or plan.waves else Phase.DONE
         self.beacons: dict[int, Beacon] = {}
         self.closed: dict[int, OSError] = dict.fromkeys(plan.closed, ConnectionRefusedError())
@@ -102,14 +103,17 @@ class Survey:
         self.is_found = False
         self._listening = set(plan.listening)
         self._received_at: dict[int, float] = {}
-        self._batches, self._waves = list(plan.batches), list(plan.waves)
+        self._batches = list(plan.batches)
+        self._waves = list(plan.waves)
         self._probed = {*plan.listening, *plan.closed}
         self._opened: list[int] = []
         """Ports that have just turned out to be open, and are queried at once."""
         self._connecting: set[int] = set()
         self._open_signposts: set[int] = set()
         self._pauses = _pauses()
-        self._began = self._earliest = self._latest = -math.inf
+        self._began = -math.inf
+        self._earliest = -math.inf
+        self._latest = -math.inf
         self._round_trip = 0.0
 
     @property
@@ -210,7 +214,8 @@ class Survey:
 
     def _send(self, phase: Phase, probes: Probes, now: float, seconds: float = 0.0) -> Probes:
         self.phase, self._connecting = phase, set(probes.connect)
-        self._earliest, self._latest = now + RESPONSE_SECONDS * bool(probes.query), now + seconds
+        self._earliest = now + RESPONSE_SECONDS * bool(probes.query)
+        self._latest = now + seconds
         self._probed.update(probes.query, probes.connect)
         return probes
 
@@ -222,7 +227,8 @@ class Survey:
                 return wave
         if not self.plan.is_thorough:
             return []
-        ports, used = self.plan.ports, {*self._listening, *self.beacons}
+        ports = self.plan.ports
+        used = {*self._listening, *self.beacons}
         # A process takes the first free port, so a reload at most doubles the range in use.
         last = max((number for number, port in enumerate(ports, 1) if port in used), default=0)
         return self._unprobed(ports if self.has_silent_signpost else ports[: 2 * last])
@@ -231,7 +237,8 @@ class Survey:
         return [port for port in ports if port not in self._probed]
 
     def _listen(self, now: float) -> Probes:
-        is_repeat, self._connecting = self.phase is Phase.LISTENING, set()
+        is_repeat = self.phase is Phase.LISTENING
+        self._connecting = set()
         if self._pauses and (self.silent or self.plan.is_patient):
             self.phase, self._earliest = Phase.LISTENING, now + self._pauses.pop(0)
             return Probes(self.silent if is_repeat else ())

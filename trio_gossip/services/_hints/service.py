@@ -112,7 +112,8 @@ class Hints(Service):
     def __init__(self, owners: Callable[[str, int], list[str]]) -> None:
         self.senders: dict[Kind, Sender] = {}
         self._owners = owners
-        self._offers, self._wants = HintTable(), HintTable()
+        self._offers = HintTable()
+        self._wants = HintTable()
         self._offer_budget = TokenBucket(HINT_RATE, OFFER_BURST)
         self._want_budget = TokenBucket(HINT_RATE, HINT_RATE)
         self._introduction_budget = TokenBucket(INTRODUCTION_RATE, INTRODUCTION_RATE)
@@ -136,7 +137,8 @@ class Hints(Service):
 
     def send(self, kind: Kind, roles: Mapping[str, int]) -> None:
         """Offer keys, want them, or both. Call this only within a turn."""
-        host, allowed = self._host, OFFER | WANT
+        host = self._host
+        allowed = OFFER | WANT
         offers = sum(each & OFFER for each in roles.values())
         if offers > self._offer_budget.available(host.now):
             allowed = WANT
@@ -195,7 +197,10 @@ class Hints(Service):
 
     def _match(self, message: HintList, source: str) -> None:
         """Remember a member's hints, and make the introductions that they complete."""
-        host, offers, wants, length = self._host, self._offers, self._wants, self.round_seconds
+        host = self._host
+        offers = self._offers
+        wants = self._wants
+        length = self.round_seconds
         offers.expire(host.now - length - 1.0)
         # A want must outlast its renewal, and the round that shows its member in a room.
         wants.expire(host.now - max(length, RENEW_SECONDS) - 1.0)

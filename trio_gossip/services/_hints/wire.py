@@ -78,7 +78,8 @@ def parse_untrusted(data: bytes) -> HintList | Introduction | None:
         raise DecodeError("field")
     if data[0] not in (_HINTS, _INTRODUCTION) or data[1] not in (Kind.TOPIC, Kind.ROOM):
         return None
-    kind, body = Kind(data[1]), data[_HEAD_BYTES:]
+    kind = Kind(data[1])
+    body = data[_HEAD_BYTES:]
     if data[0] == _HINTS:
         if len(body) % _HINT.size:
             raise DecodeError("field")

@@ -81,12 +81,16 @@ class Duty(ABC):
     """
 
     def __init__(self, board: Board, spec: JobSpec, observer: Observer, now: float) -> None:
-        self.spec, self.job = spec, board.offer(spec, now)
-        self.is_due = self.is_over = False
+        self.spec = spec
+        self.job = board.offer(spec, now)
+        self.is_due = False
+        self.is_over = False
         self.period: int | None = None
-        self._board, self._observer = board, observer
+        self._board = board
+        self._observer = observer
         self._has_turn = False
-        self._serial, self._began = 0, now
+        self._serial = 0
+        self._began = now
         observer.wake()
 
     @abstractmethod
@@ -95,7 +99,8 @@ class Duty(ABC):
 
     def begin(self, now: float) -> None:
         """Note that the function is called."""
-        self.is_due, self._began = False, now
+        self.is_due = False
+        self._began = now
 
     def watch(self, now: float) -> float:
         """Check on the running function, and return the seconds until the next check."""
@@ -192,7 +197,8 @@ class SingletonDuty(Duty):
         super().begin(now)
         board = self._board
         self._recovery = board.next_serial() if self._record.result.failures else 0
-        self._serial, self._is_published = board.next_serial(), False
+        self._serial = board.next_serial()
+        self._is_published = False
         board.records.merge(self.job.name, Record(start=Start(self._serial, board.wall_us())))
 
     def watch(self, now: float) -> float:
@@ -217,7 +223,8 @@ class SingletonDuty(Duty):
         """See :class:`Duty`. A handover is not recorded, so that it takes no more messages."""
         self._set_turn(has_turn=False)
         if outcome is not Outcome.INTERRUPTED:
-            self.is_over, self._has_returned = True, outcome is Outcome.SUCCEEDED
+            self.is_over = True
+            self._has_returned = outcome is Outcome.SUCCEEDED
             self._write(Record(result=self._result(outcome, now, failure)))
 
     def _withdraw(self) -> None:
@@ -246,8 +253,11 @@ class OnceDuty(Duty):
 
     def check_limits(self, now: float) -> bool:
         """Give up if this call's limits or those of another are reached, and return whether so."""
-        spec, record, first = self.spec, self._record, self.job.first_token
-        result, is_limited = record.result, spec.attempts or spec.timeout
+        spec = self.spec
+        record = self._record
+        first = self.job.first_token
+        result = record.result
+        is_limited = spec.attempts or spec.timeout
         if self.has_failed or record.is_done or not is_limited:
             return self.has_failed
         if first and spec.attempts is None:
@@ -271,7 +281,8 @@ class OnceDuty(Duty):
 
     def advance(self, now: float) -> float:
         """See :class:`Duty`."""
-        job, is_done = self.job, self._record.is_done
+        job = self.job
+        is_done = self._record.is_done
         if self._has_turn and job.recorded and not job.is_revoked:
             return math.inf
         if is_done:
@@ -303,7 +314,8 @@ class OnceDuty(Duty):
 
     def _announce(self) -> None:
         """Record an attempt, and count the previous one as failed if its member was lost."""
-        before, result = self._record.start.serial, self._record.result
+        before = self._record.start.serial
+        result = self._record.result
         if before > result.serial:
             lost = Result(before, 0, Outcome.INTERRUPTED, since=self._record.start.at)
             result = following(result, lost, is_failure=True)
@@ -321,7 +333,8 @@ class OnceDuty(Duty):
 
     def end(self, now: float, outcome: Outcome, failure: Failure = NO_FAILURE) -> None:
         """See :class:`Duty`."""
-        result, is_done = self._result(outcome, now, failure), outcome is Outcome.SUCCEEDED
+        result = self._result(outcome, now, failure)
+        is_done = outcome is Outcome.SUCCEEDED
         self.job.end_run(keeps_turn=True)
         self._write(Record(is_done=is_done, result=result), is_awaited=is_done)
         if outcome in (Outcome.RAISED, Outcome.TIMED_OUT):

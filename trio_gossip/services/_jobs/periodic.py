@@ -57,9 +57,11 @@ class PeriodicDuty(Duty):
         super().__init__(board, spec, observer, now)
         assert spec.schedule is not None, "the job is periodic"
         self._schedule = spec.schedule
-        self._action, self._was_late = Action.START, False
+        self._action = Action.START
+        self._was_late = False
         self._before = self._announced = NO_RECORD
-        self._start, self._overrun_at = Start(), math.inf
+        self._start = Start()
+        self._overrun_at = math.inf
         self._requests: list[Callable[[Outcome], None]] = []
         self._served: list[Callable[[Outcome], None]] = []
 
@@ -78,7 +80,8 @@ class PeriodicDuty(Duty):
 
     def advance(self, now: float) -> float:
         """See :class:`Duty`."""
-        job, wall = self.job, self._board.wall_us()
+        job = self.job
+        wall = self._board.wall_us()
         if self._has_turn and job.is_revoked:
             self.abandon()
         elif self._has_turn and not job.recorded:
@@ -107,7 +110,8 @@ class PeriodicDuty(Duty):
     def _announce(self, step: Step, wall: int) -> None:
         (action, period), before, serial = step, self._record, self._board.next_serial()
         stage = Stage.BEGUN if action in (Action.RUN, Action.REPEAT) else Stage.ENDED
-        due, old = self._schedule.after(period), before.mark
+        due = self._schedule.after(period)
+        old = before.mark
         mark = Mark(period, serial, stage, serial, at=wall, due=due)
         mark = mark._replace(schedule=self._schedule.id, text=self._schedule.text)
         record = before._replace(mark=mark)
@@ -123,13 +127,18 @@ class PeriodicDuty(Duty):
             is_foreign = old.stage is Stage.FOREIGN
             counted = period if action is Action.START else old.period if is_foreign else 0
             record = record._replace(mark=mark, counted=max(counted, before.counted))
-        self._action, self._before, self._announced, self._serial = action, before, record, serial
+        self._action = action
+        self._before = before
+        self._announced = record
+        self._serial = serial
         self._set_turn(has_turn=True)
         self._write(record, is_awaited=True)
 
     def _confirm(self, wall: int) -> None:
         """Take the announced step, unless another member has come first or its time has passed."""
-        action, record, mark = self._action, self._record, self._announced.mark
+        action = self._action
+        record = self._record
+        mark = self._announced.mark
         is_ours = (record.epoch, record.mark) == (self._announced.epoch, mark)
         # A second attempt is not checked, or slow acknowledgements would stop the schedule.
         self._was_late = not self._was_late and self._is_too_late(wall)
@@ -149,11 +158,13 @@ class PeriodicDuty(Duty):
                 if old.due <= wall < mark.due:
                     self._observer.missed(self.spec.key, 1, old.due, old.due, _CHANGED)
         elif action is Action.TRIGGER and self._requests:
-            self.is_due, self.period = True, mark.period
+            self.is_due = True
+            self.period = mark.period
             return
         if mark.stage is Stage.BEGUN:
             self._count_missed(record.counted, mark.period - 1)
-            self.is_due, self.period = True, mark.period
+            self.is_due = True
+            self.period = mark.period
             return
         if self._count_missed(record.counted, mark.period):
             if not self._before.mark.is_unfinished:
@@ -172,7 +183,8 @@ class PeriodicDuty(Duty):
 
     def _report_lost_run(self) -> None:
         """Account for the previous attempt, if its member has never said how it ended."""
-        old, record = self._before.mark, self._record
+        old = self._before.mark
+        record = self._record
         if not old.is_unfinished or record.result[:3:2] > (old.serial, Outcome.INTERRUPTED):
             return
         if old.stage is Stage.BEGUN:
@@ -189,7 +201,8 @@ class PeriodicDuty(Duty):
         schedule, after = self._schedule, max(after, self._record.counted)
         last = schedule.latest(after, until)
         if last is not None:
-            count, first = schedule.count(after, last), schedule.after(after)
+            count = schedule.count(after, last)
+            first = schedule.after(after)
             self._observer.missed(self.spec.key, count, first, last, cause)
             self._write(self._announced._replace(counted=last))
         return last is not None
@@ -239,7 +252,8 @@ class PeriodicDuty(Duty):
         if now >= self._overrun_at:
             self._overrun_at = math.inf
             self._observer.overran(self.spec.key, self._length)
-        record, wall = self._record, self._board.wall_us()
+        record = self._record
+        wall = self._board.wall_us()
         latest = self._schedule.latest(record.position, wall)
         is_ours = record.mark.serial == self._serial and not self.job.is_revoked
         if latest is not None and is_ours:

@@ -37,12 +37,14 @@ class Quorum:
 
     def __init__(self, tables: Tables) -> None:
         self._tables = tables
-        self._meta, self._is_isolated = b"", False
+        self._meta = b""
+        self._is_isolated = False
         self._voters: dict[str, _Voters] = {}
 
     def set_members(self, meta: bytes, *, is_isolated: bool) -> bool:
         """Update the voters, and return whether the number of those that are alive has changed."""
-        self._meta, self._is_isolated = meta, is_isolated
+        self._meta = meta
+        self._is_isolated = is_isolated
         before, self._voters = self._voters, {}
         # Every entry is renewed, so that the next call can compare it.
         changes = [self._find(each.tag).alive != each.alive for each in before.values()]
@@ -93,7 +95,8 @@ class Quorum:
         of_alive = min((peer.seen for peer in peers if _is_alive(peer)), default=tables.head)
 
         def is_enough(job: Job) -> bool:
-            version, holders = job.recorded, tables.by_job.get(job.name, ())
+            version = job.recorded
+            holders = tables.by_job.get(job.name, ())
             if version <= min(of_alive, of_half):
                 return True
             if job.spec.schedule is None:

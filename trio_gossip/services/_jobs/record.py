@@ -189,7 +189,8 @@ def _success_in(start: Start, result: Result) -> Start:
 
 def without_details(record: Record) -> Record:
     """Return the part of a record that all releases with records keep."""
-    result, mark = record.result._replace(since=0, message=""), record.mark._replace(text="")
+    result = record.result._replace(since=0, message="")
+    mark = record.mark._replace(text="")
     return record._replace(result=result, mark=mark, success=Start(), given_up=0, forgotten=0)
 
 
@@ -216,12 +217,14 @@ def merge(one: Record, other: Record) -> Record:
     forgotten = max(one.forgotten, other.forgotten)
     one, other = _after(one, forgotten), _after(other, forgotten)
     if one.epoch == other.epoch:
-        resume, counted = max(one.resume, other.resume), max(one.counted, other.counted)
+        resume = max(one.resume, other.resume)
+        counted = max(one.counted, other.counted)
         progress = one.epoch, resume, counted, _merge_marks(one.mark, other.mark)
     else:
         newer = one if one.epoch > other.epoch else other
         progress = newer.epoch, newer.resume, newer.counted, newer.mark
-    start, result = max(one.start, other.start), max(one.result, other.result)
+    start = max(one.start, other.start)
+    result = max(one.result, other.result)
     success = max(one.last_success, other.last_success)
     return Record(
         max(one.token, other.token),
@@ -280,7 +283,8 @@ def _printable(data: bytes) -> str:
 @lru_cache(maxsize=4096)
 def encode_record(record: Record) -> bytes:
     """Encode a record, without the parts that it does not use."""
-    flags, parts = _IS_DONE * record.is_done, list[bytes]()
+    flags = _IS_DONE * record.is_done
+    parts = list[bytes]()
     if record.mark.serial:
         flags |= _HAS_SCHEDULE
         parts.append(_SCHEDULE.pack(record.epoch, record.resume, record.counted, *record.mark[:-1]))
@@ -305,7 +309,8 @@ def decode_record_untrusted(data: bytes) -> Record:
     """
     try:
         prefix, flags, token, *start = _HEAD.unpack_from(data)
-        record, at = Record(token, bool(flags & _IS_DONE), Start(*start)), _HEAD.size
+        record = Record(token, bool(flags & _IS_DONE), Start(*start))
+        at = _HEAD.size
         if flags & _HAS_SCHEDULE:
             epoch, resume, counted, period, serial, stage, *rest = _SCHEDULE.unpack_from(data, at)
             mark, at = Mark(period, serial, Stage(stage), *rest), at + _SCHEDULE.size
@@ -334,7 +339,9 @@ def _with_details(record: Record, data: bytes) -> Record:
     end = _DETAILS.size + size
     if max(size, text_size) > TEXT_BYTES_MAX or len(data) < end + text_size:
         raise ValueError
-    result, mark, success = record.result, record.mark, Start(serial, at)
+    result = record.result
+    mark = record.mark
+    success = Start(serial, at)
     if result.serial:
         result = result._replace(since=since, message=_printable(data[_DETAILS.size : end]))
     if mark.serial:

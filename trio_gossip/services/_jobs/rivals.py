@@ -25,7 +25,9 @@ class Rivals:
 
     def __init__(self, tables: Tables, name: str) -> None:
         self.legacy: list[Peer] = []
-        self._tables, self._name, self._numbers = tables, name, numbers(name)
+        self._tables = tables
+        self._name = name
+        self._numbers = numbers(name)
 
     def rows(self, job: Job) -> dict[Peer, Row]:
         """Return the entries of a job, including those of removed members with a lease."""
@@ -82,7 +84,8 @@ class Rivals:
 
     def may_be_outbid(self, job: Job) -> bool:
         """Return whether a higher-ranked member has not made its call for a job."""
-        rows, peers = self.rows(job), self._tables.peers.values()
+        rows = self.rows(job)
+        peers = self._tables.peers.values()
         return any(peer not in rows and self._outranks(job, peer) for peer in peers)
 
     def is_left_to_legacy(self, job: Job) -> bool:
@@ -93,5 +96,6 @@ class Rivals:
         return self._is_ahead(job, peer) and matches(peer.member.meta, job.spec.tag)
 
     def _is_ahead(self, job: Job, peer: Peer) -> bool:
-        its, ours = score(job.numbers, peer.numbers), score(job.numbers, self._numbers)
+        its = score(job.numbers, peer.numbers)
+        ours = score(job.numbers, self._numbers)
         return its > ours or (its == ours and peer.member.name < self._name)

@@ -64,7 +64,9 @@ def next_step(record: Record, spec: JobSpec, now: int, offered_at: int | None) -
         offered_at: The time since which the job has been offered, or None if it has been offered
             ever since its schedule last advanced.
     """
-    schedule, mark, position = spec.schedule, record.mark, record.position
+    schedule = spec.schedule
+    mark = record.mark
+    position = record.position
     assert schedule is not None, "the job is periodic"
     if not mark.serial:
         return Step(Action.START, now if offered_at is None else offered_at)

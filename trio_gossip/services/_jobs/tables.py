@@ -145,7 +145,10 @@ class Tables:
         self.by_job: dict[bytes, dict[Peer, Row]] = {}
         self.claimants: dict[bytes, dict[Peer, Row]] = {}
         self.own: dict[bytes, tuple[int, Row]] = {}
-        self.head = self.urgent = self.fence = self._last_session = 0
+        self.head = 0
+        self.urgent = 0
+        self.fence = 0
+        self._last_session = 0
         self._records = records
         self._deleted: dict[bytes, int] = {}
         self._disputed: dict[bytes, None] = {}
@@ -293,8 +296,10 @@ class Tables:
 
     def _exchange_periods(self, peer: Peer, name: bytes, row: Row) -> None:
         """Learn the period of a release without records, or correct it."""
-        record, (serial, start) = self._records[name], row.period
-        mark, is_newer = Mark(start, serial, origin=serial), serial > record.mark.serial
+        record = self._records[name]
+        (serial, start) = row.period
+        mark = Mark(start, serial, origin=serial)
+        is_newer = serial > record.mark.serial
         if serial and start <= TIME_MAX:
             if is_newer and start < record.mark.period and row.flags & RUNS:  # a clock was wrong
                 self._records.merge(name, Record(epoch=serial, resume=record.position, mark=mark))
@@ -356,7 +361,8 @@ class Tables:
         rows: dict[bytes, Row] = {}
         owed = ((version, name, peer.keeps_records) for name, version in peer.owed.items())
         for version, name, is_record in merge(self._after(peer.acked), owed):
-            row, record = self._outgoing(name), self._records.held.get(name) if is_record else None
+            row = self._outgoing(name)
+            record = self._records.held.get(name) if is_record else None
             if record is not None and not peer.keeps_details:
                 record = without_details(record)
             room -= 0 if name in rows else row_size(name, row)
@@ -386,7 +392,8 @@ class Tables:
     def receive(self, peer: Peer, message: Message, now: float) -> None:
         """Apply a message. Messages may be delayed, duplicated or reordered."""
         if message.session > peer.its_session:  # the peer has dropped its state for us
-            peer.its_session, peer.keeps_records = message.session, message.keeps_records
+            peer.its_session = message.session
+            peer.keeps_records = message.keeps_records
             peer.keeps_details = message.keeps_details
             self._restart(peer)
         if peer.session < message.your_session < TOKEN_MAX:  # our predecessor's clock was ahead
@@ -419,13 +426,21 @@ class Tables:
                     self._owe(peer, [name])
             peer.received = message.upto
         if is_latest and peer.received == peer.head and message.stamp >= peer.stamp:
-            peer.complete, peer.stamp, peer.heard_at = peer.head, message.stamp, now
+            peer.complete = peer.head
+            peer.stamp = message.stamp
+            peer.heard_at = now
             if message.complete >= peer.seen:
-                peer.seen, peer.rivals = message.complete, message.rivals
+                peer.seen = message.complete
+                peer.rivals = message.rivals
                 peer.echo = max(peer.echo, min(message.echo / 1e6, now))
 
     def _restart(self, peer: Peer) -> None:
-        peer.received = peer.head = peer.complete = peer.acked = peer.seen = peer.stamp = 0
+        peer.received = 0
+        peer.head = 0
+        peer.complete = 0
+        peer.acked = 0
+        peer.seen = 0
+        peer.stamp = 0
         peer.owed.clear()
         self._owe(peer, self._for_new_session(peer))
 

@@ -91,7 +91,8 @@ def _refused(report: KeyReport) -> str:
 
 
 def _incomplete(report: KeyReport) -> str:
-    total, failed = len(report.answers), len(report.failed)
+    total = len(report.answers)
+    failed = len(report.failed)
     return (
         f"{_operation(report)} succeeded on only {total - failed} of {total} members:"
         f" {_reasons(report)}; repeat the operation to complete it"

@@ -172,7 +172,8 @@ class Keys(Service):
             return
 
         def ended(report: KeyReport, error: KeyChangeError | None) -> None:
-            self._change = self._change_token = None
+            self._change = None
+            self._change_token = None
             if error is None:
                 self._host.bump("key_change_done")
             elif error.refused:

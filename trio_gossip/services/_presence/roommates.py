@@ -30,7 +30,10 @@ class Roommates:
     """
 
     def __init__(self, name: str, rooms: Rooms, hints: Hints, watched: Collection[str]) -> None:
-        self._name, self._rooms, self._hints, self._watched = name, rooms, hints, watched
+        self._name = name
+        self._rooms = rooms
+        self._hints = hints
+        self._watched = watched
         self._roles: dict[str, int] = {}
         self.renew_at = math.inf
 

@@ -83,10 +83,13 @@ class Outlet(_End):
     ) -> None:
         super().__init__(call, item_max)
         self.number = number
-        self._due, self._flush = due, flush
+        self._due = due
+        self._flush = flush
         self._is_due = False
         self._unsent = bytearray()
-        self._produced = self._sent = self._read = 0
+        self._produced = 0
+        self._sent = 0
+        self._read = 0
 
     def is_ready(self) -> bool:
         return self._produced - self._read < STREAM_WINDOW_BYTES
@@ -140,7 +143,9 @@ class Inlet(_End):
 
     def __init__(self, post: ToMember, item_max: int) -> None:
         super().__init__(post, item_max)
-        self.received = self._read = self._reported = 0
+        self.received = 0
+        self._read = 0
+        self._reported = 0
         self._partial = bytearray()
         self._error: Exception | None = None
 
@@ -181,7 +186,9 @@ class Inlet(_End):
         return None
 
     def _split(self) -> list[bytes]:
-        data, items, at = self._partial, list[bytes](), 0
+        data = self._partial
+        items = list[bytes]()
+        at = 0
         while (start := at + _LENGTH.size) <= len(data):
             (size,) = _LENGTH.unpack_from(data, at)
             if size > self._item_max:

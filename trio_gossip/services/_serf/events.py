@@ -45,7 +45,8 @@ class Events:
         Raises:
             LocalProtocolError: The event is too long.
         """
-        name, payload = command.name, command.payload
+        name = command.name
+        payload = command.payload
         event = UserEvent(self._clock.time, name, payload, command.key is not None)
         data = write_event(event)
         if len(data) > EVENT_BYTES_MAX:

@@ -133,7 +133,8 @@ class SerfKeys(Service):
         """
         if not isinstance(command, KeyCommand):
             raise LocalProtocolError(f"not a key command: {type(command).__name__}")
-        operation, secret = command.operation, self._secret_of(command)
+        operation = command.operation
+        secret = self._secret_of(command)
         if operation is KeyOperation.LIST:
             self._ask(operation, b"", partial(self._end, token, operation, b""))
             return

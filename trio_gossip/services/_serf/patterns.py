@@ -118,7 +118,8 @@ class _Automaton:
                     start = self._build(each, start)
                 starts.append(start)
             return self._add(_State(starts))
-        start, required = following, node.least
+        start = following
+        required = node.least
         if node.most is None:
             loop = self._add(_State([following]))
             body = self._build(node.body, loop)

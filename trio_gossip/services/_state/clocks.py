@@ -41,7 +41,8 @@ class ClockWarnings:
     """
 
     def __init__(self, host: Host, wall_ms: Callable[[], int]) -> None:
-        self._host, self._wall_ms = host, wall_ms
+        self._host = host
+        self._wall_ms = wall_ms
         self.sent_at: LRUDict[str, float] = LRUDict()
         self._stamps_logged: LRUDict[str, None] = LRUDict()
 

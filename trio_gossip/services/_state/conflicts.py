@@ -40,10 +40,13 @@ class Conflicts:
     """
 
     def __init__(self, host: Host, slots: Slots) -> None:
-        self._host, self._slots = host, slots
+        self._host = host
+        self._slots = slots
         self._appeared: dict[str, int] = {}
         """For each active member, the number of the last record that arrived before it."""
-        self._latest = self._forwards = self._reports = 0
+        self._latest = 0
+        self._forwards = 0
+        self._reports = 0
         self._to_forward: dict[str, Record] = {}
         self.deadline = math.inf
 
@@ -53,7 +56,8 @@ class Conflicts:
             self._appeared.pop(name, None)
         elif name != self._host.name:
             self._appeared[name] = self._latest = self._slots.last
-            self._forwards, self._reports = FORWARDED_MAX, 0
+            self._forwards = FORWARDED_MAX
+            self._reports = 0
 
     def lost(self, record: Record, held: Held) -> None:
         """Handle a received value that is older than the one in its slot."""
@@ -79,7 +83,8 @@ class Conflicts:
 
     def won(self, record: Record, held: Held) -> None:
         """Handle a received value that is about to replace the one in its slot."""
-        host, loser = self._host, held.record
+        host = self._host
+        loser = held.record
         is_earlier = held.arrival <= self._appeared.get(record.writer, held.arrival)
         if not (self._forwards and is_earlier and _are_rivals(record, loser)):
             return
@@ -98,7 +103,8 @@ class Conflicts:
         """Send each replaced value to the writer of the value that its key has now."""
         records, self._to_forward, self.deadline = self._to_forward, {}, math.inf
         for key, record in records.items():
-            winner, payload = self._slots.get(("", key)), encode_update(Scope.SHARED, record)
+            winner = self._slots.get(("", key))
+            payload = encode_update(Scope.SHARED, record)
             fits = len(payload) <= self._host.room
             if fits and winner and winner.is_live and winner.writer in self._appeared:
                 self._host.send(winner.writer, payload)

@@ -25,7 +25,8 @@ class Retention:
     """The periodic check that sets a replica's ``remembers_long``."""
 
     def __init__(self, host: Host, keys: SharedStore) -> None:
-        self._host, self._keys = host, keys
+        self._host = host
+        self._keys = keys
         self._due = -math.inf
         self._older: set[str] = set()
 

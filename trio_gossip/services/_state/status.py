@@ -72,7 +72,8 @@ def parse_status_untrusted(data: bytes) -> Status:
     """Decode a status. Anything else stands for a member that may have records in any scope."""
     bits = int.from_bytes(data, "big") if len(data) == STATUS_BYTES else 0
     empty = frozenset(scope for scope in Scope if bits >> scope & 1)
-    phase, ticks = bits >> 2 & 7, bits >> 8 & _TICKS_MASK
+    phase = bits >> 2 & 7
+    ticks = bits >> 8 & _TICKS_MASK
     if not 0 < phase < len(Phase):
         return Status(empty)
     age = (ticks - 1) / _TICK_HERTZ if ticks else None

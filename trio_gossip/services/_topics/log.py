@@ -37,7 +37,8 @@ class Log:
     """
 
     def __init__(self) -> None:
-        self.size = self.appended = 0
+        self.size = 0
+        self.appended = 0
         self._stamps: deque[int] = deque()
         self._entries: dict[int, Entry] = {}
         self._newest: dict[bytes, int] = {}
@@ -61,7 +62,8 @@ class Log:
 
     def evict(self, now: float) -> None:
         """Remove the entries that are too old or over the size limit."""
-        stamps, oldest = self._stamps, int(1e9 * (now - LOG_SECONDS))
+        stamps = self._stamps
+        oldest = int(1e9 * (now - LOG_SECONDS))
         while stamps and (self.size > LOG_BYTES_MAX or stamps[0] < oldest):
             stamp, topic, _, body, _ = self._entries.pop(stamps.popleft())
             self.size -= len(topic) + len(body) + ENTRY_OVERHEAD
@@ -77,7 +79,8 @@ class Log:
             that stamp is greater than ``after``, messages are missing.
         """
         found: list[Entry] = []
-        stamp, size = self._newest_of(topic), 0
+        stamp = self._newest_of(topic)
+        size = 0
         while stamp > after and (entry := self._entries.get(stamp)) is not None:
             cost = len(topic) + len(entry[3]) + ENTRY_OVERHEAD
             if size + cost > budget:

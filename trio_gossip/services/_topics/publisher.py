@@ -102,7 +102,8 @@ class Reader(TopicChannel):
         the end is announced and retracted at once.
         """
         publisher = self._publisher
-        stamp, newest = publisher.next_stamp(), wire.STAMP.pack(publisher.newest)
+        stamp = publisher.next_stamp()
+        newest = wire.STAMP.pack(publisher.newest)
         self._owes_mark = False
         if publisher.is_sealed or self.confirmed < publisher.wanted:
             self.queue(wire.END, self._started, stamp, newest)
@@ -155,14 +156,16 @@ class Reader(TopicChannel):
         if self._awaited is not None and stamp >= self._awaited[1]:
             self.confirmed, self._awaited = self._awaited[0], None
         if stamp >= self._replayed:
-            self.confirmed, self._awaited = stamp, None
+            self.confirmed = stamp
+            self._awaited = None
         elif self._awaited is None:
             self._awaited = stamp, self._replayed
 
     def _replay(self) -> None:
         """Replay the requested topics from the log, and start forwarding their new messages."""
         publisher, requested, self._requested = self._publisher, self._requested, {}
-        now, current = publisher.clock(), publisher.next_stamp()
+        now = publisher.clock()
+        current = publisher.next_stamp()
         available = budget = self._budget.available(now)
         entries: list[Entry] = []
         for topic, (number, after) in requested.items():
@@ -201,11 +204,13 @@ class Publisher:
     """
 
     def __init__(self, local: Subscriber, life: int) -> None:
-        self.clock, self.increment = local.clock, local.increment
+        self.clock = local.clock
+        self.increment = local.increment
         self.log = Log()
         self.readers: dict[str, Reader] = {}
         self.newest = self.wanted = self.stamp = NEVER
-        self.is_sealed = self.is_idle = False
+        self.is_sealed = False
+        self.is_idle = False
         self.on_progress: Callable[[str], object] = lambda _: None
         self.on_missed: Callable[[str, str], object] = lambda _name, _topic: None
         self._local = local
@@ -223,8 +228,11 @@ class Publisher:
         if self.is_idle:
             self.is_idle = False
             self.tick()
-        local, readers, log = self._local, self.readers.values(), self.log
-        stamp, count = self.next_stamp(), len(messages)
+        local = self._local
+        readers = self.readers.values()
+        log = self.log
+        stamp = self.next_stamp()
+        count = len(messages)
         topic, payload = messages[0]
         batches = [(topic, [payload])] if count == 1 else _batches(messages)
         written: dict[Reader, None] = {}
@@ -232,9 +240,11 @@ class Publisher:
             stamp += 1
             name = topic.encode()
             if len(payloads) == 1:
-                kind, body = wire.MESSAGE, payloads[0]
+                kind = wire.MESSAGE
+                body = payloads[0]
             else:
-                kind, body = wire.BATCH, wire.pack_batch(payloads)
+                kind = wire.BATCH
+                body = wire.pack_batch(payloads)
             log.append(stamp, name, kind, body)
             for reader in readers:
                 if name in reader.numbers:
@@ -307,11 +317,14 @@ class Publisher:
 def _batches(messages: list[tuple[str, bytes]]) -> Iterator[tuple[str, list[bytes]]]:
     """Group consecutive messages of one topic."""
     payloads: list[bytes] = []
-    current, size = messages[0][0], 0
+    current = messages[0][0]
+    size = 0
     for topic, payload in messages:
         if topic != current or size > BATCH_BYTES:
             yield current, payloads
-            current, payloads, size = topic, [], 0
+            current = topic
+            payloads = []
+            size = 0
         payloads.append(payload)
         size += len(payload) + 4
     yield current, payloads

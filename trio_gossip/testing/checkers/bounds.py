@@ -133,7 +133,9 @@ class MemoryBounds(_Bound, AfterFaults):
         context = context_of(process)
         config = process.config
         statistics = process.engine.statistics()
-        entries, probes, streams = statistics.members, statistics.questions, statistics.exchanges
+        entries = statistics.members
+        probes = statistics.questions
+        streams = statistics.exchanges
         commands = len(context.outbox.commands)
         most = 2 + entries * (3 + RELAYS_EACH_MAX) + commands
         if process.engine.is_leaving:

@@ -63,7 +63,8 @@ class _Broadcasts(Checker):
 
     def event(self, process: Process, event: Event) -> None:
         if type(event) is MessageReceived and event.delivery is Delivery.BROADCAST:
-            whole, length = (event.sender, event.payload), (event.sender, len(event.payload))
+            whole = (event.sender, event.payload)
+            length = (event.sender, len(event.payload))
             is_announced = whole not in self._numbers and length in self._numbers
             self.heard(process, length if is_announced else whole)
 
@@ -93,7 +94,8 @@ class BroadcastOnce(_Broadcasts):
         if self.strangers_spoke:
             return
         sender, what = key
-        got, sent = self._deliveries[process, key], len(self._numbers.get(key, ()))
+        got = self._deliveries[process, key]
+        sent = len(self._numbers.get(key, ()))
         if sender == process.name:
             self.wrong(f"{process.name} delivered its own broadcast {what!r}")
         elif got > sent:

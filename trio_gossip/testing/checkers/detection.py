@@ -223,7 +223,8 @@ class OutagesForgiven(_FalsePositiveChecker):
     def wronged(self, process: Process, event: MemberFailed) -> None:
         if not uses_evidence_detector(process) or self.strangers_spoke:
             return
-        config, now = process.config, self.simulation.now
+        config = process.config
+        now = self.simulation.now
         horizon = graded_longest(config) + config.quiet + 4 * attempt_seconds(config)
         outage = _merge_outages(list(self.simulation.befallen.since(now - horizon)), now)
         if outage is None:

@@ -146,7 +146,8 @@ class ReapTime(Checker):
 
     def tick(self) -> None:
         for process in self.simulation.processes.values():
-            gone, config = self._gone.get(process, {}), process.config
+            gone = self._gone.get(process, {})
+            config = process.config
             most = config.reap_time + config.stall_threshold + 1.0 + 2 * process.turn_seconds
             now = process.engine.time
             late = [name for name, since in gone.items() if now - since > most]
@@ -307,7 +308,8 @@ class LeaveIsLeft(Checker):
         excuses = self.simulation.excuses
         if how != "left" or excuses.covers(process.name):
             return
-        told, missed = self._notified, len(self._missed)
+        told = self._notified
+        missed = len(self._missed)
         knew = self._knew.pop(process, {})
         for name, other in self.simulation.processes.items():
             entry = other.engine.member(process.name)
@@ -440,7 +442,8 @@ class LivesApart(Checker):
     def event(self, process: Process, event: Event) -> None:
         if not isinstance(event, MemberEvent):
             return
-        name, life = event.member.name, event.member.life
+        name = event.member.name
+        life = event.member.life
         known = self._known.setdefault(process, {})
         before = known.get(name)
         begins = type(event) is MemberJoined

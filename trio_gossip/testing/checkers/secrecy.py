@@ -172,7 +172,8 @@ class KeysChanged(Checker):
         if asked is None:
             return
         self._ends[process, complete.token] = self.simulation.now
-        error, report = complete.error, complete.result
+        error = complete.error
+        report = complete.result
         alone = not self._others_changed(process, asked)
         if isinstance(error, KeyChangeError):
             self._compare(error.report, asked, alone=alone, refused=error.refused)

@@ -361,7 +361,8 @@ class Quiescence(Settling):
 
     def disturbed(self) -> None:
         super().disturbed()
-        self._equal_since = self._resting = None
+        self._equal_since = None
+        self._resting = None
         self._unexpected_update = ""
         self._paces.clear()
 
@@ -416,7 +417,8 @@ class Quiescence(Settling):
         if now - max(self._calm, self._last_change) > QUEUE_SECONDS:
             self._check_queues()
         if not self._is_undisturbed() or not self._is_equal():
-            self._equal_since = self._resting = None
+            self._equal_since = None
+            self._resting = None
             return
         if self._equal_since is None:
             self._equal_since = now

@@ -48,7 +48,8 @@ class Calendar:
         self, seconds: float, longest_run: float, run_for: Callable[[float], Awaitable[None]]
     ) -> None:
         """Advance the date from one due time to the next; see ``GossipNetwork.run_calendar``."""
-        end, stopped_at = self.offset + trio.current_time() + seconds, trio.current_time()
+        end = self.offset + trio.current_time() + seconds
+        stopped_at = trio.current_time()
         first_seen: dict[object, float] = {}
         is_starting = False
         while (left := end - self.offset - trio.current_time()) > 1e-6:

@@ -56,7 +56,8 @@ class HostNetwork(FaultyNetwork):
             reachable: Whether other hosts can reach that address, as with a public address. If
                 not, their traffic is dropped, as when the cluster's network is a VPN.
         """
-        owner, interface = self._host(host), Interface(address, reachable)
+        owner = self._host(host)
+        interface = Interface(address, reachable)
         check_name(address, "host")
         return self._set(
             "second_interface", self._routes.interfaces, owner, interface, f"{owner} {address}"

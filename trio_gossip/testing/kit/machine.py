@@ -60,10 +60,16 @@ class Machine:
     def __init__(
         self, network: MemberNetwork, nursery: trio.Nursery, name: str | None, host: str | None
     ) -> None:
-        self._network, self._nursery, self._name, self._host = network, nursery, name, host
-        self.block, self._scope = trio.CancelScope(), trio.CancelScope()
-        self._released, self._ended = trio.Event(), trio.Event()
-        self._has_tls = self._is_adopted = False
+        self._network = network
+        self._nursery = nursery
+        self._name = name
+        self._host = host
+        self.block = trio.CancelScope()
+        self._scope = trio.CancelScope()
+        self._released = trio.Event()
+        self._ended = trio.Event()
+        self._has_tls = False
+        self._is_adopted = False
         self._given: dict[str, Any] = {}
 
     async def run(
@@ -106,7 +112,8 @@ class Machine:
 
     def adjust(self, arguments: dict[str, Any]) -> dict[str, Any]:
         """Return repeatable arguments, without those that would cause real I/O."""
-        network, config = self._network, arguments.get("config")
+        network = self._network
+        config = arguments.get("config")
 
         def given(setting: str) -> Any:
             value = arguments.get(setting)
@@ -140,7 +147,8 @@ class Machine:
 
     async def bind(self, host: str, port: int) -> Wire:
         """Open the process's transport, or raise OSError."""
-        network, name = self._network, self._process.name
+        network = self._network
+        name = self._process.name
         if self._host is None:
             self._wire = network._wire(name, port)
             return self._wire

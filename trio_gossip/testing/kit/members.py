@@ -288,7 +288,8 @@ class MemberNetwork(HostNetwork):
     def _describe_cause(self, missing: list[tuple[Cluster, Cluster]]) -> str:
         """Return a sentence on why members do not see each other, or "" if no cause is known."""
         for observer, subject in missing:
-            one, other = self._process(observer), self._process(subject)
+            one = self._process(observer)
+            other = self._process(subject)
             if (trouble := observer.trouble()) and trouble[0] == "refused":
                 return f". {one.name} reports: {trouble[1]}"
             are_strangers = one.host != other.host and other.name not in one.met
@@ -344,7 +345,8 @@ class MemberNetwork(HostNetwork):
                     process.kill()
 
     async def _enforce_patience(self, nursery: trio.Nursery) -> None:
-        began, run_for_before = self.now, self._run_for_total
+        began = self.now
+        run_for_before = self._run_for_total
         # Loop, because each call of run_for() in the meantime extends the deadline.
         while self.now < (until := began + self.patience + self._run_for_total - run_for_before):  # noqa: ASYNC110 - no poll
             await trio.sleep_until(until)
@@ -400,7 +402,8 @@ class MemberNetwork(HostNetwork):
         self, nursery: trio.Nursery, name: str, host: str | None, store: PathLike[str] | None
     ) -> Process:
         """Create the record of a member, which counts once it is registered."""
-        known, place = self._processes.get(name), host or name
+        known = self._processes.get(name)
+        place = host or name
         if known is not None and known.cluster is not None:
             raise ValueError(f"a member called {name!r} is already running")
         now = trio.lowlevel.current_clock().current_time  # also works in a program's threads
@@ -460,7 +463,8 @@ def _missing(clusters: list[Cluster]) -> list[tuple[Cluster, Cluster]]:
 
 
 def _sees(observer: Cluster, subject: Cluster) -> bool:
-    seen, true = observer.member(subject.local.name), subject.local
+    seen = observer.member(subject.local.name)
+    true = subject.local
     return (
         seen is not None
         and _is_alive(seen)
@@ -473,7 +477,8 @@ def _is_alive(member: Member | None) -> bool:
 
 
 def _describe_mismatch(observer: Cluster, subject: Cluster) -> str:
-    one, other = observer.local.name, subject.local
+    one = observer.local.name
+    other = subject.local
     seen = observer.member(other.name)
     if seen is None or not _is_alive(seen):
         return f"{one} does not see {other.name}"

@@ -42,10 +42,15 @@ class Program:
         host: str | None,
         fail: Callable[[BaseException], object],
     ) -> None:
-        self.tasks, self.source, self.site, self.host, self.fail = tasks, source, site, host, fail
+        self.tasks = tasks
+        self.source = source
+        self.site = site
+        self.host = host
+        self.fail = fail
         self.member: Cluster | None = None
         self.interrupt: Callable[[], object] | None = None
-        self._has_member, self._ended = new_event(), new_event()
+        self._has_member = new_event()
+        self._ended = new_event()
         self._is_interrupted = False
 
     def start(self) -> None:
@@ -87,7 +92,8 @@ class Program:
 
     async def wait_started(self) -> None:
         """Wait until the program has opened its member and, if it is an application, is serving."""
-        name, step = self.tasks.name, "opened a member with open_member"
+        name = self.tasks.name
+        step = "opened a member with open_member"
         limit = f"in {AGREEMENT:g} virtual seconds"
         async with time_limit(AGREEMENT, lambda: f"{name} has not {step} {limit}"):
             await self._has_member.wait()

@@ -54,7 +54,8 @@ class HostWire(Wire):
             raise OSError(errno.EADDRNOTAVAIL, text)
         inner = network.transport(host, wanted.port)
         super().__init__(name, inner, network.trace, network._names, is_opaque=lambda: True)
-        self._network, self._host = network, host
+        self._network = network
+        self._host = host
         self._local = self._advertised = Address(bound, self._inner.local_address.port)
         if wanted.is_wildcard:
             self.address_for([], keep=False)
@@ -62,7 +63,8 @@ class HostWire(Wire):
             routes.bound[self._inner.local_address] = bound
         self.respond: Callable[[bytes, str], bytes | None] | None = None
         self.get_labels: Callable[[], Labels] = lambda: (b"", b"")
-        self.is_read, self.test_run = True, b""
+        self.is_read = True
+        self.test_run = b""
         self._is_closed = False
 
     @property
@@ -202,7 +204,9 @@ class HostWire(Wire):
 
 class _Queries:
     def __init__(self, wire: HostWire, endpoint: MemoryTransport, host: str) -> None:
-        self._wire, self._endpoint, self._host = wire, endpoint, host
+        self._wire = wire
+        self._endpoint = endpoint
+        self._host = host
         self._unread: deque[Packet] = deque()
 
     def send(self, data: bytes, port: int) -> None:

@@ -31,7 +31,8 @@ class _Pausable(CoroutineProxy[Any]):
 
     def __init__(self, task: trio.lowlevel.Task, gate: Gate) -> None:
         super().__init__(task.coro)
-        self._task, self._gate = task, gate
+        self._task = task
+        self._gate = gate
         self._put_off: list[Any] = []
 
     def send(self, value: Any) -> Any:

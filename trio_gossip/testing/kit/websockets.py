@@ -58,7 +58,8 @@ class Connection:
 
     def __init__(self) -> None:
         self.code: int | None = None
-        self.to_app, self.to_client = _Queue(), _Queue()
+        self.to_app = _Queue()
+        self.to_client = _Queue()
         self.to_app.put_nowait({"type": "websocket.connect"})
 
     def close(self, code: int) -> None:

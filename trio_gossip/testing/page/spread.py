@@ -130,9 +130,11 @@ class Rumour:
     def record_first(self, time: float, observer: str, state: State) -> None:
         """Record the first member to see the subject in ``state``."""
         if state is State.SUSPECT and self.suspected_at is None:
-            self.suspected_at, self.suspected_by = time, observer
+            self.suspected_at = time
+            self.suspected_by = observer
         elif state is State.FAILED and self.failed_at is None:
-            self.failed_at, self.failed_by = time, observer
+            self.failed_at = time
+            self.failed_by = observer
         elif state is State.LEFT and self.left_at is None:
             self.left_at = time
 
@@ -226,7 +228,8 @@ class Spread:
         """Record a running member's new belief about another. Beliefs about itself are ignored."""
         if observer == subject or not self.is_running(observer) or subject not in self._index:
             return
-        row, at = self._views[self._index[observer]], self._index[subject]
+        row = self._views[self._index[observer]]
+        at = self._index[subject]
         before = row[at]
         row[at] = state
         runs = self._up[at]
@@ -262,7 +265,8 @@ class Spread:
 
     def _recount(self, at: int, sign: int) -> None:
         """Add to ``right``, or subtract from it, the correct beliefs held by and about a member."""
-        row, runs = self._views[at], self._up[at]
+        row = self._views[at]
+        runs = self._up[at]
         about = _RIGHT_OF_RUNNING if runs else _RIGHT_OF_ENDED
         right = 0
         for other, other_runs in enumerate(self._up):

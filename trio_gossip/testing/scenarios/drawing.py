@@ -145,7 +145,9 @@ def random_scenario(
         weighs_evidence = "detector" not in config
         outages = _two_outages(seed, names) if weighs_evidence and profile != "wan" else Plot()
         if outages.steps:  # the outage guarantees hold only without other faults
-            steps, seconds, firewall = [*outages.steps], outages.seconds, Plot()
+            steps = [*outages.steps]
+            seconds = outages.seconds
+            firewall = Plot()
         else:
             missed_leave = _missed_leave(seed, names)
             steps += missed_leave.steps

@@ -169,7 +169,8 @@ class Playing:
 
     def form(self) -> None:
         """Start all members one after another, and wait until they agree on the membership."""
-        simulation, stage = self.simulation, self.stage
+        simulation = self.simulation
+        stage = self.stage
         rng = random.Random(f"{self.scenario.seed} forming")
         for number, name in enumerate(stage.names):
             simulation.start(name, config=stage.config_of(name))
@@ -267,7 +268,8 @@ class Playing:
         for name, process in processes.items():
             seen = process.active_names()
             if seen != running:
-                less, more = sorted(running - seen), sorted(seen - running)
+                less = sorted(running - seen)
+                more = sorted(seen - running)
                 views.append(
                     f"{name} lacks {','.join(less) or '-'} and has extra {','.join(more) or '-'}"
                 )

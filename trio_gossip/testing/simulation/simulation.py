@@ -223,7 +223,8 @@ class Simulation:
         Raises:
             ValueError: A name is in use or repeated, or there are no names.
         """
-        first, life = self._first_incarnation(), self._lifetime_id()
+        first = self._first_incarnation()
+        life = self._lifetime_id()
         members = [
             Member(name, address_of(name), MemberState.ALIVE, first, life=life) for name in names
         ]
@@ -293,7 +294,8 @@ class Simulation:
 
     def _state(self, config: Config) -> State:
         """Create a process's versioned state, using the wall clock offset at its start."""
-        ahead, name = self._clocks_ahead, config.name
+        ahead = self._clocks_ahead
+        name = config.name
         ahead[name] = self.wall_offset
         return State.of(config, lambda: int(1000 * (WALL_CLOCK + self.now + ahead[name])))
 

@@ -108,7 +108,8 @@ class MemberlistCipher:
             return Flaw.VERSION
         if version == _PADDED and len(sealed) < SEALED_BYTES + BLOCK_BYTES:
             return Flaw.SHORT
-        nonce, secret = sealed[1 : 1 + _NONCE_BYTES], sealed[1 + _NONCE_BYTES :]
+        nonce = sealed[1 : 1 + _NONCE_BYTES]
+        secret = sealed[1 + _NONCE_BYTES :]
         for cipher in self._ciphers:
             try:
                 data = cipher.decrypt(nonce, secret, associated)

@@ -142,7 +142,10 @@ class PacketPool:
         self._hello = frame(_HELLO + port.to_bytes(2, "big"))
         self._links = LinkTable(self._evicted)
         self._refusals: deque[Refused] = deque(maxlen=REFUSALS_MAX)
-        self._sent = self._bytes_sent = self._opened = self._accepted = 0
+        self._sent = 0
+        self._bytes_sent = 0
+        self._opened = 0
+        self._accepted = 0
         self._dropped: Counter[str] = Counter()
         self._closed: Counter[str] = Counter()
         self._is_closed = False

@@ -117,7 +117,8 @@ def hand_over_files(stage: Stage) -> None:
     Removed keys are not stored in key files. So a member that missed a rotation cannot be brought
     up to date once all members that knew its key have restarted.
     """
-    sealing, processes = stage.simulation.sealing, stage.simulation.processes
+    sealing = stage.simulation.sealing
+    processes = stage.simulation.processes
     if sealing is None or not processes:
         return
     seals = {name: _seal_of(process) for name, process in processes.items()}

@@ -126,7 +126,8 @@ def _move(stage: Stage, step: Step, name: str) -> Undo:
 
     def undo() -> None:
         taken = [process.address for process in stage.simulation.processes.values()]
-        host, port = stage.addresses[name].host, int(step.amount)
+        host = stage.addresses[name].host
+        port = int(step.amount)
         while (address := Address(host, port)) in taken:
             port += 1
         stage.addresses[name] = address

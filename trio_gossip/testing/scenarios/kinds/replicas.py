@@ -27,7 +27,8 @@ HAZARDS: Final = Theme(
 
 def _keep_and_delete(stage: Stage, step: Step, name: str) -> None:
     """Write one shared key that is never deleted, and another that is deleted immediately."""
-    kept, passing = f"kept {name} {step.at!r}", f"passing {name} {step.at!r}"
+    kept = f"kept {name} {step.at!r}"
+    passing = f"passing {name} {step.at!r}"
     for key, value in ((kept, b"v"), (passing, b"v"), (passing, None)):
         with suppress(LocalProtocolError):  # over a limit
             stage.simulation.write(name, key, value, shared=True)
